@@ -1,4 +1,4 @@
-//! What a connection is waiting for, and since when. The port closes those that wait too long.
+//! Tracks what each HTTP connection waits for, so that the port can close those that time out.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -12,31 +12,31 @@ use tokio::net::TcpStream;
 
 use super::gateway::Limits;
 
-/// For a request's line and headers, and for the TLS handshake before the first.
+/// The timeout for a request's line and headers, and for the TLS handshake.
 const HEAD_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Shared by a connection's socket, its requests and the port.
+/// A handle to a connection's state, shared by its socket, its requests and the port.
 #[derive(Clone)]
 pub(super) struct Activity(Arc<Mutex<State>>);
 
 pub(super) struct State {
     phase: Phase,
     since: Instant,
-    /// Since when the socket has taken none of the answer.
+    /// The time since which writes to the socket have been blocked.
     blocked: Option<Instant>,
     /// Whether the last request's body has not been read to its end.
     pub has_unread_body: bool,
-    /// A stream that has nothing to send asks whether its reader is still there.
+    /// Set by an idle stream to make the next flush check whether the client has disconnected.
     pub wants_probe: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// The connection is new, or part of a request's head has come.
+    /// The connection is new, or part of a request's line and headers has arrived.
     Head,
-    /// A route has the request, or its answer is being sent; they keep their own times.
+    /// A request is being handled or its response is being sent. Both have their own timeouts.
     Busy,
-    /// Between two requests.
+    /// The connection waits for the next request.
     Idle,
 }
 
@@ -58,7 +58,7 @@ impl State {
         (self.phase, self.since) = (phase, Instant::now());
     }
 
-    /// What it has waited too long for, if anything.
+    /// Names the event that the connection waits for, if the wait has timed out.
     pub fn overdue(&self, limits: &Limits) -> Option<&'static str> {
         let (since, limit, what) = match (self.blocked, self.phase) {
             (Some(since), _) => (since, limits.send_timeout, "the client to read"),
@@ -71,7 +71,7 @@ impl State {
         (limit < since.elapsed()).then_some(what)
     }
 
-    /// Since when closing it would lose no answer.
+    /// The time since which the connection could be closed without losing a response.
     pub fn idle_since(&self) -> Option<Instant> {
         (self.phase != Phase::Busy && self.blocked.is_none()).then_some(self.since)
     }
@@ -95,8 +95,9 @@ impl<S> Watched<S> {
         outcome
     }
 
-    /// A client may close its half and still wait for the answer, as `printf ... | nc` does, so
-    /// hyper is told not to look for that. A stream without records would never notice its end.
+    /// Whether the client has shut down its side of the socket. hyper is told to ignore that, since
+    /// a client such as `printf ... | nc` still waits for its response. Without this check, a
+    /// stream that has no records to send would never notice a disconnect.
     fn has_reader_left(&self) -> bool {
         let mut watched = [PollFd::new((self.socket)(&self.stream), PollFlags::RDHUP)];
         poll(&mut watched, Some(&Timespec { tv_sec: 0, tv_nsec: 0 })).is_ok_and(|ready| ready != 0)

@@ -1,4 +1,4 @@
-//! What every request passes before its route, and every answer after it.
+//! The checks that run before a request is routed, and the headers that every response gets.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,17 +21,18 @@ use super::gateway::{Gateway, Shared, Stage};
 use super::login::Login;
 use super::{browser, read};
 
-/// A connection, as its requests see it.
+/// The state of an HTTP connection that its requests need.
 pub(super) struct Peer {
     pub gateway: Gateway,
     pub router: Router,
     pub address: SocketAddr,
     pub activity: Activity,
-    /// Who it is unless a login is demanded, or why none of its requests is served.
+    /// The connection's login, used unless requests need credentials; or the error with which all
+    /// its requests are refused.
     pub identity: Result<Arc<Login>, RestError>,
 }
 
-/// Counts a request until it is dropped.
+/// A guard that counts one request as in progress.
 struct InProgress<'a>(&'a AtomicUsize);
 
 impl InProgress<'_> {
@@ -132,7 +133,8 @@ impl Peer {
     }
 }
 
-/// Confluent's proxy takes `/topics/` for `/topics`, and log shippers follow no redirect.
+/// Strips a trailing slash from the path, as Confluent's proxy does. A redirect would not work,
+/// because log shippers follow none.
 fn without_final_slash(uri: &Uri) -> Option<Uri> {
     let path = uri.path().strip_suffix('/').filter(|it| !it.is_empty())?;
     let query = uri.query().map(|it| format!("?{it}")).unwrap_or_default();

@@ -1,5 +1,5 @@
-//! The bodies of requests and answers on their way between hyper and the routes: they are counted,
-//! and a stream ends with its login.
+//! Wrappers for request and response bodies. They count bytes for the metrics, and end a streamed
+//! response when its login is no longer valid.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use super::caller::Caller;
 use crate::monitor::rest::RestTraffic;
 use crate::units::u64_of;
 
-/// How often a stream with nothing to send looks at its login and its reader.
+/// The interval at which an idle stream checks that its login is valid and its client connected.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) struct RequestBody {
@@ -26,12 +26,12 @@ pub(super) struct RequestBody {
     traffic: Arc<RestTraffic>,
 }
 
-/// The connection is busy until this is dropped.
+/// A response body. The connection counts as busy until the body is dropped.
 pub(super) struct AnswerBody {
     body: Body,
     activity: Activity,
     traffic: Arc<RestTraffic>,
-    /// Of a stream: whose it is, and when it is looked at next.
+    /// `None` unless the response is a stream.
     stream: Option<(Caller, Pin<Box<Sleep>>)>,
 }
 

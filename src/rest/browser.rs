@@ -1,9 +1,9 @@
-//! What keeps a web page that the operator visits from writing and reading.
+//! Protects the port against cross-site requests from web pages that the operator visits.
 //!
 //! A browser sends a page's requests to any address, loopback too, and adds the passwords and
-//! certificates that it knows. Three headers give it away. `Origin` comes with every write and
-//! every read that a script can see. `Sec-Fetch-Site` comes with the others. And `Host` has the
-//! page's own name if that has been pointed at this server (DNS rebinding).
+//! certificates that it knows. Three headers reveal such a request. `Origin` comes with every write
+//! and every read that a script can see. `Sec-Fetch-Site` comes with the other requests. `Host` has
+//! the page's own name if that name has been pointed at this server (DNS rebinding).
 
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
@@ -15,7 +15,7 @@ use crate::security::quoted;
 
 const ANY: &str = "*";
 
-/// Records are a stranger's bytes: a browser must not run, embed or keep them.
+/// Headers that forbid a browser to run, embed or cache a response, since records are untrusted.
 const RULES: [(&str, &str); 5] = [
     ("content-security-policy", "default-src 'none'; connect-src 'self'; frame-ancestors 'none'"),
     ("x-content-type-options", "nosniff"),
@@ -24,11 +24,11 @@ const RULES: [(&str, &str); 5] = [
     ("vary", "Origin"),
 ];
 
-/// The names and origins that are let in.
+/// The allowed values of the `Host` and `Origin` headers.
 pub(super) struct Browsers {
     pub hosts: Vec<String>,
     pub origins: Vec<String>,
-    /// Of the port's own origin.
+    /// The port's own scheme: `http` or `https`.
     pub scheme: &'static str,
 }
 
@@ -63,7 +63,7 @@ impl Browsers {
         Ok(())
     }
 
-    /// Adds the headers for browsers to the answer to a request from this origin.
+    /// Adds the security and CORS headers to the response to a request from `origin`.
     pub fn mark(&self, origin: Option<HeaderValue>, headers: &mut HeaderMap) {
         for (name, value) in RULES {
             let value = HeaderValue::from_static(value);
@@ -99,8 +99,7 @@ impl Browsers {
     }
 }
 
-/// The answer, if the request is a browser's question what a page may send. That has no
-/// credentials.
+/// Returns the response if the request is a CORS preflight, which carries no credentials.
 pub(super) fn preflight(request: &Parts) -> Option<Response> {
     let asked = &request.headers;
     let is_one = request.method == Method::OPTIONS
@@ -120,7 +119,7 @@ pub(super) fn preflight(request: &Parts) -> Option<Response> {
     Some((StatusCode::NO_CONTENT, allowed).into_response())
 }
 
-/// A value that is not ASCII matches nothing.
+/// The values of a header. One that is not ASCII becomes `?`, which matches nothing.
 fn texts<'a>(headers: &'a HeaderMap, name: &'static str) -> impl Iterator<Item = &'a str> {
     headers.get_all(name).into_iter().map(|it| it.to_str().unwrap_or("?"))
 }

@@ -1,5 +1,5 @@
-//! The bytes that all requests together hold in memory. Nobody waits for them: requests that each
-//! hold a part would wait for one another.
+//! The memory budget of all requests in flight. A request that finds no room fails instead of
+//! waiting, because requests that each hold a part of the budget could deadlock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,15 +9,15 @@ use crate::monitor::rest::RestTraffic;
 
 const SETTING: &str = "uringlog.rest.in.flight.bytes.max";
 
-/// Readers leave this part of the bytes in flight to writers, however many of them stall.
+/// Readers leave `1 / WRITING_PARTS` of the budget to writers, however many readers stall.
 const WRITING_PARTS: usize = 4;
 
-/// A share of the bytes in flight, free again when this is dropped.
+/// A share of the memory budget, released on drop.
 #[derive(Debug)]
 pub struct Reservation {
-    /// Its gauge is the count that the limit applies to.
+    /// The metrics. Their gauge of bytes in flight is also the counter that the limit applies to.
     traffic: Arc<RestTraffic>,
-    /// Of a reader: what all readers hold.
+    /// The bytes that all readers have reserved; `None` in a writer's reservation.
     readers: Option<Arc<AtomicUsize>>,
     bytes_max: usize,
     bytes: usize,
@@ -32,15 +32,15 @@ impl Reservation {
         Reservation { traffic, readers, bytes_max, bytes: 0 }
     }
 
-    /// What it holds.
+    /// The number of bytes reserved.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Fails if no request can ever hold so many bytes.
+    /// Checks that a reservation of `bytes` would fit if the budget were otherwise unused.
     ///
     /// # Errors
-    /// 413.
+    /// 413 if it would not.
     pub fn check(&self, bytes: usize) -> Result<(), RestError> {
         let most = self.own_bytes_max();
         if most < bytes {
@@ -51,10 +51,10 @@ impl Reservation {
         Ok(())
     }
 
-    /// Takes so many bytes more.
+    /// Adds `bytes` to the reservation.
     ///
     /// # Errors
-    /// 503 while others hold them; 413 if it alone would exceed the limit.
+    /// 503 if other requests leave no room; 413 if this reservation alone would exceed the limit.
     pub fn grow(&mut self, bytes: usize) -> Result<(), RestError> {
         self.check(self.bytes.saturating_add(bytes))?;
         if self.readers.as_ref().is_none_or(|it| take(it, bytes, self.own_bytes_max())) {
@@ -71,7 +71,7 @@ impl Reservation {
         )))
     }
 
-    /// Moves so many bytes, or all that it has, into a reservation of their own.
+    /// Moves up to `bytes` into a new reservation.
     #[must_use]
     pub fn split_off(&mut self, bytes: usize) -> Reservation {
         let bytes = bytes.min(self.bytes);
@@ -80,7 +80,7 @@ impl Reservation {
         Reservation { traffic, readers, bytes_max: self.bytes_max, bytes }
     }
 
-    /// Gives so many bytes back, or all that it has.
+    /// Releases up to `bytes`.
     pub fn shrink(&mut self, bytes: usize) {
         let bytes = bytes.min(self.bytes);
         self.bytes -= bytes;
@@ -88,7 +88,8 @@ impl Reservation {
         self.uncount_as_reader(bytes);
     }
 
-    /// What requests of its kind may hold together.
+    /// The limit for this reservation: the whole budget for a writer, and a part of it for a
+    /// reader.
     fn own_bytes_max(&self) -> usize {
         self.bytes_max - self.readers.as_ref().map_or(0, |_| self.bytes_max / WRITING_PARTS)
     }
@@ -106,7 +107,7 @@ impl Drop for Reservation {
     }
 }
 
-/// Adds to a count unless that would take it above `most`.
+/// Adds `bytes` to the counter, or returns `false` if the sum would exceed `most`.
 fn take(count: &AtomicUsize, bytes: usize, most: usize) -> bool {
     let mut before = count.load(Ordering::Relaxed);
     while before + bytes <= most {

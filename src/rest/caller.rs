@@ -1,8 +1,9 @@
 //! The sender of a request, and the Kafka client that acts for it.
 //!
-//! In a cluster it needs each right twice. This broker checks it for the caller's address, which
-//! other brokers don't see. The leader checks it for the caller's own credentials, shown at its
-//! listener of the same name, so that the port lends nobody this broker's rights.
+//! In a cluster each request is authorized twice. This broker checks the ACLs with the caller's
+//! address, which other brokers don't see. The leader checks them too, because the port logs in at
+//! the leader's listener of the same name with the caller's credentials. So no caller gets this
+//! broker's rights.
 
 use std::io;
 use std::net::SocketAddr;
@@ -22,19 +23,20 @@ use crate::client::{
 };
 use crate::format::names::TopicName;
 
-/// Of one call to the broker. Telegraf waits 5 s for an answer.
+/// The timeout of one call to the broker. Telegraf waits 5 s for a response.
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// A client that would have to wait longer for its quota is refused.
+/// The longest delay that a quota may cause. A request that would wait longer is refused.
 const QUOTA_WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// Who has sent a request that was admitted; an extractor, and cheap to clone.
+/// The sender of an admitted request. This is an axum extractor, and cheap to clone.
 #[derive(Clone)]
 pub struct Caller {
     pub(super) shared: Arc<Shared>,
     pub(super) login: Arc<Login>,
-    /// Towards other brokers; `None` in standalone mode, and for the subject of a certificate.
+    /// The caller's credentials for other brokers; `None` in standalone mode, and after a login by
+    /// client certificate.
     pub(super) identity: Option<Identity>,
     pub(super) peer: SocketAddr,
     /// Whether the request reads records.
@@ -42,16 +44,17 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// A Kafka client of this broker, as this principal and from this address. It has a connection
-    /// to itself until it is dropped, so a request should ask once.
+    /// Returns a Kafka client with the caller's principal and address. The client occupies a
+    /// connection until it is dropped, so a request should get only one.
     ///
     /// # Errors
-    /// 401 if the login has ended meanwhile; 503 at a limit of connections.
+    /// 401 if the login is no longer valid; 503 if a connection limit is reached.
     pub async fn client(&self) -> Result<Client, RestError> {
         self.connect(false).await
     }
 
-    /// The same for which asking for a topic creates it, if the broker allows that.
+    /// Returns a Kafka client whose metadata requests create missing topics, if the broker allows
+    /// that.
     ///
     /// # Errors
     /// As [`Caller::client`].
@@ -59,14 +62,15 @@ impl Caller {
         self.connect(true).await
     }
 
-    /// Whether it may write to a topic, and what the topic accepts.
+    /// Asks the broker whether the caller may write to a topic, and which records the topic
+    /// accepts.
     pub(super) async fn write_rules(&self, topic: &TopicName) -> WriteRules {
         let who = (self.login.principal.clone(), self.peer.ip());
         self.shared.broker.write_rules(topic.clone(), who).await
     }
 
-    /// Fails for a caller whom the port can't represent at other brokers. That holds for this
-    /// broker's partitions too, or the answer would change with every election.
+    /// Fails if the port can't log in at other brokers as this caller. Local partitions are refused
+    /// too, or the response would change with every leader election.
     pub(super) fn check_reach(&self) -> Result<(), RestError> {
         if self.shared.to_brokers.is_some() && self.identity.is_none() {
             return Err(RestError::forbidden(format!(
@@ -78,7 +82,7 @@ impl Caller {
         Ok(())
     }
 
-    /// Fails unless this broker would let it read the topic from its address.
+    /// Fails unless this broker's ACLs let the caller read the topic from the caller's address.
     pub(super) async fn check_read(&self, client: &Client, topic: &str) -> Result<(), RestError> {
         let who = (self.login.principal.clone(), self.peer.ip());
         let may_read = self.shared.broker.may_read(topic.to_owned(), who).await;
@@ -94,7 +98,7 @@ impl Caller {
         Err(RestError::forbidden(format!("{principal} lacks the right Read on topic {topic}")))
     }
 
-    /// Waits until the producer's quota has paid for the writes so far. Muting a link, as the Kafka
+    /// Waits until the caller's producer quota no longer throttles. Muting a link, as the Kafka
     /// port does, would stop a request between two of its batches and leave other links free.
     pub(super) async fn await_quota(&self) -> Result<(), RestError> {
         let mut left = QUOTA_WAIT_MAX;
@@ -135,7 +139,7 @@ impl Caller {
         self.shared.links.take(&self.shared.broker, who, self.fetches).await
     }
 
-    /// The link to a leader. `first` is the one that is asked for metadata.
+    /// Returns a link to the leader at `address`. `first` is the link for metadata requests.
     async fn link_to(
         self,
         address: String,

@@ -19,19 +19,19 @@ use super::gateway::{Shared, Stage};
 use super::login::Login;
 use crate::security::tls::HANDSHAKE_RECORD;
 
-/// A request's line and headers; more is answered with 431.
+/// The size limit of a request's line and headers. A larger request gets a 431.
 const REQUEST_HEAD_BYTES_MAX: usize = 64 << 10;
 
-/// What hyper buffers in each direction.
+/// The size limit of hyper's buffer in each direction.
 const BUFFER_BYTES_MAX: usize = 128 << 10;
 
-/// How long the rest of a refused request is waited for between two pieces.
+/// The timeout of each read while the rest of a refused request is discarded.
 const DRAIN_SILENCE_MAX: Duration = Duration::from_secs(2);
-/// How long a stop waits for input that crosses the last response.
+/// During shutdown, the time to wait for input that was sent before the last response arrived.
 const STOP_SILENCE_MAX: Duration = Duration::from_millis(200);
 const DRAIN_PIECE_BYTES: usize = 64 << 10;
 
-/// Serves the connection to its end.
+/// Performs the TLS handshake, if the port has TLS, and serves the connection until it closes.
 pub(super) async fn serve(stream: TcpStream, mut peer: Peer) {
     // Without either it is only slower, or a reader whose host is gone is noticed later.
     let _ = stream.set_nodelay(true);
@@ -87,7 +87,7 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
     let _ = timeout(peer.gateway.limits.receive_timeout, draining).await;
 }
 
-/// Answers requests until either side ends. At a stop the request in progress is the last.
+/// Serves requests until either side closes. During shutdown the request in progress is the last.
 async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     watched: &mut Watched<S>,
     peer: Arc<Peer>,
@@ -113,8 +113,8 @@ async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     connection.await
 }
 
-/// Closing a socket with unread bytes resets the connection, and a client that is still sending
-/// would never see its last response.
+/// Reads and discards input. Closing a socket with unread bytes resets the connection, and a client
+/// that is still sending would never see its last response.
 async fn drain(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), mut silence_max: Duration) {
     // It may have been shut down already.
     let _ = stream.shutdown().await;

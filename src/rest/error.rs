@@ -1,7 +1,7 @@
-//! Refusals, in the form of Confluent's REST Proxy.
+//! Error responses, in the format of Confluent's REST Proxy.
 //!
-//! The status decides what a log shipper does: all of them send again after 503, and most drop
-//! their records after a 4xx. So whatever may pass is 503, and 4xx is for what never will.
+//! The status decides what a log shipper does: all shippers retry after a 503, and most drop their
+//! records after a 4xx. So transient errors are 503, and 4xx is only for permanent ones.
 
 use std::time::Duration;
 
@@ -12,25 +12,26 @@ use crate::client::ClientError;
 use crate::ingest::ParseError;
 use crate::wire::error::ErrorCode;
 
-/// A message may quote the request, and Fluent Bit takes no answer above 4,096 bytes.
+/// The size limit of a message, which may quote the request. Fluent Bit accepts no response above
+/// 4,096 bytes.
 const MESSAGE_BYTES_MAX: usize = 500;
 
-/// Why a request is refused. It is answered as `{"error_code":N,"message":"..."}`.
+/// The reason why a request is refused. Its response is `{"error_code":N,"message":"..."}`.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct RestError {
     /// The HTTP status.
     pub status: StatusCode,
-    /// Confluent's code where it has one, else the status.
+    /// Confluent's error code if there is one, and otherwise the HTTP status.
     pub error_code: u32,
-    /// The cause, for people.
+    /// A human-readable description of the cause.
     pub message: String,
-    /// For a 503.
+    /// The value of the `Retry-After` header in a 503.
     retry_after: Duration,
 }
 
 impl RestError {
-    /// A long message is cut.
+    /// Creates an error, and truncates the message if it is too long.
     pub fn new(status: StatusCode, error_code: u32, message: impl Into<String>) -> RestError {
         let mut message = message.into();
         if MESSAGE_BYTES_MAX < message.len() {
@@ -45,22 +46,22 @@ impl RestError {
         RestError::new(StatusCode::BAD_REQUEST, 400, message)
     }
 
-    /// 401: the client has not proved who it is.
+    /// 401: the client has no valid credentials.
     pub fn unauthorized(message: impl Into<String>) -> RestError {
         RestError::new(StatusCode::UNAUTHORIZED, 40101, message)
     }
 
-    /// 403.
+    /// 403: the client is not allowed to make this request.
     pub fn forbidden(message: impl Into<String>) -> RestError {
         RestError::new(StatusCode::FORBIDDEN, 40301, message)
     }
 
-    /// 413.
+    /// 413: the body or one of its records exceeds a limit.
     pub fn too_large(message: impl Into<String>) -> RestError {
         RestError::new(StatusCode::PAYLOAD_TOO_LARGE, 413, message)
     }
 
-    /// 415.
+    /// 415: the body's media type, charset or encoding is not supported.
     pub fn unsupported(message: impl Into<String>) -> RestError {
         RestError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, 415, message)
     }
@@ -70,7 +71,7 @@ impl RestError {
         RestError::new(StatusCode::SERVICE_UNAVAILABLE, 50302, message)
     }
 
-    /// With the time after which another try is worth while.
+    /// Sets the time that the client should wait before it retries.
     #[must_use]
     pub fn retry_after(self, retry_after: Duration) -> RestError {
         RestError { retry_after, ..self }

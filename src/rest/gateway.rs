@@ -1,4 +1,4 @@
-//! What all requests of the port share.
+//! The state that all requests to the REST port share.
 
 use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -19,17 +19,17 @@ pub use crate::config::RestLimits as Limits;
 use crate::monitor::rest::RestTraffic;
 use crate::server::in_process::InProcess;
 
-/// Threads that decompress, parse and encode; fewer on a host with fewer cores.
+/// The most threads that decompress, parse and encode. A host with fewer cores gets one per core.
 pub(super) const COMPUTE_THREADS_MAX: usize = 4;
 
-/// Answers of the broker that are being received, and not counted yet, may have this part of the
-/// bytes in flight besides.
+/// Kafka responses that are still being received have no reservation yet. They may use `1 /
+/// RECEIVING_PARTS` of the memory budget on top of the budget.
 const RECEIVING_PARTS: usize = 16;
 
-/// How long after the order to stop a write may still begin to store its records.
+/// The time after the start of a shutdown within which a write may still begin to store records.
 const STOP_RECEIVE_MAX: Duration = Duration::from_secs(2);
 
-/// Where the server is in its life.
+/// The stage of the server's lifecycle.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Stage {
     Starting,
@@ -37,17 +37,17 @@ pub(super) enum Stage {
     Stopping,
 }
 
-/// The state of the routes; cheap to clone.
+/// The state that axum passes to every route handler. It is cheap to clone.
 #[derive(Clone)]
 pub struct Gateway {
-    /// From the settings `uringlog.rest.*`.
+    /// The limits from the settings `uringlog.rest.*`.
     pub limits: Limits,
     pub(super) shared: Arc<Shared>,
 }
 
 pub(super) struct Shared {
     pub broker: InProcess,
-    /// TLS towards other brokers, without a login; `None` in standalone mode.
+    /// The TLS settings for other brokers, without credentials; `None` in standalone mode.
     pub to_brokers: Option<Security>,
     pub browsers: Browsers,
     pub logins: Logins,
@@ -55,13 +55,13 @@ pub(super) struct Shared {
     pub producers: Producers,
     pub traffic: Arc<RestTraffic>,
     pub stage: watch::Receiver<Stage>,
-    /// When the port noticed the stop.
+    /// The time at which the port noticed the shutdown.
     stop_began: OnceLock<Instant>,
-    /// The requests that have no response yet, and so may need the broker.
+    /// The number of requests that have no response yet, and so may need the broker.
     pub in_progress: Arc<AtomicUsize>,
     threads: Arc<Semaphore>,
     followers: Arc<Semaphore>,
-    /// The bytes in flight that readers hold.
+    /// The bytes of the memory budget that readers have reserved.
     readers_bytes: Arc<AtomicUsize>,
 }
 
@@ -103,12 +103,12 @@ impl Gateway {
         self.shared.to_brokers.is_some()
     }
 
-    /// A writer's share of the bytes in flight, still empty.
+    /// Returns an empty reservation of memory for a write request.
     pub(super) fn reserve_for_writing(&self) -> Reservation {
         Reservation::empty(self.shared.traffic.clone(), None, self.limits.in_flight_bytes_max)
     }
 
-    /// A reader's share.
+    /// Reserves memory for a read request.
     ///
     /// # Errors
     /// As [`Reservation::grow`].
@@ -119,13 +119,13 @@ impl Gateway {
         reservation.grow(bytes).map(|()| reservation)
     }
 
-    /// Whether more than half of the bytes in flight are taken.
+    /// Whether more than half of the memory budget is reserved.
     pub(super) fn is_short_of_memory(&self) -> bool {
         let taken = self.shared.traffic.in_flight_bytes.load(Ordering::Relaxed);
         self.limits.in_flight_bytes_max / 2 < taken
     }
 
-    /// A place among the streams that follow a topic, free again when it is dropped.
+    /// Takes one of the permits that limit the number of streams with `follow=true`.
     pub(super) fn admit_follower(&self) -> Result<OwnedSemaphorePermit, RestError> {
         self.shared.followers.clone().try_acquire_owned().map_err(|_| {
             let most = self.limits.followers_max;
@@ -134,7 +134,7 @@ impl Gateway {
         })
     }
 
-    /// Ends when the server stops, or at once if it does already.
+    /// Returns a future that is ready once the shutdown has begun.
     pub fn stopping(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut stage = self.shared.stage.clone();
         async move {
@@ -143,13 +143,14 @@ impl Gateway {
         }
     }
 
-    /// The time from which the limits of a stop count; ask after [`Gateway::stopping`].
+    /// The time from which the shutdown's timeouts count. The first call sets it, so call this only
+    /// after [`Gateway::stopping`].
     pub(super) fn stop_began(&self) -> Instant {
         *self.shared.stop_began.get_or_init(Instant::now)
     }
 
-    /// Runs the part of a write that stores nothing. A stop gives it a limit, so that the rest has
-    /// time to be stored and answered.
+    /// Runs a part of a write that stores nothing. During shutdown this part gets a deadline, which
+    /// leaves time to store the records and send the response.
     pub(super) async fn before_storing<T>(
         &self,
         work: impl Future<Output = Result<T, RestError>>,
@@ -167,7 +168,7 @@ impl Gateway {
         }
     }
 
-    /// Runs work that would hold up the port's other connections on another thread.
+    /// Runs CPU-heavy work on another thread, so that it doesn't block the port's connections.
     pub async fn compute<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         let permit = self.shared.threads.clone().acquire_owned().await;
         let counted = move || {
@@ -187,7 +188,7 @@ impl Gateway {
         self.shared.traffic.records_written.fetch_add(records, Ordering::Relaxed);
     }
 
-    /// Counts records that went into an answer.
+    /// Counts records that were written to a response, for the metrics.
     pub fn count_read(&self, records: u64) {
         self.shared.traffic.records_read.fetch_add(records, Ordering::Relaxed);
     }

@@ -1,8 +1,8 @@
-//! Links: connections to the broker inside the process, and to the others of its cluster, kept for
-//! the next request.
+//! A pool of *links*: Kafka connections to the broker in this process and to the other brokers of
+//! its cluster.
 //!
-//! A link serves one request at a time, because the broker answers a connection in order and a
-//! long poll would hold up everything after it. So there are about as many as requests at a time.
+//! A link serves one HTTP request at a time, because a broker responds in order and a long poll
+//! would delay everything after it. So there are about as many links as concurrent requests.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -14,22 +14,24 @@ use super::login::Identity;
 use crate::client::{ClientError, Connection, ConnectionOptions, ReceiveBudget};
 use crate::server::in_process::InProcess;
 
-/// As quotas and logs know the port.
+/// The port's Kafka client id, which appears in quotas and logs.
 pub(super) const CLIENT_ID: &str = "uringlog-rest";
 
-/// Short, since a link counts against the limits of its address.
+/// The idle timeout of a link. It is short, since a link counts against the connection limit of its
+/// caller's address.
 const IDLE_MAX: Duration = Duration::from_secs(5);
 
-/// Further links are closed after their request.
+/// The capacity of the pool. Further links are closed after their request.
 const LINKS_KEPT_MAX: usize = 1024;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// The requests that may use the same link.
+/// The key of the pool. Requests with equal keys may reuse each other's links.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Owner {
     way: Way,
-    /// The consumer's quota mutes such links, which must not delay the same client's writes.
+    /// Whether the link is for fetches. The consumer quota mutes such links, which must not delay
+    /// the same client's writes.
     fetches: bool,
 }
 
@@ -39,7 +41,7 @@ enum Way {
         principal: Arc<str>,
         peer: IpAddr,
     },
-    /// To another broker, with the credentials that have this digest.
+    /// A link to another broker, logged in with the credentials that have this digest.
     Remote {
         address: String,
         digest: Vec<u8>,
@@ -51,20 +53,23 @@ struct Link {
     taken: Instant,
 }
 
-/// The links that are kept, in use or not.
+/// The pool of links, including those in use.
 pub(super) struct Links {
     kept: Mutex<HashMap<Owner, Vec<Link>>>,
-    /// A new batch answers all its followers at once, and none of them has reserved memory for it.
+    /// Limits the responses that are received at once. A new batch completes the fetches of all its
+    /// waiting readers, and none of them has reserved memory for it.
     budget: ReceiveBudget,
 }
 
 impl Links {
-    /// With the bytes of large answers that may be on their way at once.
+    /// Creates an empty pool whose links receive at most `receiving_bytes_max` of large responses
+    /// at once.
     pub fn new(receiving_bytes_max: usize) -> Links {
         Links { kept: Mutex::default(), budget: ReceiveBudget::new(receiving_bytes_max) }
     }
 
-    /// A link that nobody else gets until all its clones are dropped and its answers have come.
+    /// Returns a link to the broker in this process. The link is reused only after all its clones
+    /// are dropped and its responses have arrived.
     pub async fn take(
         &self,
         broker: &InProcess,
@@ -86,7 +91,7 @@ impl Links {
         Ok(connection)
     }
 
-    /// The same to another broker.
+    /// Returns a link to another broker, for exclusive use as with [`Links::take`].
     pub async fn take_remote(
         &self,
         address: &str,
@@ -104,7 +109,8 @@ impl Links {
         Ok(connection)
     }
 
-    /// Closes those that have had no request for a while. One in use ends with its request.
+    /// Removes idle and closed links from the pool. A removed link that is in use closes when its
+    /// request ends.
     pub fn sweep(&self) {
         self.kept().retain(|_, links| {
             links.retain(|it| it.taken.elapsed() < IDLE_MAX && !it.connection.is_closed());
@@ -112,7 +118,7 @@ impl Links {
         });
     }
 
-    /// Always the first, so that the others of a burst run out.
+    /// Returns the first unused link, so that the extra links of a burst reach their idle timeout.
     fn unused(&self, owner: &Owner) -> Option<Connection> {
         let mut kept = self.kept();
         let link = kept.get_mut(owner)?.iter_mut().find(|it| it.connection.is_unused())?;

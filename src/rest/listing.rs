@@ -36,7 +36,7 @@ async fn brokers(caller: Caller, uri: Uri, headers: HeaderMap) -> Listed {
     Ok(answer(&headers, &json!({ "brokers": ids })))
 }
 
-/// Internal topics are left out, as by Confluent's proxy.
+/// Lists the topics. Internal topics are left out, as in Confluent's proxy.
 async fn topics(caller: Caller, uri: Uri, headers: HeaderMap) -> Listed {
     let cluster = client(&caller, &uri).await?.metadata(None).await?;
     let names = cluster.topics.into_iter().map(|it| it.name);
@@ -44,7 +44,7 @@ async fn topics(caller: Caller, uri: Uri, headers: HeaderMap) -> Listed {
     Ok(answer(&headers, &Value::from_iter(names.filter(is_shown))))
 }
 
-/// A producer may lack the right DescribeConfigs; it gets the topic without its configs.
+/// Describes a topic. A caller without the right DescribeConfigs gets no configs.
 async fn topic(
     caller: Caller,
     place: Place,
@@ -73,7 +73,7 @@ async fn topic(
     Ok(answer(&headers, &json!({ "name": name, "configs": configs, "partitions": partitions })))
 }
 
-/// All of them, or the one that the path names.
+/// Describes all partitions of a topic, or the one that the path names.
 async fn partitions(caller: Caller, place: Place, uri: Uri, headers: HeaderMap) -> Listed {
     let found = find(&client(&caller, &uri).await?, &place).await?;
     let body = match (place.partition, found.as_slice()) {
@@ -93,13 +93,13 @@ async fn offsets(caller: Caller, place: Place, uri: Uri, headers: HeaderMap) -> 
     Ok(answer(&headers, &json!({ "beginning_offset": beginning, "end_offset": end })))
 }
 
-/// For a route without parameters.
+/// Returns the caller's Kafka client, after checking that the request has no query parameters.
 async fn client(caller: &Caller, uri: &Uri) -> Result<Client, RestError> {
     Query::parse(uri.query(), &[])?;
     caller.client().await
 }
 
-/// The partitions that a path names.
+/// Looks up the partitions that the request's path names.
 async fn find(client: &Client, place: &Place) -> Result<Vec<Partition>, RestError> {
     let name = place.topic.as_str();
     let mut found = find_topic(client, name).await?.partitions;
@@ -123,7 +123,7 @@ fn describe(partition: &Partition) -> Value {
     json!({ "partition": partition.index, "leader": partition.leader, "replicas": replicas })
 }
 
-/// In Confluent's type, unless the client asks for plain JSON instead.
+/// Builds a response with Confluent's media type, unless the client asks for plain JSON.
 fn answer(headers: &HeaderMap, body: &Value) -> Response {
     let accepted = headers.get(ACCEPT).and_then(|it| it.to_str().ok()).unwrap_or_default();
     let kind = match accepted.contains("application/json") && !accepted.contains("vnd.kafka") {

@@ -1,7 +1,8 @@
-//! Who sends a request: the users of a listener's SASL mechanisms by Basic, its tokens by Bearer.
+//! Authenticates requests against a listener's SASL mechanisms: passwords by HTTP Basic, and tokens
+//! by Bearer.
 //!
-//! Every request brings its credentials, and hashing a SCRAM password takes milliseconds. So a
-//! login is remembered together with what proved it, and counts only while that is still so.
+//! Every request carries its credentials, and hashing a SCRAM password takes milliseconds. So
+//! logins are cached. A cached login is valid until its password changes or its token expires.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -25,23 +26,23 @@ use crate::security::scram::{self, Scram};
 use crate::security::{quoted, unix_seconds};
 use crate::server::in_process::InProcess;
 
-/// Beyond it all are forgotten, and proved again.
+/// The capacity of the login cache. A full cache is cleared.
 const LOGINS_KEPT_MAX: usize = 4096;
 
-/// A token is verified again after so long, since its key may have been withdrawn.
+/// The time after which a cached token is verified again, since its key may have been withdrawn.
 const TOKEN_KEPT: Duration = Duration::from_secs(10);
 
-/// How long a login waits for the others to be verified.
+/// The longest time that a login waits in the queue for verification.
 const QUEUE_WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// Who a client is, and by what.
+/// An authenticated principal, and the proof that its validity depends on.
 pub(super) struct Login {
     pub principal: Arc<str>,
     proof: Proof,
 }
 
 enum Proof {
-    /// A certificate, a password of PLAIN, or nothing: what can't change while the server runs.
+    /// A proof that can't change while the server runs: a certificate, a PLAIN password, or none.
     Lasting,
     Scram(ScramRecord),
     Token {
@@ -55,33 +56,36 @@ enum Credentials {
     Token(String),
 }
 
-/// What a caller shows to other brokers: its own credentials, and never this broker's.
+/// The credentials with which the port logs in at other brokers. They are the caller's, never this
+/// broker's.
 #[derive(Clone)]
 pub(super) struct Identity {
     pub security: Security,
-    /// Equal for equal credentials.
+    /// A keyed hash of the credentials, by which links are pooled.
     pub digest: Vec<u8>,
 }
 
-/// The logins of the port.
+/// Verifies credentials and caches the successful logins.
 pub(super) struct Logins {
     broker: InProcess,
-    /// Random, so that what is kept in memory is of no use for guessing passwords elsewhere.
+    /// The key for hashing credentials. It is random, so that the cached hashes are of no use for
+    /// guessing passwords elsewhere.
     key: hmac::Key,
     kept: Mutex<HashMap<Vec<u8>, Arc<Login>>>,
-    /// One at a time: a flood of guesses takes one thread, and delays nobody who is logged in.
+    /// Lets one password be verified at a time. A flood of guesses then takes one thread, and
+    /// delays nobody who is logged in.
     passwords: Arc<Semaphore>,
     tokens: Arc<Semaphore>,
     complaints: Mutex<Complaints>,
 }
 
 impl Login {
-    /// Of a client that needs no credentials.
+    /// Creates a login that never expires, for a client that needs no credentials.
     pub fn lasting(principal: &str) -> Arc<Login> {
         Arc::new(Login { principal: principal.into(), proof: Proof::Lasting })
     }
 
-    /// Whether its password is still the user's, and its token has not expired.
+    /// Whether the login is still valid: its password is unchanged, or its token has not expired.
     pub fn holds(&self, broker: &InProcess) -> bool {
         match &self.proof {
             Proof::Lasting => true,
@@ -93,7 +97,7 @@ impl Login {
         }
     }
 
-    /// The same as a refusal.
+    /// Fails with 401 if the login is no longer valid.
     pub fn check(&self, broker: &InProcess) -> Result<(), RestError> {
         let ended = || RestError::unauthorized("the password has changed, or the token expired");
         self.holds(broker).then_some(()).ok_or_else(ended)
@@ -112,7 +116,7 @@ impl Logins {
         }
     }
 
-    /// Whether requests need credentials. If not, those that come are not looked at.
+    /// Whether requests need credentials. If not, `Authorization` is ignored.
     pub fn are_demanded(&self) -> bool {
         !self.broker.listener().mechanisms.is_empty()
     }
@@ -124,7 +128,7 @@ impl Logins {
         basic.into_iter().chain(bearer).map(HeaderValue::from_static)
     }
 
-    /// Who the request's `Authorization` proves its sender to be.
+    /// Authenticates a request by its `Authorization` header.
     pub async fn prove(
         &self,
         headers: &HeaderMap,
@@ -164,8 +168,8 @@ impl Logins {
         Err(RestError::unauthorized(format!("the login failed: invalid {what}")))
     }
 
-    /// What the sender of a request that was admitted as `login` shows to other brokers. `None` for
-    /// the subject of a certificate, whose key only the client has.
+    /// Returns the credentials for other brokers of a request that was admitted as `login`. A login
+    /// by client certificate has none, because only the client has the private key.
     pub fn identity(&self, login: &Login, headers: &HeaderMap, tls: &Security) -> Option<Identity> {
         if !self.are_demanded() {
             let anonymous = Identity { security: tls.clone(), digest: Vec::new() };
@@ -187,7 +191,7 @@ impl Logins {
         hmac::sign(&self.key, offered.as_bytes()).as_ref().to_vec()
     }
 
-    /// Logs a warning, unless there are too many a second.
+    /// Logs a warning, subject to a rate limit.
     pub fn complain(&self, line: impl FnOnce() -> String) {
         self.complaints.lock().unwrap_or_else(PoisonError::into_inner).write(Instant::now(), line);
     }
@@ -240,7 +244,8 @@ fn credentials(offered: &HeaderValue) -> Option<Credentials> {
     Some(Credentials::Password { user: user.to_owned(), password: password.to_owned() })
 }
 
-/// Asks each mechanism of the listener; the error is for the log. Takes milliseconds.
+/// Tries the credentials with each mechanism of the listener, which takes milliseconds. The error
+/// text is for the log.
 fn verify(broker: &InProcess, offered: &Credentials, peer: SocketAddr) -> Result<Login, String> {
     for enabled in &broker.listener().mechanisms {
         let proved = match (offered, &enabled.verifier) {
@@ -278,7 +283,8 @@ fn verify(broker: &InProcess, offered: &Credentials, peer: SocketAddr) -> Result
     })
 }
 
-/// The password of an unknown user is hashed too, so that the time doesn't tell who exists.
+/// Returns the user's SCRAM record if the password matches. The password of an unknown user is
+/// hashed too, so that the response time doesn't reveal which users exist.
 fn matching_record(
     broker: &InProcess,
     scram: Scram,

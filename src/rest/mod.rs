@@ -1,9 +1,9 @@
-//! The REST port: records in and out over HTTP.
+//! The REST port, which writes and reads records over HTTP.
 //!
-//! It is a client of the broker. A request becomes Kafka requests on a connection inside the
-//! process, as its principal and from its address, so validation, ACLs, quotas and durability are
-//! those of the Kafka port. In a cluster it also logs in at other brokers, as the caller. It runs
-//! on threads of its own, never on a shard's.
+//! The port is a client of the broker. An HTTP request becomes Kafka requests on a connection
+//! inside the process, with the caller's principal and address. So validation, ACLs, quotas and
+//! durability are those of the Kafka port. In a cluster the port also logs in at other brokers, as
+//! the caller. It runs on threads of its own, never on a shard's.
 //!
 //! ```text
 //! port -> connection -> admission (browser, login) -> a route -> Caller -> links -> a shard
@@ -67,10 +67,10 @@ GET  /topics                the names of the topics
 GET  /openapi.json          all routes and parameters
 ";
 
-/// `tests/clients/over_http/contract.py` holds the routes to this file.
+/// The OpenAPI description of the port. A contract test checks the routes against it.
 const OPENAPI: &str = include_str!("openapi.json");
 
-/// The fallbacks apply to the routes above them.
+/// Builds the router. A fallback applies only to the routes that were added before it.
 fn router(gateway: Gateway) -> Router {
     Router::new()
         .route("/", get(INDEX))
@@ -88,7 +88,7 @@ async fn no_route(uri: Uri) -> RestError {
     RestError::new(StatusCode::NOT_FOUND, 404, message)
 }
 
-/// The router adds the header `Allow`.
+/// Responds with 405. The router adds the `Allow` header.
 async fn wrong_method(method: Method, uri: Uri) -> RestError {
     let message = format!("{} does not take {method}; GET / lists the routes", uri.path());
     RestError::new(StatusCode::METHOD_NOT_ALLOWED, 405, message)

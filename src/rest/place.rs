@@ -1,4 +1,4 @@
-//! The topic and the partition that a path names.
+//! Extracts the topic and the partition from a request's path.
 
 use std::collections::HashMap;
 
@@ -13,7 +13,7 @@ use crate::format::names::TopicName;
 use crate::security::quoted;
 use crate::wire::error::ErrorCode;
 
-/// `{topic}` and, if the route has it, `{partition}`; an extractor.
+/// An axum extractor for `{topic}` and, if the route has it, `{partition}`.
 pub struct Place {
     pub topic: TopicName,
     pub partition: Option<i32>,
@@ -38,7 +38,7 @@ impl FromRequestParts<Gateway> for Place {
     }
 }
 
-/// The topic, if it exists and the caller may know.
+/// Returns a topic's metadata. Fails if the topic is missing or the caller may not describe it.
 pub async fn find_topic(client: &Client, name: &str) -> Result<Topic, RestError> {
     let found = client.metadata(Some(&[name])).await?.topics.pop();
     let unknown = ErrorCode::UnknownTopicOrPartition.to_wire();

@@ -1,4 +1,4 @@
-//! The port's thread: it accepts, bounds the number and the waits of connections, and stops.
+//! The port's thread, which accepts connections, enforces their limit and timeouts, and shuts down.
 
 use std::io;
 use std::net::SocketAddr;
@@ -29,20 +29,20 @@ use crate::units::ByteCount;
 const SWEEP_EVERY: Duration = Duration::from_millis(500);
 const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(100);
 
-/// How often a stop looks whether the requests in progress have their responses.
+/// The interval at which a shutdown checks whether requests are still in progress.
 const STOP_LOOK_EVERY: Duration = Duration::from_millis(2);
 
-/// Connections beyond the limit that are told 503; further ones are just closed.
+/// The number of connections above the limit that get a 503. Further ones are just closed.
 const REFUSED_CONNECTIONS_MAX: usize = 128;
 
-/// A connection gives way to a new one only after so long without a request, so that those that
-/// have just come don't close one another.
+/// The least idle time before a connection is closed to make room for a new one. Without it, new
+/// connections would evict one another.
 const IDLE_BEFORE_EVICTION: Duration = Duration::from_secs(1);
 
-/// One verifies passwords, and one tokens.
+/// The threads that verify logins: one for passwords and one for tokens.
 const LOGIN_THREADS: usize = 2;
 
-/// The port while it is served. Dropping it ends the thread, too.
+/// A handle to the running REST port. Dropping it also ends the port's thread.
 pub struct RestPort {
     stage: watch::Sender<Stage>,
     in_progress: Arc<AtomicUsize>,
@@ -50,11 +50,11 @@ pub struct RestPort {
 }
 
 impl RestPort {
-    /// Serves at these sockets; 503 until [`RestPort::say_ready`]. A cluster's member gives the TLS
-    /// towards other brokers.
+    /// Starts serving on `sockets`. Requests get a 503 until [`RestPort::say_ready`]. In a cluster,
+    /// `to_brokers` has the TLS settings for other brokers.
     ///
     /// # Errors
-    /// No thread or no descriptor is left.
+    /// The process is out of threads or file descriptors.
     pub fn start(
         sockets: Bound,
         broker: InProcess,
@@ -81,7 +81,7 @@ impl RestPort {
         Ok(RestPort { stage, in_progress, thread })
     }
 
-    /// Requests are served from here on.
+    /// Tells the port that the broker has started, so that requests are served.
     pub fn say_ready(&self) {
         self.stage.send_replace(Stage::Serving);
     }
@@ -96,7 +96,7 @@ impl RestPort {
         }
     }
 
-    /// Waits until the last responses have left, or their time is over.
+    /// Stops the port, and waits until the last responses are sent or the grace period is over.
     pub fn stop(self) {
         self.drain();
         if self.thread.join().is_err() {
@@ -126,7 +126,7 @@ struct Open {
     task: AbortHandle,
     activity: Activity,
     peer: SocketAddr,
-    /// Whether it is beyond the limit, and only told so.
+    /// Whether the connection is above the limit, and only gets a 503.
     is_refused: bool,
 }
 
@@ -179,7 +179,7 @@ impl Connections {
         self.open.push(Open { task, activity, peer, is_refused });
     }
 
-    /// Closes the connection that has been without a request the longest, if there is one.
+    /// Closes the connection that has been idle the longest. Returns `false` if none qualifies.
     fn evict(&mut self) -> bool {
         let counted = self.open.iter().enumerate().filter(|it| !it.1.is_refused);
         let idle = counted.filter_map(|(at, it)| Some((it.activity.state().idle_since()?, at)));

@@ -1,8 +1,8 @@
-//! The idempotent producers as which the port writes in a cluster, so that it can send a batch
-//! again after a change of leader without storing it twice.
+//! A pool of idempotent producers for writes in a cluster. They let the port resend a batch after a
+//! leader change without storing it twice.
 //!
-//! A write borrows one for itself. Partitions remember every producer id for a day, so the ids are
-//! used again: there are as many as there have been writes at a time.
+//! Each write request borrows one producer. Partitions remember every producer id for a day, so the
+//! ids are reused: their number is the peak number of concurrent writes.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -13,16 +13,17 @@ use crate::format::batch::{self, BatchHeader};
 use crate::format::names::TopicName;
 use crate::units::{ProducerEpoch, Sequence};
 
-/// Partitions whose sequence numbers an idle producer keeps; beyond that it begins a new epoch.
+/// The most partitions whose sequence numbers an idle producer keeps. With more, it starts a new
+/// epoch.
 const SEQUENCES_KEPT_MAX: usize = 128;
 
 /// How long a write waits for a producer id, which may have to come from a controller.
 const ID_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// After a wait in vain, writes do without a new id for so long.
+/// The backoff after a failed request for a producer id. Meanwhile writes get no new id.
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);
 
-/// The producers that no write has; at most one for each connection.
+/// The pool of idle producers. It holds at most one for each HTTP connection.
 #[derive(Default)]
 pub(super) struct Producers(Mutex<Pool>);
 
@@ -39,7 +40,8 @@ pub(super) struct Producer {
 }
 
 impl Producers {
-    /// An idle producer, or one with the id that `new_id` brings. `None` if there is no id in time.
+    /// Takes an idle producer, or creates one with the id from `new_id`. Returns `None` if no id
+    /// arrives in time.
     pub async fn take(
         &self,
         new_id: impl Future<Output = Option<ProducerIdentity>>,
@@ -54,8 +56,9 @@ impl Producers {
         Some(Producer { identity: identity?, sequences: HashMap::new() })
     }
 
-    /// Takes a producer back. Unless all its batches were acknowledged, its sequence numbers are
-    /// unknown. A new epoch then begins them anew, and fences batches that are still on their way.
+    /// Returns a producer to the pool. Unless all its batches were acknowledged, its sequence
+    /// numbers are unknown. A new epoch then resets them, and fences batches that are still in
+    /// flight.
     pub fn give_back(&self, mut producer: Producer, is_acknowledged: bool) {
         if !is_acknowledged || SEQUENCES_KEPT_MAX < producer.sequences.len() {
             let Some(epoch) = producer.identity.epoch.0.checked_add(1) else { return };
@@ -71,7 +74,7 @@ impl Producers {
 }
 
 impl Producer {
-    /// Makes an encoded batch this producer's next one for the partition.
+    /// Writes the producer id, the epoch and the partition's next sequence number into a batch.
     pub fn stamp(&mut self, topic: &TopicName, partition: i32, bytes: &mut [u8]) {
         let next = self.sequences.entry((topic.clone(), partition)).or_insert(Sequence(0));
         let header = BatchHeader {

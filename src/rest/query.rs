@@ -1,4 +1,4 @@
-//! The parameters after the `?`. One that is misspelt is refused, never passed over.
+//! Parses a URL's query string. An unknown parameter is an error, so that no typo is ignored.
 
 use std::fmt::Display;
 use std::str::FromStr;
@@ -6,20 +6,21 @@ use std::str::FromStr;
 use super::error::RestError;
 use crate::security::quoted;
 
-/// Parameters by name. In names `-` and `_` are alike.
+/// The query parameters of a request. In their names, `-` and `_` are equivalent.
 #[derive(Debug, Default)]
 pub struct Query(Vec<(String, String)>);
 
 impl Query {
-    /// Reads a query whose parameters are among the `known`, each at most once.
+    /// Parses a query string in which each of the `known` parameters may occur once.
     ///
     /// # Errors
-    /// 400 with the parameter's name.
+    /// 400 for an unknown or repeated parameter, or for a query that is not UTF-8.
     pub fn parse<'a>(raw: impl Into<Option<&'a str>>, known: &[&str]) -> Result<Query, RestError> {
         Query::parse_repeating(raw, known, &[])
     }
 
-    /// The same with further parameters that may come any number of times.
+    /// Parses a query string in which the `known` parameters may occur once, and the `repeating`
+    /// ones any number of times.
     ///
     /// # Errors
     /// As [`Query::parse`].
@@ -56,16 +57,16 @@ impl Query {
         self.0.iter().filter(move |it| is_alike(&it.0, name)).map(|it| it.1.as_str())
     }
 
-    /// The value as a `T`.
+    /// Parses the value of a parameter, if the query has it.
     ///
     /// # Errors
-    /// 400 if it is none.
+    /// 400 if the value is not a valid `T`.
     pub fn parsed<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Option<T>, RestError> {
         let parse = |value: &str| value.parse::<T>().map_err(|why| invalid(name, value, why));
         self.get(name).map(parse).transpose()
     }
 
-    /// Whether a switch is on, as it is by its name alone.
+    /// Reads a boolean parameter. A name without a value means true, and a missing name false.
     ///
     /// # Errors
     /// 400 for a value that is neither true nor false.

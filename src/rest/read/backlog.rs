@@ -1,7 +1,7 @@
-//! Batches that were fetched, turned into pieces of the answer.
+//! Turns fetched batches into *pieces*: the chunks in which a response body is produced.
 //!
-//! The cursors move only over what is in a piece or is not wanted. So the backlog can be dropped at
-//! any time and fetched again, and a step that fails can be repeated.
+//! A cursor moves only past records that are in a piece or are filtered out. So the backlog can be
+//! dropped at any time and fetched again, and a step that fails can be repeated.
 
 use std::collections::VecDeque;
 
@@ -23,15 +23,15 @@ use crate::units::byte_count;
 
 /// A piece ends with the record that takes it to this size.
 const PIECE_BYTES: usize = 128 << 10;
-/// Bytes of batches after which a piece ends however small it is, so that others get the thread.
+/// The most bytes of batches that are decoded for one piece, so that other requests get the thread.
 const WORK_BYTES: usize = 1 << 20;
 /// The first guess at a batch's decompressed size is this many times its size; each further guess
 /// is this many times the one before.
 const GUESS_FACTOR: usize = 8;
-/// An old message is in memory decompressed, taken apart and in format 2 at once.
+/// The copies of a legacy message set that exist at once: decompressed, parsed and in format 2.
 const OLD_COPIES: usize = 4;
 
-/// What stays the same for all pieces of an answer.
+/// The values that stay the same throughout one read request.
 #[derive(Clone)]
 pub struct Context {
     pub gateway: Gateway,
@@ -41,7 +41,7 @@ pub struct Context {
 }
 
 impl Context {
-    /// The caller's client, which reaches every leader.
+    /// Returns the caller's Kafka client. Fails if the client could not log in at every leader.
     pub async fn client(&self) -> Result<Client, RestError> {
         self.caller.check_reach()?;
         self.caller.client().await
@@ -51,23 +51,23 @@ impl Context {
 #[derive(Default)]
 pub struct Backlog {
     parts: VecDeque<Part>,
-    /// The batch of the first part that is being read.
+    /// The batch that is being read. It belongs to the first part.
     open: Option<Open>,
-    /// As large as the answer that the parts lie in.
+    /// The reservation for the Fetch response that the parts point into.
     _held: Option<Reservation>,
 }
 
 /// The batches of one partition.
 struct Part {
-    /// Among the cursors.
+    /// The partition's index among the cursors.
     place: usize,
     aborted: Aborted,
     records: Bytes,
 }
 
-/// The records of a batch that were not looked at yet.
+/// The unread records of a batch, decompressed.
 struct Open {
-    /// Its count of records is of those in `payload`.
+    /// The batch's header, with `record_count` reduced to the records left in `payload`.
     header: BatchHeader,
     payload: Bytes,
     _held: Option<Reservation>,
@@ -87,7 +87,8 @@ impl Backlog {
         self.parts.is_empty()
     }
 
-    /// The next piece, which may be empty. What stands before a fault is sent before it is told.
+    /// Renders the next piece, which may be empty. If records precede an error, they are returned
+    /// first, and the next call meets the error again.
     pub fn piece(
         &mut self,
         context: &Context,
@@ -129,7 +130,8 @@ impl Backlog {
 }
 
 impl Part {
-    /// Takes the next batch; nothing when it has no records to show.
+    /// Checks and decompresses the next batch. Returns `None` for a control batch, an aborted
+    /// batch, or the end of the part.
     fn open_next(
         &mut self,
         context: &Context,

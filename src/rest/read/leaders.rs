@@ -1,7 +1,7 @@
-//! A reader's fetches in a cluster: at most one at each leader, and the first answer counts.
+//! Runs a reader's fetches in a cluster, at most one per leader, and returns the first response.
 //!
-//! The others stay under way for the next call. No cursor of theirs moves meanwhile, since only an
-//! answer moves one.
+//! The other fetches stay in flight for the next call. Their offsets stay valid, because only a
+//! partition's own response moves its cursor.
 
 use std::collections::{BTreeMap, HashSet};
 use std::task::Poll;
@@ -14,12 +14,12 @@ use crate::client::{
     Client, ClientError, Connection, FetchFrom, FetchLimits, Fetched, decode_fetched, encode_fetch,
 };
 
-/// How long after its wait an answer is overdue, and the leaders are looked up again.
+/// The time beyond a fetch's maximum wait after which the leaders are looked up again.
 const GRACE: Duration = Duration::from_secs(3);
 
 type Answer = Result<Vec<Fetched>, ClientError>;
 
-/// The fetches that are under way.
+/// A reader's fetches in flight.
 #[derive(Default)]
 pub struct Leaders {
     fetches: Vec<Fetch>,
@@ -32,8 +32,8 @@ struct Fetch {
 }
 
 impl Leaders {
-    /// The next answer about any of these partitions; empty if none came in time. With `is_large`
-    /// only one leader is asked, since memory is reserved for one answer.
+    /// Returns the next response for any of these partitions, or an empty one after a timeout. With
+    /// `is_large` only one leader is asked, since memory is reserved for one response.
     pub async fn fetch(
         &mut self,
         client: &Client,
@@ -59,8 +59,8 @@ impl Leaders {
         })
     }
 
-    /// The leaders without a fetch, in the order of their first partitions. Drops the fetches whose
-    /// partitions have another leader by now.
+    /// Groups the partitions by leader, in order, and leaves out leaders with a fetch in flight.
+    /// Drops the fetches whose partitions have changed their leader.
     async fn idle(
         &mut self,
         client: &Client,
@@ -87,7 +87,7 @@ impl Leaders {
         Ok(idle)
     }
 
-    /// Of the fetch that has been under way the longest, if several are answered.
+    /// Waits for any fetch's response. If several are ready, the oldest fetch wins.
     fn first_answer(&mut self) -> impl Future<Output = Answer> {
         std::future::poll_fn(move |context| {
             for at in 0..self.fetches.len() {

@@ -1,11 +1,11 @@
-//! Records out: streams of a topic or a partition, and Redpanda's stateless read.
+//! Reads records over HTTP: streams of a topic or a partition, and Redpanda's stateless read.
 //!
 //! ```text
 //! request -> start (offsets) -> reader (fetches) -> backlog (pieces) -> stream or stateless
 //! ```
 //!
-//! Whatever is wrong at the start is answered with a status. A stream never skips a record that it
-//! was to send, and never ends early without saying so.
+//! An error before the response begins is reported by its HTTP status. A stream never skips a
+//! requested record, and never ends early without telling the client.
 
 mod refusal;
 
@@ -101,8 +101,8 @@ async fn streamed(context: Context, wanted: &Wanted) -> Result<Response, RestErr
     }
 }
 
-/// The answer to a request for events that meets a passing fault before its route, as during a
-/// restart. EventSource would not come back after a 503.
+/// Turns a transient error in the admission of a request for server-sent events, as during a
+/// restart, into an error event. EventSource would not reconnect after a 503.
 pub(super) fn put_off(headers: &HeaderMap, error: &RestError) -> Option<Response> {
     let wanted = request::shape(&Query::default(), headers, |_| true).ok().flatten();
     (wanted == Some(Shape::Events) && refusal::may_pass(error))

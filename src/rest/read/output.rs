@@ -1,4 +1,4 @@
-//! A piece of an answer, counted among the port's bytes in flight until the socket has it.
+//! The buffer for a piece of a response. It counts against the memory budget until it is sent.
 
 use std::io::{self, Write};
 
@@ -11,9 +11,9 @@ const CAPACITY_MIN: usize = 1 << 10;
 
 pub struct Output {
     bytes: Vec<u8>,
-    /// As large as the capacity of `bytes`.
+    /// The reservation for the capacity of `bytes`.
     held: Reservation,
-    /// Why the last write failed.
+    /// The error of the last failed write.
     refusal: Option<RestError>,
 }
 
@@ -26,7 +26,7 @@ impl Output {
         self.bytes.len()
     }
 
-    /// Adds all that `write` writes, or nothing.
+    /// Appends the output of `write`. If memory runs out, the partial output is removed.
     pub fn add(
         &mut self,
         write: impl FnOnce(&mut Output) -> io::Result<()>,

@@ -1,6 +1,6 @@
-//! How far a reader has come, and the same as the id of a server-sent event.
+//! A reader's position in a topic, and its encoding as the id of a server-sent event.
 //!
-//! An id is URL-safe base64 of these, the numbers as varints:
+//! An id is the URL-safe base64 of these fields, with the numbers as varints:
 //!
 //! ```text
 //! topic id           16 bytes
@@ -16,16 +16,17 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 
 use crate::format::varint;
 
-/// Partitions of one stream of events. Each id names them all, and comes back in a header.
+/// The most partitions in a stream of events. An id has an offset for each, and must fit in a
+/// header.
 pub const EVENT_PARTITIONS_MAX: usize = 2_048;
 
-/// Where reading one partition stands.
+/// A reader's position in one partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Cursor {
     pub partition: i32,
     /// Every record before this offset was sent or is not wanted.
     pub next: i64,
-    /// The first offset that is not wanted; `i64::MAX` for a follower.
+    /// The offset at which reading stops; `i64::MAX` if the stream has no end.
     pub end: i64,
 }
 
@@ -35,20 +36,20 @@ impl Cursor {
     }
 }
 
-/// Where reading a topic stands.
+/// A reader's positions in a topic, with its filters and its remaining limit.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Progress {
-    /// Tells the topic from a later one of the same name.
+    /// The id that distinguishes the topic from a later one of the same name.
     pub topic_id: [u8; 16],
-    /// The only partition that is read.
+    /// The partition to read, or `None` for all.
     pub partition: Option<i32>,
     /// Records before this time are left out.
     pub since: Option<i64>,
     /// Records of this time or later are left out.
     pub before: Option<i64>,
-    /// Records that may still be sent.
+    /// The number of records that may still be sent.
     pub left: u64,
-    /// That of `partition`, or one for each partition from 0 on.
+    /// The cursor of `partition`, or one cursor for each partition from 0 on.
     pub cursors: Vec<Cursor>,
 }
 
@@ -62,12 +63,12 @@ impl Progress {
             && self.before.is_none_or(|before| time < before)
     }
 
-    /// The place of a partition among the cursors.
+    /// The index of a partition's cursor.
     pub fn place(&self, partition: i32) -> Option<usize> {
         self.cursors.binary_search_by_key(&partition, |it| it.partition).ok()
     }
 
-    /// The id of an event.
+    /// Encodes the progress as an event id. `is_last` marks the event that ends a stream.
     pub fn id(&self, is_last: bool) -> String {
         let mut bytes = self.topic_id.to_vec();
         let count = i64::try_from(self.cursors.len()).expect("partitions have 31 bits");
@@ -83,7 +84,8 @@ impl Progress {
         BASE64_URL_SAFE_NO_PAD.encode(bytes)
     }
 
-    /// What an id says, and whether it ended its stream. It has no ends and no limit.
+    /// Decodes an event id into the progress and its `is_last` flag. An id stores no end offsets
+    /// and no limit.
     pub fn of_id(id: &[u8]) -> Option<(Progress, bool)> {
         let bytes = BASE64_URL_SAFE_NO_PAD.decode(id).ok()?;
         let (topic_id, mut rest) = bytes.split_first_chunk::<16>()?;

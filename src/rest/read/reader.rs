@@ -1,7 +1,7 @@
-//! Fetches a topic's partitions for one answer, one request at a time at each leader.
+//! Fetches the records for one HTTP response, with one Fetch at a time per leader.
 //!
-//! A reader at the end of the log holds no memory while it waits, and asks for little. One that
-//! lags reserves a large answer first and doesn't wait.
+//! A reader at the end of the log long-polls for a small response and reserves no memory. A lagging
+//! reader first reserves memory for a large response, and fetches without waiting.
 
 use std::mem;
 use std::time::Duration;
@@ -18,20 +18,20 @@ use crate::rest::error::RestError;
 use crate::rest::place::find_topic;
 use crate::wire::error::ErrorCode;
 
-/// Bytes that a fetch asks for without a reservation, but for a first batch that is larger.
+/// The size limit of a fetch without a reservation. The first batch may exceed it.
 const WAITING_BYTES_MAX: usize = 32 << 10;
-/// Bytes that a stream's fetch asks for while it lags.
+/// The size limit of a lagging stream's fetch.
 const LAGGING_BYTES_MAX: usize = 1 << 20;
-/// One fetch takes at most this part of the port's bytes in flight.
+/// One fetch takes at most `1 / SHARES` of the memory budget.
 pub const SHARES: usize = 8;
 
-/// How records are fetched.
+/// The settings of a reader's fetches.
 #[derive(Clone, Copy, Debug)]
 pub struct Fetching {
     pub isolation: Isolation,
-    /// Bytes of one fetch, but for a first batch that is larger.
+    /// The size limit of one fetch. The first batch may exceed it.
     pub bytes_max: usize,
-    /// Where partitions end that are added meanwhile; they aren't read without it.
+    /// The end offset for partitions that are added during the read. With `None` they aren't read.
     pub added_end: Option<i64>,
 }
 
@@ -44,16 +44,18 @@ impl Fetching {
 pub struct Reader {
     context: Context,
     client: Client,
-    /// In a cluster.
+    /// The fetches in flight; `None` in standalone mode.
     leaders: Option<Leaders>,
     fetching: Fetching,
     progress: Progress,
     backlog: Backlog,
     /// Bytes to reserve before the next fetch; 0 at the end of the log.
     expected: usize,
-    /// The size of the batch that found no memory last time; no fetch can be smaller.
+    /// The size of the first batch in the last response, if there was no memory for that response.
+    /// No fetch can return less.
     least: usize,
-    /// The place of the partition that the next fetch names first, so that none is starved.
+    /// The index of the cursor that the next fetch names first. It rotates, so no partition
+    /// starves.
     first: usize,
 }
 
@@ -82,8 +84,8 @@ impl Reader {
         &self.progress
     }
 
-    /// How long a fault that may pass is tried again. A leader that has died is replaced only
-    /// after its session with the controller has run out.
+    /// The time for which transient errors are retried. It is longer in a cluster, where a dead
+    /// leader is replaced only after its session with the controller has expired.
     pub fn patience(&self) -> Duration {
         Duration::from_secs(if self.leaders.is_some() { 30 } else { 10 })
     }
@@ -92,14 +94,15 @@ impl Reader {
         !self.backlog.is_empty()
     }
 
-    /// Frees what was fetched; it will be fetched again.
+    /// Frees the fetched batches and cancels the fetches in flight. Their records are fetched
+    /// again.
     pub fn release(&mut self) {
         self.backlog = Backlog::default();
         self.leaders.iter_mut().for_each(|it| *it = Leaders::default());
     }
 
-    /// The next piece of the answer; empty when no wanted record came within `wait`. After an error
-    /// it may be called again, but not after it was cancelled.
+    /// Returns the next piece of the response, which is empty if no requested record came within
+    /// `wait`. The reader stays usable after an error, but not after this call is cancelled.
     pub async fn piece(&mut self, wait: Duration) -> Result<Bytes, RestError> {
         if !self.has_backlog() {
             self.fetch(wait).await?;
@@ -116,7 +119,8 @@ impl Reader {
         piece
     }
 
-    /// Fetches once. The broker is asked even if nothing is left to read: it checks the rights.
+    /// Fills the backlog with one fetch. The fetch is sent even if nothing is left to read, so that
+    /// the broker checks the ACLs.
     pub async fn fetch(&mut self, wait: Duration) -> Result<(), RestError> {
         // Readers get on with small fetches too; a writer needs room for its whole body.
         if self.context.gateway.is_short_of_memory() {
@@ -177,7 +181,7 @@ impl Reader {
         Ok(fetched.inspect_err(|_| self.client.forget_leaders())?)
     }
 
-    /// Whether the partition has more to read than came.
+    /// Whether the partition has more records to read after those in this response.
     fn lags_after(&self, one: &Fetched) -> bool {
         let Some(place) = self.progress.place(one.partition) else { return false };
         let cursor = self.progress.cursors[place];
@@ -190,7 +194,7 @@ impl Reader {
         last.map_or(cursor.next, |it| it.saturating_add(1)) < end.min(cursor.end)
     }
 
-    /// Fails unless the topic is still the same, and takes in its new partitions.
+    /// Fails if the topic was deleted or recreated, and adds cursors for its new partitions.
     async fn check_topic(&mut self) -> Result<(), RestError> {
         let topic = find_topic(&self.client, &self.context.topic).await?;
         if topic.id.0 != self.progress.topic_id {
@@ -223,7 +227,7 @@ impl Reader {
     }
 }
 
-/// Fails if an answer of this shape can't have so many partitions.
+/// Fails if a response in this format can't cover that many partitions.
 pub fn check_count(shape: Shape, partitions: usize) -> Result<(), RestError> {
     if shape == Shape::Events && EVENT_PARTITIONS_MAX < partitions {
         return Err(refusal::bad(format!(

@@ -1,4 +1,4 @@
-//! Why a read is refused or ends early.
+//! The errors with which a read is refused or ends early.
 
 use std::fmt::Display;
 
@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use super::progress::Cursor;
 use crate::rest::error::RestError;
 
-/// Redpanda's code for a bad request, an offset out of range included.
+/// 400 with Redpanda's code for a bad request, which includes an offset out of range.
 pub fn bad(message: impl Into<String>) -> RestError {
     RestError::new(StatusCode::BAD_REQUEST, 40002, message)
 }
@@ -23,7 +23,7 @@ pub fn not_acceptable() -> RestError {
     RestError::new(StatusCode::NOT_ACCEPTABLE, 40601, message)
 }
 
-/// Redpanda's code, and the status that it derives from it.
+/// The error for a key or value that is not JSON. Code and status (408) are Redpanda's.
 pub fn not_json(part: &str, offset: i64) -> RestError {
     let message = format!(
         "the {part} at offset {offset} is not JSON; accept application/vnd.kafka.binary.v2+json"
@@ -31,7 +31,7 @@ pub fn not_json(part: &str, offset: i64) -> RestError {
     RestError::new(StatusCode::REQUEST_TIMEOUT, 40801, message)
 }
 
-/// What the reader was to get next no longer exists.
+/// 410: the reader's next records no longer exist.
 pub fn gone(message: String) -> RestError {
     RestError::new(StatusCode::GONE, 41001, message)
 }
@@ -40,14 +40,14 @@ pub fn replaced(topic: &str) -> RestError {
     gone(format!("topic {topic:?} was deleted and created again, or the id is of another topic"))
 }
 
-/// The batch at the cursor can't be shown; `last` is its last offset.
+/// 500: the batch at the cursor can't be decoded. `last` is the batch's last offset.
 pub fn unreadable(cursor: Cursor, last: i64, why: &dyn Display) -> RestError {
     let Cursor { partition, next, .. } = cursor;
     let message = format!("partition {partition}, offsets {next} to {last}: {why}");
     RestError::new(StatusCode::INTERNAL_SERVER_ERROR, 50002, message)
 }
 
-/// Whether the same request may succeed later.
+/// Whether the error is transient, so that a retry may succeed.
 pub fn may_pass(error: &RestError) -> bool {
     error.status == StatusCode::SERVICE_UNAVAILABLE
 }

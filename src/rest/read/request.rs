@@ -1,4 +1,4 @@
-//! What a request asks for: its parameters, `Accept` and `Last-Event-ID`.
+//! Parses a read request: its query parameters, `Accept` and `Last-Event-ID`.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -14,7 +14,7 @@ use crate::query::bounds::{From, Start, Until};
 use crate::rest::error::RestError;
 use crate::rest::query::Query;
 
-/// The parameters of a stream, on either route.
+/// The query parameters of a stream, for both a topic and a partition.
 pub const PARAMETERS: &[&str] = &[
     "from",
     "offset",
@@ -37,20 +37,20 @@ const ACCEPTED: &[(&str, Shape)] = &[
     ("application/vnd.kafka.binary.v2+json", Shape::ArrayOfBase64),
 ];
 
-/// Where a read begins.
+/// The starting point of a read.
 #[derive(Clone, Debug)]
 pub enum Begin {
-    /// The same place in each partition.
+    /// One starting point that applies to every partition.
     Each(From),
-    /// So many records before the end, all partitions together.
+    /// This number of records before the end, counted over all partitions.
     Last(usize),
     /// An offset for some partitions; the others are read from their oldest records.
     Offsets(BTreeMap<i32, i64>),
-    /// After an event; and whether that one ended its stream.
+    /// The position after the event in `Last-Event-ID`, and whether that event ended its stream.
     Resumed(Progress, bool),
 }
 
-/// A read.
+/// The parsed parameters of a streamed read.
 #[derive(Clone, Debug)]
 pub struct Wanted {
     pub partition: Option<i32>,
@@ -77,7 +77,7 @@ impl Wanted {
         })
     }
 
-    /// The first offset that is not wanted, in any partition.
+    /// The offset at which reading stops in every partition; `i64::MAX` without one.
     pub fn offset_end(&self) -> i64 {
         match self.until {
             Some(Until::Offset(offset)) => offset,
@@ -85,14 +85,15 @@ impl Wanted {
         }
     }
 
-    /// Whether the client comes back after a stream that has sent all that this request asks for.
+    /// Whether the request resumes a stream that has already sent all requested records.
     pub fn is_over(&self) -> bool {
         let has_end = self.limit.is_some() || matches!(self.until, Some(Until::Offset(_)));
         matches!(self.begin, Begin::Resumed(_, true)) && (has_end || !self.follows)
     }
 }
 
-/// The shape that `format` names, or else the one that `Accept` prefers among the `possible`.
+/// Chooses the response format: the one that `format` names, or else the `possible` one that
+/// `Accept` prefers.
 pub fn shape(
     query: &Query,
     headers: &HeaderMap,
@@ -163,7 +164,8 @@ fn begin(query: &Query, headers: &HeaderMap) -> Result<Begin, RestError> {
     Ok(Begin::Resumed(progress, was_last))
 }
 
-/// `0:17,1:40`, each partition once. A leading zero, as in `12:00`, shows a time of day.
+/// Parses pairs of partition and offset, such as `0:17,1:40`. Returns `None` if a partition
+/// repeats, or if a leading zero, as in `12:00`, suggests a time of day.
 fn offsets(text: &str) -> Option<BTreeMap<i32, i64>> {
     let mut offsets = BTreeMap::new();
     for pair in text.split(',') {
@@ -179,7 +181,8 @@ fn offsets(text: &str) -> Option<BTreeMap<i32, i64>> {
     Some(offsets)
 }
 
-/// The plus before a time's zone arrives as a space unless the client has escaped it.
+/// Parses `from` or `until`. An unescaped plus before a time zone arrives as a space, and is
+/// accepted too.
 fn place<T: FromStr<Err = String>>(name: &str, text: &str) -> Result<T, RestError> {
     text.parse().or_else(|why: String| {
         let with_plus = text.rsplit_once(' ').map(|(time, zone)| format!("{time}+{zone}"));

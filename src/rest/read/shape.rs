@@ -1,4 +1,4 @@
-//! What a record, the end of a stream and an error look like in each kind of answer.
+//! Renders records, the end of a stream and errors in each response format.
 
 use std::io::{self, Write};
 
@@ -11,7 +11,7 @@ use super::refusal;
 use crate::query::record_json::{self, Located};
 use crate::rest::error::RestError;
 
-/// A kind of answer.
+/// The format of a read's response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Shape {
     /// A line of JSON for each record.
@@ -26,7 +26,7 @@ pub enum Shape {
     ArrayOfJson,
     /// Redpanda's array, with keys and values in base64.
     ArrayOfBase64,
-    /// Partition, time and offset in big-endian, for the search of the last records.
+    /// Each record's partition, timestamp and offset in big-endian; used internally by `from=-N`.
     Marks,
 }
 
@@ -46,7 +46,7 @@ impl Shape {
         matches!(self, Shape::ArrayOfJson | Shape::ArrayOfBase64)
     }
 
-    /// Whether a record can be shown in this shape.
+    /// Fails if the record can't be rendered in this format.
     pub fn check(self, one: &Located<'_>) -> Result<(), RestError> {
         if self != Shape::ArrayOfJson {
             return Ok(());
@@ -60,7 +60,8 @@ impl Shape {
         Ok(())
     }
 
-    /// Writes a record; `progress` stands after it. An element of an array has a comma before it.
+    /// Renders a record. `progress` is the position after the record. Every array element begins
+    /// with a comma.
     pub fn write(
         self,
         out: &mut impl Write,
@@ -105,7 +106,8 @@ impl Shape {
     }
 }
 
-/// An event that only has an id. It has data, since some clients ignore an event without.
+/// Renders an event that only updates the client's last id. It has empty data, since some clients
+/// ignore an event without data.
 pub fn position_event(id: &str) -> String {
     format!("event: position\nid: {id}\ndata: {{}}\n\n")
 }

@@ -11,7 +11,7 @@ use crate::query::time::{self, When};
 use crate::rest::error::RestError;
 use crate::rest::place::find_topic;
 
-/// The progress before the first record.
+/// Resolves the request's bounds to offsets, and returns the reader's initial progress.
 pub async fn locate(
     context: &Context,
     client: &Client,
@@ -66,7 +66,8 @@ pub async fn locate(
     Ok(progress)
 }
 
-/// The times that select records. `1h` stays the same time when a stream is resumed.
+/// Resolves the time filters `since` and `before`. A relative time such as `1h` keeps its first
+/// value when a stream is resumed.
 fn times(wanted: &Wanted, now: i64) -> Result<(Option<i64>, Option<i64>), RestError> {
     let begin = if let Begin::Each(From::Time(when)) = wanted.begin { Some(when) } else { None };
     let end = if let Some(Until::Time(when)) = wanted.until { Some(when) } else { None };
@@ -92,7 +93,7 @@ fn times(wanted: &Wanted, now: i64) -> Result<(Option<i64>, Option<i64>), RestEr
     Ok((since, before))
 }
 
-/// The partitions to read, once it is clear that the topic has all that the request names.
+/// Returns the partitions to read. Fails if the request names one that the topic lacks.
 fn partitions(topic: &Topic, wanted: &Wanted) -> Result<Vec<TopicPartition>, RestError> {
     let mut named = Vec::from_iter(wanted.partition);
     match &wanted.begin {
@@ -127,7 +128,8 @@ impl Lookups<'_> {
         found.into_iter().map(|(_, it)| Ok(it?.offset)).collect()
     }
 
-    /// The offset that is `named` for each partition, if it has it, or else its oldest.
+    /// Returns each partition's `named` offset, or its log start offset if none is named. Fails for
+    /// an offset out of range.
     async fn checked(&self, named: impl Fn(i32) -> Option<i64>) -> Result<Vec<i64>, RestError> {
         let starts = self.offsets(timestamp::EARLIEST, Asker::Consumer).await?;
         let ends = self.offsets(timestamp::LATEST, Asker::Consumer).await?;

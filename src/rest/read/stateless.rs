@@ -1,4 +1,4 @@
-//! Redpanda's read: one partition from an offset, answered as one array.
+//! Redpanda's stateless read, which returns a partition's records from an offset as one JSON array.
 
 use std::convert::Infallible;
 use std::str::FromStr;
@@ -17,16 +17,17 @@ use crate::rest::error::RestError;
 use crate::rest::place::find_topic;
 use crate::rest::query::Query;
 
-/// The parameters that a stream doesn't have.
+/// The query parameters that only the stateless read has.
 pub const PARAMETERS: &[&str] = &["timeout", "max_bytes"];
-/// Parameters that would be ignored.
+/// The query parameters of streams that the stateless read refuses, since they would have no
+/// effect.
 const OF_STREAMS: &[&str] = &["from", "until", "limit", "follow", "last_event_id"];
 
-/// Larger values of `timeout` and `max_bytes` count as these.
+/// The caps for `timeout` and `max_bytes`. Larger values are reduced to them.
 const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 const FETCH_BYTES_MAX: usize = 4 << 20;
 
-/// The array. It is empty when no record came in time.
+/// Returns the response body. Its array is empty if no record arrived in time.
 pub async fn read(context: Context, partition: i32, query: &Query) -> Result<Body, RestError> {
     if let Some(name) = OF_STREAMS.iter().find(|name| query.get(name).is_some()) {
         return Err(refusal::bad(format!("{name} needs Accept: application/x-ndjson")));
@@ -67,9 +68,9 @@ pub async fn read(context: Context, partition: i32, query: &Query) -> Result<Bod
     Ok(Body::from_stream(futures_util::stream::iter(all.map(Ok::<Bytes, Infallible>))))
 }
 
-/// The pieces of the first fetch that has records, up to the one that passes `bytes_max`. A fetch
-/// with only markers of transactions is followed by another even after the deadline, since the
-/// client would never get past them.
+/// Collects the pieces of the first fetch that has records, until they exceed `bytes_max`. A fetch
+/// with only transaction markers is followed by another even after the deadline, since the client
+/// would never get past the markers.
 async fn collect(
     mut reader: Reader,
     deadline: Instant,

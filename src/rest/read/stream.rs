@@ -1,7 +1,8 @@
-//! An answer that is sent while it is read.
+//! Streams a response while its records are being fetched.
 //!
-//! A task makes a piece only when the socket has taken the one before. It is a task of its own so
-//! that it also frees its memory, and notices a stop, while the client reads nothing.
+//! A task renders a piece only when the socket has taken the previous one. The task is separate
+//! from the connection, so that it can free memory and notice a shutdown while the client is
+//! stalled.
 
 use std::io;
 use std::time::Duration;
@@ -16,18 +17,19 @@ use super::refusal;
 use super::shape::{self, Shape};
 use crate::rest::error::RestError;
 
-/// How long one fetch waits for records. New partitions and lost rights are noticed after it.
+/// The maximum wait of one fetch. New partitions and revoked rights are noticed between fetches.
 pub const WAIT: Duration = Duration::from_secs(2);
-/// A stream of events is not silent for longer, so that proxies keep it open.
+/// The interval of keep-alive comments in an idle stream of events, which keep proxies from closing
+/// it.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
-/// What was fetched for a client that takes nothing for so long is freed.
+/// The time after which the batches that were fetched for a stalled client are freed.
 const HOLD_MAX: Duration = Duration::from_secs(2);
-/// The pause before a fault that may pass is tried again.
+/// The pause before a retry after a transient error.
 const FAULT_PAUSE: Duration = Duration::from_millis(200);
 
 type Sender = mpsc::Sender<io::Result<Bytes>>;
 
-/// The body that `reader` fills until it is done, or until `ended` says why not.
+/// Returns a body that streams the reader's records, until all are sent or `ended` yields an error.
 pub fn body(
     reader: Reader,
     shape: Shape,
@@ -103,8 +105,8 @@ async fn send(mut reader: Reader, shape: Shape, sender: &Sender) -> Result<(), R
     }
 }
 
-/// Ends an answer early. A stream of events says why and ends well, so that the client resumes.
-/// Any other lacks its last chunk, which every HTTP client reports.
+/// Ends a response with an error. A stream of events gets an error event and a regular end, so that
+/// the client resumes. Other streams omit the final chunk, which every HTTP client reports.
 async fn tell(error: &RestError, shape: Shape, sender: &Sender) {
     let text = match shape {
         Shape::Events => shape::error_event(error),
@@ -120,7 +122,7 @@ async fn tell(error: &RestError, shape: Shape, sender: &Sender) {
     }
 }
 
-/// The last bytes of an answer, which make it known when they are dropped.
+/// The last bytes of a response, with a channel that closes when hyper drops them.
 struct Last {
     text: String,
     _dropped: oneshot::Sender<()>,

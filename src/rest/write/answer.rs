@@ -1,4 +1,4 @@
-//! The body of a 200: where the records are now.
+//! Renders the response to a successful write, with the records' partitions and offsets.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write;
@@ -8,38 +8,39 @@ use super::send::Stored;
 use super::v3::{self, Summary};
 use crate::query::time::utc;
 
-/// Fluent Bit reads 4,096 bytes of an answer, headers included, and sends the records again if
-/// there are more. So many entries stay below 3,000.
+/// The most entries in a response to Fluent Bit, which keeps the body below 3,000 bytes. Fluent Bit
+/// resends its records if a response exceeds 4,096 bytes, headers included.
 const SHORT_ENTRIES_MAX: usize = 32;
-/// With the longest numbers, an entry of the plain or the v2 answer has 85 bytes.
+/// An upper bound for an entry of a plain or v2 response, which has 85 bytes at most.
 const ENTRY_BYTES_MAX: usize = 88;
-/// The same for v3, without the names of cluster and topic.
+/// An upper bound for an entry of a v3 response, without the cluster id and the topic name.
 const V3_ENTRY_BYTES_MAX: usize = 320;
-/// What surrounds the entries, with the longest name of a topic.
+/// An upper bound for the JSON around the entries, with the longest topic name.
 const FRAME_BYTES_MAX: usize = 320 + EXPIRED.len();
 
-/// Somebody who loads last year's events would otherwise find them gone, and not know why.
+/// The warning for records beyond retention. Without it, a user who loads old events would find
+/// them gone and not know why.
 const EXPIRED: &str = "some records are older than the topic's retention.ms and may be deleted \
                        within minutes; to keep them, set retention.ms=-1 on the topic";
 
-/// The form of the answer, with what it needs to know of each record.
+/// The format of the response, with the data that it needs about each record.
 pub enum Form {
     /// An entry for each partition.
     Plain,
-    /// An entry for each record, whose partitions these are.
+    /// An entry for each record. The list has each record's partition.
     V2(Vec<i32>),
     /// An object for each record.
     V3(Vec<Summary>),
 }
 
-/// An answer that lacks only the offsets.
+/// All data of a write's response except the offsets.
 pub struct Answer {
     pub form: Form,
     pub topic: String,
     pub cluster_id: String,
-    /// Whether the client is Fluent Bit.
+    /// Whether the number of entries is limited, because the client is Fluent Bit.
     pub is_short: bool,
-    /// Whether some records are older than the topic keeps them.
+    /// Whether some records are older than the topic's retention.
     pub has_expired: bool,
 }
 
@@ -51,7 +52,7 @@ impl Answer {
         }
     }
 
-    /// The most bytes that it has for so many batches.
+    /// An upper bound for the size of the response to a write of `batches` batches.
     pub fn bytes_max(&self, batches: usize) -> usize {
         let names = self.topic.len() + self.cluster_id.len();
         FRAME_BYTES_MAX
@@ -63,7 +64,7 @@ impl Answer {
             }
     }
 
-    /// Its text. The name of a topic needs no escapes.
+    /// Renders the response body. A topic name needs no JSON escapes.
     pub fn render(&self, stored: &[Stored]) -> String {
         let mut out = String::with_capacity(self.bytes_max(stored.len()));
         let entries_max = if self.is_short { SHORT_ENTRIES_MAX } else { usize::MAX };
@@ -118,7 +119,7 @@ impl Answer {
     }
 }
 
-/// From pairs of partition and offset.
+/// Renders a v2 response from pairs of partition and offset.
 fn v2(out: &mut String, entries: impl Iterator<Item = (i32, i64)>) -> std::fmt::Result {
     out.push_str(r#"{"offsets":["#);
     for (index, (partition, offset)) in entries.enumerate() {
@@ -134,7 +135,7 @@ fn v3_data(out: &mut String, name: &str, data: Option<(Embedded, usize)>) -> std
     write!(out, r#","{name}":{{"type":"{}","size":{size}}}"#, v3::type_name(kind))
 }
 
-/// The batches of each partition. Those of other producers may lie between them.
+/// The stored batches of each partition. Other producers' batches may lie between them in the log.
 struct Offsets(BTreeMap<i32, VecDeque<Stored>>);
 
 impl Offsets {
@@ -146,7 +147,7 @@ impl Offsets {
         Offsets(partitions)
     }
 
-    /// What is left of the batch that has the partition's next record, from that record on.
+    /// Consumes the partition's next record, and returns the rest of its batch from that record on.
     fn take(&mut self, partition: i32) -> Stored {
         let own = self.0.get_mut(&partition).expect("every record is in a batch");
         let next = own[0];

@@ -1,7 +1,7 @@
-//! Records become batches that the topic will accept.
+//! Validates a request's records and packs them into batches.
 //!
-//! The broker checks batch by batch, and a request may have many. So every record is held against
-//! the topic's settings here, before the first batch is sent.
+//! The broker validates each batch separately, and a request may have many. So every record is
+//! checked against the topic's settings here, before the first batch is sent.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -19,29 +19,30 @@ use crate::units::{
     ByteCount, LeaderEpoch, ProducerEpoch, ProducerId, Sequence, Timestamp, u64_of,
 };
 
-/// Only a single record makes a batch larger than this, which is what consumers expect by default.
+/// The size at which a batch is full, which is a consumer's default fetch size. Only a batch of one
+/// record may be larger.
 const FILL_BYTES_MAX: usize = 1 << 20;
-/// What a batch costs beside its bytes until it is acknowledged.
+/// The memory for a batch's bookkeeping until it is acknowledged.
 const BATCH_OVERHEAD_BYTES: usize = 256;
 
 /// A header of a record: name and value.
 pub type Header<'a> = (&'a [u8], Option<&'a [u8]>);
 
-/// A record of a body.
+/// A record that was parsed from a request body.
 #[derive(Clone, Copy)]
 pub struct Record<'a> {
-    /// The line of the body where it begins.
+    /// The line of the body on which the record begins.
     pub line: u64,
-    /// Without one, the key decides.
+    /// The requested partition. With `None`, the key chooses it.
     pub partition: Option<i32>,
-    /// Without one, it has the time of the request.
+    /// The record's timestamp. With `None`, the time of the request is used.
     pub timestamp: Option<Timestamp>,
     pub key: Option<&'a [u8]>,
     pub value: Option<&'a [u8]>,
     pub headers: &'a [Header<'a>],
 }
 
-/// A finished batch. Those of one partition are in the order of their records.
+/// A finished batch. The batches of one partition are kept in the order of their records.
 pub struct Batch {
     pub partition: i32,
     pub records: i32,
@@ -49,7 +50,7 @@ pub struct Batch {
     pub bytes: Vec<u8>,
 }
 
-/// Collects the records of one request.
+/// Packs the records of one request into batches, by partition.
 pub struct Batcher<'a> {
     pub memory: &'a mut Memory,
     pub to: &'a Destination,
@@ -57,7 +58,7 @@ pub struct Batcher<'a> {
     fill_bytes_max: usize,
     /// A guess at the bytes that the unfinished batches will have together.
     expected_bytes: usize,
-    /// Of the finished batches before their compression.
+    /// The total size of the finished batches before compression.
     unpacked_bytes: usize,
     records: u64,
     open: BTreeMap<i32, OpenBatch>,
@@ -75,7 +76,7 @@ struct OpenBatch {
 }
 
 impl<'a> Batcher<'a> {
-    /// For the records of a body of so many bytes.
+    /// Creates a batcher. `body_bytes` is used to size its buffers.
     pub fn new(to: &'a Destination, memory: &'a mut Memory, body_bytes: usize) -> Batcher<'a> {
         let limit = to.batch_bytes_max.min(FILL_BYTES_MAX);
         // Compression enlarges random bytes, by a sixth at worst.
@@ -93,7 +94,7 @@ impl<'a> Batcher<'a> {
         }
     }
 
-    /// The time of records that bring none.
+    /// The timestamp for records that have none.
     pub fn now(&self) -> Timestamp {
         self.now
     }
@@ -142,7 +143,7 @@ impl<'a> Batcher<'a> {
         }
     }
 
-    /// All batches.
+    /// Closes the open batches, and returns all batches of the request.
     pub fn finish(mut self) -> Result<Vec<Batch>, RestError> {
         for (partition, open) in std::mem::take(&mut self.open) {
             self.close(partition, open)?;
@@ -184,7 +185,8 @@ impl<'a> Batcher<'a> {
         Ok(())
     }
 
-    /// A line of JSON may have thousands of records.
+    /// Adds the line number to an error message, and the record's number if lines have several
+    /// records.
     fn at(&self, line: u64, cause: impl Display) -> String {
         match line < self.records {
             true => format!("line {line}: {cause} (record {})", self.records),
@@ -192,8 +194,8 @@ impl<'a> Batcher<'a> {
         }
     }
 
-    /// A topic's `compression.type` is applied here: the size is then known, and the work is kept
-    /// off the shards.
+    /// Finishes a batch. The topic's `compression.type` is applied here, so that the final size can
+    /// be checked and the shards don't have to compress.
     fn close(&mut self, partition: i32, open: OpenBatch) -> Result<(), RestError> {
         let OpenBatch { mut bytes, records, first_line, base_timestamp, max_timestamp } = open;
         self.expected_bytes = self.expected_bytes.saturating_sub(bytes.len());

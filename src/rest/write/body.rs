@@ -1,4 +1,4 @@
-//! Receives a body whole, within the limits of size and time.
+//! Receives a whole request body, within the limits of size and time.
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use crate::rest::error::RestError;
 use crate::rest::gateway::Limits;
 use crate::units::u64_of;
 
-/// A sender below this rate uses up `uringlog.rest.receive.timeout.ms`, and one above it earns the
-/// time back. So a byte now and then does not keep a body in memory.
+/// The minimum upload rate. A slower sender uses up `uringlog.rest.receive.timeout.ms`, and a
+/// faster one earns the time back. So a trickle of bytes can't keep a body in memory.
 const BYTES_PER_SECOND_MIN: u64 = 4096;
 
 /// Refuses a body whose `Content-Length` is above the limit, before any of it is read.
@@ -23,7 +23,8 @@ pub fn check_length(body: &Body, limits: &Limits) -> Result<(), RestError> {
     }
 }
 
-/// Memory is taken as the bytes arrive, since announcing a length costs a client nothing.
+/// Reads the body. Memory is reserved as the bytes arrive, since announcing a length costs a client
+/// nothing.
 pub async fn receive(
     mut body: Body,
     limits: &Limits,
@@ -64,7 +65,7 @@ fn too_large(limits: &Limits) -> RestError {
     ))
 }
 
-/// Not 408, after which Logstash drops its records.
+/// The error for a slow upload. It is a 503, because Logstash drops its records after a 408.
 fn too_slow(received: usize, limits: &Limits) -> RestError {
     RestError::unavailable(format!(
         "the body arrives too slowly: after {received} bytes the sender is {} ms \

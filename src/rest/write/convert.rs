@@ -1,4 +1,4 @@
-//! From a body as it has arrived to batches. This is all the work of a request that takes CPU time.
+//! Converts a received body into batches. This is the CPU-heavy part of a write.
 
 use super::answer::Form;
 use super::batches::{Batch, Batcher};
@@ -13,17 +13,18 @@ use crate::ingest::Format;
 use crate::rest::error::RestError;
 use crate::rest::gateway::Gateway;
 
-/// Up to this size a body is converted sooner than another thread would wake up for it.
+/// The largest body that is converted on the port's thread, where that is faster than waking
+/// another thread.
 const INLINE_BYTES_MAX: usize = 8 << 10;
 
-/// What the head of a request says of its body.
+/// The description of a body that the request's URL and headers give.
 pub struct Head {
     pub media: Media,
     pub encoding: Option<Encoding>,
     pub parameters: Parameters,
 }
 
-/// A body and its topic.
+/// A received body, with its topic and the request's memory.
 pub struct Conversion {
     pub head: Head,
     pub body: Vec<u8>,
@@ -31,14 +32,15 @@ pub struct Conversion {
     pub memory: Memory,
 }
 
-/// The records of a body.
+/// The batches of a body, and the format of its response.
 pub struct Converted {
     pub batches: Vec<Batch>,
     pub form: Form,
 }
 
 impl Conversion {
-    /// Checks all records and puts them into batches. The body is decompressed afterwards.
+    /// Validates all records and packs them into batches. The returned conversion holds the
+    /// decompressed body, and can be run again.
     pub async fn run(mut self, gateway: &Gateway) -> Result<(Conversion, Converted), RestError> {
         let (is_light, decoded_bytes_max) = (self.is_light(), gateway.limits.decoded_bytes_max);
         let work = move || -> Result<(Conversion, Converted), RestError> {

@@ -1,4 +1,4 @@
-//! The topic of a request: whether the caller may write to it, what it accepts, and its creation.
+//! Looks up the topic of a write, with the caller's right and the topic's limits, or creates it.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -16,41 +16,44 @@ use crate::rest::error::RestError;
 use crate::units::{Timestamp, usize_of};
 use crate::wire::error::ErrorCode;
 
-/// What a Produce request has beside its batch, with the longest name of a topic.
+/// The size of a Produce request without its batch, with the longest topic name.
 const REQUEST_OVERHEAD_BYTES: usize = 512;
 
-/// A cluster's controller creates a topic after the answer that asked for it.
+/// The time to wait for a new topic in a cluster, where the controller creates it after the
+/// Metadata response.
 const CREATION_WAIT: Duration = Duration::from_secs(3);
 const CREATION_PAUSE: Duration = Duration::from_millis(5);
 
-/// Requests so far, by a hash of the topic's name. With one counter for all, a client that
-/// alternates between two topics would reach only every other partition of each.
+/// Request counters for round-robin partitioning, indexed by a hash of the topic name. With a
+/// single counter, a client that alternates between two topics would reach only every other
+/// partition.
 static REQUESTS: [AtomicUsize; 1024] = [const { AtomicUsize::new(0) }; 1024];
 
 /// A topic that the caller may write to.
 pub struct Destination {
     pub name: TopicName,
-    /// If it has yet to be created, the other fields are the broker's defaults.
+    /// Whether the topic has yet to be created. The other fields then have the broker's defaults.
     pub is_new: bool,
     pub partitions: usize,
-    /// All records without a key go there, so that they are stored together and in order.
+    /// The partition for the request's records without a key, which stay together and in order.
     pub keyless_partition: i32,
     pub config: LogConfig,
     pub batch_bytes_max: usize,
     /// The setting that `batch_bytes_max` comes from.
     limited_by: &'static str,
-    /// How many requests for the topic came before this one.
+    /// The value of the topic's request counter for this request.
     request: usize,
 }
 
 impl Destination {
-    /// Asks the broker, which creates nothing yet.
+    /// Looks up the topic without creating it.
     pub async fn find(caller: &Caller, name: &TopicName) -> Result<Destination, RestError> {
         let requests = &REQUESTS[partition_of_key(name.as_str().as_bytes(), REQUESTS.len())];
         Destination::ask(caller, name, requests.fetch_add(1, Ordering::Relaxed)).await
     }
 
-    /// The same topic once it is there; the shards don't show it at the same moment.
+    /// Looks up the topic again until it exists. The shards learn of a new topic at different
+    /// times.
     pub async fn find_created(&self, caller: &Caller) -> Result<Destination, RestError> {
         loop {
             let found = Destination::ask(caller, &self.name, self.request).await?;
@@ -129,12 +132,12 @@ impl Destination {
         }
     }
 
-    /// Whether batches for the one are right for the other.
+    /// Whether batches that were built for this destination are valid for `other`.
     pub fn is_like(&self, other: &Destination) -> bool {
         self.partitions == other.partitions && self.config == other.config
     }
 
-    /// What the topic's `compression.type` demands.
+    /// The codec that the topic's `compression.type` demands.
     pub fn codec(&self) -> Codec {
         self.config.compression.unwrap_or(Codec::None)
     }
@@ -152,13 +155,13 @@ impl Destination {
         usize::try_from(partition).is_ok_and(|it| it < self.partitions)
     }
 
-    /// Why this partition is refused.
+    /// The error message for a partition that the topic lacks.
     pub fn lacks(&self, partition: i32) -> String {
         let (name, last) = (&self.name, self.partitions - 1);
         format!("topic {name} has no partition {partition}; its partitions are 0 to {last}")
     }
 
-    /// Why a record is refused for its size.
+    /// The error message for a record that is too large.
     pub fn too_large(&self) -> String {
         format!(
             "the record is too large: with the header of a batch it exceeds the {} bytes of {}",
@@ -167,7 +170,7 @@ impl Destination {
     }
 }
 
-/// 404 with Confluent's code for a partition.
+/// 404 with Confluent's code for an unknown partition.
 pub fn no_partition(message: String) -> RestError {
     RestError::new(StatusCode::NOT_FOUND, 40402, message)
 }
@@ -180,8 +183,8 @@ fn missing(name: &TopicName) -> RestError {
     RestError::new(StatusCode::NOT_FOUND, 40401, message)
 }
 
-/// The broker is sent a request without records, so that it logs and counts the denial as it does
-/// for a Kafka client.
+/// Returns the 403 for a caller who may not write. An empty Produce request first makes the broker
+/// log and count the denial, as it does for a Kafka client.
 async fn denied(caller: &Caller, name: &TopicName) -> RestError {
     if let Ok(client) = caller.client().await {
         let to = Target { topic: name.as_str(), partition: 0, acks: Acks::All };

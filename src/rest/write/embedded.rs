@@ -1,4 +1,4 @@
-//! What Confluent's v2 and v3 bodies share: records as JSON objects, with keys and values embedded.
+//! Decodes the JSON records of Confluent's v2 and v3 bodies, with their embedded keys and values.
 
 use std::borrow::Cow;
 
@@ -18,7 +18,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-/// How the bytes of a key or value are written in JSON.
+/// The encoding of a key or value inside JSON.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Embedded {
     /// Any JSON, stored as its text. A string keeps its quotes.
@@ -34,7 +34,7 @@ pub enum Embedded {
 pub struct Text<'a>(#[serde(borrow)] pub Cow<'a, str>);
 
 impl Embedded {
-    /// The bytes that `json` stands for, in `buffer`. `what` names it in a refusal.
+    /// Decodes `json` into `buffer`. `line` and `what` locate the value in an error message.
     pub fn decode<'b>(
         self,
         json: Option<&RawValue>,
@@ -64,15 +64,16 @@ impl Embedded {
     }
 }
 
-/// For the parser that finds the objects. An escape makes six bytes of one, so an object that is
-/// larger than this cannot be a record that the topic accepts.
+/// The parser's options for splitting a body into record objects. An escape turns one byte into
+/// six, so an object above this size limit can't be a record that the topic accepts.
 pub fn options(to: &Destination) -> Options {
     let mut options = Options::new(Format::Json);
     options.record_bytes_max = 8 * to.batch_bytes_max + (64 << 10);
     options
 }
 
-/// Reads an object that begins on this line. serde would also take an array of its fields.
+/// Deserializes a JSON object that begins on `line`. Unlike serde, it refuses an array of the
+/// fields.
 pub fn object<'a, T: Deserialize<'a>>(
     json: &'a [u8],
     line: u64,
@@ -111,7 +112,7 @@ fn compact(json: &str, out: &mut Vec<u8>) {
     }
 }
 
-/// Of the string that `json` begins with, with its quotes.
+/// The length of the string literal at the start of `json`, including its quotes.
 fn string_length(json: &[u8]) -> usize {
     let mut at = 1;
     while let Some(skipped) = json.get(at..).and_then(|it| memchr::memchr2(b'"', b'\\', it)) {

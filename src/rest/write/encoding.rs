@@ -1,6 +1,7 @@
-//! `Content-Encoding`: a body is decompressed whole, up to a limit, or refused.
+//! Decompresses a request body according to its `Content-Encoding`, up to a size limit.
 //!
-//! Unlike the codecs of batches, which follow Java's readers, nothing may follow the last frame.
+//! Bytes after the last frame are an error here, unlike in the codecs of batches, which follow
+//! Java.
 
 use std::fmt::Display;
 use std::io::Read;
@@ -17,10 +18,10 @@ use crate::security::quoted;
 const SNAPPY_STREAM_MAGIC: &[u8] = b"\xff\x06\0\0sNaPpY";
 /// `ZSTD_error_dstSize_tooSmall` as the library returns it; the number is part of its stable API.
 const ZSTD_OUTPUT_FULL: usize = 70_usize.wrapping_neg();
-/// The first size of the output, beside four times that of the input.
+/// The output buffer starts at this size plus four times the size of the input.
 const OUTPUT_BYTES_MIN: usize = 16 << 10;
 
-/// How a body is compressed.
+/// The compression of a request body.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Encoding {
     Gzip,
@@ -30,7 +31,7 @@ pub enum Encoding {
 }
 
 impl Encoding {
-    /// What a request declares; `None` for a body that is not compressed.
+    /// Parses `Content-Encoding`. Returns `None` for a body that is not compressed.
     pub fn of(headers: &HeaderMap) -> Result<Option<Encoding>, RestError> {
         let mut found = None;
         for value in headers.get_all(CONTENT_ENCODING) {
@@ -59,7 +60,7 @@ impl Encoding {
         Ok(found)
     }
 
-    /// The compression that these bytes begin with, if no text can begin so.
+    /// Detects gzip and zstd by their magic bytes, with which no text begins.
     pub fn recognize(body: &[u8]) -> Option<Encoding> {
         match body {
             [0x1f, 0x8b, 8, ..] => Some(Encoding::Gzip),
@@ -110,7 +111,8 @@ impl Encoding {
     }
 }
 
-/// RFC 1950: the method is deflate, and the first two bytes are a multiple of 31.
+/// Whether the data has a zlib header (RFC 1950): the method is deflate, and the first two bytes
+/// are a multiple of 31.
 fn has_zlib_header(packed: &[u8]) -> bool {
     let Some(&head) = packed.first_chunk::<2>() else { return false };
     head[0] & 0x0f == 8 && u16::from_be_bytes(head).is_multiple_of(31)
@@ -125,7 +127,7 @@ struct Output<'a> {
 }
 
 impl Output<'_> {
-    /// Twice the room, up to the limit.
+    /// Doubles the buffer's capacity, up to the limit.
     fn grow(&mut self) -> Result<(), RestError> {
         let capacity = self.bytes.capacity();
         if self.bytes_max <= capacity {
@@ -156,8 +158,8 @@ impl Output<'_> {
         }
     }
 
-    /// In one call the output serves as the window, so the window that a frame asks for costs no
-    /// memory. The price is to begin again when the output is too small.
+    /// Decompresses zstd in one call. The output then serves as the window, so a frame's window
+    /// size costs no memory. The price is to start over when the output buffer is too small.
     fn zstd(&mut self, packed: &[u8]) -> Result<(), RestError> {
         if packed.is_empty() {
             return Err(self.corrupt("it is empty"));
@@ -180,7 +182,7 @@ impl Output<'_> {
     }
 
     fn snappy_block(&mut self, packed: &[u8]) -> Result<(), RestError> {
-        /// An element of 3 bytes yields at most 64.
+        /// Snappy's greatest expansion: an element of 3 bytes yields at most 64.
         const GROWTH_MAX: usize = 22;
         let announced = snap::raw::decompress_len(packed).map_err(|error| self.corrupt(error))?;
         if packed.len().saturating_mul(GROWTH_MAX) < announced {

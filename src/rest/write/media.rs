@@ -1,4 +1,4 @@
-//! What a body is: by `?format=`, by its `Content-Type`, or else by how it begins.
+//! Determines a body's format from `?format=`, from `Content-Type`, or else from its content.
 
 use axum::http::HeaderMap;
 use axum::http::header::{CONTENT_TYPE, USER_AGENT};
@@ -13,7 +13,7 @@ use crate::security::quoted;
 const FORMATS: &str = "ndjson, json, lines, csv, tsv or binary";
 pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// How the records are found in a body.
+/// The way in which a body holds its records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Layout {
     /// A file of this format.
@@ -26,11 +26,11 @@ pub enum Layout {
     V3,
 }
 
-/// What a request says of its body.
+/// The format and charset that a request declares for its body.
 #[derive(Clone, Debug)]
 pub struct Media {
     declared: Declared,
-    /// A charset that is the same as UTF-8 only as long as the body is ASCII.
+    /// The declared charset, if it agrees with UTF-8 only for ASCII.
     charset: Option<String>,
 }
 
@@ -38,14 +38,14 @@ pub struct Media {
 enum Declared {
     Layout(Layout),
     Nothing,
-    /// curl and others say so of any body unless they are told otherwise.
+    /// `application/x-www-form-urlencoded`, which curl and others send by default for any body.
     Form {
         is_curl: bool,
     },
 }
 
 impl Media {
-    /// Of a request to `/topics`, with its parameter `format`.
+    /// Reads the media type of a request to `/topics`. The parameter `format` overrides the header.
     pub fn of(headers: &HeaderMap, format: Option<&str>) -> Result<Media, RestError> {
         let (essence, charset) = content_type(headers);
         let declared = match (format, essence.as_str()) {
@@ -62,7 +62,7 @@ impl Media {
         Media::with_charset(declared, charset)
     }
 
-    /// Of a request to `/v3`.
+    /// Reads the media type of a request to `/v3`, which accepts only JSON.
     pub fn of_v3(headers: &HeaderMap) -> Result<Media, RestError> {
         let (essence, charset) = content_type(headers);
         let is_json = matches!(by_type(&essence), Ok(Layout::Plain(Format::Json | Format::Ndjson)));
@@ -89,12 +89,13 @@ impl Media {
         }
     }
 
-    /// Whether a record may be much longer than its part of the body, as by the names of columns.
+    /// Whether a record may be much larger than its part of the body, as a CSV row is once it has
+    /// the column names.
     pub fn may_expand(&self) -> bool {
         matches!(self.declared, Declared::Layout(Layout::Plain(Format::Csv) | Layout::Tabs))
     }
 
-    /// The layout of this body, which has been decompressed.
+    /// Determines the layout of a decompressed body.
     pub fn layout(&self, body: &[u8]) -> Result<Layout, RestError> {
         if let Declared::Layout(layout @ Layout::Plain(Format::Binary)) = self.declared {
             return Ok(layout);
@@ -128,7 +129,7 @@ impl Media {
     }
 }
 
-/// The type without its parameters, and the charset, both in lower case.
+/// Splits `Content-Type` into the media type and the charset, both in lower case.
 fn content_type(headers: &HeaderMap) -> (String, Option<String>) {
     let value = headers.get(CONTENT_TYPE).map_or(&[][..], |it| it.as_bytes());
     let text = String::from_utf8_lossy(value).to_ascii_lowercase();
@@ -187,7 +188,7 @@ fn by_type(essence: &str) -> Result<Layout, RestError> {
     })
 }
 
-/// By what follows `application/vnd.kafka`.
+/// Returns the layout for a Confluent media type. `kind` is the part after `application/vnd.kafka`.
 fn by_confluent_type(kind: &str) -> Result<Layout, RestError> {
     let (embedded, may_be_empty) = match kind {
         // rsyslog sends JSON values under this type, and at times none.
@@ -213,7 +214,8 @@ fn wrong_charset(charset: &str) -> RestError {
     RestError::unsupported(format!("the charset {charset} is not supported; send UTF-8"))
 }
 
-/// Lines of a log may begin with a bracket too: `[2026-01-01 12:00] started`.
+/// Whether a body seems to be JSON. A leading bracket is not enough, since log lines have one too:
+/// `[2026-01-01 12:00] started`.
 fn looks_like_json(body: &[u8]) -> bool {
     let body = body.strip_prefix(BYTE_ORDER_MARK).unwrap_or(body).trim_ascii_start();
     match body {
@@ -230,7 +232,7 @@ fn is_text(body: &[u8]) -> bool {
     std::str::from_utf8(body).is_ok() && memchr::memchr(0, body).is_none()
 }
 
-/// `name=value&...`, escaped as a form is.
+/// Whether a body is a URL-encoded form: `name=value&...`.
 fn is_form(body: &[u8]) -> bool {
     let is_unescaped = |byte: &u8| byte.is_ascii_alphanumeric() || b"=&%+-._~*@".contains(byte);
     body.iter().all(is_unescaped) && body.split(|it| *it == b'&').all(|it| it.contains(&b'='))

@@ -1,9 +1,9 @@
-//! The buffers of one request, counted against the bytes in flight before they are allocated.
+//! Charges a write request's buffers to the memory budget before they are allocated.
 
 use crate::rest::budget::Reservation;
 use crate::rest::error::RestError;
 
-/// What a request holds. It is given back when this is dropped.
+/// The memory that one write request has reserved. It is released on drop.
 pub struct Memory {
     reservation: Reservation,
     scratch_bytes: usize,
@@ -19,18 +19,18 @@ impl Memory {
         self.reservation.grow(bytes)
     }
 
-    /// Fails if the request could never hold so many bytes.
+    /// Fails if `bytes` exceeds the whole memory budget.
     pub fn check(&self, bytes: usize) -> Result<(), RestError> {
         self.reservation.check(bytes)
     }
 
-    /// Takes bytes that outlive the others.
+    /// Makes a separate reservation, for a buffer that outlives the request's other buffers.
     pub fn split_off(&mut self, bytes: usize) -> Result<Reservation, RestError> {
         self.charge(bytes)?;
         Ok(self.reservation.split_off(bytes))
     }
 
-    /// Counts buffers that are used again for each record, so only the largest call counts.
+    /// Charges scratch buffers that are reused for each record, so only the largest size counts.
     pub fn charge_scratch(&mut self, bytes: usize) -> Result<(), RestError> {
         if self.scratch_bytes < bytes {
             self.charge(bytes - self.scratch_bytes)?;
@@ -58,7 +58,7 @@ impl Memory {
         Ok(())
     }
 
-    /// Gives back the room that a buffer does not use.
+    /// Shrinks a buffer to its length, and releases the spare capacity.
     pub fn shrink(&mut self, buffer: &mut Vec<u8>) {
         self.reservation.shrink(buffer.capacity() - buffer.len());
         buffer.shrink_to_fit();
@@ -69,8 +69,8 @@ impl Memory {
     }
 }
 
-/// Bytes that stay counted for as long as anybody has them, as a socket's queue may after the
-/// request has ended. For `Bytes::from_owner`.
+/// A buffer that owns its reservation, for `Bytes::from_owner`. The bytes stay charged while a
+/// socket's queue holds them, even after the request has ended.
 pub struct Counted<R> {
     pub bytes: Vec<u8>,
     pub _share: R,

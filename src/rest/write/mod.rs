@@ -63,7 +63,7 @@ use super::query::Query;
 use crate::client::Client;
 use crate::format::names::{CLUSTER_METADATA, TopicName};
 
-/// A longer answer is written on another thread.
+/// The largest response that is rendered on the port's own thread.
 const INLINE_ANSWER_BYTES_MAX: usize = 64 << 10;
 
 pub(super) fn routes() -> Router<Gateway> {
@@ -133,14 +133,14 @@ async fn write(
     Ok((content_type, body).into_response())
 }
 
-/// A body as batches for a topic that exists.
+/// A write that is ready to be sent: its batches are built and its topic exists.
 struct Prepared {
     conversion: Conversion,
     converted: Converted,
-    /// It knows the topic's leaders.
+    /// The caller's Kafka client, which knows the topic's leaders.
     client: Client,
     cluster_id: String,
-    /// For the first acknowledgement.
+    /// The deadline for the first acknowledgement.
     deadline: Instant,
 }
 
@@ -167,7 +167,8 @@ async fn prepare(
     Ok(Prepared { conversion, converted, client, cluster_id, deadline })
 }
 
-/// While no controller gives out producer ids, each batch is sent once.
+/// Stores the batches as an idempotent producer. If no controller provides a producer id, each
+/// batch is sent only once.
 async fn store_in_cluster(
     gateway: &Gateway,
     (caller, client): (&Caller, &Client),
@@ -190,7 +191,7 @@ async fn store_in_cluster(
     stored
 }
 
-/// Reads the body, unless the head of the request is enough to refuse it.
+/// Reads the body, unless the request can be refused from its URL and headers alone.
 async fn receive(
     gateway: &Gateway,
     caller: &Caller,
@@ -214,7 +215,8 @@ async fn receive(
     Ok(Conversion { head, body, to, memory })
 }
 
-/// A client that knows the topic's leaders, the cluster's id, and the topic if it is new.
+/// Creates the topic if necessary. Returns a client that knows its leaders, the cluster id, and the
+/// actual settings of a new topic.
 async fn open(
     caller: &Caller,
     to: &Destination,

@@ -1,4 +1,4 @@
-//! What the path and the query say of all records of a body.
+//! The path and query parameters of a write, which apply to all its records.
 
 use super::batches::Header;
 use crate::ingest::{self, Format, Options};
@@ -20,10 +20,10 @@ const KNOWN: &[&str] = &[
     "partition",
 ];
 
-/// Of a field's name and of `time_format`, which the parser goes through for every record.
+/// The size limit of a field name and of `time_format`, which the parser reads for every record.
 const FIELD_BYTES_MAX: usize = 256;
 
-/// A record that has a key, time or partition of its own keeps it.
+/// The parameters of a write. A record's own key, timestamp or partition takes precedence.
 #[derive(Default)]
 pub struct Parameters {
     pub format: Option<String>,
@@ -38,7 +38,7 @@ pub struct Parameters {
 }
 
 impl Parameters {
-    /// From the query, and the partition that the path names.
+    /// Parses the query string. `in_path` is the partition that the path names.
     pub fn parse(raw: Option<&str>, in_path: Option<i32>) -> Result<Parameters, RestError> {
         let query = Query::parse_repeating(raw, KNOWN, &["header"])?;
         at_most_one(&query, &["key", "key_field"])?;
@@ -82,12 +82,12 @@ impl Parameters {
         self.headers.iter().map(|(name, value)| (name.as_bytes(), Some(value.as_bytes()))).collect()
     }
 
-    /// Whether they add bytes to every record.
+    /// Whether the parameters add a key or headers to every record.
     pub fn enlarge_records(&self) -> bool {
         self.key.is_some() || !self.headers.is_empty()
     }
 
-    /// For the parser of a plain body.
+    /// Returns the options for the parser of a plain body.
     pub fn options(&self, format: Format) -> Result<Options, RestError> {
         if self.separator.is_some() && format != Format::Csv {
             return Err(RestError::bad_request("separator applies to CSV only; add format=csv"));
@@ -121,7 +121,8 @@ fn at_most_one(query: &Query, names: &[&str]) -> Result<(), RestError> {
     }
 }
 
-/// In a query a plus stands for a space, but people write the offset `+02:00` as it is.
+/// Parses the parameter `time`. An unescaped plus, as in `+02:00`, arrives as a space, and is
+/// accepted too.
 fn timestamp(text: &str, format: Option<&str>) -> Result<Timestamp, RestError> {
     let read = |text: &str| match format {
         Some(format) => ingest::event_time_as(text, format),

@@ -1,4 +1,4 @@
-//! A body that is a file: NDJSON, lines, JSON, CSV or one binary value.
+//! Parses plain bodies: NDJSON, lines, JSON, CSV or one binary value.
 
 use super::batches::{Batcher, Record};
 use super::parameters::Parameters;
@@ -7,7 +7,7 @@ use crate::rest::error::RestError;
 
 const JOINED: &str = "curl -d removes line breaks, so send a file with --data-binary";
 
-/// Adds the records of a body.
+/// Adds the records of a plain body to the batcher.
 pub fn parse(
     body: &[u8],
     mut options: Options,
@@ -40,7 +40,8 @@ pub fn parse(
     })
 }
 
-/// Runs the parser on a part of a body, which begins after so many line ends.
+/// Calls `each` for the records in a part of a body. `lines_before` is the number of line breaks
+/// before the part.
 pub fn each_record(
     part: &[u8],
     (options, lines_before): (&Options, u64),

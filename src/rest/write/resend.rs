@@ -1,7 +1,7 @@
 //! Stores the batches of a request in a cluster, where a leader may stop or change meanwhile.
 //!
-//! The batches are an idempotent producer's, so those without an acknowledgement are sent again to
-//! the next leader, which recognizes the ones that it has.
+//! The batches carry a producer id and sequence numbers. So unacknowledged batches are resent to
+//! the next leader, which recognizes duplicates.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -20,15 +20,15 @@ use crate::rest::error::RestError;
 use crate::rest::producers::Producer;
 use crate::wire::error::ErrorCode;
 
-/// A partition remembers so many batches of a producer.
+/// The most batches in flight per partition. A leader recognizes a producer's last five.
 const UNACKNOWLEDGED_MAX: usize = 5;
 
-/// Partitions of one request that are written at a time.
+/// The most partitions that one request writes concurrently.
 const PARTITIONS_AT_ONCE_MAX: usize = 64;
 
 const RESEND_PAUSE: Duration = Duration::from_millis(50);
 
-/// Stores the batches, those of each partition in their order.
+/// Stores the batches, and keeps their order within each partition.
 pub async fn store(
     client: &Client,
     (topic, producer): (&TopicName, &mut Producer),
@@ -53,12 +53,12 @@ pub async fn store(
     Ok(stored.into_values().collect())
 }
 
-/// The batches of one partition, each with its place in the request.
+/// The batches of one partition, each with its index in the request.
 #[derive(Default)]
 struct Queue {
     unacknowledged: VecDeque<(usize, Outgoing)>,
     stored: Vec<(usize, Stored)>,
-    /// The batches that are on their way, from the front of `unacknowledged`.
+    /// The batches in flight. They are the first ones of `unacknowledged`.
     sent: VecDeque<send::Sent>,
     /// Whether the partition has no room for another producer. Its batches then go without a
     /// producer id, and each is sent once.
@@ -69,8 +69,8 @@ struct Queue {
 struct Progress {
     /// The number of the request's batches.
     count: usize,
-    /// An acknowledgement for any partition renews the deadline. Partitions share connections that
-    /// are answered in order, so the last one waits for all the others.
+    /// The request's deadline, which an acknowledgement for any partition renews. Partitions share
+    /// connections whose responses come in order, so the last partition waits for all others.
     deadline: watch::Sender<Instant>,
 }
 

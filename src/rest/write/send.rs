@@ -1,8 +1,8 @@
 //! Sends the batches of a request, each once, and waits until all are acknowledged.
 //!
-//! Nothing is sent again: without idempotence a batch whose answer is missing may be stored. The
-//! HTTP client decides on another try, which may store records twice but loses none. In a cluster
-//! [`super::resend`] does better as long as the port has a producer id.
+//! Nothing is resent, because a batch without a response may be stored and has no sequence number.
+//! The HTTP client decides on a retry, which may duplicate records but loses none. In a cluster,
+//! [`super::resend`] retries safely as long as the port has a producer id.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -21,13 +21,13 @@ use crate::format::batch::{BatchHeader, encode_in_place};
 use crate::rest::error::RestError;
 use crate::units::{ProducerEpoch, ProducerId, Sequence};
 
-/// How long the broker may leave a request without progress. Telegraf waits 5 s for an answer.
+/// The longest wait for progress from the broker. Telegraf waits 5 s for a response.
 pub const BROKER_WAIT_MAX: Duration = Duration::from_secs(4);
 
-/// The broker's own limit on a batch. It is longer, since many batches may be queued before one.
+/// The timeout inside a Produce request. It is long, since many batches may be queued before one.
 const PRODUCE_TIMEOUT_MS: i32 = 60_000;
 
-/// As many as a connection takes without waiting.
+/// The most batches in flight, which is the number that a connection accepts without blocking.
 const IN_FLIGHT_MAX: usize = 64;
 
 /// A batch that is acknowledged.
@@ -36,11 +36,11 @@ pub struct Stored {
     pub partition: i32,
     pub records: i32,
     pub base_offset: i64,
-    /// -1 unless the topic replaces the records' times.
+    /// The broker's timestamp for the batch; -1 unless the topic uses LogAppendTime.
     pub log_append_time: i64,
 }
 
-/// A batch that is ready to be sent. Its bytes stay counted for as long as any clone has them.
+/// A batch that is ready to be sent. Its bytes stay charged to the budget while any clone exists.
 #[derive(Clone)]
 pub struct Outgoing {
     partition: i32,
@@ -53,7 +53,7 @@ impl Outgoing {
         Outgoing { partition, records, bytes: Bytes::from_owner(Counted { bytes, _share: memory }) }
     }
 
-    /// A copy of the batch that names no producer.
+    /// Returns a copy of the batch without producer id, epoch and sequence number.
     pub fn without_producer(self) -> Outgoing {
         let mut bytes = self.bytes.to_vec();
         let header = BatchHeader {
@@ -75,8 +75,8 @@ pub struct Sent {
     answer: Answering,
 }
 
-/// Waits until a leader answers for each partition. A leader that is being elected, or is gone,
-/// is waited out here, where another try can't store anything twice.
+/// Waits until each partition has a leader that responds. This runs before any batch is sent, when
+/// retries can't store duplicates.
 pub async fn reach_leaders(
     client: &Client,
     topic: &str,
@@ -118,7 +118,7 @@ pub async fn store(
     Ok(stored)
 }
 
-/// The broker has not answered in time.
+/// 503: the broker has not responded in time.
 pub fn timed_out() -> RestError {
     RestError::unavailable(format!(
         "the broker has not answered within {} s",
@@ -148,8 +148,9 @@ pub async fn receive(sent: Sent) -> Result<Stored, ClientError> {
     Ok(Stored { partition, records, base_offset, log_append_time })
 }
 
-/// A 4xx says that nothing is stored, which is certain only of a single batch. If the topic has
-/// changed since it was looked at, the next try is told why before any append.
+/// Converts a failed Produce into an HTTP error. A 4xx promises that nothing is stored, which is
+/// certain only for a request of one batch. Other requests get a 503; if the topic's settings have
+/// changed, their retry gets the 4xx before any append.
 pub fn failure(error: ClientError, batches: usize) -> RestError {
     let may_pass = error.is_retriable();
     let refusal = RestError::from(error);
@@ -159,7 +160,7 @@ pub fn failure(error: ClientError, batches: usize) -> RestError {
     }
 }
 
-/// The answer when some batches may be stored, and some not.
+/// 503: some of the request's batches may be stored, and others not.
 pub fn in_doubt(cause: &str) -> RestError {
     RestError::unavailable(format!("send the body again; some of it may be stored: {cause}"))
 }

@@ -1,4 +1,4 @@
-//! The body of Confluent's v2 and v1: `{"records":[{"key":K,"value":V,"partition":N}]}`.
+//! Parses Confluent's v2 and v1 bodies: `{"records":[{"key":K,"value":V,"partition":N}]}`.
 
 use axum::http::StatusCode;
 use serde::Deserialize;
@@ -15,14 +15,16 @@ use crate::units::u64_of;
 
 const EXAMPLE: &str = r#"{"records":[{"value":...}]}"#;
 
-/// Clients may send the fields for schemas with any type.
+/// The body's outer object. Other fields are ignored, since clients send schema fields with any
+/// media type.
 #[derive(Deserialize)]
 struct Envelope<'a> {
     #[serde(borrow)]
     records: Option<&'a RawValue>,
 }
 
-/// An event that is not wrapped in `value` would otherwise be stored as null.
+/// One element of `records`. Unknown fields are refused, or an event that is not wrapped in `value`
+/// would be stored as null.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Element<'a> {
@@ -33,7 +35,7 @@ struct Element<'a> {
     partition: Option<i32>,
 }
 
-/// Adds the records of a body, and returns the partition of each.
+/// Adds the records of a v2 body to the batcher, and returns the partition of each.
 pub fn parse(
     body: &[u8],
     (embedded, may_be_empty): (Embedded, bool),

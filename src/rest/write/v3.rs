@@ -1,7 +1,7 @@
-//! The body of Confluent's v3: record objects, one after the other.
+//! Parses Confluent's v3 bodies, which are a sequence of record objects.
 //!
-//! Confluent's proxy answers each as it arrives, and puts errors inside a 200. Here the body is one
-//! request like any other: it is stored or refused whole, once it has ended.
+//! Confluent's proxy responds to each record as it arrives, and puts errors inside a 200. This port
+//! waits for the end of the body, and then stores or refuses it as a whole.
 
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -15,14 +15,15 @@ use crate::security::quoted;
 use crate::units::Timestamp;
 
 const EXAMPLE: &str = r#"{"value":{"type":"JSON","data":...}}"#;
-/// The shortest header has 12 bytes in JSON, and about ten times as many in the lists below.
+/// The memory per byte of a record's JSON headers. The shortest header has 12 bytes, and needs
+/// about ten times as many once parsed.
 const HEADER_GROWTH_MAX: usize = 16;
 
-/// What the answer says of a record beside its offset.
+/// The data that the response reports for a record, apart from its offset.
 pub struct Summary {
     pub partition: i32,
     pub timestamp: Timestamp,
-    /// The type and the bytes of the key.
+    /// The key's encoding and its size in bytes.
     pub key: Option<(Embedded, usize)>,
     pub value: Option<(Embedded, usize)>,
 }
@@ -61,7 +62,7 @@ struct Data<'a> {
 /// A header's name and value.
 type OwnedHeader = (String, Option<Vec<u8>>);
 
-/// Adds the records of a body.
+/// Adds the records of a v3 body to the batcher, and returns a summary of each.
 pub fn parse(body: &[u8], batcher: &mut Batcher<'_>) -> Result<Vec<Summary>, RestError> {
     let (mut summaries, mut key, mut value) = (Vec::new(), Vec::new(), Vec::new());
     let options = embedded::options(batcher.to);
@@ -77,7 +78,7 @@ pub fn parse(body: &[u8], batcher: &mut Batcher<'_>) -> Result<Vec<Summary>, Res
     Ok(summaries)
 }
 
-/// Confluent's name of a type.
+/// Confluent's name for an encoding, as in the field `type`.
 pub fn type_name(embedded: Embedded) -> &'static str {
     match embedded {
         Embedded::Json => "JSON",

@@ -66,13 +66,12 @@ need_python_tools() {
   PATH=$venv/bin:$PATH
 }
 
-# Becomes a program of tests/, with what the clients' tests need installed: PROGRAM [ARG ...].
-# Nothing is left beside its source.
-client_program() {
-  local program=$1
-  shift
-  "$top/scripts/client-deps"
-  PYTHONDONTWRITEBYTECODE=1 exec "$("$top/scripts/client-deps" --python)" "$top/tests/$program" "$@"
+# Sets the array `python` to the command with which an interpreter runs a module of tests/system.
+# Bytecode is kept for later processes, but not beside the sources.
+system_python() {
+  unset PYTHONDONTWRITEBYTECODE
+  export PYTHONPATH=$top/tests PYTHONPYCACHEPREFIX=$cache/bytecode
+  python=("$1" -P -m)
 }
 
 # What `cargo build --release` has made.

@@ -8,7 +8,7 @@ use crate::pages::{read, top};
 
 #[test]
 fn every_test_program_that_a_script_names_exists() {
-    let search = ["-rhoIE", "--", r#"--test("?, "| )[a-z_]+"#, "scripts", "tests/clients", "docs"];
+    let search = ["-rhoIE", "--", r#"--test("?, "| )[a-z_]+"#, "scripts", "tests", "docs"];
     let found = Command::new("grep").args(search).current_dir(top()).output().expect("grep");
     let found = String::from_utf8(found.stdout).expect("text");
     let names: Vec<_> = found.lines().filter_map(|it| it.rsplit([' ', '"']).next()).collect();
@@ -18,8 +18,49 @@ fn every_test_program_that_a_script_names_exists() {
     }
 }
 
+/// In a copy of `scripts`, each program at the end of a link only prints its name and arguments.
+#[test]
+fn released_paths_lead_to_their_tools_and_suites() {
+    let tools = "affected bit-flips fs fuzz late-writes mutants rdkafka-performance";
+    let suites = "backups chaos cli-tools cluster-tests conformance differ golden matrix \
+        more-clients power-cuts take-back";
+    let copy = tempfile::tempdir().expect("a temporary directory");
+    // A child writes the files: one that this process has had open could be busy when it is run.
+    let prepare = r#"cp -a "$0" . && for it in suite $1; do
+        printf '#!/bin/sh\nIFS=,; echo "%s,$*"\n' $it >scripts/dev/$it; done"#;
+    let mut shell = Command::new("sh");
+    shell.args(["-c", prepare]).arg(top().join("scripts")).arg(tools).current_dir(copy.path());
+    assert!(shell.status().expect("sh runs").success());
+    let run = |name: &str| {
+        let mut script = Command::new(copy.path().join("scripts").join(name));
+        let output = script.args(["--option", "two words"]).output().expect("it runs");
+        String::from_utf8([output.stdout, output.stderr].concat()).expect("text")
+    };
+    for name in tools.split(' ') {
+        assert_eq!(run(name), format!("{name},--option,two words\n"));
+    }
+    for name in suites.split(' ') {
+        assert_eq!(run(name), format!("suite,{name},--option,two words\n"));
+        assert!(read("scripts/dev/suite").contains(&format!("\n  {name})")), "{name}");
+    }
+    for name in ["bystander", "hand-over", "keep-run", "pairs", "tls-cost"] {
+        assert!(run(name).contains("is replaced by"), "{name}");
+    }
+}
+
+#[test]
+fn every_suite_has_its_module() {
+    let script = read("scripts/dev/suite");
+    let modules = script.split_whitespace().filter_map(|it| it.strip_prefix("module="));
+    let files = Vec::from_iter(modules.map(|it| format!("{}.py", it.replace('.', "/"))));
+    assert!(!files.is_empty(), "the search finds nothing");
+    for file in files {
+        assert!(top().join("tests/system").join(&file).exists(), "{file}");
+    }
+}
+
 fn affected(paths: &str) -> String {
-    let mut script = Command::new(top().join("scripts/affected"));
+    let mut script = Command::new(top().join("scripts/dev/affected"));
     let mut child = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it runs");
     child.stdin.take().expect("it is piped").write_all(paths.as_bytes()).expect("it reads");
     let output = child.wait_with_output().expect("it ends");
@@ -30,8 +71,8 @@ fn affected(paths: &str) -> String {
 #[test]
 fn a_change_selects_the_tests_that_it_can_affect() {
     assert_eq!(affected("CHANGELOG.md\n"), "");
-    assert_eq!(affected("tests/cluster/admin.py\n"), "cluster python");
-    assert_eq!(affected("src/cli/topic.rs\n"), "commands docs harness lib lint memory server");
+    assert_eq!(affected("tests/system/cluster/admin.py\n"), "cluster python");
+    assert_eq!(affected("src/cli/topic.rs\n"), "commands docs fuzz harness lib lint server");
     assert_eq!(affected("docs/tour.md\ntests/log/ring.rs\n"), "commands docs lint log");
 }
 
@@ -45,7 +86,7 @@ fn every_test_program_is_run_and_affected_by_the_log() {
         let name = entry.file_name().into_string().expect("a plain name");
         if entry.path().join("main.rs").exists() && name != "repository" {
             assert!(listed.split([' ', ')']).any(|it| it == name), "scripts/test lacks {name}");
-            assert!(of_log.split(' ').any(|it| it == name), "scripts/affected lacks {name}");
+            assert!(of_log.split(' ').any(|it| it == name), "scripts/dev/affected lacks {name}");
         }
     }
 }

@@ -1,0 +1,1 @@
+"""Backups under load, restored and checked."""

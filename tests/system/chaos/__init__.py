@@ -1,0 +1,1 @@
+"""Kills and stops under load."""

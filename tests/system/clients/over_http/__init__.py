@@ -1,0 +1,1 @@
+"""The checks of tests/system/clients/rest.py."""

@@ -1,0 +1,1 @@
+"""uringlog under Apache Kafka's controllers."""

@@ -1,0 +1,56 @@
+"""A consumer that reads from the broker that it is told to, which no client library does."""
+
+from system.cluster import replicas
+from system.cluster.admin import checked, fetch_request, patiently
+from system.support import lib
+from system.support.protocol import Connections
+
+ABORT = b"\0\0\0\0"
+
+
+class Reader:
+    """Of one partition, from offset 0. Batches must not be compressed."""
+
+    def __init__(self, topic, partition, is_committed=False):
+        self.topic = topic
+        self.partition = partition
+        self.is_committed = is_committed
+        self.offset = 0
+        self.connections = Connections()
+
+    def poll(self, node):
+        """(offset, value) of the next records. Raises OSError or `lib.Refused`."""
+        fields = fetch_request(self.topic, self.partition, self.offset)
+        fields["IsolationLevel"] = self.is_committed
+        answer = self.connections.ask(node.address, "Fetch", 12, **fields)
+        part = checked(answer.Responses[0].Partitions[0])
+        return list(self.deliver(part))
+
+    def deliver(self, part):
+        pending = sorted((it.FirstOffset, it.ProducerId) for it in part.AbortedTransactions or [])
+        aborting = set()
+        for batch in replicas.split(part.Records or b""):
+            while pending and pending[0][0] <= batch.last:
+                aborting.add(pending.pop(0)[1])
+            if batch.is_control:
+                if next(batch.records())[1] == ABORT:
+                    aborting.discard(batch.producer)
+            elif batch.producer not in aborting:
+                yield from ((at, value) for at, _, value in batch.records() if at >= self.offset)
+            self.offset = batch.last + 1
+
+    def read_to(self, node, end):
+        """Waits for the records before `end`."""
+        found = []
+
+        def is_at_end():
+            found.extend(patiently(lambda: self.poll(node)))
+            return self.offset >= end
+
+        lib.wait_until(is_at_end, f"offset {end} of {self.topic}-{self.partition} at {node}")
+        return found
+
+
+def values_at(node, topic, end, is_committed=False):
+    """The values of partition 0 before `end`, as that broker serves them."""
+    return [value for _, value in Reader(topic, 0, is_committed).read_to(node, end)]

@@ -1,0 +1,139 @@
+"""The clients of one topic, each on a thread, and the history that they write."""
+
+import contextlib
+import math
+import threading
+import time
+import traceback
+from collections import namedtuple
+
+from system.cluster.clients import (
+    ClassicMember,
+    Consumer,
+    ConsumerMember,
+    Producer,
+    Transactor,
+    Watcher,
+)
+from system.support.history import FETCHED, History
+
+Known = namedtuple("Known", "leader epoch replicas")
+# What a client's pauses shrink to while a fault begins, so that the fault meets requests in flight.
+HURRIED = 0.04
+# What they grow to while the run saves CPU time.
+RESTING = 5
+LARGE_ONE_IN = 500
+# How long a broker may need to learn what the controllers have decided without it.
+CATCHING_UP_S = 15
+
+
+class Workload:
+    # Where there are ACLs, they decide each request of this user.
+    USER = "guest"
+
+    def __init__(self, cluster, topic, seed):
+        self.cluster, self.topic, self.seed = cluster, topic, seed
+        self.history = History()
+        partitions = cluster.admin.partitions(topic)
+        self.known = [Known(it.replicas[0], it.epoch, it.replicas) for it in partitions]
+        self.indexes = range(len(partitions))
+        self.large_one_in = LARGE_ONE_IN
+        self.hurries_until, self.scale = 0, 1
+        self.stale_until = {}
+        self.is_over = False
+        self.changed = threading.Condition()
+        self.failures = []
+        kinds = ("idempotent", "plain", "unsafe")
+        self.writers = [Producer(self, kind, index) for kind in kinds for index in self.indexes]
+        self.committers = [Transactor(self, 1), Transactor(self, 2)]
+        self.committers += [ClassicMember(self, "classic"), ConsumerMember(self, "consumer")]
+        self.consumers = [Consumer(self, it) for it in ("leader", "replica", "replica, committed")]
+        self.clients = [*self.writers, *self.committers, *self.consumers, Watcher(self)]
+        self.threads = [
+            threading.Thread(target=self.drive, args=[it], daemon=True) for it in self.clients
+        ]
+
+    def start(self):
+        for thread in self.threads:
+            thread.start()
+
+    def drive(self, client):
+        try:
+            while not self.is_over:
+                began = time.monotonic()
+                client.step()
+                client.done_at = began
+                scale = HURRIED if time.monotonic() < self.hurries_until else self.scale
+                with self.changed:
+                    if not self.is_over:
+                        self.changed.wait(client.chance.uniform(0, 2) * client.PAUSE_S * scale)
+        except Exception:  # noqa: BLE001 - the main thread reports it
+            self.failures.append(f"{client.name}, {client.last_request}: {traceback.format_exc()}")
+
+    def rest(self):
+        self.scale = RESTING
+
+    def hurry(self, seconds):
+        with self.changed:
+            self.hurries_until, self.scale = time.monotonic() + seconds, 1
+            self.changed.notify_all()
+
+    @contextlib.contextmanager
+    def stale(self, node):
+        """While the node hears nothing from the controllers."""
+        self.stale_until[node.address] = math.inf
+        yield
+        self.stale_until[node.address] = time.monotonic() + CATCHING_UP_S
+
+    def may_be_stale(self, address):
+        return time.monotonic() < self.stale_until.get(address, 0)
+
+    def end(self):
+        with self.changed:
+            self.is_over = True
+            self.changed.notify_all()
+
+    def has_ended(self):
+        return not any(it.is_alive() for it in self.threads)
+
+    def have_gone_on(self, since):
+        """Whether every client has completed a step that it began after that time."""
+        return all(it.done_at > since for it in self.clients)
+
+    def learn(self, index, leader, epoch, replicas):
+        if epoch >= self.known[index].epoch and leader >= 0:
+            self.known[index] = Known(leader, epoch, replicas)
+
+    def leader(self, index):
+        return self.cluster.node(self.known[index].leader)
+
+    def replicas(self, index):
+        return self.known[index].replicas
+
+    def read_to_the_end(self, ends):
+        """The consumers catch up, and new ones read the committed records of every replica."""
+        for index, partition in enumerate(self.cluster.admin.partitions(self.topic)):
+            self.learn(index, partition.leader, partition.epoch, partition.replicas)
+        for consumer in self.consumers:
+            for index, end in enumerate(ends):
+                consumer.read_to(index, consumer.source(index), end)
+        for place in range(max(len(it.replicas) for it in self.known)):
+            consumer = Consumer(self, f"replica {place} in the list, committed, afterwards")
+            for index, end in enumerate(ends):
+                ids = self.replicas(index)
+                consumer.read_to(index, self.cluster.node(ids[place % len(ids)]), end)
+
+    def fetch_last_offsets(self, patiently):
+        for client in self.committers:
+
+            def fetch(client=client):
+                client.addresses.clear()
+                return client.fetch_offset(client.group)
+
+            client.offsets.append((FETCHED, patiently(fetch)))
+
+    def describe(self):
+        now = time.monotonic()
+        for it in self.clients:
+            done = f"began {now - it.done_at:.0f} s ago" if it.done_at else "has not ended"
+            yield f"{it.name}: its last whole step {done}; last error: {it.last_error}"

@@ -1,0 +1,1 @@
+"""Runs other projects' suites against both brokers."""

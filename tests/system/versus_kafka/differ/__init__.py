@@ -1,0 +1,1 @@
+"""Sends the same requests to both brokers."""

@@ -1,0 +1,1 @@
+"""Has Apache Kafka write the archives of tests/data/golden."""

@@ -61,7 +61,7 @@ class Backups:
 
     def broker(self, name, shards, settings):
         engine, durability = self.arguments.engine, self.arguments.durability
-        return server.Uringlog(self.work / name, self.binary, engine, durability, shards, settings)
+        return server.Broker(self.work / name, self.binary, engine, durability, shards, settings)
 
     def await_progress(self):
         """No run, finished or killed, may hold up a writer or retention afterwards."""
@@ -136,7 +136,7 @@ class Backups:
         take_back.check_verify(self.report, name, self.restorer)
         self.restorer.start()
         self.check_history(name, self.restorer.bootstrap)
-        self.report.equal(f"{name}: the exit status of its server", self.restorer.stop()[0], 0)
+        self.report.equal(f"{name}: the exit status of its server", self.restorer.stop(), 0)
         lines = self.restorer.log.read_text().splitlines()
         loud = [it for it in lines if any(word in it for word in ("not clean", "WARN", "ERROR"))]
         self.report.equal(f"{name}: it starts as cleanly stopped, without warnings", loud, [])
@@ -180,7 +180,7 @@ class Backups:
             self.await_progress()
             self.back_up("for Kafka")
         self.load.end()
-        self.report.equal("the server's exit status", self.server.stop()[0], 0)
+        self.report.equal("the server's exit status", self.server.stop(), 0)
         if self.arguments.kafka:
             self.restore_in_kafka("in Kafka")
         self.back_up("server stopped")

@@ -290,7 +290,7 @@ class Chaos:
         with full_load.FullLoad(self.bootstrap, topic, self.kinds) as load:
             load.wait_for_progress()
             for _ in range(STOPS):
-                status, _ = self.broker.stop()
+                status = self.broker.stop()
                 assert status == 0, f"the stop has ended with status {status}"
                 self.broker.start()
                 self.stops += 1
@@ -370,8 +370,8 @@ def main():
         if arguments.stock:
             broker = server.StockKafka(work / "kafka", 1)
         else:
-            broker = server.Uringlog(work / "uringlog", arguments.binary, "auto", "device",
-                                     arguments.shards, settings)
+            broker = server.Broker(work / "uringlog", arguments.binary, "auto", "device",
+                                   arguments.shards, settings)
         pressure = arguments.memory and small_memory.Pressure(broker, arguments.memory, undo)
         broker.start()
         if pressure:

@@ -99,8 +99,8 @@ class Pressure:
         undo.callback(patiently, ["umount", broker.data])
         undo.callback(broker.kill)
         enter = f'echo $$ > {self.group}/cgroup.procs && exec "$@"'
-        settings = [word for setting in SETTINGS for word in ("--set", setting)]
-        broker.command = ["sh", "-c", enter, "sh", *broker.command, *settings, "-v"]
+        broker.wrapper, broker.verbosity = ["sh", "-c", enter, "sh"], 1
+        broker.settings += SETTINGS
         self.producer = multiprocessing.Process(
             target=produce, args=(broker.bootstrap, self.ends, self.sent))
         self.staller = threading.Thread(target=self.stall)

@@ -25,7 +25,7 @@ from pathlib import Path
 
 from system.clients import suite
 from system.clients.confluent import Confluent
-from system.support import dump, lib, locked, server
+from system.support import dump, lib, locked, nodes, server
 
 METADATA = "__cluster_metadata-0"
 PARTITIONS = 6
@@ -94,16 +94,6 @@ def highest_epoch(folder):
     return max((int(line.split()[0]) for line in lines), default=0)
 
 
-def must(*command, **environment):
-    answer = lib.run([lib.KAFKA, *map(str, command)], env={**lib.os.environ, **environment})
-    if answer.returncode:
-        raise RuntimeError(
-            f"scripts/kafka {command[0]}: {answer.stdout.decode()[-1500:]} "
-            f"{answer.stderr.decode()[-3000:]}"
-        )
-    return answer.stdout.decode()
-
-
 def prepare(report, kafka_dir, port):
     """Formats Kafka's metadata beside the log directory kafka_dir/data and makes the topics
     known."""
@@ -111,7 +101,7 @@ def prepare(report, kafka_dir, port):
     before = (data / "meta.properties").read_text()
     identity = read_properties(data / "meta.properties")
     node = identity["node.id"]
-    must(
+    nodes.kafka(
         "format",
         kafka_dir,
         port,
@@ -127,7 +117,7 @@ def prepare(report, kafka_dir, port):
         f"{name}:{identity_}:{partitions}:{epoch}"
         for name, (identity_, partitions, epoch) in topics_on_disk(data).items()
     ]
-    out = must(
+    out = nodes.kafka(
         "java",
         lib.ROOT / "scripts/dev/kafka-support/ImportTopics.java",
         metadata,
@@ -136,20 +126,6 @@ def prepare(report, kafka_dir, port):
         *topics,
     )
     report.step(f"{len(topics)} topics imported: {out.strip()}")
-
-
-def start_kafka(kafka_dir, port):
-    """The broker keeps its stdout: no pipe, it would never close."""
-    with open(kafka_dir / "start.log", "wb") as log:
-        status = subprocess.run(
-            [lib.KAFKA, "start", str(kafka_dir), str(port)],
-            stdout=log,
-            stderr=log,
-            stdin=subprocess.DEVNULL,
-            check=False,
-        ).returncode
-    if status:
-        raise RuntimeError((kafka_dir / "start.log").read_text()[-3000:])
 
 
 def check_log(report, kafka_dir):
@@ -193,13 +169,12 @@ def take_over(report, data, work, written):
     shutil.rmtree(kafka_dir / "data" / METADATA, ignore_errors=True)
     port = lib.free_port(1)
     prepare(report, kafka_dir, port)
-    start_kafka(kafka_dir, port)
-    try:
+    with nodes.Apache(kafka_dir) as kafka:
+        kafka.start()
         report.step("Kafka has started")
         check_taken_over(report, f"127.0.0.1:{port}", written)
         check_log(report, kafka_dir)
-    finally:
-        must("stop", kafka_dir)
+        kafka.stop()
     dump.check(report, kafka_dir / "data", metadata=kafka_dir / "metadata")
 
 
@@ -223,17 +198,16 @@ def body(arguments):
     if arguments.stock:
         source = server.StockKafka(work / "source")
     else:
-        source = server.Uringlog(
+        source = server.Broker(
             work / "source", arguments.binary, arguments.engine, arguments.durability, 2
         )
     try:
         source.start()
         written = write_topics(report, source.bootstrap, arguments.records)
-        status, seconds = source.stop()
-        report.equal("orderly stop", status, 0)
-        report.step(f"written and stopped in {seconds:.1f} s")
+        report.equal("orderly stop", source.stop(), 0)
+        report.step("written and stopped")
         if arguments.stock:
-            merge_brokers(source.dirs[0] / "data", source.dirs[1] / "data")
+            merge_brokers(*source.data_dirs)
         locked.turn_off()
         take_over(report, source.data, work, written)
     finally:

@@ -14,6 +14,8 @@ import io
 import itertools
 import multiprocessing
 import os
+import select
+import shlex
 import shutil
 import signal
 import subprocess
@@ -23,7 +25,7 @@ import time
 from collections import namedtuple
 from pathlib import Path
 
-from system.support import dump, lib, locked, server, three_brokers
+from system.support import dump, lib, locked, server
 
 ENGINES, TIERS, SHARDS = ("uring", "plain-file"), ("device", "page-cache"), (1, 2, 4)
 # In the place of an engine.
@@ -111,8 +113,8 @@ def build_server(cell, work, arguments):
         return server.StockKafka(work / "server", cell.shards, arguments.set)
     if cell.engine == CLUSTER:
         settings = [*SETTINGS.get(cell.client, []), *arguments.set]
-        return three_brokers.Cluster(work / "server", arguments.binary, cell.shards, settings)
-    return server.Uringlog(
+        return server.ThreeBrokers(work / "server", arguments.binary, cell.shards, settings)
+    return server.Broker(
         work / "server",
         arguments.binary,
         cell.engine,
@@ -122,7 +124,32 @@ def build_server(cell, work, arguments):
     )
 
 
-def client_command(cell, arguments, under_test):
+class Restarter(contextlib.ExitStack):
+    """Lets a client have the server killed and started again. The shell's `command` asks for that
+    through one named pipe and waits on another, because the server is a child of this process."""
+
+    def __init__(self, work, under_test):
+        super().__init__()
+        self.under_test = under_test
+        paths = work / "restart", work / "restarted"
+        self.requests, self.answers = map(self.named_pipe, paths)
+        self.command = "echo >{} && read -r _ <{}".format(*(shlex.quote(str(it)) for it in paths))
+
+    def named_pipe(self, path):
+        os.mkfifo(path)
+        descriptor = os.open(path, os.O_RDWR)
+        self.callback(os.close, descriptor)
+        self.callback(path.unlink)
+        return descriptor
+
+    def serve(self, seconds):
+        if select.select([self.requests], [], [], seconds)[0]:
+            os.read(self.requests, 1)
+            self.under_test.restart()
+            os.write(self.answers, b"\n")
+
+
+def client_command(cell, arguments, bootstrap=None, restart=None):
     command = lib.python(*CLIENTS[cell.client], "--records", arguments.records)
     if cell.client in OWN_SERVER:
         origin = (
@@ -138,35 +165,37 @@ def client_command(cell, arguments, under_test):
             ]
         )
         return command + origin
-    command += ["--bootstrap", under_test.bootstrap]
+    command += ["--bootstrap", bootstrap]
     if cell.client == "command-line":
         command += ["--binary", str(arguments.binary)]
     if cell.client == "kills":
-        command += ["--midway", under_test.restart_command, "--kills", str(arguments.kills)]
+        command += ["--midway", restart, "--kills", str(arguments.kills)]
     if cell.client == "groups":
-        command += ["--midway", under_test.restart_command]
+        command += ["--midway", restart]
     if cell.client.endswith("transactions") and cell.engine != "stock":
-        command += ["--midway", under_test.restart_command]
+        command += ["--midway", restart]
     if cell.client.startswith("flights"):
-        command += ["--midway", under_test.restart_command]
+        command += ["--midway", restart]
         command += ["--at-least-once"] if cell.engine == "stock" else []
     return command
 
 
-def run_client(command, log):
+def run_client(command, log, wait=time.sleep):
     """Its exit status; 124 when it took too long and was ended."""
     with open(log, "wb") as output:
         process = subprocess.Popen(command, stdout=output, stderr=output, stdin=subprocess.DEVNULL)
+    deadline = time.monotonic() + CELL_S
+    try:
+        while process.poll() is None and time.monotonic() < deadline:
+            wait(0.2)
+        return 124 if process.returncode is None else process.returncode
+    finally:
+        process.terminate()
         try:
-            return process.wait(CELL_S)
+            process.wait(server.STOP_S * 3)
         except subprocess.TimeoutExpired:
-            process.terminate()
-            try:
-                process.wait(server.STOP_S * 3)
-            except subprocess.TimeoutExpired:
-                process.kill()
-                process.wait()
-            return 124
+            process.kill()
+            process.wait()
 
 
 def run_cell(cell, work, arguments):
@@ -181,23 +210,20 @@ def run_cell(cell, work, arguments):
         beside = f"127.0.0.1:{lib.free_port(1)}" if cell.client == "java-transactions" else ""
         locked.turn_on(work / "lock", beside)
     if cell.client in OWN_SERVER:
-        command = client_command(cell, arguments, None) + ["--work", str(work)]
+        command = client_command(cell, arguments) + ["--work", str(work)]
         report.equal("the client's exit status", run_client(command, log), 0)
         return conclude(report, log, None), []
     under_test, directories = build_server(cell, work, arguments), []
     try:
         under_test.start()
-        report.equal(
-            "the client's exit status",
-            run_client(client_command(cell, arguments, under_test), log),
-            0,
-        )
-        status, seconds = under_test.stop()
-        report.equal("the server's exit status after SIGTERM", status, 0)
-        report.step(f"orderly stop in {seconds:.2f} s")
-        for data in getattr(under_test, "dirs", None) or [under_test.data]:
-            directories.append(data / "data" if cell.engine == "stock" else data)
-    except (RuntimeError, TimeoutError, OSError, subprocess.CalledProcessError) as error:
+        with Restarter(work, under_test) as restarter:
+            command = client_command(cell, arguments, under_test.bootstrap, restarter.command)
+            report.equal("the client's exit status", run_client(command, log, restarter.serve), 0)
+        began = time.monotonic()
+        report.equal("the server's exit status after SIGTERM", under_test.stop(), 0)
+        report.step(f"orderly stop in {time.monotonic() - began:.2f} s")
+        directories = under_test.data_dirs
+    except (AssertionError, RuntimeError, OSError, subprocess.SubprocessError) as error:
         report.check("the cell ran", False, error)
     finally:
         under_test.kill()
@@ -210,10 +236,11 @@ def run_captured(cell, work, arguments):
     signal.signal(signal.SIGINT, lambda *_: None)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
     folder = work / name_of(cell).replace(" ", "-")
-    started = time.monotonic()
+    started, cpu_before = time.monotonic(), sum(os.times()[:4])
     with contextlib.redirect_stdout(io.StringIO()) as printed:
         print(f"== {name_of(cell)}")
         passed, directories = run_cell(cell, folder, arguments)
+        print(f"{sum(os.times()[:4]) - cpu_before:.0f} s of CPU")
     minutes = (time.monotonic() - started) / 60
     return Ran(cell, passed, minutes, folder, directories, printed.getvalue())
 

@@ -171,7 +171,7 @@ def main():
         "transaction.state.log.num.partitions=2",
     ]
     origin = (arguments.binary, arguments.engine, arguments.durability)
-    broker = server.Uringlog(arguments.work / "server", *origin, 2, settings)
+    broker = server.Broker(arguments.work / "server", *origin, 2, settings)
 
     def command(*words):
         return lib.run([arguments.binary, *words, "--bootstrap", broker.bootstrap]).stdout.decode()

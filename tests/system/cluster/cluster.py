@@ -1,7 +1,6 @@
 """A cluster on loopback, and the nodes and topics that a case adds to it."""
 
 import itertools
-import os
 import subprocess
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -9,7 +8,7 @@ from pathlib import Path
 from system.cluster import replicas
 from system.cluster.admin import EARLIEST, Admin
 from system.support import lib
-from system.support.nodes import Apache, Attached, Uringlog
+from system.support.nodes import Apache, Attached, Member, Uringlog, kafka
 
 FIRST_CONTROLLER = 100
 # Long enough that a busy machine fences nobody. A killed node waits this long to register again.
@@ -124,7 +123,7 @@ class Cluster:
         flags = {"join": self.quorum, "listen": self.new_address(node_id), "log-level": "info"}
         flags |= {"shards": 2, **self.layout.uringlog_flags}
         settings = [*URINGLOG_SETTINGS, *self.layout.uringlog_settings]
-        node = Uringlog(self.work / f"uringlog-{node_id}", node_id, self.binary, flags, settings)
+        node = Member(self.work / f"uringlog-{node_id}", node_id, self.binary, flags, settings)
         properties = self.layout.uringlog_properties
         return node.configure_by_file(properties) if properties else node
 
@@ -181,10 +180,7 @@ class Cluster:
 
     def script(self, *arguments):
         """Runs scripts/kafka, and returns what it has printed."""
-        command = [lib.KAFKA, *map(str, arguments)]
-        done = lib.run(command, env=os.environ | self.layout.environment)
-        assert done.returncode == 0, f"{command}: {(done.stdout + done.stderr).decode()[-3000:]}"
-        return done.stdout.decode()
+        return kafka(*arguments, **self.layout.environment)
 
     def command(self, *arguments):
         """Runs one of uringlog's commands, and returns what it has printed."""
@@ -210,7 +206,7 @@ class Cluster:
         node_id = next(self.ids)
         flags = {"join": self.quorum, **flags}
         settings = [HEARTBEAT, *settings]
-        node = Uringlog(self.work / f"uringlog-{node_id}", node_id, self.binary, flags, settings)
+        node = Member(self.work / f"uringlog-{node_id}", node_id, self.binary, flags, settings)
         self.added.append(node)
         return node
 

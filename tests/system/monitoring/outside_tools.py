@@ -5,7 +5,6 @@ import html
 import json
 import os
 import re
-import socket
 import subprocess
 import sys
 import tempfile
@@ -15,7 +14,7 @@ import urllib.parse
 import urllib.request
 from pathlib import Path
 
-from system.support import lib
+from system.support import lib, nodes
 
 HERE = Path(__file__).parent
 SHIPPED = lib.ROOT / "packaging" / "monitoring"
@@ -25,8 +24,7 @@ PATIENCE_SECONDS = 120
 
 
 def free_address():
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return f"127.0.0.1:{listener.getsockname()[1]}"
+    return f"127.0.0.1:{lib.free_port(1)}"
 
 
 def run(*words, text=""):
@@ -69,12 +67,13 @@ class OutsideTools(unittest.TestCase):
         cls.home, cls.http, kafka = Path(home.name), free_address(), free_address()
         os.environ.update(URINGLOG_BOOTSTRAP=kafka, URINGLOG_HTTP_TOKEN=TOKEN)
         program = Path(sys.argv[1]).resolve()
-        settings = ["--set=journal.bytes=4194304", "--set=log.initial.task.delay.ms=3600000"]
+        settings = ["journal.bytes=4194304", "log.initial.task.delay.ms=3600000"]
         request = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=test -days 99 -keyout -"
         (cls.home / "tls.pem").write_text(run(*request.split()))
-        settings += [f"--set=listeners=PLAINTEXT://{kafka},SSL://127.0.0.1:0"]
-        settings += ["--set=ssl.keystore.location=tls.pem"]
-        cls.start(program, "serve", "--listen", kafka, "--http", cls.http, *settings)
+        settings += [f"listeners=PLAINTEXT://{kafka},SSL://127.0.0.1:0"]
+        settings += [f"ssl.keystore.location={cls.home}/tls.pem"]
+        server = nodes.Uringlog(cls.home, program, {"listen": kafka, "http": cls.http}, settings)
+        cls.enterClassContext(server).start()
         wait_for("the server", lambda: get(f"{cls.http}/readyz"))
         limits = ["--config=segment.bytes=1048576", "--config=retention.bytes=1500000"]
         run(program, "topic", "create", "t", "--partitions=1", *limits)

@@ -2,13 +2,12 @@
 
 import os
 import re
-import select
-import subprocess
 import uuid
 from collections import namedtuple
 from contextlib import closing
 
-from system.power_cuts.protocol import PATIENCE_S, Client, expect
+from system.power_cuts.protocol import PATIENCE_S, Client, Wrong, expect
+from system.support import nodes
 
 Setup = namedtuple("Setup", "binary file_system tier engine shards has_journal")
 
@@ -53,43 +52,27 @@ def reboot(data):
     return True
 
 
-class Server:
+class Server(nodes.Uringlog):
+    """It is launched at once, and a start or stop that fails is a broken promise."""
+
+    POLL_S = 0.01
+
     def __init__(self, setup, data, log, settings):
-        command = [setup.binary, "serve", "-v", "--dir", data, "--port", "0"]
-        command += ["--engine", setup.engine, "--durability", setup.tier]
-        command += ["--shards", str(setup.shards)]
-        journal = {"journal.enable": str(setup.has_journal).lower()}
-        for name, value in (SETTINGS | journal | settings).items():
-            command += ["--set", f"{name}={value}"]
-        with open(log, "ab") as out:
-            self.process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=out, bufsize=0)
-        self.address, self.log = None, log
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *_):
-        self.kill()
-        self.process.stdout.close()
-
-    def wait_until_ready(self):
-        while not self.address:
-            is_readable = select.select([self.process.stdout], [], [], PATIENCE_S)[0]
-            line = is_readable and self.process.stdout.readline()
-            expect(line, "the server does not start")
-            if found := re.match(r"ready: .*?(127\.0\.0\.1:\d+)", line.decode()):
-                self.address = found[1]
+        flags = {"port": 0, "engine": setup.engine, "durability": setup.tier, "shards": setup.shards}
+        settings = SETTINGS | {"journal.enable": str(setup.has_journal).lower()} | settings
+        super().__init__(log.parent, setup.binary, flags, [f"{a}={b}" for a, b in settings.items()])
+        self.data, self.log, self.verbosity = data, log, 1
+        self.launch()
 
     def client(self):
-        self.wait_until_ready()
+        if not self.port:
+            try:
+                self.wait_until_ready()
+            except AssertionError as error:
+                raise Wrong(f"the server does not start: {error}") from error
         return closing(Client(self.address))
 
-    def kill(self):
-        self.process.kill()
-        self.process.wait()
-
     def stop(self):
-        self.process.terminate()
-        status = self.process.wait(PATIENCE_S)
-        said = self.log.read_text(errors="replace").splitlines()[-1:]
+        status = super().stop(PATIENCE_S)
+        said = self.said().splitlines()[-1:]
         expect(status == 0, f"an orderly stop ends with status {status}: {said}")

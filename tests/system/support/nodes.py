@@ -1,12 +1,29 @@
-"""The processes of a cluster: Apache Kafka's controllers and brokers, and uringlog."""
+"""Starts and ends the servers of every suite: uringlog, and Apache Kafka's nodes."""
 
 import copy
 import os
+import re
 import signal
 import subprocess
+import tempfile
 from pathlib import Path
 
 from system.support import lib
+
+
+def kafka(*arguments, **environment):
+    """Runs scripts/kafka, and returns what it has printed."""
+    command = [lib.KAFKA, *map(str, arguments)]
+    # A broker that the script starts could keep a pipe open.
+    with tempfile.TemporaryFile("w+") as out, tempfile.TemporaryFile("w+") as err:
+        streams = {"stdin": subprocess.DEVNULL, "stdout": out, "stderr": err}
+        status = subprocess.call(
+            command, env=os.environ | environment, timeout=5 * lib.DEADLINE_S, **streams
+        )
+        out.seek(0), err.seek(0)
+        if status:
+            raise RuntimeError(f"{command}: {(out.read() + err.read())[-3000:]}")
+        return out.read()
 
 
 class Node:
@@ -14,6 +31,7 @@ class Node:
 
     # What it says when it serves, and its exit status after an orderly stop.
     READY, STOPPED = "", 0
+    POLL_S = 0.1
 
     def __init__(self, work, node_id, address):
         self.work = Path(work)
@@ -23,7 +41,7 @@ class Node:
         self.data = self.work / "data"
         self.log = self.work / "server.log"
         self.wrapper, self.command = [], []
-        self.environment = {}
+        self.environment, self.cwd = {}, None
         self.process = None
         self.is_ready = self.is_paused = False
         # The last process that was told to end.
@@ -32,6 +50,12 @@ class Node:
 
     def __repr__(self):
         return f"{type(self).__name__} {self.id}"
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.kill()
 
     def folder(self, topic, partition=0):
         return self.data / f"{topic}-{partition}"
@@ -48,6 +72,7 @@ class Node:
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
+                cwd=self.cwd,
                 env=os.environ | self.environment,
                 start_new_session=True,
             )
@@ -77,7 +102,7 @@ class Node:
             assert is_said or was_running, f"{self} has ended: {self.said()[-2000:]}"
             return is_said
 
-        lib.wait_until(has_said, f"{self} to say {text!r}", pause=0.1)
+        lib.wait_until(has_said, f"{self} to say {text!r}", pause=self.POLL_S)
         return self
 
     def said(self, since=None):
@@ -92,19 +117,19 @@ class Node:
     def can_answer(self):
         return self.is_ready and self.is_running() and not self.is_paused
 
-    def wait_for_end(self):
+    def wait_for_end(self, seconds=None):
         """The exit status."""
-        return self.process.wait(lib.DEADLINE_S)
+        return self.process.wait(seconds or lib.DEADLINE_S)
 
     def terminate(self):
         self.is_ready, self.ended = False, self.process
         self.resume()
         self.process.terminate()
 
-    def stop(self):
+    def stop(self, seconds=None):
         """An orderly stop; returns the exit status."""
         self.terminate()
-        return self.wait_for_end()
+        return self.wait_for_end(seconds)
 
     def kill(self):
         if self.is_running():
@@ -158,16 +183,43 @@ class Attached(Apache):
 
 
 class Uringlog(Node):
-    """`uringlog serve --join`. `flags` and `settings` may be changed between starts."""
+    """`uringlog serve`. `flags` and `settings` may be changed between starts, and a flag whose value
+    is None is left out."""
 
-    READY = "ready:"
+    READY = "ready: broker"
+
+    def __init__(self, work, binary, flags, settings=()):
+        super().__init__(work, flags.get("node-id", 1), flags.get("listen") or "127.0.0.1:0")
+        self.binary, self.flags, self.settings = binary, flags, list(settings)
+        self.verbosity = 0
+
+    def launch(self):
+        flags = {"dir": self.data, **self.flags}
+        self.command = [self.binary, "serve", *["-v"] * self.verbosity]
+        self.command += [f"--{name}={value}" for name, value in flags.items() if value is not None]
+        # As in Apache Kafka's file, the last value of a name counts.
+        settings = {it.partition("=")[0]: it for it in self.settings}.values()
+        self.command += [f"--set={it}".replace("{port}", str(self.port)) for it in settings]
+        return super().launch()
+
+    def wait_until_ready(self):
+        """A server without the flag `listen` has its port from then on."""
+        super().wait_until_ready()
+        if not self.port:
+            self.port = int(re.search(rf"{self.READY} .*?:(\d+),", self.said())[1])
+            self.address = f"127.0.0.1:{self.port}"
+        return self
+
+
+class Member(Uringlog):
+    """`uringlog serve --join`."""
 
     def __init__(self, work, node_id, binary, flags, settings):
-        super().__init__(work, node_id, flags.get("listen") or f"127.0.0.1:{lib.free_port(8)}")
-        self.binary = binary
+        address = flags.get("listen") or f"127.0.0.1:{lib.free_port(8)}"
         self.rack = f"rack-{node_id}"
-        self.flags = {"listen": self.address, "rack": self.rack, "shards": 1, **flags}
-        self.settings = list(settings)
+        usual = {"node-id": node_id, "listen": address, "rack": self.rack, "shards": 1}
+        super().__init__(work, binary, usual, settings)
+        self.flags |= flags
         self.first = dict(self.flags), list(settings), {}
 
     def prepare_directory(self, _):
@@ -191,15 +243,6 @@ class Uringlog(Node):
         if (self.flags, self.settings, self.environment) != self.first:
             self.kill()
             self.flags, self.settings, self.environment = copy.deepcopy(self.first)
-
-    def launch(self):
-        flags = {"dir": self.data, "node-id": self.id, **self.flags}
-        self.command = [self.binary, "serve"]
-        self.command += [f"--{name}={value}" for name, value in flags.items() if value is not None]
-        # As in Apache Kafka's file, the last value of a name counts.
-        settings = {it.partition("=")[0]: it for it in self.settings}.values()
-        self.command += [f"--set={it}".replace("{port}", str(self.port)) for it in settings]
-        return super().launch()
 
     def refusal(self):
         """Starts, expects the start to fail, and returns what it has said."""

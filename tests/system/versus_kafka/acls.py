@@ -98,7 +98,7 @@ def main():
     binary, report = parser.parse_args().binary, lib.Report("acls")
     with tempfile.TemporaryDirectory() as work:
         kafka = server.StockKafka(Path(work) / "kafka", 1, AUTHORIZER + SNAPSHOTS)
-        uringlog = server.Uringlog(Path(work) / "ours", binary, "auto", "device", 2, AUTHORIZER)
+        uringlog = server.Broker(Path(work) / "ours", binary, "auto", "device", 2, AUTHORIZER)
         try:
             hand_over(report, binary, kafka, uringlog)
         finally:

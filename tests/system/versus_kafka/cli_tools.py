@@ -26,7 +26,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from system.support import lib, raw
-from system.support.server import StockKafka, Uringlog
+from system.support.server import Broker, StockKafka
 from system.versus_kafka import cli_commands
 
 RESULTS = lib.ROOT / "results"
@@ -532,7 +532,7 @@ def run_version(tools, commands, options):
         sides = [Side("kafka", StockKafka(Path(work) / "kafka", 1, DEFAULTS), files, tools)]
         for shards in options.shards:
             folder = Path(work) / f"uringlog-{shards}"
-            ours = Uringlog(folder, options.binary, options.engine, "page-cache", shards)
+            ours = Broker(folder, options.binary, options.engine, "page-cache", shards)
             sides.append(Side(f"{shards} shards", ours, files, tools))
         rows = []
         try:

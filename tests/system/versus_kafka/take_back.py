@@ -22,14 +22,13 @@ import hashlib
 import json
 import re
 import shutil
-import subprocess
 import tempfile
 from collections import Counter, namedtuple
 from pathlib import Path
 
 from system.clients import suite
 from system.clients.confluent import Confluent
-from system.support import dump, lib, server
+from system.support import dump, lib, nodes, server
 from system.versus_kafka import archives, kept
 
 SEGMENT = {"segment.bytes": str(1 << 20)}
@@ -96,19 +95,10 @@ class Kafka:
     def start(self):
         if not self.work.exists():
             self.prepare()
-        with open(self.work / "start.log", "ab") as log:
-            status = subprocess.run(
-                [lib.KAFKA, "start", str(self.work), str(self.port)],
-                stdout=log,
-                stderr=log,
-                stdin=subprocess.DEVNULL,
-                check=False,
-            ).returncode
-        if status:
-            raise RuntimeError((self.work / "start.log").read_text()[-3000:])
+        nodes.kafka("start", self.work, self.port)
 
     def end(self, how):
-        subprocess.run([lib.KAFKA, how, str(self.work)], check=True, stdin=subprocess.DEVNULL)
+        nodes.kafka(how, self.work)
 
     def is_up(self):
         return (self.work / "pid").exists()
@@ -367,7 +357,7 @@ def check_configs(report, who, client):
 
 
 def check_verify(report, when, uringlog):
-    answer = lib.run([uringlog.command[0], "verify", str(uringlog.data)])
+    answer = lib.run([uringlog.binary, "verify", str(uringlog.data)])
     text = (answer.stdout + answer.stderr).decode(errors="replace")
     report.check(f"{when}: uringlog verify finds nothing", answer.returncode == 0, text[-800:])
 
@@ -401,7 +391,7 @@ def first_stay(report, uringlog, kafka, is_committed_compared):
     if is_committed_compared:
         committed = read_kept(Confluent(uringlog.bootstrap), histories, "read_committed")
     offsets = get_offsets(uringlog.bootstrap)
-    status, _ = uringlog.stop()
+    status = uringlog.stop()
     report.equal("uringlog stops in order", status, 0)
     check_verify(report, "before Kafka", uringlog)
     before = digests(uringlog.data)
@@ -462,7 +452,7 @@ def refuse_and_recover(report, uringlog, kafka):
         report.check("Kafka refuses the directory of a killed server", False)
     except RuntimeError:
         report.check("Kafka's refusal names the remedy", any(guard in line for line in kafka.lines()))
-    answer = lib.run([uringlog.command[0], "recover", str(uringlog.data)])
+    answer = lib.run([uringlog.binary, "recover", str(uringlog.data)])
     report.check("uringlog recover loses nothing", answer.returncode == 0, answer.stderr[-800:])
 
 
@@ -498,7 +488,7 @@ def third_stay(report, uringlog, partitions, histories, known):
     check_same(report, "uringlog, after Kafka was killed", known, back)
     append_more(client, 5)
     check_grown(report, "uringlog, at last", back, read_all(client, partitions))
-    status, _ = uringlog.stop()
+    status = uringlog.stop()
     report.equal("uringlog stops in order again", status, 0)
     check_verify(report, "at last", uringlog)
     check_dump(report, uringlog.data)
@@ -508,7 +498,7 @@ def body(arguments):
     report = lib.Report("take-back")
     work = Path(tempfile.mkdtemp(prefix="uringlog-take-back-", dir=arguments.work))
     how = arguments.binary, arguments.engine, arguments.durability, arguments.shards
-    uringlog = server.Uringlog(work / "u", *how, SNAPSHOTS)
+    uringlog = server.Broker(work / "u", *how, SNAPSHOTS)
     kafka = Kafka(work / "kafka", uringlog.data)
     try:
         partitions, histories, known = first_stay(

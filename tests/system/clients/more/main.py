@@ -23,7 +23,7 @@ from datetime import date
 from pathlib import Path
 
 from system.clients.more import tools
-from system.support import lib, server, three_brokers
+from system.support import lib, server
 
 RESULTS = lib.ROOT / "results" / "more-clients"
 SHARDS = {"uringlog": 1, "uringlog-2": 2, "uringlog-4": 4}
@@ -59,8 +59,8 @@ def broker(name, work, binary):
     if name == "kafka":
         return server.StockKafka(work / "kafka", 1)
     if name == CLUSTER:
-        return three_brokers.Cluster(work / "cluster", binary, 2, SETTINGS)
-    return server.Uringlog(work / "uringlog", binary, "auto", "page-cache", SHARDS[name], SETTINGS)
+        return server.ThreeBrokers(work / "cluster", binary, 2, SETTINGS)
+    return server.Broker(work / "uringlog", binary, "auto", "page-cache", SHARDS[name], SETTINGS)
 
 
 def run_program(command, log):
@@ -103,7 +103,7 @@ def run(client, command, name, arguments):
             began = time.monotonic()
             status = run_program([*command, target.bootstrap, str(arguments.records)], log)
             seconds = round(time.monotonic() - began)
-            ended, _ = target.stop()
+            ended = target.stop()
         finally:
             target.kill()
         text = log.read_text(errors="replace")

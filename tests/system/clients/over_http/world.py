@@ -31,7 +31,7 @@ class EmptyPage(http.server.BaseHTTPRequestHandler):
         pass
 
 
-class Server(server.Uringlog):
+class Server(server.Broker):
     """With `--rest` at `address`. `kafka` reads through the Kafka port what HTTP has written."""
 
     def __init__(self, work, arguments, settings):
@@ -42,16 +42,12 @@ class Server(server.Uringlog):
         self.address = f"localhost:{self.rest_port}"
         self.certificate = locked.path("cert.pem") if locked.is_on() else None
         self.url = f"{'https' if self.certificate else 'http'}://{self.address}"
-        self.command += ["--rest", f"127.0.0.1:{self.rest_port}"]
+        self.flags["rest"] = f"127.0.0.1:{self.rest_port}"
 
     def start(self):
-        readies = self.readies()
         super().start()
-        lib.wait_until(lambda: self.readies() > readies, "the server to be ready")
+        self.wait_until_ready()
         self.kafka = Confluent(self.bootstrap)
-
-    def readies(self):
-        return len(re.findall(rb"(?m)^ready", self.log.read_bytes())) if self.log.exists() else 0
 
     def create(self, topic, partitions=1):
         suite.ready_topic(self.kafka, topic, partitions)
@@ -103,7 +99,7 @@ class World(contextlib.ExitStack):
         try:
             running.start()
             yield running
-            self.report.equal(f"{name}: the exit status after SIGTERM", running.stop()[0], 0)
+            self.report.equal(f"{name}: the exit status after SIGTERM", running.stop(), 0)
         finally:
             # Its clients would go on trying to connect.
             running.kafka = None

@@ -10,7 +10,7 @@ import urllib.request
 
 from system.clients.security.peer import Peer
 from system.clients.security.pki import NAMES, Pki
-from system.support import lib, raw, server
+from system.support import lib, nodes, raw, server
 from system.support.locked import MODULE, PASSWORD
 
 PROTOCOLS = {
@@ -133,21 +133,13 @@ class World:
     def serving(self, name, *lines):
         """A uringlog with these settings; the name then stands for its first listener."""
         file = self.pki.write(f"{name}.properties", "\n".join(["shards=2", *lines]))
-        command = [self.binary, "serve", "-vv", "--config", file, "--dir", f"{name}/data"]
-        command += ["--engine", self.arguments.engine, "--durability", self.arguments.durability]
-        with open(self.folder / f"{name}.log", "wb") as log:
-            process = subprocess.Popen(
-                command, cwd=self.folder, stdout=subprocess.PIPE, stderr=log, text=True
-            )
-        try:
-            ready = next((line for line in process.stdout if line.startswith("ready")), None)
-            assert ready, self.pki.read(f"{name}.log")
-            self.ports[name] = int(ready.split(",")[0].rsplit(":", 1)[1])
-            yield process
-            process.terminate()
-            self.expect(f"exit status of {name}", process.wait(WAIT_S), 0)
-        finally:
-            process.kill()
+        flags = {"engine": self.arguments.engine, "durability": self.arguments.durability}
+        with nodes.Uringlog(self.folder / name, self.binary, {"config": file, **flags}) as node:
+            node.cwd, node.log, node.verbosity = self.folder, self.folder / f"{name}.log", 2
+            node.log.unlink(missing_ok=True)
+            self.ports[name] = node.start().port
+            yield node.process
+            self.expect(f"exit status of {name}", node.stop(WAIT_S), 0)
 
     def uringlog(self, *words, stdin="", **variables):
         """Exit status and all output."""

@@ -48,7 +48,7 @@ def broker(suite, name, work, binary):
         return server.StockKafka(work / "kafka", 1, (*BOTH, *more))
     # uringlog refuses a name that is given twice; in a file of Kafka's the last one counts.
     settings = tuple({it.split("=")[0]: it for it in (*SETTINGS, *more)}.values())
-    return server.Uringlog(work / "uringlog", binary, "auto", "page-cache", SHARDS[name], settings)
+    return server.Broker(work / "uringlog", binary, "auto", "page-cache", SHARDS[name], settings)
 
 
 def run(suite, binary, name):

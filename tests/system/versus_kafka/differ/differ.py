@@ -120,7 +120,7 @@ def write_table(lines, acls, about):
 def run(work, binary, out, shards, acls):
     more, cases = (rights.SETTINGS, rights.cases()) if acls else ((), program.CASES)
     more += OF_BOTH
-    ours = server.Uringlog(work / "ours", binary, "auto", "page-cache", shards, SETTINGS + more)
+    ours = server.Broker(work / "ours", binary, "auto", "page-cache", shards, SETTINGS + more)
     stock = server.StockKafka(work / "kafka", 1, more)
     (work / "program.json").write_text(json.dumps(cases))
     try:

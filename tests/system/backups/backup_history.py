@@ -1,10 +1,7 @@
 """Checks a restored backup against the history of backup_load.py, through any broker."""
 
 import json
-import time
 from collections import defaultdict, namedtuple
-
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, TopicPartition
 
 from system.backups import backup_load
 from system.backups.backup_load import (
@@ -15,7 +12,7 @@ from system.backups.backup_load import (
     TOPICS,
 )
 from system.chaos import chaos
-from system.support import lib
+from system.support import history, lib, reading
 
 Entry = namedtuple("Entry", "offset key value")
 
@@ -36,15 +33,16 @@ class Restored:
         return json.loads(done.stdout)
 
     def equal(self, what, got, wanted):
-        """Long lists are shown from their first difference."""
-        if isinstance(got, list) and got != wanted:
-            pairs = enumerate(zip(got, wanted, strict=False))
-            at = next((at for at, (a, b) in pairs if a != b), min(len(got), len(wanted)))
-            what, got, wanted = f"{what}, from entry {at}", got[at:], wanted[at:]
         self.report.equal(f"{self.name}: {what}", got, wanted)
 
+    def holds(self, rule, *arguments):
+        self.report.holds(self.name, rule(*arguments))
+
     def at_least(self, what, got, least):
-        self.report.check(f"{self.name}: {what}", least <= got, f"{got}, wanted {least} or more")
+        self.holds(history.out_of_bounds, what, got, least)
+
+    def has_exactly(self, where, found, sent):
+        self.holds(history.wrong_sequence, where, found, sent)
 
     def end_transactions(self):
         """Aborts what was open, as its timeout would, and returns how many there were."""
@@ -65,33 +63,10 @@ class Restored:
 
     def read(self, topics):
         """What a reader of committed records gets, by topic and partition."""
-        reader = Consumer(
-            {
-                "bootstrap.servers": self.bootstrap,
-                "group.id": "checker",
-                "enable.auto.commit": False,
-                "isolation.level": "read_committed",
-                "enable.partition.eof": True,
-                "check.crcs": True,
-                "fetch.wait.max.ms": 10,
-                **chaos.QUIET,
-            }
-        )
-        left = {(topic, it) for topic, partitions in topics.items() for it in range(partitions)}
-        reader.assign([TopicPartition(*it, OFFSET_BEGINNING) for it in left])
-        found, deadline = defaultdict(list), time.monotonic() + lib.DEADLINE_S
-        while left and time.monotonic() < deadline:
-            for it in reader.consume(5000, 0.05):
-                place = (it.topic(), it.partition())
-                if it.error() is None:
-                    key = (it.key() or b"").decode()
-                    found[place].append(Entry(it.offset(), key, int(it.value())))
-                elif it.error().code() == KafkaError._PARTITION_EOF:
-                    left.discard(place)
-                else:
-                    raise RuntimeError(f"{self.name}: reading {place}: {it.error()}")
-        reader.close()
-        self.equal("partitions that could not be read to their end", sorted(left), [])
+        found = defaultdict(list)
+        for it in reading.committed(self.bootstrap, topics, is_strict=True):
+            entry = Entry(it.offset(), (it.key() or b"").decode(), int(it.value()))
+            found[it.topic(), it.partition()].append(entry)
         self.report.moved += sum(map(len, found.values()))
         return found
 
@@ -141,12 +116,13 @@ def check_sequence(restored, records, offsets, floor):
         ]
         found = records[topic, partition]
         if topic == "keyed":
-            kept = {*({it.key: it for it in written}.values()), *(set(found) & set(written))}
-            written = sorted(kept)
+            log = {it.offset: it for it in found}
+            restored.holds(history.lost_keys, topic, log, dict(enumerate(written)), len(written))
+            written = [it for it in written if it.offset in log]
         elif topic == "brief":
             least = int(TOPICS[topic][1]["retention.bytes"]) // (2 * len(backup_load.PADDING))
             written = written[-max(len(found), least) :]
-        restored.equal(f"{topic}-{partition} up to step {steps}", found, written)
+        restored.has_exactly(f"{topic}-{partition} up to step {steps}", found, written)
     return steps
 
 
@@ -159,7 +135,7 @@ def check_ledger(restored, records, offsets, floor):
     restored.equal("the transaction of the ledger's offset", wanted[-1:], [count - 1][:count])
     for partition in range(LEDGER_PARTITIONS):
         found = [it.value for it in records["ledger", partition]]
-        restored.equal(f"committed transactions in ledger-{partition}", found, wanted)
+        restored.has_exactly(f"committed transactions in ledger-{partition}", found, wanted)
     return count
 
 
@@ -171,7 +147,8 @@ def check_copiers(restored, records, offsets):
             copied[int(it.key)].append(it.value)
     for partition in range(chaos.PARTITIONS):
         read = records["in", partition][: offsets["copiers", "in", partition]]
-        restored.equal(f"the copy of in-{partition}", copied[partition], [it.value for it in read])
+        values = [it.value for it in read]
+        restored.has_exactly(f"the copy of in-{partition}", copied[partition], values)
     return sum(map(len, copied.values()))
 
 

@@ -28,7 +28,6 @@ from pathlib import Path
 
 from confluent_kafka import (
     Consumer,
-    KafkaError,
     KafkaException,
     Producer,
     TopicPartition,
@@ -36,7 +35,7 @@ from confluent_kafka import (
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from system.chaos import small_memory
-from system.support import full_load, lib, server
+from system.support import full_load, history, lib, reading, server
 
 PARTITIONS = 6
 PRODUCERS, COPIERS, READERS = 2, 3, 3
@@ -196,29 +195,6 @@ def reader_main(bootstrap, number, protocol):
             reader.close()
 
 
-def read_all(bootstrap, topic):
-    """Key to its values in order of offset, as committed readers see them; keys stay in one
-    partition."""
-    reader = Consumer(
-        {"bootstrap.servers": bootstrap, "group.id": "checker", "enable.auto.commit": False,
-         "isolation.level": "read_committed", "enable.partition.eof": True,
-         "auto.offset.reset": "earliest", **QUIET}
-    )
-    reader.assign([TopicPartition(topic, it, 0) for it in range(PARTITIONS)])
-    found, ends = {}, set()
-    deadline = time.time() + DRAIN_S
-    while len(ends) < PARTITIONS and time.time() < deadline:
-        for message in reader.consume(5000, 1):
-            if message.error() is None:
-                found.setdefault(message.key().decode(), []).append(int(message.value()))
-            elif message.error().code() == KafkaError._PARTITION_EOF:
-                ends.add(message.partition())
-    reader.close()
-    if len(ends) < PARTITIONS:
-        raise RuntimeError(f"{topic} could not be read to its end within {DRAIN_S} s")
-    return found
-
-
 class Chaos:
     def __init__(self, broker, arguments, work):
         self.broker, self.work = broker, work
@@ -340,17 +316,14 @@ class Chaos:
         for result in results:
             sent.update(result["sent"])
             report.equal("all records acknowledged", (result["left"], result["failures"]), (0, []))
-        read, copied = read_all(self.bootstrap, "in"), read_all(self.bootstrap, "out")
-        wrong = [it for it in sent if read.get(it, []) != list(range(sent[it]))]
-        report.equal("keys of `in` with a loss, a duplicate or another order", wrong[:5], [])
-        wrong = [it for it in sent if copied.get(it, []) != list(range(sent[it]))]
-        for key in wrong[:3]:
-            got = copied.get(key, [])
-            twice = sorted({it for it in got if got.count(it) > 1})[:5]
-            gone = sorted(set(range(sent[key])) - set(got))[:5]
-            print(f"  key {key}: {len(got)} of {sent[key]}, twice {twice}, missing {gone}")
-        report.equal("keys of `out` with a loss, a duplicate or another order", wrong[:5], [])
-        report.moved = sum(map(len, read.values())) + sum(map(len, copied.values()))
+        for topic in ("in", "out"):
+            # A key stays in one partition.
+            found = {key: [] for key in sent}
+            for it in reading.committed(self.bootstrap, {topic: PARTITIONS}, DRAIN_S):
+                found[it.key().decode()].append(int(it.value()))
+                report.moved += 1
+            rules = (history.wrong_sequence(key, found[key], range(sent[key])) for key in sent)
+            report.holds(f"the keys of `{topic}`", (line for rule in rules for line in rule))
 
 
 def main():

@@ -6,7 +6,6 @@ the cleaner's map holds. The kernel must never kill the server, and each key mus
 Needs root and loop devices.
 """
 
-import contextlib
 import multiprocessing
 import os
 import random
@@ -16,8 +15,10 @@ import threading
 import time
 from pathlib import Path
 
-from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
+from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
+
+from system.support import reading
 
 DISK_BYTES = 4 << 30
 # Seconds that the disk works, and that it stalls.
@@ -60,21 +61,6 @@ def produce(bootstrap, ends, sent):
         print(f"  {left} records were not acknowledged; failures: {failures[:3]}")
     else:
         sent.value = count
-
-
-def newest_values(bootstrap):
-    reader = Consumer({"bootstrap.servers": bootstrap, "group.id": "checker",
-                       "enable.auto.commit": False, "enable.partition.eof": True, **CLIENT})
-    reader.assign([TopicPartition("compacted", 0, 0)])
-    newest, deadline = {}, time.time() + DRAIN_S
-    with contextlib.closing(reader):
-        while time.time() < deadline:
-            for message in reader.consume(10_000, 1):
-                if message.error() is None:
-                    newest[int(message.key())] = int(message.value())
-                elif message.error().code() == KafkaError._PARTITION_EOF:
-                    return newest
-    raise RuntimeError(f"the compacted topic could not be read within {DRAIN_S} s")
 
 
 class Pressure:
@@ -134,7 +120,8 @@ class Pressure:
         sent = self.sent.value
         if report.check("all further records acknowledged", sent >= 0):
             wanted = {it % KEYS: it for it in range(max(sent - KEYS, 0), sent)}
-            newest = newest_values(self.broker.bootstrap)
+            messages = reading.committed(self.broker.bootstrap, {"compacted": 1}, DRAIN_S)
+            newest = {int(it.key()): int(it.value()) for it in messages}
             report.check("each key has its last value", newest == wanted)
         rounds = len(re.findall(r"cleaned from .*compacted-0", self.broker.log.read_text()))
         report.step(f"{self.stalls} stalls, {sent} keyed records, {rounds} rounds of compaction")

@@ -1,74 +1,10 @@
 """The history checker finds what it is there for, and a short run gives it nothing."""
 
-import copy
 import subprocess
 
 from system.cluster import hosts, replicas
 from system.cluster.cases import NOTHING, case
-from system.support import history, lib
-from system.support.history import (
-    ABORTED,
-    COMMITTED,
-    FETCHED,
-    LATE,
-    UNKNOWN,
-    History,
-    Transaction,
-    Write,
-)
-
-LOG = [b"a", b"b", b"b", b"c", b"t1", b"t2", b"u1"]
-
-
-def sound_history():
-    seen = History()
-    seen.writes = [
-        Write(0, b"a", True, sent_at=0, acked_at=1, offset=0),
-        Write(0, b"b", False, sent_at=2, acked_at=4, offset=2),
-        Write(0, b"c", True, sent_at=3),
-        Write(0, b"d", True, sent_at=5),
-    ]
-    seen.transactions = [Transaction([b"t1", b"t2"], COMMITTED), Transaction([b"u1"], ABORTED)]
-    seen.reads["all"] = [(0, offset, name) for offset, name in enumerate(LOG)]
-    seen.reads["committed"] = seen.reads["all"][:-1]
-    seen.committed_readers = ["committed"]
-    seen.watermarks["leader", 0] = [0, 3, 3, 7]
-    seen.offsets["group"] = [(FETCHED, -1), (LATE, 0), (COMMITTED, 1), (FETCHED, 0), (COMMITTED, 2)]
-    seen.offsets["group"] += [(UNKNOWN, 3), (FETCHED, 3), (COMMITTED, 4), (ABORTED, 5)]
-    return seen, {0: dict(enumerate(LOG))}
-
-
-PLANTED = (
-    ("lost", lambda _, log: log.pop(0)),
-    ("stored 2 times", lambda _, log: log.update({7: b"a"})),
-    ("stored 2 times", lambda _, log: log.update({7: b"c"})),
-    ("not at its acknowledged offset", lambda _, log: log.pop(2)),
-    ("never sent", lambda _, log: log.update({7: b"e"})),
-    ("reordered", lambda seen, _: seen.writes.append(Write(0, b"b", False, 5, 6, offset=1))),
-    ("changed", lambda seen, _: seen.reads["committed"].append((0, 3, b"d"))),
-    ("changed", lambda seen, _: seen.reads["committed"].append((0, 7, b"d"))),
-    ("skipped", lambda seen, _: seen.reads["all"].pop(1)),
-    ("fell", lambda seen, _: seen.watermarks["leader", 0].append(6)),
-    ("torn", lambda seen, _: seen.reads["committed"].pop()),
-    ("torn", lambda seen, _: seen.reads["committed"].append((0, 6, b"u1"))),
-    ("torn", lambda seen, _: seen.transactions.append(Transaction([b"d"], COMMITTED))),
-    ("torn", lambda seen, _: seen.transactions.append(Transaction([b"t1", b"d"], UNKNOWN))),
-    *(
-        ("wrong offset", lambda seen, _, it=offset: seen.offsets["group"].append((FETCHED, it)))
-        for offset in (-1, 2, 3, 5)
-    ),
-)
-
-
-@case(quick=True, needs=NOTHING)
-def the_checker_finds_each_planted_violation(_):
-    sound = sound_history()
-    assert history.violations(*sound) == []
-    for expected, plant in PLANTED:
-        seen, logs = copy.deepcopy(sound)
-        plant(seen, logs[0])
-        found = history.violations(seen, logs)
-        assert any(line.startswith(expected) for line in found), (expected, found)
+from system.support import lib
 
 
 @case(quick=True)

@@ -9,7 +9,15 @@ from system.power_cuts import images, protocol, txn_judge
 from system.power_cuts.history import CREATED, GROUP, GROUP_TOPIC
 from system.power_cuts.ledger import LEDGER
 from system.power_cuts.process import STILL, Server, reboot
-from system.power_cuts.protocol import Lost, expect
+from system.support.history import (
+    Lost,
+    changed_records,
+    expect,
+    lost_keys,
+    out_of_bounds,
+    require,
+    wrong_gaps,
+)
 
 Case = namedtuple("Case", "setup history moment")
 # `topics` has the logs of each name.
@@ -103,10 +111,7 @@ def read(client):
 
 
 def within(what, value, number, moment):
-    promised, asked = number.promised(moment), number.asked(moment)
-    if value < promised:
-        raise Lost(f"{what} is {value}, but {promised} was promised")
-    expect(value <= asked, f"{what} is {value}, but only {asked} was sent")
+    require(out_of_bounds(what, value, number.promised(moment), number.asked(moment)))
 
 
 def compare(served, case, claims):
@@ -133,8 +138,7 @@ def compare_log(log, partition, configs, case, claims):
     expect(log.end in [0, *(it.end for it in partition.batches)], f"{place} ends inside a batch")
     if log.end < partition.end.asked(moment):
         yield "the newest records gone"
-    for offset, record in log.records.items():
-        expect(record == partition.records[offset], f"{place}: nobody sent the record at {offset}")
+    require(changed_records(place, log.records.items(), dict(enumerate(partition.records))))
     synced = max(partition.end.promised(moment), claims.recovery_points.get(place, 0))
     expect(synced <= log.end, f"{place} ends at {log.end}, before its recovery point {synced}")
     whole_end = log.end if case.setup.tier == "device" else synced
@@ -144,15 +148,12 @@ def compare_log(log, partition, configs, case, claims):
     if partition.start.initial < start:
         yield "a log shortened by retention or DeleteRecords"
     due = {it: partition.records[it] for it in range(start, log.end) if partition.records[it]}
-    missing = sorted(due.keys() - log.records.keys())
+    missing = due.keys() - log.records.keys()
     if missing and "cleanup.policy" in configs:
-        compare_keys(log, place, due, whole_end)
+        require(lost_keys(place, log.records, due, whole_end))
         yield "a compacted log"
     elif missing:
-        if missing[0] < whole_end:
-            raise Lost(f"{place} lacks the offsets {missing}")
-        firsts = {it for it in missing if it - 1 not in missing and it != start}
-        expect(firsts <= claims.gaps[place], f"{place} lacks {missing}, and does not report it")
+        require(wrong_gaps(place, missing, whole_end, claims.gaps[place] | {start}))
         yield "a gap in what was not synced"
 
 
@@ -165,16 +166,6 @@ def start_max(partition, configs, moment):
         if kept >= configs.get("retention.bytes", math.inf):
             return max(start, batch.base)
     return start
-
-
-def compare_keys(log, place, due, whole_end):
-    """Each key has its newest record from before `whole_end` or a later one, or was deleted."""
-    newest = {it.key: offset for offset, it in due.items() if offset < whole_end}
-    found = {it.key: offset for offset, it in due.items() if it.value is None}
-    found |= {it.key: offset for offset, it in log.records.items()}
-    for key, offset in newest.items():
-        if found.get(key, -1) < offset:
-            raise Lost(f"{place} lacks offset {offset}, the newest of its key")
 
 
 def look_up_times(client, place, records):

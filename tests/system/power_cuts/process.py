@@ -6,8 +6,9 @@ import uuid
 from collections import namedtuple
 from contextlib import closing
 
-from system.power_cuts.protocol import PATIENCE_S, Client, Wrong, expect
+from system.power_cuts.protocol import PATIENCE_S, Client
 from system.support import nodes
+from system.support.history import Wrong, expect
 
 Setup = namedtuple("Setup", "binary file_system tier engine shards has_journal")
 

@@ -7,6 +7,7 @@ from collections import namedtuple
 from crc32c import crc32c
 
 from system.support import raw
+from system.support.history import expect
 from system.support.raw import array, i8, i16, i32, i64, text, zigzag
 
 FETCH, LIST_OFFSETS, DELETE_TOPICS = 1, 2, 20
@@ -29,19 +30,6 @@ Log = namedtuple("Log", "start end records")
 Decoded = namedtuple("Decoded", "base end records producer epoch is_marker")
 # `aborted` has pairs of producer id and first offset.
 Fetched = namedtuple("Fetched", "stable aborted batches")
-
-
-class Wrong(Exception):
-    """The server broke a promise."""
-
-
-class Lost(Wrong):
-    """Less is there than was promised."""
-
-
-def expect(condition, message):
-    if not condition:
-        raise Wrong(message)
 
 
 def retried(what, ask, allowed=(), retriable=RETRIABLE):

@@ -12,10 +12,11 @@ from system.power_cuts.history import Batch, History, Partition
 from system.power_cuts.judge import Case, Claims
 from system.power_cuts.ledger import PLACES, Transaction
 from system.power_cuts.process import Setup
-from system.power_cuts.protocol import Decoded, Fetched, Record, Wrong
+from system.power_cuts.protocol import Decoded, Fetched, Record
 from system.power_cuts.rising import settled
 from system.power_cuts.txn_protocol import Producer
 from system.power_cuts.txn_reader import COMMIT_KEY, View, delivered
+from system.support.history import Wrong
 
 PLACE = PLACES[0]
 MARKERS = {"+": COMMIT_KEY, "-": bytes(4)}
@@ -68,11 +69,11 @@ class Checks(unittest.TestCase):
         for view, complaint in [
             (view_of("ab+x-uv+", "abuv"), None),
             (view_of("ab+x-uv-", "ab"), None),
-            (view_of("a+", "a"), "acknowledged commit shows 1 of 2"),
-            (view_of("ab-", ""), "acknowledged commit shows 0 of 2"),
-            (view_of("ab+x+", "abx"), "nobody committed"),
-            (view_of("ab+x uv+", "abxuv"), "nobody committed"),
-            (view_of("ab+x-u+", "abu"), "undecided transaction shows 1 of 2"),
+            (view_of("a+", "a"), "lost.*committed. shows 1 of 2"),
+            (view_of("ab-", ""), "lost.*committed. shows 0 of 2"),
+            (view_of("ab+x+", "abx"), "aborted. shows 1"),
+            (view_of("ab+x uv+", "abxuv"), "aborted. shows 1"),
+            (view_of("ab+x-u+", "abu"), "unknown. shows 1 of 2"),
             (view_of("ab+x -", "ab"), "lacks the offsets"),
         ]:
             self.check("device", view, complaint, reported={4})
@@ -86,9 +87,9 @@ class Checks(unittest.TestCase):
             self.check(tier, view_of("ab+x-uv-", "abuv"), "disagree")
             self.check(tier, view_of("ab+x-uv+", "ab"), "disagree")
             self.check(tier, view_of("ab+x-", "ab"), "aborted later", early=view_of("ab+x", "abx"))
-            self.check(tier, view_of("ab+z-", "ab"), "not sent")
-            self.check(tier, view_of("abb+", "ab"), "twice")
-            self.check(tier, view_of("ab++x-", "ab"), "acknowledged as 3")
+            self.check(tier, view_of("ab+z-", "ab"), "never sent")
+            self.check(tier, view_of("abb+", "ab"), "stored 2 times")
+            self.check(tier, view_of("ab++x-", "ab"), "acknowledged offset 3")
             self.check(tier, view_of("ab+", "ab"), "5 was promised", synced=5)
             self.check(tier, view_of("ab+-", "ab"), "in place of the record", synced=4)
             self.check(tier, view_of("ab+ -", "ab"), "lacks the offsets", synced=5, reported={3})

@@ -13,8 +13,8 @@ from pathlib import Path
 from system.power_cuts import crowd, cuts, images, judge, txn_judge, xfs
 from system.power_cuts.history import History
 from system.power_cuts.process import BUSY, STILL, Server, reboot
-from system.power_cuts.protocol import Lost, Wrong, expect
 from system.power_cuts.workload import Workload
+from system.support.history import Lost, Wrong, expect
 
 FAILURES = (Wrong, images.ToolFailed, ConnectionError, TimeoutError, subprocess.TimeoutExpired)
 # Ways to break a promise on purpose, which the judge has to notice; each with its tier.

@@ -6,7 +6,19 @@ transaction may then be torn or hang, and one that lost its marker takes the pro
 
 from system.power_cuts import txn_protocol, txn_reader
 from system.power_cuts.ledger import LEDGER, PLACES
-from system.power_cuts.protocol import Lost, expect
+from system.support.history import (
+    ABORTED,
+    COMMITTED,
+    UNKNOWN,
+    Lost,
+    Write,
+    expect,
+    out_of_bounds,
+    require,
+    wrong_gaps,
+    wrong_outcome,
+    wrong_records,
+)
 
 
 def judge(client, case, claims):
@@ -55,20 +67,16 @@ def compare(early, views, case, claims):
 
 
 def check_outcome(transaction, shown, case):
-    count, whole = len(transaction.records.keys() & shown), len(transaction.records)
-    may_tear = case.setup.tier != "device"
-    share = f"shows {count} of {whole} records"
-    if transaction.commit.promised(case.moment):
-        if count < whole:
-            raise Lost(f"an acknowledged commit {share}")
-    elif not transaction.commit.asked(case.moment):
-        if count:
-            expect(may_tear, f"a transaction that nobody committed {share}")
-            yield "an unsynced abort visible"
-    elif 0 < count < whole:
-        expect(may_tear, f"an undecided transaction {share}")
-        yield "an unsynced commit torn"
-    elif not may_tear:
+    commit, may_tear = transaction.commit, case.setup.tier != "device"
+    outcome = UNKNOWN if commit.asked(case.moment) else ABORTED
+    if commit.promised(case.moment):
+        outcome, may_tear = COMMITTED, False
+    torn = list(wrong_outcome("a transaction", outcome, [it in shown for it in transaction.records]))
+    if not may_tear:
+        require(torn)
+    if torn:
+        yield "an unsynced abort visible" if outcome == ABORTED else "an unsynced commit torn"
+    elif outcome == UNKNOWN and not may_tear:
         yield "an undecided commit"
 
 
@@ -84,13 +92,10 @@ def check_reader(place, view):
 def check_gaps(place, view, case, claims):
     ledger = case.history.ledger
     synced = max(ledger.ends[place].promised(case.moment), claims.recovery_points.get(place, 0))
-    if view.end < synced:
-        raise Lost(f"the end of {place} is {view.end}, but {synced} was promised")
-    missing = sorted(view.missing() - ledger.gaps.get(place, set()))
-    if missing and (case.setup.tier == "device" or missing[0] < synced):
-        raise Lost(f"{place} lacks the offsets {missing}")
-    firsts = {it for it in missing if it - 1 not in missing and it != 0}
-    expect(firsts <= claims.gaps[place], f"{place} lacks {missing}, and does not report it")
+    require(out_of_bounds(f"the end of {place}", view.end, synced))
+    missing = view.missing() - ledger.gaps.get(place, set())
+    whole_end = view.end if case.setup.tier == "device" else synced
+    require(wrong_gaps(place, missing, whole_end, claims.gaps[place] | {0}))
     # New markers can make up for the length of a log that has lost records.
     for (its_place, _), offset in ledger.offsets.items():
         if its_place == place and offset < synced and offset not in view.records:
@@ -99,11 +104,9 @@ def check_gaps(place, view, case, claims):
 
 def check_records(place, view, ledger):
     sent = {key: record for it in ledger.transactions for key, record in it.records.items()}
-    for offset, record in view.records.items():
-        is_sent = sent.pop((place, record.key), None) == record
-        expect(is_sent, f"{place}: the record at {offset} was not sent, or is there twice")
-        told = ledger.offsets.get((place, record.key), offset)
-        expect(told == offset, f"{place}: the record at {offset} was acknowledged as {told}")
+    here = [key for key in sent if key[0] == place]
+    writes = [Write(place, sent[it], offset=ledger.offsets.get(it)) for it in here]
+    require(wrong_records(place, view.records, writes))
 
 
 def check_markers(place, view, case):

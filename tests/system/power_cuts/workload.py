@@ -20,7 +20,7 @@ from system.power_cuts.history import (
     Partition,
     Topic,
 )
-from system.power_cuts.protocol import expect
+from system.support.history import expect
 
 # A record's timestamp is this plus its offset, so `segment.ms` counts records. It is recent,
 # because a start forgets the producers of old records, as Kafka does.

@@ -11,17 +11,14 @@ import subprocess
 import sys
 import tempfile
 import threading
-from collections import Counter, defaultdict
+from collections import defaultdict
 
 from confluent_kafka import (
-    Consumer,
-    KafkaError,
     KafkaException,
     Producer,
-    TopicPartition,
 )
 
-from system.support import lib, locked
+from system.support import history, lib, locked, reading
 
 JAVA, IDEMPOTENT, PLAIN = "java", "idempotent", "plain"
 IDEMPOTENT_KINDS, ALL_KINDS = (JAVA, IDEMPOTENT), (JAVA, IDEMPOTENT, PLAIN)
@@ -117,39 +114,22 @@ class FullLoad:
         self.require_no_failure()
         stored = self.read()
         faults = [line for it in self.senders for line in violations(it, stored[it.kind])]
-        assert not faults, "\n".join(faults)
+        assert not faults, "\n".join([f"{len(faults)} violations", *faults[:20]])
 
     def read(self):
         """By producer and partition: the numbers in the order of their offsets."""
-        settings = {"bootstrap.servers": self.bootstrap, "group.id": "checker", "log_level": 0}
-        settings |= {"enable.auto.commit": False, "enable.partition.eof": True}
-        reader = Consumer(settings | {"fetch.queue.backoff.ms": 10} | locked.rdkafka())
-        unread = set(reader.list_topics(self.topic, lib.DEADLINE_S).topics[self.topic].partitions)
-        reader.assign([TopicPartition(self.topic, it, 0) for it in unread])
         stored = defaultdict(lambda: defaultdict(list))
-
-        def is_read():
-            for message in reader.consume(10_000, 0.2):
-                if not message.error():
-                    kind, number, _ = message.value().split()
-                    stored[kind.decode()][message.partition()].append(int(number))
-                elif message.error().code() == KafkaError._PARTITION_EOF:
-                    unread.discard(message.partition())
-            return not unread
-
-        lib.wait_until(is_read, f"the end of {self.topic}", pause=0)
-        reader.close()
+        for message in reading.committed(self.bootstrap, {self.topic: None}):
+            kind, number, _ = message.value().split()
+            stored[kind.decode()][message.partition()].append(int(number))
         return stored
 
 
 def violations(sender, partitions):
-    counts = Counter(itertools.chain.from_iterable(partitions.values()))
-    if twice := sorted(number for number, count in counts.items() if count > 1):
-        yield f"{sender.kind}: {len(twice)} records are stored twice, from {twice[0]} on"
-    if lost := sorted(set(range(sender.sent)) - counts.keys()):
-        yield f"{sender.kind}: {len(lost)} of {sender.sent} records are lost, from {lost[0]} on"
-    if sender.kind != PLAIN and any(it != sorted(it) for it in partitions.values()):
-        yield f"{sender.kind}: records are out of order"
+    numbers = sorted(itertools.chain.from_iterable(partitions.values()))
+    yield from history.wrong_sequence(sender.kind, numbers, range(sender.sent))
+    for found in partitions.values() if sender.kind != PLAIN else []:
+        yield from history.wrong_sequence(sender.kind, found, sorted(found))
 
 
 def produce(bootstrap, topic, kind):

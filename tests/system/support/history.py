@@ -1,26 +1,49 @@
-"""What clients saw while faults were injected, and the rules that it must obey.
+"""The history checker: the rules by which every suite compares what was promised with what is stored.
 
-A value is named by its first word. `logs` maps each partition to its final log, as a dictionary
-from offset to name. Every rule yields one line for each violation.
+A log is a dictionary from offset to a record's name, which is any value that tells it from the
+others. Every rule yields one line for each violation, and the line begins with the kind: "lost"
+means that less is there than was promised. `violations` applies the rules to a whole `History`.
 """
 
+import math
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
-from itertools import pairwise
+from itertools import pairwise, zip_longest
+
+from system.support.lib import shorten
 
 COMMITTED, ABORTED, UNKNOWN = "committed", "aborted", "unknown"
-# Of offsets only: a commit that got no answer and may take effect at any time, and what was read.
+# Only offsets have these: a commit that got no answer and may take effect later, and a read.
 LATE, FETCHED = "late", "fetched"
+
+
+class Wrong(Exception):
+    """The server broke a promise."""
+
+
+class Lost(Wrong):
+    """Less is there than was promised."""
+
+
+def expect(condition, message):
+    if not condition:
+        raise Wrong(message)
+
+
+def require(lines):
+    """Raises the first violation that a rule yields."""
+    for line in lines:
+        raise (Lost if line.startswith("lost") else Wrong)(line)
 
 
 @dataclass(slots=True)
 class Write:
-    """`acked_at` and `offset` stay None unless it is acknowledged with acks=all."""
+    """With `acked_at` the record must be stored. With `offset` it must be there, if anywhere."""
 
-    partition: int
-    name: bytes
-    is_idempotent: bool
-    sent_at: float
+    partition: object
+    name: object
+    is_idempotent: bool = True
+    sent_at: float = 0
     acked_at: float | None = None
     offset: int | None = None
 
@@ -52,25 +75,91 @@ def text_of(history):
     return "".join(f"{it}\n" for it in lines)
 
 
+# Rules for one log or one number.
+
+
+def wrong_records(where, log, writes, also_sent=()):
+    """The log has each acknowledged write, no idempotent one twice, and nothing that was not sent."""
+    counts = Counter(log.values())
+    for write in writes:
+        count = counts[write.name]
+        if write.acked_at is not None and count == 0:
+            yield f"lost: {shorten(write)}"
+        elif write.is_idempotent and count > 1:
+            yield f"stored {count} times: {shorten(write)}"
+        elif count and write.offset is not None and log.get(write.offset) != write.name:
+            yield f"not at its acknowledged offset {write.offset}: {shorten(write)}"
+    for name in counts.keys() - {it.name for it in writes}.union(also_sent):
+        yield f"never sent: {shorten(name)} in {where}"
+
+
+def wrong_sequence(where, found, sent):
+    """`found` has exactly the names that were sent, in their order."""
+    if list(found) != list(sent):
+        writes = [Write(where, it, acked_at=0) for it in sent]
+        yield from list(wrong_records(where, dict(enumerate(found)), writes)) or [
+            f"reordered: {where} has {a} in place of {b}"
+            for a, b in zip_longest(found, sent)
+            if a != b
+        ]
+
+
+def changed_records(where, seen, log):
+    """Each pair of offset and name that was seen is in the log."""
+    for offset, name in seen:
+        if log.get(offset) != name:
+            yield f"changed: {where} at {offset}: {shorten(name)}, not {shorten(log.get(offset))}"
+
+
+def lost_keys(where, log, written, promised_end):
+    """Compaction leaves each key its newest record before `promised_end`, or a later one, unless a
+    tombstone has deleted the key. The records of both logs have `key` and `value`."""
+    newest = {it.key: offset for offset, it in written.items() if offset < promised_end}
+    found = {it.key: offset for offset, it in written.items() if it.value is None}
+    found |= {it.key: offset for offset, it in log.items()}
+    for key, offset in newest.items():
+        if found.get(key, -1) < offset:
+            yield f"lost: {where} lacks offset {offset}, the newest of its key"
+
+
+def wrong_gaps(where, missing, promised_end, reported):
+    """No offset before `promised_end` is missing, and the first offset of each gap is reported."""
+    if missing and min(missing) < promised_end:
+        yield f"lost: {where} lacks the offsets {sorted(missing)}"
+    elif any(it - 1 not in missing and it not in reported for it in missing):
+        yield f"silent gap: {where} lacks {sorted(missing)}, and does not report it"
+
+
+def out_of_bounds(what, value, promised, sent=math.inf):
+    if value < promised:
+        yield f"lost: {what} is {value}, but {promised} was promised"
+    elif value > sent:
+        yield f"never sent: {what} is {value}, but only {sent} was sent"
+
+
+def wrong_outcome(what, outcome, counts):
+    """A transaction is atomic. `counts` says how often a committed read gave each of its records."""
+    share = f"{what} ({outcome}) shows {sum(counts)} of {len(counts)} records"
+    allowed = {COMMITTED: [{1}], ABORTED: [{0}], UNKNOWN: [{0}, {1}]}[outcome]
+    if outcome == COMMITTED and 0 in counts:
+        yield f"lost: {share}"
+    elif counts and set(counts) not in allowed:
+        yield f"torn: {share}"
+
+
+# Rules for a history. `logs` has the final log of each partition.
+
+
 def violations(history, logs):
     rules = (lost_or_repeated, reordered, changed_offsets, fallen_watermarks, torn_transactions)
     return [line for rule in (*rules, wrong_group_offsets) for line in rule(history, logs)]
 
 
 def lost_or_repeated(history, logs):
-    counts = {partition: Counter(log.values()) for partition, log in logs.items()}
-    for write in history.writes:
-        count = counts[write.partition][write.name]
-        if write.acked_at is not None and count == 0:
-            yield f"lost: {write}"
-        elif write.is_idempotent and count > 1:
-            yield f"stored {count} times: {write}"
-        elif write.offset is not None and logs[write.partition].get(write.offset) != write.name:
-            yield f"not at its acknowledged offset: {write}"
-    sent = {it.name for it in history.writes}
-    sent.update(name for it in history.transactions for name in it.names)
-    for partition, names in counts.items():
-        yield from (f"never sent: {name} in partition {partition}" for name in names.keys() - sent)
+    in_transactions = [name for it in history.transactions for name in it.names]
+    for partition in logs.keys() | {it.partition for it in history.writes}:
+        writes = [it for it in history.writes if it.partition == partition]
+        yield from wrong_records(f"partition {partition}", logs[partition], writes, in_transactions)
 
 
 def reordered(history, logs):
@@ -93,8 +182,8 @@ def changed_offsets(history, logs):
     """What any reader saw at an offset is there for ever, and it skipped nothing."""
     for reader, reads in history.reads.items():
         for partition, offset, name in reads:
-            if (final := logs[partition].get(offset)) != name:
-                yield f"changed: {reader} read {name} at {partition}/{offset}, now {final}"
+            where = f"{reader} read partition {partition}"
+            yield from changed_records(where, [(offset, name)], logs[partition])
         if reader not in history.committed_readers and len(reads) != sum(map(len, logs.values())):
             yield f"skipped: {reader} read {len(reads)} of {sum(map(len, logs.values()))} records"
 
@@ -105,13 +194,11 @@ def fallen_watermarks(history, _):
 
 
 def torn_transactions(history, _):
-    allowed = {COMMITTED: [{1}], ABORTED: [{0}], UNKNOWN: [{0}, {1}]}
     for reader in history.committed_readers:
         counts = Counter(name for _, _, name in history.reads[reader])
         for transaction in history.transactions:
-            seen = {counts[name] for name in transaction.names}
-            if seen not in allowed[transaction.outcome]:
-                yield f"torn: {reader} has the records of {transaction} {sorted(seen)} times"
+            seen = [counts[name] for name in transaction.names]
+            yield from wrong_outcome(f"{transaction.names} at {reader}", transaction.outcome, seen)
 
 
 def wrong_group_offsets(history, _):

@@ -69,6 +69,11 @@ class Report:
     def equal(self, what, got, wanted):
         return self.check(what, got == wanted, f"got {shorten(got)}, wanted {shorten(wanted)}")
 
+    def holds(self, what, violations):
+        """Checks that a rule of the history checker yields nothing."""
+        lines = list(violations)
+        return self.check(what, not lines, f"{len(lines)} violations: {'; '.join(lines[:5])}")
+
     def refused(self, what, codes, call):
         """Runs `call`, which has to raise Refused with one of the codes."""
         try:

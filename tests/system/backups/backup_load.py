@@ -13,7 +13,7 @@ import traceback
 from collections import namedtuple
 
 from system.chaos import chaos
-from system.support import lib, raw
+from system.support import lib, raw, record_batch
 
 # The steps of one round of the sequence: a record for each of these partitions, then a commit.
 # `keyed` is compacted, and retention keeps `brief` short.
@@ -167,7 +167,7 @@ class Load:
             for at, (topic, partition) in enumerate(PLACES):
                 value = str(number * ROUND + at).encode() + PADDING * (topic == "brief")
                 key = key_of(topic, partition, number).encode()
-                batch = raw.batch(value, now_ms(), producer, epoch, number, key=key)
+                batch = record_batch.single(value, now_ms(), producer, epoch, number, key=key)
                 link.call(raw.produce, topic, partition, batch)
                 yield
             link.call(raw.commit, "sequence", "in", number + 1, partition=chaos.PARTITIONS - 1)
@@ -180,7 +180,7 @@ class Load:
         for number in itertools.count():
             for partition in range(LEDGER_PARTITIONS):
                 link.call(raw.add_partition, *holder, "ledger", partition)
-                batch = raw.batch(str(number).encode(), now_ms(), producer, epoch, number, True)
+                batch = record_batch.single(b"%d" % number, now_ms(), producer, epoch, number, True)
                 link.call(raw.produce, "ledger", partition, batch, "ledger")
             link.call(add_offsets, *holder)
             link.call(commit_in_transaction, *holder, number + 1)
@@ -193,7 +193,7 @@ class Load:
             topic = f"passing-{number}"
             config = f"retention.ms={retention_of(number)}"
             self.command(f"topic create {topic} --partitions 2 --config {config} --if-not-exists")
-            link.call(raw.produce, topic, 1, raw.batch(str(number).encode(), now_ms()))
+            link.call(raw.produce, topic, 1, record_batch.single(str(number).encode(), now_ms()))
             self.command(f"user add user-{number}", b"a password")
             self.command(f"acl add --allow-principal User:user-{number} --producer -t {topic}")
             self.command(f"topic delete passing-{number - TOPIC_LIFE} --if-exists")

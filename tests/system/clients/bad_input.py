@@ -9,7 +9,7 @@ import time
 import uuid
 from itertools import count
 
-from system.support import lib, locked, raw
+from system.support import lib, locked, raw, record_batch
 from system.support.raw import Connection
 
 # There is a group for so many of --records.
@@ -328,7 +328,7 @@ def internal_topics(steps):
     """Clients write to their own topics alone; an admin client may write to all, as with Kafka."""
     steps.to(steps.group("any"))
     steps.transactions(steps.group("any"))
-    record = raw.batch(b"not yours", now_ms())
+    record = record_batch.single(b"not yours", now_ms())
     by_admin = {"client": "__admin_client"}
     for topic in ("__consumer_offsets", "__transaction_state"):
         # A batch that no broker takes, so that nobody has to read what it holds.
@@ -374,7 +374,7 @@ def duplicates(steps):
     _, given = raw.sync(other, group, again, twice)
     steps.note("an assignment given twice", given)
     steps.note("a member leaves twice", raw.leave_all(one, group, [(first.member, None)] * 2))
-    record = raw.batch(b"twice", now_ms())
+    record = record_batch.single(b"twice", now_ms())
     found = raw.produce_twice(steps.leader("plain", record), "plain", record)
     # Kafka takes the last of the batches and answers once; here both are taken.
     steps.note("a partition twice in Produce", codes(found[:1]))
@@ -407,8 +407,8 @@ def epochs(steps):
     steps.note("the old id begins one", code)
     newest = (second, max(ids[second]))
     steps.note("the new one begins one", raw.add_partition(one, name, *newest, "plain", 0))
-    record = raw.batch(b"anew", now_ms(), *newest, 0, True)
-    leader = steps.leader("plain", raw.batch(b"x", now_ms()))
+    record = record_batch.single(b"anew", now_ms(), *newest, 0, True)
+    leader = steps.leader("plain", record_batch.single(b"x", now_ms()))
     steps.note("and writes", raw.produce(leader, "plain", 0, record, name)[0])
     steps.note("and commits", raw.end_transaction(one, name, *newest, True))
 
@@ -422,9 +422,9 @@ def dead_clients(steps):
         steps.note(f"a transaction's time of {timeout} ms", code)
     _, producer, epoch = raw.init_producer(one, name, 1_000)
     steps.note("a partition joins", raw.add_partition(one, name, producer, epoch, "plain", 0))
-    batch = lambda: raw.batch(b"left", now_ms(), producer, epoch, next(numbers), True)  # noqa: E731
+    batch = lambda: record_batch.single(b"left", now_ms(), producer, epoch, next(numbers), True)  # noqa: E731
     numbers = count()
-    leader = steps.leader("plain", raw.batch(b"x", now_ms()))
+    leader = steps.leader("plain", record_batch.single(b"x", now_ms()))
     steps.note("a batch", raw.produce(leader, "plain", 0, batch(), name)[0])
     add = lambda: raw.add_partition(one, name, producer, epoch, "plain", 1)  # noqa: E731
     code = lib.wait_until(lambda: {0: None, CONCURRENT: None}.get(it := add(), it),

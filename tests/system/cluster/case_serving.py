@@ -5,10 +5,9 @@ Most cases fetch in the name of a broker that they have stopped, so that every r
 
 from concurrent.futures import ThreadPoolExecutor
 
-from system.cluster import replicas
 from system.cluster.admin import BROKER, checked, fetch, patiently
 from system.cluster.cases import LEADING, MIXED, NOTHING, case
-from system.support import lib, raw
+from system.support import lib, raw, record_batch
 from system.support.protocol import ask, exchange
 
 OUT_OF_RANGE, NOT_LEADER, DENIED, FENCED_EPOCH, UNKNOWN_EPOCH = 1, 6, 29, 74, 75
@@ -62,7 +61,7 @@ def absent_broker(cluster):
 
 
 def bases(part):
-    return [it.base for it in replicas.split(part.Records or b"")]
+    return [it.base for it in record_batch.split(part.Records or b"")]
 
 
 def led_in_second_epoch(cluster, leader, follower):
@@ -135,7 +134,7 @@ def one_fetch_gets_the_uncommitted_records_of_all_shards(cluster):
         cluster.admin.produce(topic, index, [value], acks=1)
     parts = Follower(leader, absent).parts({(topic, it): {} for it in range(8)}, IsolationLevel=1)
     for part, value in zip(parts, values, strict=True):
-        [batch] = replicas.split(checked(part).Records)
+        [batch] = record_batch.split(checked(part).Records)
         assert [it[2] for it in batch.records()] == [value]
         assert (part.HighWatermark, part.AbortedTransactions) == (0, None)
         assert bases(checked(fetch(leader.address, topic, part.PartitionIndex, 0))) == []

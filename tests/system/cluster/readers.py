@@ -1,8 +1,7 @@
 """A consumer that reads from the broker that it is told to, which no client library does."""
 
-from system.cluster import replicas
 from system.cluster.admin import checked, fetch_request, patiently
-from system.support import lib
+from system.support import lib, record_batch
 from system.support.protocol import Connections
 
 ABORT = b"\0\0\0\0"
@@ -29,7 +28,7 @@ class Reader:
     def deliver(self, part):
         pending = sorted((it.FirstOffset, it.ProducerId) for it in part.AbortedTransactions or [])
         aborting = set()
-        for batch in replicas.split(part.Records or b""):
+        for batch in record_batch.split(part.Records or b""):
             while pending and pending[0][0] <= batch.last:
                 aborting.add(pending.pop(0)[1])
             if batch.is_control:

@@ -18,6 +18,7 @@ from system.support.history import (
     require,
     wrong_gaps,
 )
+from system.support.record_batch import Record
 
 Case = namedtuple("Case", "setup history moment")
 # `topics` has the logs of each name.
@@ -191,6 +192,6 @@ def go_on(client, served, case):
                 last = partition.batches[-1]
                 base = client.produce(place, last.data)
                 expect(base == last.base, f"{place}: a retry of offset {last.base} gets {base}")
-            batch = protocol.encode([protocol.Record(0, b"key", b"value")], producer, 0)
+            batch = protocol.encode([Record(0, b"key", b"value")], producer, 0)
             base = client.produce(place, batch)
             expect(base == log.end, f"{place} ends at {log.end} and goes on at {base}")

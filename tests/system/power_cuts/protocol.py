@@ -1,14 +1,11 @@
-"""The requests that tests/system/support/raw.py lacks, and batches of several records with keys."""
+"""The requests that raw.py lacks. The codec from Kafka's specs would make this suite need Java."""
 
-import struct
 import time
 from collections import namedtuple
 
-from crc32c import crc32c
-
-from system.support import raw
+from system.support import raw, record_batch
 from system.support.history import expect
-from system.support.raw import array, i8, i16, i32, i64, text, zigzag
+from system.support.raw import array, i8, i16, i32, i64, text
 
 FETCH, LIST_OFFSETS, DELETE_TOPICS = 1, 2, 20
 EARLIEST, LATEST = -2, -1
@@ -18,13 +15,7 @@ UNKNOWN_TOPIC, TOPIC_EXISTS = 3, 36
 RETRIABLE = {5, 6, 7, 14, 15, 16}
 PATIENCE_S = 60
 FETCH_BYTES = 16 << 20
-# Base offset, length, checksum, attributes, last offset delta, base timestamp, producer id, epoch,
-# number of records.
-HEADER = struct.Struct(">qi5xIhiq8xqh4xi")
-TRANSACTIONAL, CONTROL = 1 << 4, 1 << 5
-LENGTH_END, CRC_END = 12, 21
 
-Record = namedtuple("Record", "timestamp key value")
 # `records` are by offset.
 Log = namedtuple("Log", "start end records")
 Decoded = namedtuple("Decoded", "base end records producer epoch is_marker")
@@ -43,41 +34,18 @@ def retried(what, ask, allowed=(), retriable=RETRIABLE):
         time.sleep(0.005)
 
 
-def sized(data):
-    return zigzag(-1) if data is None else zigzag(len(data)) + data
-
-
 def encode(records, producer, sequence, epoch=None):
     """With an epoch the batch is part of a transaction."""
-    first = records[0].timestamp
-    rest = i16(0 if epoch is None else TRANSACTIONAL)
-    rest += i32(len(records) - 1) + i64(first) + i64(records[-1].timestamp)
-    rest += i64(producer) + i16(epoch or 0) + i32(sequence) + i32(len(records))
-    for delta, (timestamp, key, value) in enumerate(records):
-        head = b"\0" + zigzag(timestamp - first) + zigzag(delta)
-        rest += sized(head + sized(key) + sized(value) + zigzag(0))
-    return i64(0) + raw.blob(i32(-1) + i8(2) + struct.pack(">I", crc32c(rest)) + rest)
-
-
-def signed(answer):
-    value = answer.varint()
-    return value >> 1 ^ -(value & 1)
+    return record_batch.encode(records, (producer, epoch or 0, sequence), epoch is not None)
 
 
 def decode(data):
-    answer = raw.Answer(data)
-    while answer.at < len(data):
-        base, size, crc, flags, last, first, *producer, count = HEADER.unpack_from(data, answer.at)
-        covered = data[answer.at + CRC_END : answer.at + LENGTH_END + size]
-        expect(crc32c(covered) == crc, f"the batch at offset {base} has a wrong checksum")
-        answer.at += HEADER.size
-        records = {}
-        for _ in range(count):
-            _length, _attributes, age, delta = (signed(answer) for _ in range(4))
-            key, value = answer.bytes(signed(answer)), answer.bytes(signed(answer))
-            records[base + delta] = Record(first + age, key, value)
-            signed(answer)
-        yield Decoded(base, base + last + 1, records, *producer, bool(flags & CONTROL))
+    batches = list(record_batch.split(data))
+    expect(sum(len(it.data) for it in batches) == len(data), "a fetch ends inside a batch")
+    for it in batches:
+        expect(it.has_valid_crc(), f"the batch at offset {it.base} has a wrong checksum")
+        records = dict(it.items())
+        yield Decoded(it.base, it.last + 1, records, it.producer, it.producer_epoch, it.is_control)
 
 
 def only(place, fields):

@@ -12,11 +12,12 @@ from system.power_cuts.history import Batch, History, Partition
 from system.power_cuts.judge import Case, Claims
 from system.power_cuts.ledger import PLACES, Transaction
 from system.power_cuts.process import Setup
-from system.power_cuts.protocol import Decoded, Fetched, Record
+from system.power_cuts.protocol import Decoded, Fetched
 from system.power_cuts.rising import settled
 from system.power_cuts.txn_protocol import Producer
 from system.power_cuts.txn_reader import COMMIT_KEY, View, delivered
 from system.support.history import Wrong
+from system.support.record_batch import Record
 
 PLACE = PLACES[0]
 MARKERS = {"+": COMMIT_KEY, "-": bytes(4)}

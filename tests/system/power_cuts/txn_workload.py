@@ -7,6 +7,7 @@ from functools import partial
 from system.power_cuts import protocol, txn_protocol
 from system.power_cuts.ledger import LEDGER, PLACES, Transaction
 from system.power_cuts.rising import settled
+from system.support.record_batch import Record
 
 # Transactions reach across rolls. Above 16 KiB a batch bypasses the journal.
 CONFIGS = {"segment.ms": 250}
@@ -59,7 +60,7 @@ class Transactor:
         for place in rng.sample(PLACES, 2) + rng.choices(PLACES, k=rng.randrange(3)):
             now, size = time.time_ns() // 1_000_000, rng.choice(SIZES)
             keys = [rng.randbytes(8).hex().encode() for _ in range(rng.randint(1, 3))]
-            records = [protocol.Record(now, key, rng.randbytes(size)) for key in keys]
+            records = [Record(now, key, rng.randbytes(size)) for key in keys]
             transaction.records.update({(place, it.key): it for it in records})
             self.requests.append(partial(self.send, place, records))
         self.requests.append(partial(self.decide, transaction, rng.random() < 0.6))

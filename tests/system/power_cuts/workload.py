@@ -21,6 +21,7 @@ from system.power_cuts.history import (
     Topic,
 )
 from system.support.history import expect
+from system.support.record_batch import Record
 
 # A record's timestamp is this plus its offset, so `segment.ms` counts records. It is recent,
 # because a start forgets the producers of old records, as Kafka does.
@@ -155,7 +156,7 @@ class Workload:
             value = None if rng.random() < 0.1 else rng.randbytes(rng.randint(size // 2, size))
             # Some keys never come again, so that every compacted segment has something to lose.
             key = rng.randrange(KEYS) if rng.random() < 0.8 else KEYS + offset
-            partition.records.append(protocol.Record(FIRST_TIMESTAMP + offset, b"%d" % key, value))
+            partition.records.append(Record(FIRST_TIMESTAMP + offset, b"%d" % key, value))
         sequence = base - partition.end.initial
         data = protocol.encode(partition.records[base:], self.history.producer.answered, sequence)
         partition.batches.append(Batch(base, len(partition.records), data))

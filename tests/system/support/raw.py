@@ -1,4 +1,5 @@
-"""Requests written and answers read by hand: what no client library would send.
+"""Requests written and answers read field by field: for input that no client library would send,
+for long loops, and for suites that run without Kafka's jars. Other tests use protocol.py.
 
 Only the fixed (not flexible) versions, but for ConsumerGroupHeartbeat, which has no other.
 """
@@ -7,7 +8,6 @@ import socket
 import struct
 
 from system.support import lib, locked
-from system.versus_kafka.archives import crc32c
 
 PRODUCE, METADATA, CREATE_TOPICS, DELETE_RECORDS, INIT_PRODUCER_ID = 0, 3, 19, 21, 22
 ADD_PARTITIONS_TO_TXN, END_TXN, CREATE_PARTITIONS = 24, 26, 37
@@ -332,22 +332,6 @@ def delete_records(connection, topic, partition, offset):
     """DeleteRecords 1."""
     asked = array([text(topic) + array([i32(partition) + i64(offset)])])
     return last_code(connection.ask(DELETE_RECORDS, 1, asked + i32(60_000)))
-
-
-def batch(value, now_ms, producer=-1, epoch=-1, sequence=-1, is_transactional=False, key=None):
-    """A batch of one record, as it is stored."""
-    keyed = zigzag(-1) if key is None else zigzag(len(key)) + key
-    record = b"\0" + zigzag(0) + zigzag(0) + keyed + zigzag(len(value)) + value + zigzag(0)
-    record = zigzag(len(record)) + record
-    attributes = 1 << 4 if is_transactional else 0
-    rest = i16(attributes) + i32(0) + i64(now_ms) + i64(now_ms)
-    rest += i64(producer) + i16(epoch) + i32(sequence) + i32(1) + record
-    rest = i32(-1) + i8(2) + struct.pack(">I", crc32c(rest)) + rest
-    return i64(0) + i32(len(rest)) + rest
-
-
-def zigzag(value):
-    return varint(value << 1 ^ value >> 63)
 
 
 def produce(connection, topic, partition, records, transaction=None, **more):

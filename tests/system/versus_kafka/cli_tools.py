@@ -25,7 +25,7 @@ from collections import Counter, namedtuple
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from system.support import lib, raw
+from system.support import lib, raw, record_batch
 from system.support.server import Broker, StockKafka
 from system.versus_kafka import cli_commands
 
@@ -273,7 +273,7 @@ def hang(bootstrap, transactional_id, topic, partition):
     began = time.monotonic()
     connection = raw.Connection(bootstrap)
     code, producer, epoch = raw.init_producer(connection, transactional_id)
-    records = raw.batch(b"hanging", int(time.time() * 1000), producer, epoch, 0, True)
+    records = record_batch.single(b"hanging", int(time.time() * 1000), producer, epoch, 0, True)
     refused, _ = raw.produce(connection, topic, int(partition), records, transactional_id)
     connection.close()
     text = f"error codes {code}, {refused}"

@@ -28,7 +28,7 @@ from pathlib import Path
 
 from system.clients import suite
 from system.clients.confluent import Confluent
-from system.support import dump, lib, nodes, server
+from system.support import dump, lib, nodes, raw, server
 from system.versus_kafka import archives, kept
 
 SEGMENT = {"segment.bytes": str(1 << 20)}
@@ -142,8 +142,8 @@ def write_archives(report, client):
         partitions[name] = 1
         leader = client.describe(name)[0]
         if leader not in senders:
-            senders[leader] = archives.Sender(*client.brokers()[leader])
-        codes = Counter(senders[leader].send(name, batch) for batch in topic.batches)
+            senders[leader] = raw.Connection("{}:{}".format(*client.brokers()[leader]))
+        codes = Counter(raw.produce(senders[leader], name, 0, batch)[0] for batch in topic.batches)
         report.equal(f"{name}: batches taken", codes, Counter({0: len(topic.batches)}))
         count += len(topic.batches)
     for sender in senders.values():

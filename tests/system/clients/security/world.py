@@ -10,7 +10,7 @@ import urllib.request
 
 from system.clients.security.peer import Peer
 from system.clients.security.pki import NAMES, Pki
-from system.support import lib, nodes, raw, server
+from system.support import lib, nodes, raw, record_batch, server
 from system.support.locked import MODULE, PASSWORD
 
 PROTOCOLS = {
@@ -42,7 +42,7 @@ def until(what, condition):
 
 
 def record(value=b"x"):
-    return raw.batch(value, int(time.time() * 1000))
+    return record_batch.single(value, int(time.time() * 1000))
 
 
 class World:

@@ -1,15 +1,13 @@
 """Kafka's own Java clients against a bootstrap server, through its command-line tools
-(scripts/kafka): console-producer, console-consumer with --partition (no group), producer-perf,
+(tool_runs.py): console-producer, console-consumer with --partition (no group), producer-perf,
 topics, get-offsets, configs.
-
-Each tool is a JVM of its own, so there are few moves with many records each, into two partitions.
 """
 
 import re
 import time
 from collections import Counter
 
-from system.support import lib, locked
+from system.support import lib, locked, tool_runs
 
 PARTITIONS = 2
 HEADERS = "source:console,part:two"
@@ -33,11 +31,8 @@ class Tools:
         self.bootstrap = bootstrap
 
     def run(self, tool, *arguments, stdin=b""):
-        answer = lib.run(
-            [lib.KAFKA, tool, "--bootstrap-server", self.bootstrap, *locked.java(), *arguments],
-            stdin=stdin,
-        )
-        return answer.returncode, answer.stdout.decode(), answer.stderr.decode()
+        arguments = ["--bootstrap-server", self.bootstrap, *locked.java(), *arguments]
+        return tool_runs.run(tool, arguments, stdin)
 
     def format(self, topic, formatter):
         """Reads a whole topic. The tool ends after a pause, and on a busy machine its own start
@@ -213,7 +208,7 @@ def check_move(tools, report, move, count):
     compare(report, label, sent, received)
     report.step(
         f"{label}: {count} records, {count / (produced - started):.0f}/s out, "
-        f"{count / (time.monotonic() - produced):.0f}/s in, JVM starts included"
+        f"{count / (time.monotonic() - produced):.0f}/s in"
     )
 
 

@@ -83,17 +83,12 @@ def check_copier(report, client, arguments):
 def check_perf(report, client, tools):
     topic, name = lib.topic_name("java-transactions", "perf"), lib.topic_name("perf")
     suite.ready_topic(client, topic, PARTITIONS)
-    answer = lib.run(
-        [
-            lib.KAFKA,
-            "producer-perf",
-            *("--bootstrap-server", tools.bootstrap, "--topic", topic, *locked.java()),
-            *("--num-records", str(PERF_RECORDS), "--record-size", "100", "--throughput", "-1"),
-            *("--transactional-id", name, "--transaction-duration-ms", "50"),
-        ]
+    status, out, _ = tools.run(
+        "producer-perf",
+        *("--topic", topic, "--num-records", PERF_RECORDS, "--record-size", 100, "--throughput", -1),
+        *("--transactional-id", name, "--transaction-duration-ms", 50),
     )
-    out = answer.stdout.decode()
-    report.equal("producer-perf's exit status", answer.returncode, 0)
+    report.equal("producer-perf's exit status", status, 0)
     report.step(out.strip().splitlines()[-1] if out.strip() else "no output")
     until = settled_ends(tools.bootstrap, topic)
     found = values_of(tools.bootstrap, topic, "read_committed", until)

@@ -4,15 +4,11 @@ is allowed.
 dump.py DIR      checks all partitions in DIR; exit status 0 when nothing is wrong
 """
 
-import atexit
-import functools
 import re
-import subprocess
 import sys
-import uuid
 from pathlib import Path
 
-from system.support import lib
+from system.support import lib, tool_runs
 
 # The lines that the tool prints for good files; whatever else it says is a complaint.
 LOG_LINES = re.compile(
@@ -28,38 +24,15 @@ INDEX_LINES = re.compile(
 FIRST_OF_SEGMENT = re.compile(r"^\s+-1 is followed by \d+$")
 ABOUT = re.compile(r"^(?:Non-consecutive offsets in |Found timestamp mismatch in :)(.*)$")
 FILES_PER_RUN = 400
-# The line that ends a run's output begins with this, which no record has.
-END_OF_RUN = uuid.uuid4().hex
-
-
-@functools.cache
-def tool():
-    """The one JVM of this process: a start costs more than most dumps. It ends with its input."""
-    process = subprocess.Popen(
-        [lib.KAFKA, "java", Path(__file__).with_name("DumpRuns.java"), END_OF_RUN],
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        text=True,
-        errors="replace",
-    )
-    atexit.register(process.communicate)
-    return process
 
 
 def lines_of_run(arguments):
     """Yields what the tool prints, and a line about its exit status unless that is 0."""
-    print(*arguments, sep="\t", file=tool().stdin, flush=True)
-    for line in tool().stdout:
-        before, is_end, status = line.rstrip("\n").partition(END_OF_RUN)
-        if before or not is_end:
-            yield before
-        if is_end:
-            if int(status):
-                yield f"exit status{status}"
-            return
-    yield f"the JVM has ended with status {tool().wait()}"
-    tool.cache_clear()
+    with tool_runs.text_file() as said:
+        status = tool_runs.run_into(said, said, "dump-log", arguments)
+        yield from (line.rstrip("\n") for line in said)
+    if status:
+        yield f"exit status {status}"
 
 
 def dump(files, arguments, good):

@@ -6,6 +6,7 @@ when every check passed.
 """
 
 import argparse
+import contextlib
 import os
 import random
 import re
@@ -271,6 +272,10 @@ def wait_until(condition, what, seconds=None, pause=0.05):
         time.sleep(pause)
 
 
+# `main` runs these callbacks, and not those of `atexit`.
+AT_EXIT = contextlib.ExitStack()
+
+
 def main(body):
     """Runs a script's body; an unexpected exception is a failure with its trace, not a hang."""
     # An ending by the runner must still run the `finally` that stops servers.
@@ -282,6 +287,7 @@ def main(body):
     except Exception:  # noqa: BLE001 - the trace is the report
         traceback.print_exc()
         status = 1
+    AT_EXIT.close()
     sys.stdout.flush()
     sys.stderr.flush()
     # Client libraries leave threads behind that could hold up an ordinary exit.

@@ -10,7 +10,7 @@ CHUNK_BYTES = 100
 
 
 def keytool(pki: Pki, words: str, password: str = PASSWORD) -> None:
-    quick = "-J-XX:TieredStopAtLevel=1 -J-Djdk.jceks.iterationCount=10000"
+    quick = "-J-XX:TieredStopAtLevel=1 -J-XX:+UseSerialGC -J-Djdk.jceks.iterationCount=10000"
     pki.run(f"env LC_ALL=C.UTF-8 keytool {quick} -noprompt -storepass {password} {words}")
 
 

@@ -9,6 +9,7 @@ import warnings
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from system.clients.security.formats import keytool
 from system.clients.security.peer import CLOSED, Peer, outcome
 from system.clients.security.pki import NAMES
 from system.clients.security.world import WAIT_S, ours, record, until
@@ -42,9 +43,7 @@ def check_stores_of_every_kind(world):
     pki.run(f"{encrypt} aes.key")
     pki.run(f"{encrypt} des.key -v1 PBE-SHA1-3DES")
     pki.run("openssl rsa -in rsa.key -traditional -out pkcs1.key")
-    pki.run(
-        f"keytool -genkeypair -keyalg EC -dname CN=localhost -keystore java.p12 -storepass {PASSWORD}"
-    )
+    keytool(pki, "-genkeypair -keyalg EC -dname CN=localhost -keystore java.p12")
     java = pki.run(f"openssl pkcs12 -in java.p12 -nokeys -passin {secret}").decode()
     pki.write("all.crt", pki.read("ca.crt") + java)
     files = ["shuffled", "ed.pem", "new.p12", "old.p12", "java.p12"]

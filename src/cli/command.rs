@@ -2,6 +2,7 @@
 
 use std::io;
 use std::os::unix::net::UnixStream as Pipe;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -20,7 +21,7 @@ pub enum CommandError {
     /// The broker refused, or can't be reached.
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// The same, where the command knows better than [`advice`] what to do.
+    /// A client error for which the command has better advice than [`advice`].
     #[error("{error}")]
     Advised {
         /// What happened.
@@ -171,7 +172,9 @@ pub fn advise_producer(error: CommandError, topic: &TopicName, batch_bytes: usiz
 ///
 /// # Errors
 /// The command's own; [`CommandError::Start`].
-pub fn run(command: impl Future<Output = Result<(), CommandError>>) -> Result<(), CommandError> {
+pub fn run(
+    command: Pin<&mut dyn Future<Output = Result<(), CommandError>>>,
+) -> Result<(), CommandError> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

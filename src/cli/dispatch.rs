@@ -1,6 +1,7 @@
 //! From a parsed command line to the function that runs it, and from its outcome to an exit status.
 
 use std::io;
+use std::pin::pin;
 use std::process::ExitCode;
 
 use super::args::clients::{AssignorChoice, ProtocolChoice};
@@ -66,7 +67,7 @@ pub(super) fn run(command: Command, version: Version, log_levels: LogLevels) -> 
 }
 
 fn run_client(command: impl Future<Output = Result<(), CommandError>>) -> ExitCode {
-    exit_advised(command::run(command))
+    exit_advised(command::run(pin!(command)))
 }
 
 /// Like [`exit`], with what to do about the error.
@@ -97,7 +98,7 @@ fn exit(outcome: Result<(), impl std::fmt::Display>) -> ExitCode {
 
 fn run_doctor(doctor: &args::Doctor) -> ExitCode {
     match doctor::run(&doctor.dir, &mut io::stdout().lock()) {
-        Ok(verdict) => ExitCode::from(verdict.exit_status()),
+        Ok(engine) => ExitCode::from(engine.exit_status()),
         // Whoever read the output has seen enough.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
         Err(error) => exit(Err(format!("cannot write the report: {error}"))),
@@ -127,7 +128,7 @@ fn run_verify(verify: &args::Verify) -> ExitCode {
         }
         Err(error) => {
             eprintln!("uringlog: {error}");
-            ExitCode::from(verify::Verdict::Unseen.exit_status())
+            ExitCode::from(verify::VerifyOutcome::Unseen.exit_status())
         }
     }
 }

@@ -1,8 +1,11 @@
 //! A client of a whole cluster: connections, leaders, and another try when they change.
 
 use std::collections::HashMap;
+use std::future::poll_fn;
 use std::io;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -164,7 +167,7 @@ impl Client {
         Client::connect_secured(bootstrap, options, Security::default()).await
     }
 
-    /// The same with TLS and a login on every connection.
+    /// Connects like [`Client::connect`], with TLS and a login on every connection.
     ///
     /// # Errors
     /// As [`Client::connect`].
@@ -261,13 +264,7 @@ impl Client {
     /// # Errors
     /// [`ClientError`]; that a topic is unknown is said by its own error code.
     pub async fn metadata(&self, topics: Option<&[&str]>) -> Result<Cluster, ClientError> {
-        let mut tries = self.tries("asking for metadata".to_owned());
-        loop {
-            match tries.limited(self.try_metadata(topics)).await {
-                Ok(cluster) => return Ok(cluster),
-                Err(error) => tries.pause(error).await?,
-            }
-        }
+        self.retried("asking for metadata".to_owned(), move || self.try_metadata(topics)).await
     }
 
     async fn try_metadata(&self, topics: Option<&[&str]>) -> Result<Cluster, ClientError> {
@@ -450,50 +447,29 @@ impl Client {
         self.inner.state.lock().expect("nothing panics while it holds the lock")
     }
 
-    /// Tries until there is success, a failure that no other try can mend, or no time left.
-    pub(super) async fn retried<T, F>(
+    /// Repeats `attempt` until it succeeds, fails permanently, or the call's time is over.
+    pub(super) fn retried<T: Send, F>(
         &self,
         what: String,
-        attempt: impl Fn() -> F,
-    ) -> Result<T, ClientError>
+        attempt: impl Fn() -> F + Sync,
+    ) -> impl Future<Output = Result<T, ClientError>>
     where
-        F: Future<Output = Result<T, ClientError>>,
+        F: Future<Output = Result<T, ClientError>> + Send,
     {
-        let mut tries = self.tries(what);
-        loop {
-            match tries.limited(attempt()).await {
-                Ok(result) => return Ok(result),
-                Err(error) => tries.pause(error).await?,
-            }
-        }
+        self.tries(what).run(Retry::Always, attempt)
     }
 
-    /// The same where another broker may take the work over. A broker that is alone is asked once,
-    /// and an unknown topic is never waited for.
-    pub(super) async fn retried_elsewhere<T, F>(
+    /// Repeats `attempt` only if another broker may take the work over. A broker that is alone is
+    /// asked once, and an unknown topic is never waited for.
+    pub(super) fn retried_elsewhere<T: Send, F>(
         &self,
         what: String,
-        attempt: impl Fn() -> F,
-    ) -> Result<T, ClientError>
+        attempt: impl Fn() -> F + Sync,
+    ) -> impl Future<Output = Result<T, ClientError>>
     where
-        F: Future<Output = Result<T, ClientError>>,
+        F: Future<Output = Result<T, ClientError>> + Send,
     {
-        let mut tries = self.tries(what);
-        loop {
-            let error = match attempt().await {
-                Ok(result) => return Ok(result),
-                Err(error) => error,
-            };
-            if error.code() == Some(ErrorCode::UnknownTopicOrPartition) || !error.is_retriable() {
-                return Err(error);
-            }
-            // The attempt may not have asked who the brokers are.
-            let _ = tries.limited(self.try_metadata(Some(&[]))).await;
-            if !self.has_several_brokers() {
-                return Err(error);
-            }
-            tries.pause(error).await?;
-        }
+        self.tries(what).run(Retry::Elsewhere, attempt)
     }
 
     pub(super) fn tries(&self, what: String) -> Tries<'_> {
@@ -522,7 +498,67 @@ pub(super) struct Tries<'a> {
     last: String,
 }
 
+/// The policies of [`Client::retried`] and [`Client::retried_elsewhere`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Retry {
+    Always,
+    Elsewhere,
+}
+
+/// Polls a call's current try, or starts the next one if the last has ended.
+type PollTry<'a> = dyn FnMut(&mut Context<'_>) -> Poll<Result<(), ClientError>> + Send + 'a;
+
 impl Tries<'_> {
+    /// Hides the types of a call without allocating, so that [`Tries::repeat`] is compiled once.
+    async fn run<T: Send, F>(
+        self,
+        retry: Retry,
+        attempt: impl Fn() -> F + Sync,
+    ) -> Result<T, ClientError>
+    where
+        F: Future<Output = Result<T, ClientError>> + Send,
+    {
+        let (mut current, mut value) = (pin!(None::<F>), None);
+        let mut poll = |context: &mut Context<'_>| {
+            if current.is_none() {
+                current.set(Some(attempt()));
+            }
+            let started = current.as_mut().as_pin_mut().expect("a try has been started");
+            let outcome = ready!(started.poll(context));
+            current.set(None);
+            value = Some(outcome?);
+            Poll::Ready(Ok(()))
+        };
+        self.repeat(retry, &mut poll).await?;
+        Ok(value.expect("the last try has succeeded"))
+    }
+
+    /// The retry loop. A timeout is not retriable, so a try that it has cut off is never resumed.
+    async fn repeat(mut self, retry: Retry, poll: &mut PollTry<'_>) -> Result<(), ClientError> {
+        loop {
+            let attempt = poll_fn(&mut *poll);
+            let outcome = match retry {
+                Retry::Always => self.limited(attempt).await,
+                Retry::Elsewhere => attempt.await,
+            };
+            let Err(error) = outcome else { return Ok(()) };
+            // Boxed, or every call's future would need room for these rare steps.
+            if retry == Retry::Elsewhere && !Box::pin(self.may_succeed_elsewhere(&error)).await {
+                return Err(error);
+            }
+            Box::pin(self.pause(error)).await?;
+        }
+    }
+
+    async fn may_succeed_elsewhere(&self, error: &ClientError) -> bool {
+        if error.code() == Some(ErrorCode::UnknownTopicOrPartition) || !error.is_retriable() {
+            return false;
+        }
+        // The try may not have asked who the brokers are.
+        let _ = self.limited(self.client.try_metadata(Some(&[]))).await;
+        self.client.has_several_brokers()
+    }
+
     /// Waits before the next try, if there may be one after `error`.
     pub(super) async fn pause(&mut self, error: ClientError) -> Result<(), ClientError> {
         if !error.is_retriable()

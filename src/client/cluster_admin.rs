@@ -216,13 +216,7 @@ impl Client {
     ) -> Result<FoundOffset, ClientError> {
         check_topic(topic)?;
         let what = format!("looking for offset {target} in partition {partition} of {topic:?}");
-        let mut tries = self.tries(what);
-        loop {
-            match tries.limited(self.try_list_offsets(topic, partition, target)).await {
-                Ok(found) => return Ok(found),
-                Err(error) => tries.pause(error).await?,
-            }
-        }
+        self.retried(what, move || self.try_list_offsets(topic, partition, target)).await
     }
 
     async fn try_list_offsets(
@@ -259,13 +253,8 @@ impl Client {
     /// # Errors
     /// [`ClientError`].
     pub async fn init_producer_id(&self) -> Result<ProducerIdentity, ClientError> {
-        let mut tries = self.tries("asking for a producer id".to_owned());
-        loop {
-            match tries.limited(self.try_init_producer_id()).await {
-                Ok(identity) => return Ok(identity),
-                Err(error) => tries.pause(error).await?,
-            }
-        }
+        self.retried("asking for a producer id".to_owned(), move || self.try_init_producer_id())
+            .await
     }
 
     async fn try_init_producer_id(&self) -> Result<ProducerIdentity, ClientError> {

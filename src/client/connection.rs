@@ -25,7 +25,7 @@ use super::login::Session;
 use super::read_ahead::ReadAhead;
 use super::security::{Credentials, Security};
 use crate::security::tls::{self, explain};
-use crate::units::{ByteCount, usize_of};
+use crate::units::usize_of;
 use crate::wire::StrBytes;
 use crate::wire::control::{self, Answer, Ask};
 use crate::wire::error::WireError;
@@ -33,6 +33,7 @@ use crate::wire::frame::{FRAME_BYTES_MAX, RequestHeader, SIZE_BYTES, frame_size}
 use crate::wire::guard;
 use crate::wire::read::Reader;
 use crate::wire::versions::api;
+use crate::wire::write::Message;
 
 /// Highest version of Produce and Fetch that this client sends: the newer ones name topics by id.
 const BY_NAME_MAX: i16 = 12;
@@ -174,7 +175,8 @@ impl Connection {
         Connection::open_secured(address, options, &Security::default()).await
     }
 
-    /// The same with TLS and a login, which is repeated before its session ends.
+    /// Connects like [`Connection::open`], with TLS and a login. The login is repeated before its
+    /// session ends.
     ///
     /// # Errors
     /// As [`Connection::open`]; [`ClientError::Refused`] for the login.
@@ -186,7 +188,7 @@ impl Connection {
         Connection::open_with(address, options, security, Receiving::Apart(None)).await
     }
 
-    /// The same for a gateway, whose connections share a budget.
+    /// Opens a secured connection that shares a receive budget with other connections.
     pub(crate) async fn open_within(
         address: &str,
         options: &ConnectionOptions,
@@ -228,11 +230,15 @@ impl Connection {
         let stream = TcpStream::connect(address).await.map_err(failed)?;
         stream.set_nodelay(true).map_err(failed)?;
         let inner = match security.tls.clone() {
-            None => Inner::start(stream.into_split(), address, options, receiving),
+            None => {
+                let (read, write) = stream.into_split();
+                Inner::start(Box::new(read), Box::new(write), address, options, receiving)
+            }
             Some(config) => {
                 let host = address.rsplit_once(':').map_or(address, |it| it.0);
                 let stream = tls::connect(stream, host, config).await.map_err(failed)?;
-                Inner::start(tokio::io::split(stream), address, options, receiving)
+                let (read, write) = tokio::io::split(stream);
+                Inner::start(Box::new(read), Box::new(write), address, options, receiving)
             }
         };
         let mut connection = Connection::greet(inner).await?;
@@ -252,7 +258,8 @@ impl Connection {
         let stream = stream.set_nonblocking(true).and_then(|()| UnixStream::from_std(stream));
         let failed = |source| ClientError::Connect { address: ADDRESS.to_owned(), source };
         let receiving = Receiving::Apart(Some(budget));
-        let inner = Inner::start(stream.map_err(failed)?.into_split(), ADDRESS, options, receiving);
+        let (read, write) = stream.map_err(failed)?.into_split();
+        let inner = Inner::start(Box::new(read), Box::new(write), ADDRESS, options, receiving);
         let (what, after) = (format!("connecting to {ADDRESS}"), options.connect_timeout);
         let greeted = tokio::time::timeout(after, Connection::greet(inner)).await;
         greeted.map_err(|_| ClientError::Timeout { what, after, last: String::new() })?
@@ -372,6 +379,11 @@ impl Connection {
         Ok(Answering { connection: self.clone(), reply, has_tags })
     }
 
+    /// Sends a frame and waits for the body of its response.
+    pub(crate) async fn exchange(&self, request: Encoded) -> Result<BytesMut, ClientError> {
+        self.send(request).await?.body().await
+    }
+
     /// Sends a control request and waits for its answer.
     ///
     /// # Errors
@@ -389,7 +401,7 @@ impl Connection {
     ) -> Result<Q::Answer, ClientError> {
         let version = header.version;
         let frame = control::encode_request(&header, request).map_err(ClientError::Encode)?;
-        let body = self.send(Encoded::whole(header, frame)).await?.body().await?;
+        let body = self.exchange(Encoded::whole(header, frame)).await?;
         control::decode_answer(version, body).map_err(|source| self.wrong(source))
     }
 
@@ -412,18 +424,18 @@ impl Connection {
         request: &Q,
     ) -> Result<Q::Response, ClientError> {
         let (api_key, version) = (header.api_key, header.version);
-        assert!(guard::answer_fields(api_key).is_some(), "the client asks for what it can check");
-        let malformed = |text| WireError::Malformed { api_key, version, text };
-        let encoding = |text| ClientError::Encode(malformed(text));
-        let size = request.compute_size(version).map_err(|why| encoding(why.to_string()))?;
-        let range = apis::range(api_key).expect("what is called is advertised");
-        let mut writer = header.start(&range, size);
-        writer.message(request, version).map_err(encoding)?;
-        let frame = writer.finish(ByteCount(0)).map_err(ClientError::Encode)?.freeze();
-        let body = self.send(Encoded::whole(header, frame)).await?.body().await?;
+        let frame = encode_guarded(header, request)?;
+        let mut body = self.exchange_guarded(frame).await?;
+        let decoded = Q::Response::decode(&mut body, version);
+        decoded.map_err(|why| self.wrong(control::malformed(api_key, version, why)))
+    }
+
+    /// Sends a frame, and checks the lengths in its response before `kafka-protocol` sees them.
+    async fn exchange_guarded(&self, request: Encoded) -> Result<Bytes, ClientError> {
+        let RequestHeader { api_key, version, .. } = request.header;
+        let body = self.exchange(request).await?;
         guard::check_answer(api_key, version, &body).map_err(|why| self.wrong(why))?;
-        let decoded = Q::Response::decode(&mut body.freeze(), version);
-        decoded.map_err(|why| self.wrong(malformed(why.to_string())))
+        Ok(body.freeze())
     }
 
     pub(super) fn wrong(&self, source: WireError) -> ClientError {
@@ -456,11 +468,11 @@ impl Answering {
 }
 
 impl Inner {
+    /// Spawns the two tasks. The socket's halves are boxed so that TCP, TLS and Unix sockets share
+    /// the tasks' code.
     fn start(
-        (read, write): (
-            impl AsyncRead + Send + Unpin + 'static,
-            impl AsyncWrite + Send + Unpin + 'static,
-        ),
+        read: Box<dyn AsyncRead + Send + Unpin>,
+        write: Box<dyn AsyncWrite + Send + Unpin>,
         address: &str,
         options: &ConnectionOptions,
         receiving: Receiving,
@@ -472,9 +484,9 @@ impl Inner {
         let (sent, waiting) = mpsc::unbounded_channel();
         let permits = Arc::new(Semaphore::new(options.in_flight_max.max(1)));
         let ending = Ending::default();
-        let writer = tokio::spawn(write_requests(write, requests, (sent, Arc::clone(&ending))));
-        let closing = (Arc::clone(&permits), Arc::clone(&ending));
-        let reader = tokio::spawn(read_answers(read, waiting, receiving, closing));
+        let writer = tokio::spawn(write_requests(write, requests, sent, Arc::clone(&ending)));
+        let reading = read_answers(read, waiting, receiving, permits.clone(), ending.clone());
+        let reader = tokio::spawn(reading);
         Inner {
             address: address.to_owned(),
             client_id: StrBytes::from_string(options.client_id.clone()),
@@ -487,6 +499,15 @@ impl Inner {
             tasks: [writer.abort_handle(), reader.abort_handle()],
         }
     }
+}
+
+/// Frames a request of [`Connection::ask`]. It is not generic, so that it is compiled once.
+fn encode_guarded(header: RequestHeader, request: &dyn Message) -> Result<Encoded, ClientError> {
+    let RequestHeader { api_key, version, .. } = header;
+    assert!(guard::answer_fields(api_key).is_some(), "the client asks for what it can check");
+    let range = apis::range(api_key).expect("what is called is advertised");
+    let frame = control::request_frame(&header, &range, version, request);
+    Ok(Encoded::whole(header, frame.map_err(ClientError::Encode)?))
 }
 
 /// Highest version of each API that both sides know.
@@ -507,7 +528,8 @@ fn common_versions(theirs: impl Iterator<Item = (i16, i16, i16)>) -> HashMap<i16
 async fn write_requests(
     mut stream: impl AsyncWrite + Unpin,
     mut requests: mpsc::Receiver<Outgoing>,
-    (sent, ending): (mpsc::UnboundedSender<Waiting>, Ending),
+    sent: mpsc::UnboundedSender<Waiting>,
+    ending: Ending,
 ) {
     while let Some(Outgoing { parts: [head, middle, tail], waiting }) = requests.recv().await {
         if waiting.is_some_and(|waiting| sent.send(waiting).is_err()) {
@@ -528,7 +550,8 @@ async fn read_answers(
     mut stream: impl AsyncBufRead + Unpin,
     mut waiting: mpsc::UnboundedReceiver<Waiting>,
     mut receiving: Receiving,
-    (permits, ending): (Arc<Semaphore>, Ending),
+    permits: Arc<Semaphore>,
+    ending: Ending,
 ) {
     let why = loop {
         let step = match next_event(&mut stream, &mut waiting).await {

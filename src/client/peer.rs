@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use bytes::BytesMut;
+
 use super::connection::{Connection, ConnectionOptions, Encoded, Receiving};
 use super::error::ClientError;
 use super::login;
@@ -15,6 +17,19 @@ use crate::wire::versions::{ApiRange, api};
 /// A call that fails or is cancelled ends the connection, so a late answer is never read.
 #[derive(Debug)]
 pub struct Peer(Connection);
+
+/// An encoded request of any type.
+pub(super) struct Request {
+    api: ApiRange,
+    frame: Encoded,
+    response_bytes_max: i32,
+}
+
+/// A response that has not been decoded yet.
+pub(super) struct Response {
+    version: i16,
+    body: BytesMut,
+}
 
 impl Peer {
     /// Connects and logs in, all within `options.connect_timeout`.
@@ -59,17 +74,34 @@ impl Peer {
     /// [`ClientError::Unsupported`], [`ClientError::Lost`], [`ClientError::Timeout`],
     /// [`ClientError::Wire`]. An error code is part of the answer.
     pub async fn call<C: Call>(&self, call: &C, limit: Duration) -> Result<C::Answer, ClientError> {
+        let response = self.exchange(self.encode(call)?, limit).await?;
+        self.decode::<C>(response)
+    }
+
+    pub(super) fn encode<C: Call>(&self, call: &C) -> Result<Request, ClientError> {
         let version = self.version(&ApiRange { max: call.version_max(), ..C::API })?;
         let header = self.0.header_in(C::API.key, version);
         let frame = cluster::encode(&header, call).map_err(ClientError::Encode)?;
-        let (request, has_tags) =
-            (Encoded::whole(header, frame), C::API.answer_header_has_tags(version));
-        let exchange = async {
-            self.0.send_limited(request, has_tags, call.answer_bytes_max()).await?.body().await
-        };
-        let late = |_| timeout(format!("{} at {}", C::API.name, self.address()), limit);
-        let body = tokio::time::timeout(limit, exchange).await.map_err(late)??;
-        cluster::decode::<C>(body, version).map_err(|source| self.0.wrong(source))
+        let frame = Encoded::whole(header, frame);
+        Ok(Request { api: C::API, frame, response_bytes_max: call.answer_bytes_max() })
+    }
+
+    pub(super) async fn exchange(
+        &self,
+        request: Request,
+        limit: Duration,
+    ) -> Result<Response, ClientError> {
+        let Request { api, frame, response_bytes_max } = request;
+        let version = frame.header.version;
+        let has_tags = api.answer_header_has_tags(version);
+        let body =
+            async { self.0.send_limited(frame, has_tags, response_bytes_max).await?.body().await };
+        let late = |_| timeout(format!("{} at {}", api.name, self.address()), limit);
+        Ok(Response { version, body: tokio::time::timeout(limit, body).await.map_err(late)?? })
+    }
+
+    pub(super) fn decode<C: Call>(&self, response: Response) -> Result<C::Answer, ClientError> {
+        cluster::decode::<C>(response.body, response.version).map_err(|it| self.0.wrong(it))
     }
 
     /// The highest version that both sides know.

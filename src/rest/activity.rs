@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+use tokio_rustls::server::TlsStream;
 
 use super::gateway::Limits;
 
@@ -77,14 +78,30 @@ impl State {
     }
 }
 
-/// A socket, with or without TLS, that keeps its [`Activity`] current.
-pub(super) struct Watched<S> {
-    pub stream: S,
-    pub socket: fn(&S) -> &TcpStream,
+/// A socket with or without TLS. It is used through `dyn`, so that hyper is compiled once.
+pub(super) trait Transport: AsyncRead + AsyncWrite + Send + Unpin {
+    fn socket(&self) -> &TcpStream;
+}
+
+impl Transport for TcpStream {
+    fn socket(&self) -> &TcpStream {
+        self
+    }
+}
+
+impl Transport for TlsStream<TcpStream> {
+    fn socket(&self) -> &TcpStream {
+        self.get_ref().0
+    }
+}
+
+/// A transport that records its reads and writes in an [`Activity`].
+pub(super) struct Watched {
+    pub stream: Box<dyn Transport>,
     pub activity: Activity,
 }
 
-impl<S> Watched<S> {
+impl Watched {
     fn note_sent<T>(&self, outcome: Poll<T>) -> Poll<T> {
         let mut state = self.activity.state();
         if outcome.is_pending() {
@@ -99,12 +116,12 @@ impl<S> Watched<S> {
     /// a client such as `printf ... | nc` still waits for its response. Without this check, a
     /// stream that has no records to send would never notice a disconnect.
     fn has_reader_left(&self) -> bool {
-        let mut watched = [PollFd::new((self.socket)(&self.stream), PollFlags::RDHUP)];
+        let mut watched = [PollFd::new(self.stream.socket(), PollFlags::RDHUP)];
         poll(&mut watched, Some(&Timespec { tv_sec: 0, tv_nsec: 0 })).is_ok_and(|ready| ready != 0)
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
+impl AsyncRead for Watched {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -120,7 +137,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
+impl AsyncWrite for Watched {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::activity::{Phase, Watched};
+use super::activity::{Phase, Transport, Watched};
 use super::admission::Peer;
 use super::error::RestError;
 use super::gateway::{Shared, Stage};
@@ -38,22 +38,22 @@ pub(super) async fn serve(stream: TcpStream, mut peer: Peer) {
     let _ = rustix::net::sockopt::set_socket_keepalive(&stream, true);
     let shared = peer.gateway.shared.clone();
     let Shared { broker, logins, .. } = &*shared;
-    let Some((tls, policy)) = broker.tls() else { return converse(stream, |it| it, peer).await };
+    let Some((tls, policy)) = broker.tls() else { return converse(Box::new(stream), peer).await };
     let mut first = [HANDSHAKE_RECORD];
     if stream.peek(&mut first).await.is_ok() && first != [HANDSHAKE_RECORD] {
         peer.identity = Err(RestError::bad_request("this port speaks TLS; use https://"));
-        return converse(stream, |it| it, peer).await;
+        return converse(Box::new(stream), peer).await;
     }
     let why = match tls.accept(stream).await {
         Ok(None) => return,
         // As on a SASL listener, the user counts and never the certificate.
         Ok(Some(stream)) if logins.are_demanded() => {
-            return converse(stream, |it| it.get_ref().0, peer).await;
+            return converse(Box::new(stream), peer).await;
         }
         Ok(Some(stream)) => match tls.principal(stream.get_ref().1) {
             Ok(principal) => {
                 peer.identity = peer.identity.map(|_| Login::lasting(&principal));
-                return converse(stream, |it| it.get_ref().0, peer).await;
+                return converse(Box::new(stream), peer).await;
             }
             Err(why) => why,
         },
@@ -63,13 +63,9 @@ pub(super) async fn serve(stream: TcpStream, mut peer: Peer) {
     logins.complain(|| format!("{}: TLS handshake failed at the REST port: {why}", peer.address));
 }
 
-async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
-    stream: S,
-    socket: fn(&S) -> &TcpStream,
-    peer: Peer,
-) {
+async fn converse(stream: Box<dyn Transport>, peer: Peer) {
     let peer = Arc::new(peer);
-    let mut watched = Watched { stream, socket, activity: peer.activity.clone() };
+    let mut watched = Watched { stream, activity: peer.activity.clone() };
     let outcome = exchange(&mut watched, peer.clone()).await;
     if let Err(error) = &outcome {
         tracing::debug!(peer = %peer.address, %error, "a connection to the REST port ended");
@@ -88,10 +84,7 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
 }
 
 /// Serves requests until either side closes. During shutdown the request in progress is the last.
-async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
-    watched: &mut Watched<S>,
-    peer: Arc<Peer>,
-) -> Result<(), hyper::Error> {
+async fn exchange(watched: &mut Watched, peer: Arc<Peer>) -> Result<(), hyper::Error> {
     let stopping = peer.gateway.stopping();
     // Whoever comes during the stop is told 503 instead of being closed without a word.
     let is_late = *peer.gateway.shared.stage.borrow() == Stage::Stopping;

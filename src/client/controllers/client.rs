@@ -13,7 +13,8 @@ use tokio::time::{sleep, timeout};
 
 use super::error::{ControllerError, ControllerFault};
 use super::{ActiveController, Controllers};
-use crate::client::peer::Peer;
+use crate::client::error::ClientError;
+use crate::client::peer::{Peer, Request, Response};
 use crate::wire::cluster::{Call, ReplicaFetch};
 use crate::wire::error::ErrorCode;
 
@@ -36,6 +37,14 @@ pub struct ControllerClient {
     untried: VecDeque<String>,
 }
 
+/// A [`Call`] without its type, so that the search for the active controller is compiled once.
+struct AnyCall<'a> {
+    is_administrative: bool,
+    encode: &'a (dyn Fn(&Peer) -> Result<Request, ClientError> + Sync),
+    /// Decodes and keeps a response. Returns whether the request belongs to another controller.
+    decode: &'a mut (dyn FnMut(&Peer, Response) -> Result<bool, ClientError> + Send),
+}
+
 impl ControllerClient {
     /// Connects at its first call, on the runtime of that call.
     pub fn new(controllers: Arc<Controllers>) -> ControllerClient {
@@ -55,9 +64,15 @@ impl ControllerClient {
         call: &C,
         limit: Duration,
     ) -> Result<C::Answer, ControllerError> {
-        let mut worst = None;
-        let outcome = timeout(limit, self.search(call, &mut worst)).await;
-        outcome.unwrap_or_else(|_| Err(worst.unwrap_or_else(|| self.silence(limit))))
+        let mut answer = None;
+        let mut decode = |peer: &Peer, response: Response| {
+            Ok(C::is_misdirected(answer.insert(peer.decode::<C>(response)?)))
+        };
+        let encode = |peer: &Peer| peer.encode(call);
+        let is_administrative = C::IS_ADMINISTRATIVE;
+        let call = AnyCall { is_administrative, encode: &encode, decode: &mut decode };
+        self.search_within(call, limit).await?;
+        Ok(answer.expect("a search succeeds only with a response"))
     }
 
     /// How long the next call may need before it can send: no time if it has a connection.
@@ -68,19 +83,26 @@ impl ControllerClient {
         }
     }
 
-    async fn search<C: Call>(
+    async fn search_within(
         &mut self,
-        call: &C,
+        mut call: AnyCall<'_>,
+        limit: Duration,
+    ) -> Result<(), ControllerError> {
+        let mut worst = None;
+        let outcome = timeout(limit, self.search(&mut call, &mut worst)).await;
+        outcome.unwrap_or_else(|_| Err(worst.unwrap_or_else(|| self.silence(limit))))
+    }
+
+    async fn search(
+        &mut self,
+        call: &mut AnyCall<'_>,
         worst: &mut Option<ControllerError>,
-    ) -> Result<C::Answer, ControllerError> {
+    ) -> Result<(), ControllerError> {
         let mut permanent = Vec::new();
         loop {
             let address = self.next_address();
             let Some(outcome) = self.attempt(&address, call).await else { continue };
-            let error = match outcome {
-                Ok(answer) => return Ok(answer),
-                Err(error) => error,
-            };
+            let Err(error) = outcome else { return Ok(()) };
             if self.untried.is_empty() && !self.has_news() {
                 sleep(BACKOFF).await;
             }
@@ -117,11 +139,11 @@ impl ControllerClient {
     }
 
     /// `None` if another controller has become active meanwhile.
-    async fn attempt<C: Call>(
+    async fn attempt(
         &mut self,
         address: &str,
-        call: &C,
-    ) -> Option<Result<C::Answer, ControllerError>> {
+        call: &mut AnyCall<'_>,
+    ) -> Option<Result<(), ControllerError>> {
         let mut news = self.news.clone();
         let moved = async {
             while news.changed().await.is_ok() {
@@ -135,10 +157,9 @@ impl ControllerClient {
             outcome = exchange(&self.controllers, self.peer.take(), address, call) => outcome,
             () = moved => return None,
         };
-        Some(outcome.map(|(peer, answer)| {
+        Some(outcome.map(|peer| {
             self.peer = Some(peer);
             self.untried.clear();
-            answer
         }))
     }
 
@@ -149,25 +170,26 @@ impl ControllerClient {
     }
 }
 
-async fn exchange<C: Call>(
+async fn exchange(
     controllers: &Controllers,
     peer: Option<Peer>,
     address: &str,
-    call: &C,
-) -> Result<(Peer, C::Answer), ControllerError> {
+    call: &mut AnyCall<'_>,
+) -> Result<Peer, ControllerError> {
     let peer = match peer {
         Some(peer) => peer,
         None => Box::pin(connect(controllers, address)).await?,
     };
     let usual = controllers.request_timeout();
-    let limit = if C::IS_ADMINISTRATIVE { ADMINISTRATIVE_TIMEOUT.max(usual) } else { usual };
-    let answer = peer.call(call, limit).await?;
-    if C::is_misdirected(&answer) {
+    let limit = if call.is_administrative { ADMINISTRATIVE_TIMEOUT.max(usual) } else { usual };
+    let response = peer.exchange((call.encode)(&peer)?, limit).await?;
+    let is_misdirected = (call.decode)(&peer, response)?;
+    if is_misdirected {
         ask_who_is_active(controllers, &peer).await?;
         return Err(ControllerError::none_active(address));
     }
     controllers.note_apis(&peer);
-    Ok((peer, answer))
+    Ok(peer)
 }
 
 /// Not every request is refused by a controller that isn't active, so the first connection of the

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::client::AbortedTransaction;
+use crate::client::{AbortedTransaction, last_offset};
 use crate::format::batch::BatchHeader;
 
 /// Tells the batches of one answer apart, in their order.
@@ -27,7 +27,7 @@ impl Aborted {
 
     /// Whether the batch is not to be shown. Control batches never are.
     pub(crate) fn is_hidden(&mut self, header: &BatchHeader) -> bool {
-        let last = header.base_offset.saturating_add(i64::from(header.last_offset_delta));
+        let last = last_offset(header);
         while let Some(begun) = self.later.pop_if(|one| one.first_offset <= last) {
             self.open.insert(begun.producer_id);
         }

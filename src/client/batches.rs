@@ -33,3 +33,8 @@ impl<'a> Iterator for Batches<'a> {
         Some(Ok((header, batch)))
     }
 }
+
+/// The last offset of a fetched batch. It saturates, since the header comes from the network.
+pub(crate) fn last_offset(header: &BatchHeader) -> i64 {
+    header.base_offset.saturating_add(i64::from(header.last_offset_delta))
+}

@@ -3,10 +3,14 @@
 use bytes::Bytes;
 
 use super::cluster::Client;
-use super::connection::Connection;
+use super::connection::{Answering, Connection};
 use super::error::ClientError;
 use super::fetch::{FetchFrom, FetchLimits, Fetched, decode_fetched, encode_fetch};
 use super::produce::{Acks, Produced, decode_produced, encode_produce};
+
+/// The most batches that an idempotent producer may have in flight to a partition. A leader
+/// recognizes duplicates of only that many.
+pub(crate) const UNACKNOWLEDGED_MAX: usize = 5;
 
 /// Where a batch goes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -17,6 +21,14 @@ pub struct Target<'a> {
     pub partition: i32,
     /// What the answer waits for.
     pub acks: Acks,
+}
+
+/// A batch whose Produce request is in flight.
+pub(crate) struct SentBatch {
+    pub connection: Connection,
+    version: i16,
+    acks: Acks,
+    response: Answering,
 }
 
 impl Client {
@@ -32,13 +44,7 @@ impl Client {
     /// [`ClientError::Refused`] with the broker's code and words, and what keeps the batch from it.
     pub async fn produce(&self, to: Target<'_>, batch: Bytes) -> Result<Produced, ClientError> {
         let what = format!("producing to partition {} of topic {:?}", to.partition, to.topic);
-        let mut tries = self.tries(what);
-        loop {
-            match tries.limited(self.try_produce(to, batch.clone())).await {
-                Ok(produced) => return Ok(produced),
-                Err(error) => tries.pause(error).await?,
-            }
-        }
+        self.retried(what, move || self.try_produce(to, batch.clone())).await
     }
 
     /// Sends one batch once.
@@ -46,8 +52,22 @@ impl Client {
     /// # Errors
     /// As [`Client::produce`]; the error says whether another try may succeed.
     pub async fn try_produce(&self, to: Target<'_>, batch: Bytes) -> Result<Produced, ClientError> {
-        let connection = self.leader(to.topic, to.partition).await?;
-        produce_on(&connection, to, batch, self.timeout_ms()).await
+        self.send_batch(to, batch, self.timeout_ms()).await?.acknowledged().await
+    }
+
+    /// Sends one batch to its partition's leader without waiting for the response. `timeout_ms` is
+    /// the time that the leader gets for replication.
+    pub(crate) async fn send_batch(
+        &self,
+        to: Target<'_>,
+        batch: Bytes,
+        timeout_ms: i32,
+    ) -> Result<SentBatch, ClientError> {
+        let Target { topic, partition, acks } = to;
+        let connection = self.leader(topic, partition).await?;
+        let request = encode_produce(&connection, (topic, partition), batch, (acks, timeout_ms))?;
+        let version = request.header.version;
+        Ok(SentBatch { version, acks, response: connection.send(request).await?, connection })
     }
 
     /// Reads from one partition: what is there, or an empty answer after `wait_max_ms`.
@@ -61,13 +81,7 @@ impl Client {
         limits: FetchLimits,
     ) -> Result<Fetched, ClientError> {
         let what = format!("fetching from partition {} of {:?}", from.partition, from.topic);
-        let mut tries = self.tries(what);
-        loop {
-            match tries.limited(self.try_fetch(from, limits)).await {
-                Ok(fetched) => return Ok(fetched),
-                Err(error) => tries.pause(error).await?,
-            }
-        }
+        self.retried(what, move || self.try_fetch(from, limits)).await
     }
 
     async fn try_fetch(
@@ -76,10 +90,7 @@ impl Client {
         limits: FetchLimits,
     ) -> Result<Fetched, ClientError> {
         let connection = self.leader(&from.topic, from.partition).await?;
-        let request = encode_fetch(&connection, std::slice::from_ref(from), limits)?;
-        let version = request.header.version;
-        let body = connection.send(request).await?.body().await?;
-        let fetched = decode_fetched(&connection, version, body)?;
+        let fetched = connection.fetch(std::slice::from_ref(from), limits).await?;
         let own = fetched.into_iter().find(|one| one.partition == from.partition);
         let Some(own) = own else {
             let why = "it says nothing of the partition asked for".to_owned();
@@ -89,23 +100,32 @@ impl Client {
         Ok(own)
     }
 
-    fn timeout_ms(&self) -> i32 {
+    /// The client's timeout, as a Produce request carries it.
+    pub(crate) fn timeout_ms(&self) -> i32 {
         i32::try_from(self.options().timeout.as_millis()).unwrap_or(i32::MAX)
     }
 }
 
-async fn produce_on(
-    connection: &Connection,
-    to: Target<'_>,
-    batch: Bytes,
-    timeout_ms: i32,
-) -> Result<Produced, ClientError> {
-    let place = (to.topic, to.partition);
-    let request = encode_produce(connection, place, batch, (to.acks, timeout_ms))?;
-    let version = request.header.version;
-    let body = connection.send(request).await?.body().await?;
-    match to.acks {
-        Acks::None => Ok(Produced::UNKNOWN),
-        Acks::Leader | Acks::All => decode_produced(connection, version, body),
+impl SentBatch {
+    /// Waits for the leader's response. With [`Acks::None`] it returns at once.
+    pub(crate) async fn acknowledged(self) -> Result<Produced, ClientError> {
+        let body = self.response.body().await?;
+        match self.acks {
+            Acks::None => Ok(Produced::UNKNOWN),
+            Acks::Leader | Acks::All => decode_produced(&self.connection, self.version, body),
+        }
+    }
+}
+
+impl Connection {
+    /// Sends one Fetch and waits for its response, in which single partitions may have errors.
+    pub(crate) async fn fetch(
+        &self,
+        from: &[FetchFrom],
+        limits: FetchLimits,
+    ) -> Result<Vec<Fetched>, ClientError> {
+        let request = encode_fetch(self, from, limits)?;
+        let version = request.header.version;
+        decode_fetched(self, version, self.exchange(request).await?)
     }
 }

@@ -10,6 +10,7 @@ use super::cluster::Client;
 use super::cluster_admin::{FoundOffset, timestamp};
 use super::connection::Connection;
 use super::error::ClientError;
+use super::fetch::Isolation;
 use super::groups::{TopicPartition, text};
 use crate::wire::error::ErrorCode;
 
@@ -30,6 +31,16 @@ pub enum Asker {
     /// Someone who looks for the log end offset. A broker that doesn't know this kind of asker
     /// answers as for a consumer.
     Debugger,
+}
+
+impl Asker {
+    /// The asker that sees the same offsets as a fetch with this isolation level.
+    pub(crate) fn of(isolation: Isolation) -> Asker {
+        match isolation {
+            Isolation::ReadUncommitted => Asker::Consumer,
+            Isolation::ReadCommitted => Asker::Committed,
+        }
+    }
 }
 
 /// What was found for one partition.
@@ -64,8 +75,8 @@ impl Client {
         self.retried(what, all).await
     }
 
-    /// The same without waiting for partitions whose error may pass. One broker of several that
-    /// can't be reached is an error of its partitions only.
+    /// Looks up offsets once, without retrying transient errors. If one of several brokers can't be
+    /// reached, only its partitions get an error.
     pub(crate) async fn try_lookup_offsets(
         &self,
         wanted: &[TopicPartition],
@@ -80,9 +91,8 @@ impl Client {
             }
         }
         for (address, own) in &leaders {
-            let asking = async {
-                lookup_at(&self.connection_to(address).await?, own, (target, asker)).await
-            };
+            let asking =
+                async { lookup_at(&self.connection_to(address).await?, own, target, asker).await };
             found.extend(asking.await.or_else(|error| self.unreached(own, error))?);
         }
         let places = BTreeMap::from_iter(wanted.iter().zip(0_usize..));
@@ -146,7 +156,8 @@ impl Client {
 pub(crate) async fn lookup_at(
     connection: &Connection,
     wanted: &[TopicPartition],
-    (target, asker): (i64, Asker),
+    target: i64,
+    asker: Asker,
 ) -> Result<Vec<Lookup>, ClientError> {
     let request = request(wanted, target, asker);
     let answer = connection.call(&request).await?;

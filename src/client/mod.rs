@@ -62,11 +62,12 @@ mod peer;
 mod controllers;
 
 pub(crate) use aborted::Aborted;
-pub(crate) use batches::Batches;
+pub(crate) use batches::{Batches, last_offset};
 pub use cluster::{Broker, Client, ClientOptions, Cluster, Partition, Topic};
 pub(crate) use cluster::{Connect, join_address};
 pub use cluster_admin::{ConfigEntry, FoundOffset, NewTopic, ProducerIdentity, timestamp};
 pub use cluster_records::Target;
+pub(crate) use cluster_records::{SentBatch, UNACKNOWLEDGED_MAX};
 pub(crate) use connection::ReceiveBudget;
 pub use connection::{Answering, Connection, ConnectionOptions, Encoded};
 #[doc(hidden)]

@@ -1,6 +1,5 @@
 //! Where a reader of records begins and where it stops.
 
-use std::collections::{BinaryHeap, VecDeque};
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
@@ -58,24 +57,6 @@ impl FromStr for Start {
     }
 }
 
-/// The time and the offset of a record.
-pub(crate) type Mark = (i64, i64);
-
-/// The offset at which each partition's share of the last `count` records begins, if it has one.
-/// `tails` are the last records of each, in the order of offsets.
-pub(crate) fn last_begins(mut tails: Vec<VecDeque<Mark>>, count: usize) -> Vec<Option<i64>> {
-    let mut begins = vec![None; tails.len()];
-    // Partitions have no common order, so the one whose last record is the newest gives it up.
-    let last_of = |(at, tail): (usize, &mut VecDeque<Mark>)| Some((tail.pop_back()?, at));
-    let mut newest: BinaryHeap<_> = tails.iter_mut().enumerate().filter_map(last_of).collect();
-    for _ in 0..count {
-        let Some(((_, offset), at)) = newest.pop() else { break };
-        begins[at] = Some(offset);
-        newest.extend(tails[at].pop_back().map(|mark| (mark, at)));
-    }
-    begins
-}
-
 /// Where to stop.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Until {
@@ -111,7 +92,8 @@ fn wrong(text: &str, forms: &str) -> String {
 pub(crate) fn in_range(
     offset: i64,
     partition: i32,
-    (earliest, latest): (i64, i64),
+    earliest: i64,
+    latest: i64,
 ) -> Result<i64, String> {
     if (earliest..=latest).contains(&offset) {
         return Ok(offset);
@@ -119,6 +101,13 @@ pub(crate) fn in_range(
     Err(format!(
         "offset {offset} is out of range: partition {partition} has {earliest} to {latest}"
     ))
+}
+
+/// A hint for the first bound whose time seems to be in the wrong unit.
+pub(crate) fn unit_hint(from: Option<From>, until: Option<Until>) -> Option<String> {
+    let begin = if let Some(From::Time(when)) = from { Some(when) } else { None };
+    let end = if let Some(Until::Time(when)) = until { Some(when) } else { None };
+    begin.into_iter().chain(end).find_map(When::unit_hint)
 }
 
 /// A hint for an offset beyond a partition's end that may have been meant as a time.
@@ -134,10 +123,10 @@ mod tests {
 
     #[test]
     fn offsets_outside_a_partition_are_refused() {
-        assert_eq!(in_range(5, 0, (5, 9)).expect("the first"), 5);
-        assert_eq!(in_range(9, 0, (5, 9)).expect("the end"), 9);
+        assert_eq!(in_range(5, 0, 5, 9).expect("the first"), 5);
+        assert_eq!(in_range(9, 0, 5, 9).expect("the end"), 9);
         for offset in [4, 10] {
-            let error = in_range(offset, 3, (5, 9)).expect_err("outside");
+            let error = in_range(offset, 3, 5, 9).expect_err("outside");
             assert!(error.contains("partition 3 has 5 to 9"), "{error}");
         }
     }

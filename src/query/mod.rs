@@ -6,4 +6,6 @@ pub mod time;
 
 pub mod bounds;
 
+pub(crate) mod last;
+
 pub mod record_json;

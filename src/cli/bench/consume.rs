@@ -14,7 +14,7 @@ use crate::cli::command::{CommandError, Interrupt};
 use crate::cli::{output, topic};
 use crate::client::{
     Asker, Batches, Client, ClientError, FetchFrom, FetchLimits, TopicPartition, decode_fetched,
-    encode_fetch, timestamp,
+    encode_fetch, last_offset, timestamp,
 };
 use crate::units::u64_of;
 
@@ -141,7 +141,7 @@ async fn fetch(client: &Client, places: &mut [Place]) -> Result<Counted, ClientE
     let (connection, sent) = (client.connection_to(&leader).await?, Instant::now());
     let request = encode_fetch(&connection, &from, FetchLimits::default())?;
     let version = request.header.version;
-    let body = connection.send(request).await?.body().await?;
+    let body = connection.exchange(request).await?;
     let mut counted = Counted { records: 0, bytes: 0, latency: sent.elapsed() };
     let all = decode_fetched(&connection, version, body)?;
     all.iter().try_for_each(|it| it.check())?;
@@ -154,8 +154,7 @@ async fn fetch(client: &Client, places: &mut [Place]) -> Result<Counted, ClientE
                 ClientError::Argument(format!("partition {}: {error}", fetched.partition))
             })?;
             counted.records += u64::try_from(header.record_count).unwrap_or(0);
-            let last = header.base_offset.saturating_add(i64::from(header.last_offset_delta));
-            place.from.offset = place.from.offset.max(last.saturating_add(1));
+            place.from.offset = place.from.offset.max(last_offset(&header).saturating_add(1));
         }
     }
     Ok(counted)

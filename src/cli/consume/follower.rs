@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use super::ConsumeOptions;
 use crate::client::{
     AbortedTransaction, Batches, Client, ClientError, Connection, FetchFrom, FetchLimits, Fetched,
-    Isolation, decode_fetched, encode_fetch,
+    Isolation, last_offset,
 };
 
 /// Bytes of one partition in one answer, but for a first batch that is larger.
@@ -131,10 +131,7 @@ async fn fetch(
         .collect();
     let isolation = source.isolation;
     let limits = FetchLimits { wait_max_ms: WAIT_MAX_MS, isolation, ..FetchLimits::default() };
-    let request = encode_fetch(connection, &from, limits)?;
-    let version = request.header.version;
-    let body = connection.send(request).await?.body().await?;
-    decode_fetched(connection, version, body)
+    connection.fetch(&from, limits).await
 }
 
 /// Moves the cursor behind what came.
@@ -146,8 +143,7 @@ fn advance(cursor: &mut Cursor, fetched: Fetched) -> Result<Option<Chunk>, Clien
             let (partition, at) = (cursor.partition, cursor.next);
             ClientError::Argument(format!("partition {partition} after offset {at}: {error}"))
         })?;
-        let last = header.base_offset.saturating_add(i64::from(header.last_offset_delta));
-        cursor.next = cursor.next.max(last.saturating_add(1));
+        cursor.next = cursor.next.max(last_offset(&header).saturating_add(1));
     }
     let has_more = cursor.next > before.next;
     let Fetched { records, aborted, .. } = fetched;

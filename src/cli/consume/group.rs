@@ -21,7 +21,7 @@ use crate::cli::group::lag;
 use crate::cli::misspelt;
 use crate::cli::output::{self, say};
 use crate::cli::topic;
-use crate::client::member::decide::{Verdict, verdict};
+use crate::client::member::decide::{Reaction, verdict};
 use crate::client::member::{Happening, Member, MemberOptions};
 use crate::client::{Client, ClientError, Committed, TopicPartition, timestamp};
 use crate::query::time::now_ms;
@@ -307,7 +307,7 @@ impl<W: Write + Send + 'static> Reader<'_, W> {
 /// Whether a commit was refused for reasons that the member hears of in another way.
 fn is_passing(error: &ClientError) -> bool {
     let code = error.wire_code().unwrap_or(0);
-    matches!(verdict(code), Verdict::Rejoin | Verdict::Lost | Verdict::Forgotten)
+    matches!(verdict(code), Reaction::Rejoin | Reaction::Lost | Reaction::Forgotten)
 }
 
 fn changed(positions: &BTreeMap<TopicPartition, Position>) -> Vec<Committed> {

@@ -3,13 +3,12 @@
 use super::follower::Cursor;
 use super::{ConsumeOptions, From, Until};
 use crate::client::{Client, timestamp};
+use crate::query::bounds::unit_hint;
 use crate::query::time::{When, utc};
 
 /// What is odd about the two options themselves.
 pub(super) fn of_bounds(from: From, until: Option<Until>, now: i64) -> Option<String> {
-    let begin = if let From::Time(when) = from { Some(when) } else { None };
-    let end = if let Some(Until::Time(when)) = until { Some(when) } else { None };
-    if let Some(hint) = begin.into_iter().chain(end).find_map(When::unit_hint) {
+    if let Some(hint) = unit_hint(Some(from), until) {
         return Some(hint);
     }
     match (from, until) {

@@ -114,7 +114,7 @@ pub async fn run(
         return group::run(own, printer, interrupt).await;
     }
     let cursors = tokio::select! {
-        cursors = start(&client, options, (now, before)) => cursors?,
+        cursors = start(&client, options, now, before) => cursors?,
         () = interrupt.wait() => return Ok(()),
     };
     let mut reading = Reading::start(client.clone(), Source::of(options), cursors.clone());
@@ -148,7 +148,8 @@ async fn consume<W: Write>(
 async fn start(
     client: &Client,
     options: &ConsumeOptions,
-    (now, before): (i64, Option<i64>),
+    now: i64,
+    before: Option<i64>,
 ) -> Result<Vec<Cursor>, CommandError> {
     let mut cursors = Vec::new();
     for topic in &options.topics {
@@ -158,7 +159,7 @@ async fn start(
         }
     }
     if let Some(count) = options.last {
-        last::rewind(client, options, &mut cursors, (count, before)).await?;
+        last::rewind(client, options, &mut cursors, count, before).await?;
     }
     if let Some(Until::Offset(offset)) = options.until
         && cursors.iter().all(|cursor| cursor.end < Some(offset))
@@ -185,7 +186,7 @@ async fn start_one(
         From::Earliest => find(timestamp::EARLIEST).await?,
         From::Latest => latest,
         From::Offset(offset) => {
-            let found = in_range(offset, partition, (find(timestamp::EARLIEST).await?, latest));
+            let found = in_range(offset, partition, find(timestamp::EARLIEST).await?, latest);
             found.map_err(|why| match offset_hint(offset) {
                 Some(hint) => CommandError::Usage(format!("{why}; {hint}")),
                 None => CommandError::Usage(why),
@@ -206,10 +207,7 @@ async fn latest(
     options: &ConsumeOptions,
     wanted: &[TopicPartition],
 ) -> Result<BTreeMap<TopicPartition, i64>, CommandError> {
-    let asker = match options.isolation {
-        Isolation::ReadUncommitted => Asker::Consumer,
-        Isolation::ReadCommitted => Asker::Committed,
-    };
+    let asker = Asker::of(options.isolation);
     let found = client.lookup_offsets(wanted, timestamp::LATEST, asker).await?;
     let ends = found.into_iter().map(|(at, found)| Ok((at, found?.offset)));
     ends.collect()

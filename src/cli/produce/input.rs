@@ -44,7 +44,8 @@ pub(super) enum Cut {
     Whole,
     /// After lines; one beyond [`RECORD_BYTES_MAX`] is an error.
     Lines,
-    /// The same, but such a line only loses its middle. It stays too large to be sent.
+    /// After lines. A line beyond [`RECORD_BYTES_MAX`] loses its middle, but stays too large to
+    /// send.
     AnyLines,
 }
 

@@ -228,7 +228,7 @@ impl Producer<'_> {
         }
     }
 
-    /// The same for JSON or CSV.
+    /// Sends one input of JSON or CSV; breaks at an interrupt.
     async fn send_structured(&mut self, input: &Input) -> Result<ControlFlow<()>, CommandError> {
         let (options, headers) = (self.options, self.headers);
         let common_key = options.format.key.as_deref().map(str::as_bytes);
@@ -244,9 +244,9 @@ impl Producer<'_> {
                     Ok(Parsed { key, value, timestamp, line }) => {
                         let (key, timestamp) = (key.or(common_key), timestamp.unwrap_or(now));
                         let record = NewRecord { timestamp, key, value: Some(value), headers };
-                        self.push_one(&record, (input, line), now).await?;
+                        self.push_one(&record, input, line, now).await?;
                     }
-                    Err(error) => self.refuse((input, error.line), &error.cause)?,
+                    Err(error) => self.refuse(input, error.line, &error.cause)?,
                 }
             }
             self.show_progress();
@@ -298,10 +298,10 @@ impl Producer<'_> {
             match format.fields(line) {
                 Ok(Some((key, value))) => {
                     let record = NewRecord { timestamp, key, value, headers };
-                    self.push_one(&record, (input, number), timestamp).await?;
+                    self.push_one(&record, input, number, timestamp).await?;
                 }
                 Ok(None) => {}
-                Err(why) => self.refuse((input, number), &why)?,
+                Err(why) => self.refuse(input, number, &why)?,
             }
         }
         Ok(number)
@@ -310,11 +310,12 @@ impl Producer<'_> {
     async fn push_one(
         &mut self,
         record: &NewRecord<'_>,
-        (input, line): (&Input, u64),
+        input: &Input,
+        line: u64,
         now: Timestamp,
     ) -> Result<(), CommandError> {
         if let Err(why) = self.rules.check(record, now) {
-            return self.refuse((input, line), &why);
+            return self.refuse(input, line, &why);
         }
         if let Some(warning) = self.rules.expiry(record.timestamp, now) {
             self.warn(&format!("{input}, line {line}: {warning}"));
@@ -325,7 +326,8 @@ impl Producer<'_> {
     /// Fails because of a line, unless such lines are to be skipped.
     fn refuse(
         &mut self,
-        (input, line): (&Input, u64),
+        input: &Input,
+        line: u64,
         why: &dyn std::fmt::Display,
     ) -> Result<(), CommandError> {
         if !self.options.skip_invalid {

@@ -18,7 +18,7 @@ const PAST: &str = "message.timestamp.before.max.ms";
 #[derive(Default)]
 pub(super) struct Rules {
     topic: String,
-    /// Of a batch, before compression.
+    /// The size limit of a batch, before compression.
     pub bytes_max: Option<usize>,
     /// Whether the topic is compacted.
     pub needs_keys: bool,

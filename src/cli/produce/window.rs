@@ -1,11 +1,11 @@
 //! Batches on their way: which partition a record goes to, how many requests are in flight, and
 //! what happens when one of them fails.
 //!
-//! With a producer id (every Kafka gives one) up to [`IN_FLIGHT_MAX`] batches are in flight. When
-//! one fails in a way that another try may mend, nothing new is sent until the answers to all are
-//! there; then those that failed are sent again one by one, in their order. The sequence numbers
-//! let the broker tell a batch that it has already, so nothing is stored twice or out of order.
-//! Without an id one batch is in flight at a time.
+//! With a producer id (every Kafka gives one) up to [`UNACKNOWLEDGED_MAX`] batches are in flight.
+//! After a retriable error nothing new is sent until all responses have arrived; then the failed
+//! batches are resent one by one, in their order. Sequence numbers let the broker recognize a batch
+//! that it has already, so nothing is stored twice or out of order. Without an id one batch is in
+//! flight at a time.
 
 use std::collections::VecDeque;
 
@@ -15,16 +15,13 @@ use tokio::time::Instant;
 use super::waiting::Waiter;
 use crate::cli::command::CommandError;
 use crate::client::{
-    Acks, Answering, Client, ClientError, ProducerIdentity, Target, decode_produced,
-    encode_produce, partition_of_key, timestamp,
+    Acks, Client, ClientError, ProducerIdentity, SentBatch, Target, UNACKNOWLEDGED_MAX,
+    partition_of_key, timestamp,
 };
 use crate::format::batch::Codec;
 use crate::format::record::{BatchBuilder, NewRecord};
 use crate::units::{Sequence, u64_of};
 use crate::wire::error::ErrorCode;
-
-/// Batches in flight. A broker remembers five of each producer and partition.
-const IN_FLIGHT_MAX: usize = 5;
 
 /// Where records go.
 #[derive(Clone, Debug)]
@@ -65,12 +62,7 @@ struct InFlight {
     records: u32,
     /// Whether no other batch of its partition may be sent before its answer.
     is_alone: bool,
-    sent: Result<Sent, ClientError>,
-}
-
-struct Sent {
-    version: i16,
-    answering: Answering,
+    sent: Result<SentBatch, ClientError>,
 }
 
 impl Window {
@@ -195,7 +187,7 @@ impl Window {
     }
 
     async fn send(&mut self, slot: usize) -> Result<(), CommandError> {
-        let in_flight_max = if self.identity.is_some() { IN_FLIGHT_MAX } else { 1 };
+        let in_flight_max = if self.identity.is_some() { UNACKNOWLEDGED_MAX } else { 1 };
         let partition = self.place.partitions[slot];
         let holds_back = |it: &InFlight| it.is_alone && it.partition == partition;
         while self.in_flight.len() >= in_flight_max || self.in_flight.iter().any(holds_back) {
@@ -210,7 +202,8 @@ impl Window {
         if self.place.acks == Acks::None {
             return self.send_each(vec![(partition, batch, records)], Instant::now()).await;
         }
-        let sent = self.try_send(partition, batch.clone()).await;
+        let to = Target { topic: &self.place.topic, partition, acks: self.place.acks };
+        let sent = self.client.send_batch(to, batch.clone(), self.client.timeout_ms()).await;
         self.in_flight.push_back(InFlight { partition, batch, records, is_alone, sent });
         Ok(())
     }
@@ -228,16 +221,6 @@ impl Window {
             self.keyless = (slot + 1) % self.slots.len();
         }
         (builder.build().freeze(), records)
-    }
-
-    async fn try_send(&self, partition: i32, batch: Bytes) -> Result<Sent, ClientError> {
-        let connection = self.client.leader(&self.place.topic, partition).await?;
-        let timeout = self.client.options().timeout.as_millis();
-        let timeout = i32::try_from(timeout).unwrap_or(i32::MAX);
-        let place = (self.place.topic.as_str(), partition);
-        let request = encode_produce(&connection, place, batch, (self.place.acks, timeout))?;
-        let version = request.header.version;
-        Ok(Sent { version, answering: connection.send(request).await? })
     }
 
     /// Waits for the oldest batch's answer; see to it that it and those behind it get through.
@@ -294,19 +277,15 @@ impl Window {
 
     async fn outcome(&self, one: InFlight) -> Result<(), ClientError> {
         let sent = one.sent?;
-        let connection = sent.answering.connection().clone();
-        let timeout = self.client.options().timeout;
-        let body = match tokio::time::timeout(timeout, sent.answering.body()).await {
-            Ok(body) => body?,
+        let (connection, timeout) = (sent.connection.clone(), self.client.options().timeout);
+        match tokio::time::timeout(timeout, sent.acknowledged()).await {
+            Ok(Err(error)) if error.code() == Some(ErrorCode::DuplicateSequenceNumber) => Ok(()),
+            Ok(other) => other.map(drop),
             Err(_) => {
                 let what = format!("producing to partition {}", one.partition);
                 let last = format!("{} doesn't answer", connection.address());
-                return Err(ClientError::Timeout { what, after: timeout, last });
+                Err(ClientError::Timeout { what, after: timeout, last })
             }
-        };
-        match decode_produced(&connection, sent.version, body) {
-            Err(error) if error.code() == Some(ErrorCode::DuplicateSequenceNumber) => Ok(()),
-            other => other.map(drop),
         }
     }
 

@@ -8,10 +8,10 @@ use std::collections::VecDeque;
 use bytes::{Buf, Bytes};
 
 use super::output::Output;
-use super::progress::Progress;
+use super::progress::{Cursor, Progress};
 use super::refusal;
 use super::shape::Shape;
-use crate::client::{Aborted, Batches, Client, Fetched};
+use crate::client::{Aborted, Batches, Client, Fetched, last_offset};
 use crate::format::batch::{BatchHeader, Codec, HEADER_BYTES};
 use crate::format::legacy;
 use crate::format::record::RecordsIter;
@@ -100,7 +100,7 @@ impl Backlog {
             let Some(part) = self.parts.front_mut() else { break };
             let step = match self.open.take() {
                 Some(mut open) => {
-                    let written = open.write(context, (&mut *progress, part.place), &mut out);
+                    let written = open.write(context, progress, part.place, &mut out);
                     self.open = (written.is_err() || 0 < open.header.record_count).then_some(open);
                     written
                 }
@@ -148,7 +148,7 @@ impl Part {
         let unreadable = |why: String| refusal::unreadable(cursor, last_offset(&header), &why);
         stored::check_crc(&header, &bytes).map_err(|why| unreadable(why.to_string()))?;
         let open = if self.aborted.is_hidden(&header) {
-            pass_batch((progress, self.place), &header);
+            pass_batch(&mut progress.cursors[self.place], &header);
             None
         } else {
             Some(Open::unpack(&context.gateway, &header, &bytes, unreadable)?)
@@ -193,7 +193,8 @@ impl Open {
     fn write(
         &mut self,
         context: &Context,
-        (progress, place): (&mut Progress, usize),
+        progress: &mut Progress,
+        place: usize,
         out: &mut Output,
     ) -> Result<(), RestError> {
         let payload = self.payload.clone();
@@ -225,17 +226,12 @@ impl Open {
                 return Ok(());
             }
         }
-        pass_batch((progress, place), &self.header);
+        pass_batch(&mut progress.cursors[place], &self.header);
         Ok(())
     }
 }
 
 /// Moves a cursor to the end of a batch, whose last records compaction may have removed.
-fn pass_batch((progress, place): (&mut Progress, usize), header: &BatchHeader) {
-    let cursor = &mut progress.cursors[place];
+fn pass_batch(cursor: &mut Cursor, header: &BatchHeader) {
     cursor.next = cursor.next.max(last_offset(header).saturating_add(1).min(cursor.end));
-}
-
-fn last_offset(header: &BatchHeader) -> i64 {
-    header.base_offset.saturating_add(i64::from(header.last_offset_delta))
 }

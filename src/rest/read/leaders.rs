@@ -10,9 +10,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
-use crate::client::{
-    Client, ClientError, Connection, FetchFrom, FetchLimits, Fetched, decode_fetched, encode_fetch,
-};
+use crate::client::{Client, ClientError, FetchFrom, FetchLimits, Fetched};
 
 /// The time beyond a fetch's maximum wait after which the leaders are looked up again.
 const GRACE: Duration = Duration::from_secs(3);
@@ -38,7 +36,8 @@ impl Leaders {
         &mut self,
         client: &Client,
         from: Vec<FetchFrom>,
-        (limits, is_large): (FetchLimits, bool),
+        limits: FetchLimits,
+        is_large: bool,
     ) -> Answer {
         let mut idle = self.idle(client, from).await?;
         if let Some(answer) = self.first_answer().now_or_never() {
@@ -49,7 +48,7 @@ impl Leaders {
             let partitions = from.iter().map(|it| it.partition).collect();
             let (client, leader) = (client.clone(), address.clone());
             let answer =
-                async move { ask(&client.connection_to(&leader).await?, &from, limits).await };
+                async move { client.connection_to(&leader).await?.fetch(&from, limits).await };
             self.fetches.push(Fetch { address, partitions, answer: answer.boxed() });
         }
         let wait = Duration::from_millis(limits.wait_max_ms.unsigned_abs().into());
@@ -99,12 +98,4 @@ impl Leaders {
             Poll::Pending
         })
     }
-}
-
-/// One fetch.
-pub async fn ask(connection: &Connection, from: &[FetchFrom], limits: FetchLimits) -> Answer {
-    let request = encode_fetch(connection, from, limits)?;
-    let version = request.header.version;
-    let body = connection.send(request).await?.body().await?;
-    decode_fetched(connection, version, body)
 }

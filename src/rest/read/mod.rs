@@ -54,7 +54,8 @@ pub(super) fn routes() -> Router<Gateway> {
 }
 
 async fn of_topic(
-    (State(gateway), caller): (State<Gateway>, Caller),
+    State(gateway): State<Gateway>,
+    caller: Caller,
     place: Place,
     RawQuery(raw): RawQuery,
     headers: HeaderMap,
@@ -67,7 +68,8 @@ async fn of_topic(
 }
 
 async fn of_partition(
-    (State(gateway), caller): (State<Gateway>, Caller),
+    State(gateway): State<Gateway>,
+    caller: Caller,
     place: Place,
     RawQuery(raw): RawQuery,
     headers: HeaderMap,

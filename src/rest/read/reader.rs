@@ -9,11 +9,11 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::backlog::{Backlog, Context};
-use super::leaders::{self, Leaders};
+use super::leaders::Leaders;
 use super::progress::{Cursor, EVENT_PARTITIONS_MAX, Progress};
 use super::refusal;
 use super::shape::Shape;
-use crate::client::{Batches, Client, FetchFrom, FetchLimits, Fetched, Isolation};
+use crate::client::{Batches, Client, FetchFrom, FetchLimits, Fetched, Isolation, last_offset};
 use crate::rest::error::RestError;
 use crate::rest::place::find_topic;
 use crate::wire::error::ErrorCode;
@@ -173,9 +173,9 @@ impl Reader {
         let wait_max_ms = i32::try_from(wait.as_millis()).unwrap_or(i32::MAX);
         let limits = FetchLimits { wait_max_ms, bytes_min: 1, bytes_max, isolation };
         let Some(leaders) = &mut self.leaders else {
-            return Ok(leaders::ask(&self.client.any_connection().await?, &from, limits).await?);
+            return Ok(self.client.any_connection().await?.fetch(&from, limits).await?);
         };
-        let fetched = leaders.fetch(&self.client, from, (limits, self.expected != 0)).await;
+        let fetched = leaders.fetch(&self.client, from, limits, self.expected != 0).await;
         // After the wait, during which the right may have ended.
         self.context.caller.check_read(&self.client, &self.context.topic).await?;
         Ok(fetched.inspect_err(|_| self.client.forget_leaders())?)
@@ -190,7 +190,7 @@ impl Reader {
             Isolation::ReadCommitted => one.last_stable,
         };
         let last = Batches::new(&one.records).map_while(Result::ok).last();
-        let last = last.map(|(it, _)| it.base_offset.saturating_add(it.last_offset_delta.into()));
+        let last = last.map(|(it, _)| last_offset(&it));
         last.map_or(cursor.next, |it| it.saturating_add(1)) < end.min(cursor.end)
     }
 

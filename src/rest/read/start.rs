@@ -5,8 +5,8 @@ use super::progress::{Cursor, Progress};
 use super::reader::check_count;
 use super::request::{Begin, Wanted};
 use super::{last, refusal};
-use crate::client::{Asker, Client, Isolation, Topic, TopicPartition, timestamp};
-use crate::query::bounds::{From, Until, in_range, offset_hint};
+use crate::client::{Asker, Client, Topic, TopicPartition, timestamp};
+use crate::query::bounds::{From, Until, in_range, offset_hint, unit_hint};
 use crate::query::time::{self, When};
 use crate::rest::error::RestError;
 use crate::rest::place::find_topic;
@@ -22,10 +22,7 @@ pub async fn locate(
     let partitions = partitions(&topic, wanted)?;
     check_count(context.shape, partitions.len())?;
     let lookups = Lookups { client, partitions: &partitions };
-    let reader = match wanted.isolation {
-        Isolation::ReadUncommitted => Asker::Consumer,
-        Isolation::ReadCommitted => Asker::Committed,
-    };
+    let reader = Asker::of(wanted.isolation);
     // The ends come first: a record that a search by time doesn't find then lies after them.
     let ends = lookups.offsets(timestamp::LATEST, reader).await?;
     let nexts = match &wanted.begin {
@@ -61,7 +58,7 @@ pub async fn locate(
     let mut progress = Progress { topic_id: topic.id.0, partition, since, before, left, cursors };
     if let Begin::Last(count) = wanted.begin {
         let starts = lookups.offsets(timestamp::EARLIEST, reader).await?;
-        last::rewind((context, client), &mut progress, &starts, (count, wanted.isolation)).await?;
+        last::rewind(context, client, &mut progress, &starts, count, wanted.isolation).await?;
     }
     Ok(progress)
 }
@@ -69,9 +66,8 @@ pub async fn locate(
 /// Resolves the time filters `since` and `before`. A relative time such as `1h` keeps its first
 /// value when a stream is resumed.
 fn times(wanted: &Wanted, now: i64) -> Result<(Option<i64>, Option<i64>), RestError> {
-    let begin = if let Begin::Each(From::Time(when)) = wanted.begin { Some(when) } else { None };
-    let end = if let Some(Until::Time(when)) = wanted.until { Some(when) } else { None };
-    if let Some(hint) = begin.into_iter().chain(end).find_map(When::unit_hint) {
+    let from = if let Begin::Each(from) = wanted.begin { Some(from) } else { None };
+    if let Some(hint) = unit_hint(from, wanted.until) {
         return Err(refusal::bad(hint));
     }
     let (since, earlier) = match &wanted.begin {
@@ -135,7 +131,7 @@ impl Lookups<'_> {
         let ends = self.offsets(timestamp::LATEST, Asker::Consumer).await?;
         let check = |((at, start), end): ((&TopicPartition, i64), i64)| {
             let offset = named(at.partition).unwrap_or(start);
-            in_range(offset, at.partition, (start, end)).map_err(|why| {
+            in_range(offset, at.partition, start, end).map_err(|why| {
                 if offset < start {
                     refusal::gone(format!("{why}; the records before were deleted"))
                 } else if let Some(hint) = offset_hint(offset) {

@@ -88,7 +88,7 @@ impl Conversion {
                 Form::Plain
             }
             Layout::V2 { embedded, may_be_empty } => {
-                Form::V2(v2::parse(body, (embedded, may_be_empty), parameters, &mut batcher)?)
+                Form::V2(v2::parse(body, embedded, may_be_empty, parameters, &mut batcher)?)
             }
             Layout::V3 => Form::V3(v3::parse(body, &mut batcher)?),
         };

@@ -39,7 +39,8 @@ impl Embedded {
         self,
         json: Option<&RawValue>,
         buffer: &'b mut Vec<u8>,
-        (line, what): (u64, &str),
+        line: u64,
+        what: &str,
     ) -> Result<Option<&'b [u8]>, RestError> {
         let Some(json) = json.map(RawValue::get) else { return Ok(None) };
         let text = || serde_json::from_str::<Text<'_>>(json).ok().map(|it| it.0);

@@ -82,7 +82,7 @@ async fn to_topic(
     let parameters = Parameters::parse(request.uri().query(), place.partition)?;
     let media = Media::of(request.headers(), parameters.format.as_deref())?;
     let head = Head { media, encoding: Encoding::of(request.headers())?, parameters };
-    write(&gateway, &caller, (&place.topic, head), request).await
+    write(&gateway, &caller, &place.topic, head, request).await
 }
 
 async fn to_v3(
@@ -94,18 +94,19 @@ async fn to_v3(
     Query::parse(request.uri().query(), &[])?;
     let (media, encoding) = (Media::of_v3(request.headers())?, Encoding::of(request.headers())?);
     let head = Head { media, encoding, parameters: Parameters::default() };
-    write(&gateway, &caller, (&place.topic, head), request).await
+    write(&gateway, &caller, &place.topic, head, request).await
 }
 
 async fn write(
     gateway: &Gateway,
     caller: &Caller,
-    (topic, head): (&TopicName, Head),
+    topic: &TopicName,
+    head: Head,
     request: Request,
 ) -> Result<Response, RestError> {
     let agent = request.headers().get(USER_AGENT);
     let is_short = agent.is_some_and(|it| it.as_bytes().starts_with(b"Fluent-Bit"));
-    let preparing = prepare(gateway, caller, (topic, head), request.into_body());
+    let preparing = prepare(gateway, caller, topic, head, request.into_body());
     let Prepared { conversion, converted, client, cluster_id, deadline } =
         gateway.before_storing(preparing).await?;
     let (Conversion { body, mut memory, to, .. }, Converted { batches, form }) =
@@ -119,8 +120,8 @@ async fn write(
     let answer_bytes = answer.bytes_max(batches.len());
     let share = memory.split_off(answer_bytes)?;
     let stored = match gateway.is_in_cluster() {
-        true => store_in_cluster(gateway, (caller, &client), topic, (batches, memory)).await?,
-        false => send::store(&client, topic.as_str(), (batches, memory), deadline).await?,
+        true => store_in_cluster(gateway, caller, &client, topic, batches, memory).await?,
+        false => send::store(&client, topic.as_str(), batches, memory, deadline).await?,
     };
     drop(client);
     gateway.count_written(stored.iter().map(|it| u64::from(it.records.unsigned_abs())).sum());
@@ -147,10 +148,11 @@ struct Prepared {
 async fn prepare(
     gateway: &Gateway,
     caller: &Caller,
-    (topic, head): (&TopicName, Head),
+    topic: &TopicName,
+    head: Head,
     body: Body,
 ) -> Result<Prepared, RestError> {
-    let conversion = receive(gateway, caller, (topic, head), body).await?;
+    let conversion = receive(gateway, caller, topic, head, body).await?;
     // Before a topic is created, so that a bad body leaves none behind.
     let (mut conversion, mut converted) = conversion.run(gateway).await?;
 
@@ -171,9 +173,11 @@ async fn prepare(
 /// batch is sent only once.
 async fn store_in_cluster(
     gateway: &Gateway,
-    (caller, client): (&Caller, &Client),
+    caller: &Caller,
+    client: &Client,
     topic: &TopicName,
-    (batches, memory): (Vec<Batch>, Memory),
+    batches: Vec<Batch>,
+    memory: Memory,
 ) -> Result<Vec<Stored>, RestError> {
     let producers = &gateway.shared.producers;
     let reaching = async {
@@ -184,9 +188,9 @@ async fn store_in_cluster(
     };
     let Some(mut producer) = gateway.before_storing(reaching).await? else {
         let deadline = Instant::now() + BROKER_WAIT_MAX;
-        return send::store(client, topic.as_str(), (batches, memory), deadline).await;
+        return send::store(client, topic.as_str(), batches, memory, deadline).await;
     };
-    let stored = resend::store(client, (topic, &mut producer), batches, memory).await;
+    let stored = resend::store(client, topic, &mut producer, batches, memory).await;
     producers.give_back(producer, stored.is_ok());
     stored
 }
@@ -195,7 +199,8 @@ async fn store_in_cluster(
 async fn receive(
     gateway: &Gateway,
     caller: &Caller,
-    (topic, head): (&TopicName, Head),
+    topic: &TopicName,
+    head: Head,
     body: Body,
 ) -> Result<Conversion, RestError> {
     if topic.is_internal() || topic.as_str() == CLUSTER_METADATA {

@@ -20,7 +20,7 @@ pub fn parse(
         return Err(RestError::bad_request(format!("line 1: no row follows the header; {JOINED}")));
     }
     let headers = parameters.headers();
-    let added = each_record(body, (&options, 0), batcher, |batcher, parsed| {
+    let added = each_record(body, &options, 0, batcher, |batcher, parsed| {
         let record = Record {
             line: parsed.line,
             partition: parameters.partition,
@@ -44,7 +44,8 @@ pub fn parse(
 /// before the part.
 pub fn each_record(
     part: &[u8],
-    (options, lines_before): (&Options, u64),
+    options: &Options,
+    lines_before: u64,
     batcher: &mut Batcher<'_>,
     mut each: impl FnMut(&mut Batcher<'_>, Parsed<'_>) -> Result<(), RestError>,
 ) -> Result<(), RestError> {

@@ -14,14 +14,11 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::batches::Batch;
 use super::memory::Memory;
 use super::send::{self, BROKER_WAIT_MAX, Outgoing, Stored};
-use crate::client::{Client, ClientError};
+use crate::client::{Client, ClientError, UNACKNOWLEDGED_MAX};
 use crate::format::names::TopicName;
 use crate::rest::error::RestError;
 use crate::rest::producers::Producer;
 use crate::wire::error::ErrorCode;
-
-/// The most batches in flight per partition. A leader recognizes a producer's last five.
-const UNACKNOWLEDGED_MAX: usize = 5;
 
 /// The most partitions that one request writes concurrently.
 const PARTITIONS_AT_ONCE_MAX: usize = 64;
@@ -31,7 +28,8 @@ const RESEND_PAUSE: Duration = Duration::from_millis(50);
 /// Stores the batches, and keeps their order within each partition.
 pub async fn store(
     client: &Client,
-    (topic, producer): (&TopicName, &mut Producer),
+    topic: &TopicName,
+    producer: &mut Producer,
     batches: Vec<Batch>,
     memory: Memory,
 ) -> Result<Vec<Stored>, RestError> {

@@ -14,8 +14,7 @@ use tokio::time::{Instant, timeout_at};
 use super::batches::Batch;
 use super::memory::{Counted, Memory};
 use crate::client::{
-    Acks, Answering, Asker, Client, ClientError, TopicPartition, decode_produced, encode_produce,
-    timestamp,
+    Acks, Asker, Client, ClientError, Produced, SentBatch, Target, TopicPartition, timestamp,
 };
 use crate::format::batch::{BatchHeader, encode_in_place};
 use crate::rest::error::RestError;
@@ -71,8 +70,7 @@ impl Outgoing {
 pub struct Sent {
     partition: i32,
     records: i32,
-    version: i16,
-    answer: Answering,
+    request: SentBatch,
 }
 
 /// Waits until each partition has a leader that responds. This runs before any batch is sent, when
@@ -95,7 +93,8 @@ pub async fn reach_leaders(
 pub async fn store(
     client: &Client,
     topic: &str,
-    (batches, memory): (Vec<Batch>, Memory),
+    batches: Vec<Batch>,
+    memory: Memory,
     mut deadline: Instant,
 ) -> Result<Vec<Stored>, RestError> {
     let (count, memory) = (batches.len(), Arc::new(memory));
@@ -132,19 +131,15 @@ pub async fn send(
     topic: &str,
     Outgoing { partition, records, bytes }: Outgoing,
 ) -> Result<Sent, ClientError> {
-    let connection = client.leader(topic, partition).await?;
-    let how = (Acks::All, PRODUCE_TIMEOUT_MS);
-    let request = encode_produce(&connection, (topic, partition), bytes, how)?;
-    let version = request.header.version;
-    Ok(Sent { partition, records, version, answer: connection.send(request).await? })
+    let to = Target { topic, partition, acks: Acks::All };
+    let request = client.send_batch(to, bytes, PRODUCE_TIMEOUT_MS).await?;
+    Ok(Sent { partition, records, request })
 }
 
 /// Waits for the acknowledgement of a batch.
 pub async fn receive(sent: Sent) -> Result<Stored, ClientError> {
-    let Sent { partition, records, version, answer } = sent;
-    let connection = answer.connection().clone();
-    let produced = decode_produced(&connection, version, answer.body().await?)?;
-    let (base_offset, log_append_time) = (produced.base_offset, produced.log_append_time);
+    let Sent { partition, records, request } = sent;
+    let Produced { base_offset, log_append_time, .. } = request.acknowledged().await?;
     Ok(Stored { partition, records, base_offset, log_append_time })
 }
 

@@ -38,7 +38,8 @@ struct Element<'a> {
 /// Adds the records of a v2 body to the batcher, and returns the partition of each.
 pub fn parse(
     body: &[u8],
-    (embedded, may_be_empty): (Embedded, bool),
+    embedded: Embedded,
+    may_be_empty: bool,
     parameters: &Parameters,
     batcher: &mut Batcher<'_>,
 ) -> Result<Vec<i32>, RestError> {
@@ -61,7 +62,7 @@ pub fn parse(
     let headers = parameters.headers();
     let (mut partitions, mut key, mut value) = (Vec::new(), Vec::new(), Vec::new());
     let options = embedded::options(batcher.to);
-    each_record(records, (&options, lines_before), batcher, |batcher, parsed| {
+    each_record(records, &options, lines_before, batcher, |batcher, parsed| {
         let line = parsed.line;
         batcher.memory.charge_scratch(2 * parsed.value.len())?;
         let element: Element<'_> = embedded::object(parsed.value, line, r#"{"value":...}"#)?;
@@ -69,8 +70,8 @@ pub fn parse(
             line,
             partition: element.partition.or(parameters.partition),
             timestamp: parameters.timestamp,
-            key: embedded.decode(element.key, &mut key, (line, "the key"))?.or(parameters.key()),
-            value: embedded.decode(element.value, &mut value, (line, "the value"))?,
+            key: embedded.decode(element.key, &mut key, line, "the key")?.or(parameters.key()),
+            value: embedded.decode(element.value, &mut value, line, "the value")?,
             headers: &headers,
         })?;
         batcher.memory.push(&mut partitions, partition)

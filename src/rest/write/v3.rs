@@ -66,8 +66,8 @@ type OwnedHeader = (String, Option<Vec<u8>>);
 pub fn parse(body: &[u8], batcher: &mut Batcher<'_>) -> Result<Vec<Summary>, RestError> {
     let (mut summaries, mut key, mut value) = (Vec::new(), Vec::new(), Vec::new());
     let options = embedded::options(batcher.to);
-    each_record(body, (&options, 0), batcher, |batcher, parsed| {
-        let summary = add(&parsed, (&mut key, &mut value), batcher)?;
+    each_record(body, &options, 0, batcher, |batcher, parsed| {
+        let summary = add(&parsed, &mut key, &mut value, batcher)?;
         batcher.memory.push(&mut summaries, summary)
     })?;
     if summaries.is_empty() {
@@ -89,7 +89,8 @@ pub fn type_name(embedded: Embedded) -> &'static str {
 
 fn add(
     parsed: &Parsed<'_>,
-    (key_buffer, value_buffer): (&mut Vec<u8>, &mut Vec<u8>),
+    key_buffer: &mut Vec<u8>,
+    value_buffer: &mut Vec<u8>,
     batcher: &mut Batcher<'_>,
 ) -> Result<Summary, RestError> {
     let line = parsed.line;
@@ -99,8 +100,8 @@ fn add(
     let owned = element.headers.map(|it| headers(it, line)).transpose()?.unwrap_or_default();
     let headers: Vec<Header<'_>> =
         owned.iter().map(|(name, value)| (name.as_bytes(), value.as_deref())).collect();
-    let key = data(element.key, key_buffer, (line, "the key"))?;
-    let value = data(element.value, value_buffer, (line, "the value"))?;
+    let key = data(element.key, key_buffer, line, "the key")?;
+    let value = data(element.value, value_buffer, line, "the value")?;
     let timestamp = element.timestamp.map(|it| time(it, line)).transpose()?;
     let partition = batcher.push(&Record {
         line,
@@ -121,7 +122,8 @@ fn add(
 fn data<'b>(
     json: Option<&RawValue>,
     buffer: &'b mut Vec<u8>,
-    (line, what): (u64, &str),
+    line: u64,
+    what: &str,
 ) -> Result<Option<(Embedded, &'b [u8])>, RestError> {
     let Some(json) = json else { return Ok(None) };
     let example = r#"{"type":"JSON","data":...}"#;
@@ -129,7 +131,7 @@ fn data<'b>(
     let name = kind.as_ref().map_or("", |it| &*it.0);
     let kinds = [Embedded::Json, Embedded::Base64, Embedded::Text];
     match kinds.into_iter().find(|it| type_name(*it).eq_ignore_ascii_case(name)) {
-        Some(kind) => Ok(kind.decode(data, buffer, (line, what))?.map(|bytes| (kind, bytes))),
+        Some(kind) => Ok(kind.decode(data, buffer, line, what)?.map(|bytes| (kind, bytes))),
         None if kind.is_none() && data.is_none() => Ok(None),
         None if kind.is_none() => Err(RestError::bad_request(format!(
             "line {line}: {what} has no type; write it as {example}"
@@ -150,8 +152,8 @@ fn headers(json: &RawValue, line: u64) -> Result<Vec<OwnedHeader>, RestError> {
     let header = |json: &RawValue| -> Result<OwnedHeader, RestError> {
         let NamedValue { name, value } = embedded::object(json.get().as_bytes(), line, example)?;
         let mut buffer = Vec::new();
-        let place = (line, "the value of a header");
-        let is_present = Embedded::Base64.decode(value, &mut buffer, place)?.is_some();
+        let what = "the value of a header";
+        let is_present = Embedded::Base64.decode(value, &mut buffer, line, what)?.is_some();
         Ok((name, is_present.then_some(buffer)))
     };
     listed.into_iter().map(header).collect()

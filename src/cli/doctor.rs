@@ -96,19 +96,19 @@ pub struct Storage {
 
 /// The engine that `--engine auto` takes.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Verdict {
+pub enum AutoEngine {
     /// The ring engine.
     Ring,
     /// The plain-file engine, and why.
     PlainFile(String),
 }
 
-impl Verdict {
+impl AutoEngine {
     /// The process's exit status.
     pub fn exit_status(&self) -> u8 {
         match self {
-            Verdict::Ring => EXIT_RING,
-            Verdict::PlainFile(_) => EXIT_FALLBACK,
+            AutoEngine::Ring => EXIT_RING,
+            AutoEngine::PlainFile(_) => EXIT_FALLBACK,
         }
     }
 }
@@ -117,24 +117,24 @@ impl Verdict {
 ///
 /// # Errors
 /// When the report can't be written.
-pub fn run(directory: &Path, out: &mut impl Write) -> io::Result<Verdict> {
+pub fn run(directory: &Path, out: &mut impl Write) -> io::Result<AutoEngine> {
     let storage = examine_storage(directory);
     let writes = punting(&storage.directory).map_err(|error| error.to_string());
     let findings = RingFindings::of(&probe(), writes);
     out.write_all(report(&examine_host(), &storage, &findings).as_bytes())?;
-    Ok(verdict(&findings))
+    Ok(auto_engine(&findings))
 }
 
 /// Which engine `auto` takes.
-pub fn verdict(findings: &RingFindings) -> Verdict {
+pub fn auto_engine(findings: &RingFindings) -> AutoEngine {
     if let Some(refusal) = &findings.refusal {
-        return Verdict::PlainFile(refusal.clone());
+        return AutoEngine::PlainFile(refusal.clone());
     }
     match findings.features.iter().find(|feature| feature.is_needed && !feature.works) {
         Some(RingFeature { name, detail, .. }) => {
-            Verdict::PlainFile(format!("{name} doesn't work: {detail}"))
+            AutoEngine::PlainFile(format!("{name} doesn't work: {detail}"))
         }
-        None => Verdict::Ring,
+        None => AutoEngine::Ring,
     }
 }
 
@@ -198,9 +198,9 @@ pub fn report(host: &Host, storage: &Storage, findings: &RingFindings) -> String
             Writes::Chains => "linked: appends go through io_uring",
         },
     );
-    match verdict(findings) {
-        Verdict::Ring => out.line("engine auto", "uring: everything that it needs works"),
-        Verdict::PlainFile(why) => out.line("engine auto", &format!("plain-file: {why}")),
+    match auto_engine(findings) {
+        AutoEngine::Ring => out.line("engine auto", "uring: everything that it needs works"),
+        AutoEngine::PlainFile(why) => out.line("engine auto", &format!("plain-file: {why}")),
     }
     out.0
 }
@@ -238,7 +238,8 @@ fn report_host(out: &mut Lines, host: &Host) {
         (Some(bytes), false) => size(bytes),
     };
     out.line("locked memory", &memlock);
-    out.line("open files", &open_files(host.open_files));
+    let (soft, hard) = host.open_files;
+    out.line("open files", &open_files(soft, hard));
     if let Some(bytes) = host.pipe_bytes_max {
         let advice = if bytes < PIPE_BYTES_WANTED {
             format!(" - sysctl -w fs.pipe-max-size={PIPE_BYTES_WANTED}")
@@ -268,7 +269,7 @@ fn report_host(out: &mut Lines, host: &Host) {
 }
 
 /// `serve` raises the soft limit to the hard one, so only the hard one needs advice.
-fn open_files((soft, hard): (Option<u64>, Option<u64>)) -> String {
+fn open_files(soft: Option<u64>, hard: Option<u64>) -> String {
     let shown = |limit: Option<u64>| limit.map_or("no limit".to_owned(), |limit| limit.to_string());
     let advice = match hard {
         Some(hard) if hard < OPEN_FILES_WANTED => " - raise with LimitNOFILE= or ulimit -Hn",
@@ -541,15 +542,18 @@ engine auto       uring: everything that it needs works
             RingFindings { refusal, features, buffered_writes }
         };
         let with = |features| findings(None, features);
-        assert_eq!(verdict(&with(vec![feature(true, true), feature(false, false)])), Verdict::Ring);
-        let missing = verdict(&with(vec![feature(false, true)]));
+        assert_eq!(
+            auto_engine(&with(vec![feature(true, true), feature(false, false)])),
+            AutoEngine::Ring
+        );
+        let missing = auto_engine(&with(vec![feature(false, true)]));
         let why = "splice doesn't work: EINVAL (22)".to_owned();
-        assert_eq!(missing, Verdict::PlainFile(why));
+        assert_eq!(missing, AutoEngine::PlainFile(why));
         assert_eq!(missing.exit_status(), 3);
         let refusal = "EPERM (1): seccomp".to_owned();
-        let refused = verdict(&findings(Some(refusal.clone()), Vec::new()));
-        assert_eq!(refused, Verdict::PlainFile(refusal));
-        assert_eq!(Verdict::Ring.exit_status(), 0);
+        let refused = auto_engine(&findings(Some(refusal.clone()), Vec::new()));
+        assert_eq!(refused, AutoEngine::PlainFile(refusal));
+        assert_eq!(AutoEngine::Ring.exit_status(), 0);
     }
 
     #[test]

@@ -10,7 +10,7 @@ pub(super) async fn topic_hint(client: &Client, name: &str) -> String {
     hint(name, topics.iter().map(|topic| topic.name.as_str()))
 }
 
-/// The same for a group.
+/// Suggests the group whose name is nearest to `name`, or returns an empty string.
 pub(super) async fn group_hint(client: &Client, name: &str) -> String {
     let groups = client.list_groups().await.unwrap_or_default();
     hint(name, groups.iter().map(|group| group.id.as_str()))
@@ -35,7 +35,7 @@ pub(super) async fn advised<T>(
     Err(CommandError::Advised { error, advice })
 }
 
-/// The same among these names.
+/// Suggests the `known` name that is nearest to `name`, or returns an empty string.
 pub(super) fn hint<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> String {
     /// The comparison is quadratic, and nobody types a longer name.
     const NAME_BYTES_MAX: usize = 255;

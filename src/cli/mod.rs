@@ -78,7 +78,7 @@ pub fn main() -> ExitCode {
     main_of(Version::default())
 }
 
-/// The same in a program that knows its commit.
+/// Runs the command line for a program that supplies its own version and commit.
 pub fn main_of(version: Version) -> ExitCode {
     let line = CommandLine::read(version, std::env::args_os()).unwrap_or_else(|error| error.exit());
     let log_levels = match &line.command {

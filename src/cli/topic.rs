@@ -32,15 +32,15 @@ pub async fn run(action: &args::Topic, out: &mut impl Write) -> Result<(), Comma
     match action {
         Action::Create(create) => {
             for name in &create.names {
-                create_one(&client, (name, create), (&output, out)).await?;
+                create_one(&client, name, create, &output, out).await?;
             }
             Ok(())
         }
-        Action::List { internal, .. } => list(&client, *internal, (&output, out)).await,
-        Action::Describe { names, .. } => describe(&client, names, (&output, out)).await,
+        Action::List { internal, .. } => list(&client, *internal, &output, out).await,
+        Action::Describe { names, .. } => describe(&client, names, &output, out).await,
         Action::Delete { names, if_exists, deletion, .. } => {
             for name in names {
-                delete_one(&client, (name.as_str(), *if_exists), *deletion, (&output, out)).await?;
+                delete_one(&client, name.as_str(), *if_exists, *deletion, &output, out).await?;
             }
             Ok(())
         }
@@ -51,13 +51,13 @@ pub async fn run(action: &args::Topic, out: &mut impl Write) -> Result<(), Comma
             output.line(out, &line, &json!({"topic": name.as_str(), "partitions": total}))
         }
         Action::Alter { name, set, unset, .. } => {
-            alter(&client, name, (set, unset)).await?;
+            alter(&client, name, set, unset).await?;
             let line = format!("altered topic {name}");
             output.line(out, &line, &json!({"topic": name.as_str(), "altered": true}))
         }
         Action::Trim { name, partition, before, deletion, .. } => {
             let partition = partition.map(super::wire_number);
-            trim(&client, (name.as_str(), partition, *before), *deletion, (&output, out)).await
+            trim(&client, name.as_str(), partition, *before, *deletion, &output, out).await
         }
     }
 }
@@ -77,8 +77,10 @@ fn server_of(action: &args::Topic) -> &args::Server {
 
 async fn create_one<W: Write>(
     client: &Client,
-    (name, create): (&TopicName, &args::clients::CreateTopic),
-    (output, out): (&Output, &mut W),
+    name: &TopicName,
+    create: &args::clients::CreateTopic,
+    output: &Output,
+    out: &mut W,
 ) -> Result<(), CommandError> {
     let topic = NewTopic {
         name: name.to_string(),
@@ -109,9 +111,11 @@ fn advise_name(error: CommandError) -> CommandError {
 
 async fn delete_one<W: Write>(
     client: &Client,
-    (name, if_exists): (&str, bool),
+    name: &str,
+    if_exists: bool,
     deletion: Deletion,
-    (output, out): (&Output, &mut W),
+    output: &Output,
+    out: &mut W,
 ) -> Result<(), CommandError> {
     let result = match deletion.dry_run {
         true => look_up(client, name).await.map(drop),
@@ -145,7 +149,8 @@ async fn add_partitions(client: &Client, name: &str, total: i32) -> Result<(), C
 async fn alter(
     client: &Client,
     name: &TopicName,
-    (set, unset): (&[(String, String)], &[String]),
+    set: &[(String, String)],
+    unset: &[String],
 ) -> Result<(), CommandError> {
     let set = set.iter().map(|(name, value)| Alteration::Set(name.clone(), value.clone()));
     let unset = unset.iter().map(|name| Alteration::Unset(name.clone()));
@@ -156,7 +161,8 @@ async fn alter(
 async fn list<W: Write>(
     client: &Client,
     internal: bool,
-    (output, out): (&Output, &mut W),
+    output: &Output,
+    out: &mut W,
 ) -> Result<(), CommandError> {
     let mut topics = client.metadata(None).await?.topics;
     topics.retain(|topic| internal || !is_internal(&topic.name));
@@ -204,7 +210,8 @@ fn summary(topic: &Topic) -> Value {
 async fn describe<W: Write>(
     client: &Client,
     names: &[TopicName],
-    (output, out): (&Output, &mut W),
+    output: &Output,
+    out: &mut W,
 ) -> Result<(), CommandError> {
     let mut described = Vec::new();
     for name in names {
@@ -356,9 +363,12 @@ fn detail(topic: &Topic, settings: &[Setting], ends: &[Ends]) -> Value {
 
 async fn trim<W: Write>(
     client: &Client,
-    (name, partition, before): (&str, Option<i32>, From),
+    name: &str,
+    partition: Option<i32>,
+    before: From,
     deletion: Deletion,
-    (output, out): (&Output, &mut W),
+    output: &Output,
+    out: &mut W,
 ) -> Result<(), CommandError> {
     let topic = find(client, name).await?;
     if let From::Time(when) = before {

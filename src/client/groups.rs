@@ -430,7 +430,7 @@ fn offset_fetch_topics(wanted: &[TopicPartition]) -> Vec<OffsetFetchRequestTopic
     wanted.chunk_by(|one, next| one.topic == next.topic).map(topic).collect()
 }
 
-/// The same topic as versions from 8 on carry it.
+/// Converts a topic of an OffsetFetch request to the form of versions 8 and later.
 fn renamed(topic: OffsetFetchRequestTopic) -> OffsetFetchRequestTopics {
     OffsetFetchRequestTopics::default()
         .with_name(topic.name)

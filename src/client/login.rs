@@ -104,9 +104,8 @@ impl Session {
         self.handshake(Mechanism::Scram(scram)).await?;
         let first = scram::client_first(user, &scram::random_word());
         let challenge = self.token(first.clone()).await?.auth_bytes;
-        let prove = move || {
-            scram::client_final(scram, &password, (&first, str::from_utf8(&challenge).ok()?))
-        };
+        let prove =
+            move || scram::client_final(scram, &password, &first, str::from_utf8(&challenge).ok()?);
         let proved = spawn_blocking(prove).await.ok().flatten();
         let (proof, expected) = proved.ok_or_else(|| self.failure("the challenge is unsound"))?;
         let last = self.token(proof).await?;

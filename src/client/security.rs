@@ -26,7 +26,7 @@ pub(super) enum Credentials {
     Password { scram: Option<Scram>, user: String, password: String },
     /// With OAUTHBEARER.
     Token(Tokens),
-    /// The same with one that can't be renewed.
+    /// With OAUTHBEARER and a fixed token, which can't be renewed.
     GivenToken(String),
 }
 
@@ -47,7 +47,7 @@ impl Security {
         read(properties).map_err(|error| ClientError::Argument(error.to_string()))
     }
 
-    /// The same TLS, with a login by SCRAM or else by PLAIN.
+    /// Returns these TLS settings with a login by SCRAM, or by PLAIN if `scram` is `None`.
     pub(crate) fn with_password(
         &self,
         scram: Option<Scram>,
@@ -58,7 +58,7 @@ impl Security {
         Security { tls: self.tls.clone(), sasl }
     }
 
-    /// The same TLS, with a login by a token that somebody else has got.
+    /// Returns these TLS settings with a login by a token that was obtained elsewhere.
     pub(crate) fn with_token(&self, token: String) -> Security {
         Security { tls: self.tls.clone(), sasl: Some(Arc::new(Credentials::GivenToken(token))) }
     }

@@ -51,7 +51,7 @@ pub struct OpenTransaction {
     pub producer_id: i64,
     /// The epoch that the partition knows of that producer.
     pub producer_epoch: i16,
-    /// Of the coordinator that wrote the producer's last marker; -1 without one.
+    /// The epoch of the coordinator that wrote the producer's last marker; -1 without a marker.
     pub coordinator_epoch: i32,
     /// Offset of its first record.
     pub first_offset: i64,

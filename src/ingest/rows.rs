@@ -57,7 +57,7 @@ impl State {
 pub(super) struct Rows {
     /// Known at the latest with the header.
     separator: Option<u8>,
-    /// Of the search for the end of a row.
+    /// The state of the search for the end of a row.
     state: State,
     table: Option<Table>,
 }

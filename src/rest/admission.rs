@@ -14,7 +14,7 @@ use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 
 use super::activity::{Activity, Phase};
-use super::bodies::{AnswerBody, RequestBody};
+use super::bodies::{RequestBody, ResponseBody};
 use super::caller::Caller;
 use super::error::RestError;
 use super::gateway::{Gateway, Shared, Stage};
@@ -49,7 +49,7 @@ impl Drop for InProgress<'_> {
 }
 
 impl Peer {
-    pub async fn answer(&self, request: Request<Incoming>) -> Response<AnswerBody> {
+    pub async fn answer(&self, request: Request<Incoming>) -> Response<ResponseBody> {
         let Shared { browsers, logins, traffic, in_progress, .. } = &*self.gateway.shared;
         // Before the stage is read, so that a stop either sees the request or has refused it.
         let _in_progress = InProgress::begin(in_progress);
@@ -73,7 +73,7 @@ impl Peer {
         if self.activity.state().has_unread_body || self.identity.is_err() {
             headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
-        response.map(|body| AnswerBody::new(body, caller, self.activity.clone(), traffic.clone()))
+        response.map(|body| ResponseBody::new(body, caller, self.activity.clone(), traffic.clone()))
     }
 
     async fn route(

@@ -10,7 +10,7 @@ use std::time::Duration;
 use axum::body::{Body, HttpBody};
 use bytes::Bytes;
 use hyper::body::{Frame, Incoming, SizeHint};
-use tokio::time::{Instant, Sleep};
+use tokio::time::{Instant, Sleep, sleep};
 
 use super::activity::{Activity, Phase};
 use super::caller::Caller;
@@ -18,7 +18,7 @@ use crate::monitor::rest::RestTraffic;
 use crate::units::u64_of;
 
 /// The interval at which an idle stream checks that its login is valid and its client connected.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) struct RequestBody {
     body: Incoming,
@@ -27,12 +27,20 @@ pub(super) struct RequestBody {
 }
 
 /// A response body. The connection counts as busy until the body is dropped.
-pub(super) struct AnswerBody {
+pub(super) struct ResponseBody {
     body: Body,
     activity: Activity,
     traffic: Arc<RestTraffic>,
     /// `None` unless the response is a stream.
-    stream: Option<(Caller, Pin<Box<Sleep>>)>,
+    stream: Option<StreamCheck>,
+}
+
+/// The periodic check that a streamed response may go on.
+struct StreamCheck {
+    /// The stream's user, whose login must stay valid.
+    caller: Caller,
+    /// Fires when the stream has been idle for [`CHECK_EVERY`].
+    timer: Pin<Box<Sleep>>,
 }
 
 impl RequestBody {
@@ -67,20 +75,21 @@ impl HttpBody for RequestBody {
     }
 }
 
-impl AnswerBody {
+impl ResponseBody {
     pub fn new(
         body: Body,
         caller: Option<Caller>,
         activity: Activity,
         traffic: Arc<RestTraffic>,
-    ) -> AnswerBody {
+    ) -> ResponseBody {
         let caller = caller.filter(|_| body.size_hint().exact().is_none());
-        let stream = caller.map(|it| (it, Box::pin(tokio::time::sleep(LOOK_EVERY))));
-        AnswerBody { body, activity, traffic, stream }
+        let stream =
+            caller.map(|caller| StreamCheck { caller, timer: Box::pin(sleep(CHECK_EVERY)) });
+        ResponseBody { body, activity, traffic, stream }
     }
 }
 
-impl HttpBody for AnswerBody {
+impl HttpBody for ResponseBody {
     type Data = Bytes;
     type Error = axum::Error;
 
@@ -88,19 +97,19 @@ impl HttpBody for AnswerBody {
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        let AnswerBody { body, activity, traffic, stream } = self.get_mut();
+        let ResponseBody { body, activity, traffic, stream } = self.get_mut();
         let polled = Pin::new(body).poll_frame(context);
-        if let Some((caller, look)) = stream {
+        if let Some(StreamCheck { caller, timer }) = stream {
             // An error cuts the answer short; a regular end would pass for the end of the records.
             if let Err(ended) = caller.login.check(&caller.shared.broker) {
                 return Poll::Ready(Some(Err(axum::Error::new(ended))));
             }
             if polled.is_ready() {
-                look.as_mut().reset(Instant::now() + LOOK_EVERY);
+                timer.as_mut().reset(Instant::now() + CHECK_EVERY);
             }
-            while look.as_mut().poll(context).is_ready() {
+            while timer.as_mut().poll(context).is_ready() {
                 activity.state().wants_probe = true;
-                look.as_mut().reset(Instant::now() + LOOK_EVERY);
+                timer.as_mut().reset(Instant::now() + CHECK_EVERY);
             }
         }
         if let Poll::Ready(frame) = &polled {
@@ -118,7 +127,7 @@ impl HttpBody for AnswerBody {
     }
 }
 
-impl Drop for AnswerBody {
+impl Drop for ResponseBody {
     fn drop(&mut self) {
         self.activity.state().enter(Phase::Idle);
     }

@@ -65,8 +65,8 @@ impl Caller {
     /// Asks the broker whether the caller may write to a topic, and which records the topic
     /// accepts.
     pub(super) async fn write_rules(&self, topic: &TopicName) -> WriteRules {
-        let who = (self.login.principal.clone(), self.peer.ip());
-        self.shared.broker.write_rules(topic.clone(), who).await
+        let (principal, peer) = (self.login.principal.clone(), self.peer.ip());
+        self.shared.broker.write_rules(topic.clone(), principal, peer).await
     }
 
     /// Fails if the port can't log in at other brokers as this caller. Local partitions are refused
@@ -84,8 +84,8 @@ impl Caller {
 
     /// Fails unless this broker's ACLs let the caller read the topic from the caller's address.
     pub(super) async fn check_read(&self, client: &Client, topic: &str) -> Result<(), RestError> {
-        let who = (self.login.principal.clone(), self.peer.ip());
-        let may_read = self.shared.broker.may_read(topic.to_owned(), who).await;
+        let (principal, peer) = (self.login.principal.clone(), self.peer.ip());
+        let may_read = self.shared.broker.may_read(topic.to_owned(), principal, peer).await;
         if may_read.ok_or_else(|| RestError::unavailable("the server is stopping"))? {
             return Ok(());
         }
@@ -93,7 +93,7 @@ impl Caller {
         let from = FetchFrom { topic: topic.to_owned(), partition: -1, offset: 0, bytes_max: 0 };
         let link = client.any_connection().await?;
         let limits = FetchLimits { wait_max_ms: 0, ..FetchLimits::default() };
-        link.send(encode_fetch(&link, &[from], limits)?).await?.body().await?;
+        link.exchange(encode_fetch(&link, &[from], limits)?).await?;
         let principal = &self.login.principal;
         Err(RestError::forbidden(format!("{principal} lacks the right Read on topic {topic}")))
     }
@@ -135,8 +135,8 @@ impl Caller {
     }
 
     async fn link(&self) -> Result<Connection, RestError> {
-        let who = (self.login.principal.clone(), self.peer);
-        self.shared.links.take(&self.shared.broker, who, self.fetches).await
+        let principal = self.login.principal.clone();
+        self.shared.links.take(&self.shared.broker, principal, self.peer, self.fetches).await
     }
 
     /// Returns a link to the leader at `address`. `first` is the link for metadata requests.

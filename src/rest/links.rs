@@ -73,7 +73,8 @@ impl Links {
     pub async fn take(
         &self,
         broker: &InProcess,
-        (principal, peer): (Arc<str>, SocketAddr),
+        principal: Arc<str>,
+        peer: SocketAddr,
         fetches: bool,
     ) -> Result<Connection, RestError> {
         let owner = Owner {

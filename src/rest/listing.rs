@@ -48,7 +48,8 @@ async fn topics(caller: Caller, uri: Uri, headers: HeaderMap) -> Listed {
 async fn topic(
     caller: Caller,
     place: Place,
-    (method, uri): (Method, Uri),
+    method: Method,
+    uri: Uri,
     headers: HeaderMap,
 ) -> Listed {
     // A shipper's health check is a HEAD of the address that it writes to, with the same query.

@@ -66,7 +66,7 @@ struct Line {
     dump: Dump,
 }
 
-/// The same command here: its output with the archive's own names.
+/// Runs our `dump` with the arguments of Kafka's tool. Paths in the output are the archive's.
 fn dumped(root: &Path, arguments: &[String]) -> (String, Vec<String>, bool) {
     let prefix = format!("{}/", root.display());
     let mut words = vec!["dump".to_owned()];
@@ -147,12 +147,12 @@ fn every_golden_file_is_dumped_as_kafka_does() {
 
 /// What the tool prints of a log with these bytes, and what ends it.
 fn dump_bytes(bytes: &[u8], flags: &[&str]) -> (String, Option<String>) {
-    let (out, _, error) = dump_file(("log", bytes), flags);
+    let (out, _, error) = dump_file("log", bytes, flags);
     (out, error)
 }
 
-/// The same of a file of any kind, with what it complains of in between.
-fn dump_file((kind, bytes): (&str, &[u8]), flags: &[&str]) -> (String, String, Option<String>) {
+/// Dumps a file with this extension and content. Returns the output, the complaints and the error.
+fn dump_file(kind: &str, bytes: &[u8], flags: &[&str]) -> (String, String, Option<String>) {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let path = folder.path().join(format!("00000000000000000000.{kind}"));
     fs::write(&path, bytes).expect("written");
@@ -410,7 +410,7 @@ fn of_a_damaged_transaction_index_what_kafka_reads_is_shown() {
         let numbers = [1, 2, last, 4_i64].map(i64::to_be_bytes).concat();
         [version.to_be_bytes().to_vec(), numbers].concat()
     };
-    let dump = |bytes: &[u8]| dump_file(("txnindex", bytes), &[]);
+    let dump = |bytes: &[u8]| dump_file("txnindex", bytes, &[]);
     let (out, _, error) = dump(&[entry(0, 3), entry(11, 5), entry(-256, 7), vec![0; 20]].concat());
     let versions: Vec<&str> = out.lines().skip(1).map(|it| &it[..12]).collect();
     assert_eq!((versions, error), (vec!["version: 0 p", "version: 0 p", "version: -1 "], None));
@@ -442,13 +442,13 @@ fn a_damaged_snapshot_is_told_of_in_kafkas_words() {
         ),
         (file(1, -1, &[0; 46]), "non-nullable field producerEntries was serialized as null"),
     ] {
-        let (out, complaint, error) = dump_file(("snapshot", &bytes), &[]);
+        let (out, complaint, error) = dump_file("snapshot", &bytes, &[]);
         assert_eq!(error, None);
         assert_eq!(out.lines().count(), if expected.is_empty() { 2 } else { 1 }, "{out}");
         assert_eq!(complaint.trim_end().strip_prefix(failed).unwrap_or(&complaint), expected);
     }
     let mut flipped = good;
     flipped[20] ^= 1;
-    let (_, complaint, _) = dump_file(("snapshot", &flipped), &[]);
+    let (_, complaint, _) = dump_file("snapshot", &flipped, &[]);
     assert!(complaint.starts_with("Snapshot is corrupt (CRC is no longer valid). Stored crc: "));
 }

@@ -1,5 +1,5 @@
 //! `uringlog cluster found`, `seed`, `leave` and `reassign`, as far as they need no controller that
-//! runs. `tests/cluster/case_founding.py` has the rest.
+//! runs. `tests/system/cluster/case_founding.py` has the rest.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -25,7 +25,7 @@ fn make_certificate(home: &Path) {
     fs::write(home.join("both.pem"), both.concat()).expect("written");
 }
 
-fn configure(home: &Path, (protocol, client_auth): (&str, &str), address: &str) {
+fn configure(home: &Path, protocol: &str, client_auth: &str, address: &str) {
     let text = format!(
         "listeners=OWN://{address}\nlistener.security.protocol.map=OWN:{protocol}\n\
          ssl.keystore.location=both.pem\nssl.truststore.location=cert.pem\n\
@@ -54,18 +54,18 @@ fn health(home: &Path, line: &str) -> Said {
 
 #[test]
 fn a_locked_port_is_healthy_while_it_is_served() {
-    for protocol in PROTOCOLS {
+    for (protocol, client_auth) in PROTOCOLS {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let home = directory.path().to_owned();
         make_certificate(&home);
-        configure(&home, protocol, "127.0.0.1:0");
+        configure(&home, protocol, client_auth, "127.0.0.1:0");
         let server = Serving::spawn(program(&home, "serve"), directory);
         let address = &server.address;
         health(&home, &format!("health -b {address}")).fine();
         said(command("health", address), b"").fine();
         // The settings name the port, on every interface as in a container.
-        configure(&home, protocol, &address.replace("127.0.0.1", ""));
-        assert!(health(&home, "health").fine().contains(address), "{protocol:?}");
+        configure(&home, protocol, client_auth, &address.replace("127.0.0.1", ""));
+        assert!(health(&home, "health").fine().contains(address), "{protocol} {client_auth}");
     }
 }
 
@@ -74,8 +74,8 @@ fn a_locked_port_that_nobody_serves_is_not() {
     let home = tempfile::tempdir().expect("a temporary directory");
     let mute = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = mute.local_addr().expect("it is bound").to_string();
-    for protocol in PROTOCOLS {
-        configure(home.path(), protocol, &address);
+    for (protocol, client_auth) in PROTOCOLS {
+        configure(home.path(), protocol, client_auth, &address);
         let error = health(home.path(), "health --timeout 100ms").failed();
         assert!(error.contains(&address) && error.contains("no answer came"), "{error}");
     }
@@ -84,7 +84,7 @@ fn a_locked_port_that_nobody_serves_is_not() {
 #[test]
 fn an_address_beats_the_settings() {
     let (home, server) = (tempfile::tempdir().expect("a temporary directory"), Serving::start());
-    configure(home.path(), ("SSL", "none"), "127.0.0.1:1");
+    configure(home.path(), "SSL", "none", "127.0.0.1:1");
     let told = health(home.path(), &format!("health --json -b {}", server.address)).fine();
     assert!(told.contains("\"cluster_id\": \""), "{told}");
 }

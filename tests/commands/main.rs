@@ -1,6 +1,6 @@
 //! The commands as a user runs them: against a server of their own, or on directories.
 //!
-//! What needs groups is checked by `tests/clients/command_line.py`, against a stock Kafka too.
+//! `tests/system/clients/command_line.py` checks the commands that need groups, against Kafka too.
 
 mod acls;
 #[path = "../data/archives.rs"]

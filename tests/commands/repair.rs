@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use uringlog::inspect::repair::{self, Outcome, REPORT_FILE, RepairError, RepairOptions};
-use uringlog::inspect::verify::{self, Verdict, VerifyOptions};
+use uringlog::inspect::verify::{self, VerifyOptions, VerifyOutcome};
 
 use crate::archives::{Archive, Unpacked};
 
@@ -32,7 +32,7 @@ fn repair(directory: &Path, to: Option<&Path>) -> (Result<Outcome, RepairError>,
     (outcome, String::from_utf8(out).expect("text"))
 }
 
-fn verify(directory: &Path) -> (Verdict, String) {
+fn verify(directory: &Path) -> (VerifyOutcome, String) {
     let options =
         VerifyOptions { directory: directory.to_owned(), threads: 2, is_deep: true, json: false };
     let mut out = Vec::new();
@@ -72,7 +72,7 @@ fn a_repaired_copy_is_in_order_and_the_original_as_it_was() {
         assert_eq!(outcome.failed, 0, "{}: {said}", archive.name);
         assert!(tree(&directory) == before, "{}: the original changed", archive.name);
         let (verdict, found) = verify(&to);
-        assert_eq!(verdict, Verdict::Clean, "{}: {said}\n{found}", archive.name);
+        assert_eq!(verdict, VerifyOutcome::Clean, "{}: {said}\n{found}", archive.name);
         let report = fs::read_to_string(to.join(REPORT_FILE)).expect("a report");
         assert!(said.starts_with(&report), "{}: {said}\n{report}", archive.name);
         seen += 1;
@@ -124,7 +124,7 @@ fn in_place_keeps_a_backup() {
     let backup = case.path().join("dir-1-damaged.before-repair");
     assert!(tree(&backup.join("u-0")) == before, "the backup has every file as it was");
     assert!(backup.join(REPORT_FILE).exists(), "{said}");
-    assert_eq!(verify(&directory).0, Verdict::Clean);
+    assert_eq!(verify(&directory).0, VerifyOutcome::Clean);
     // A second repair would overwrite the backup.
     let (outcome, said) = repair(&directory, None);
     assert!(

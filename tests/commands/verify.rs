@@ -4,11 +4,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use uringlog::inspect::verify::{self, Verdict, VerifyOptions};
+use uringlog::inspect::verify::{self, VerifyOptions, VerifyOutcome};
 
 use crate::archives::Archive;
 
-fn verify(directory: &Path) -> (Verdict, String) {
+fn verify(directory: &Path) -> (VerifyOutcome, String) {
     let options =
         VerifyOptions { directory: directory.to_owned(), threads: 2, is_deep: true, json: false };
     let mut out = Vec::new();
@@ -41,7 +41,7 @@ fn nothing_is_found_where_kafka_left_it() {
             let (verdict, said) = verify(&directory);
             assert_eq!(
                 verdict,
-                Verdict::Clean,
+                VerifyOutcome::Clean,
                 "{}: {}\n{said}",
                 archive.name,
                 directory.display()
@@ -81,7 +81,7 @@ fn damage_is_found() {
         let first = directories(&root.path()).into_iter().next().expect("the damaged one");
         remove_what_the_tool_made(&first);
         let (verdict, said) = verify(&first);
-        assert_eq!(verdict, Verdict::Findings, "{name}: {said}");
+        assert_eq!(verdict, VerifyOutcome::Findings, "{name}: {said}");
         assert!(said.contains(what), "{name}: {said}");
     }
 }
@@ -100,7 +100,7 @@ fn what_could_not_be_looked_at_is_no_damage() {
     let mode = rustix::fs::Mode::from(0o600);
     rustix::fs::mknodat(rustix::fs::CWD, &log, rustix::fs::FileType::Fifo, mode, 0).expect("made");
     let (verdict, said) = verify(&directory);
-    assert_eq!(verdict, Verdict::Unseen, "{said}");
+    assert_eq!(verdict, VerifyOutcome::Unseen, "{said}");
     assert!(said.contains("it is no regular file"), "{said}");
     let damage = |said: &str| said.lines().filter(|it| it.starts_with("finding")).count();
     assert_eq!(damage(&said), damage(&before), "{said}");
@@ -128,7 +128,7 @@ fn a_log_start_that_retention_has_overtaken_is_no_finding() {
     let line = format!("0\n1\n{topic} {partition} {start}\n");
     fs::write(directory.join("log-start-offset-checkpoint"), line).expect("written");
     let (verdict, said) = verify(&directory);
-    assert_eq!(verdict, Verdict::Clean, "{said}");
+    assert_eq!(verdict, VerifyOutcome::Clean, "{said}");
     assert!(said.contains("1 lines lie before the first segment"), "{said}");
 }
 
@@ -187,11 +187,11 @@ fn every_flipped_bit_is_found() {
                 fs::write(file, &bad).expect("writable");
                 let (verdict, said) = verify(&directory);
                 let place = format!("{name}: bit {bit} of byte {byte} of {}", file.display());
-                assert_eq!(verdict, Verdict::Findings, "{place}: {said}");
+                assert_eq!(verdict, VerifyOutcome::Findings, "{place}: {said}");
                 fs::write(file, &good).expect("writable");
             }
         }
         let (verdict, said) = verify(&directory);
-        assert_eq!(verdict, Verdict::Clean, "{name} is whole again: {said}");
+        assert_eq!(verdict, VerifyOutcome::Clean, "{name} is whole again: {said}");
     }
 }

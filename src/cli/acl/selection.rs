@@ -44,7 +44,8 @@ pub fn additions(change: &Change) -> Result<Vec<Acl>, String> {
     spelled_out(change)?.into_iter().map(finish).collect()
 }
 
-/// The same ACLs, to be removed. Nothing is checked, as other tools may have added anything.
+/// The filters for the ACLs to remove. They aren't validated, as other tools may have added
+/// anything.
 pub fn removals(change: &Change) -> Result<Vec<AclFilter>, String> {
     let mut filters = Vec::new();
     for acl in spelled_out(change)? {

@@ -19,7 +19,7 @@ pub enum Acl {
         /// The server.
         #[command(flatten)]
         server: Server,
-        /// Of what.
+        /// The resources whose ACLs are listed.
         #[command(flatten)]
         resources: Resources,
     },

@@ -388,7 +388,7 @@ pub struct Consume {
         allow_hyphen_values = true
     )]
     pub from: Start,
-    /// The same as --from earliest.
+    /// Begin at the oldest record, like --from earliest.
     #[arg(long, conflicts_with = "from")]
     pub from_beginning: bool,
     /// Stop at the end, which is the default; kcat needs to be told.

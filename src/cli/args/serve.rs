@@ -9,7 +9,7 @@ use crate::broker::metadata::placement::SHARDS_MAX;
 use crate::cli::logging::LogFormat;
 use crate::config::{HostPort, ServerConfig, Sources};
 use crate::log::config::Durability;
-use crate::server::lifecycle;
+use crate::server;
 use crate::server::memory;
 use crate::units::u64_of;
 

@@ -10,10 +10,10 @@ pub struct Structure {
     /// What the input is [default: lines; with a field option, what its name or start shows].
     #[arg(long, visible_alias = "format", value_name = "FORMAT", value_enum, ignore_case = true)]
     pub input_format: Option<InputFormat>,
-    /// The same as --input-format csv.
+    /// Short for --input-format csv.
     #[arg(long, hide = true, conflicts_with_all = ["input_format", "ndjson"])]
     pub csv: bool,
-    /// The same as --input-format ndjson.
+    /// Short for --input-format ndjson.
     #[arg(long, hide = true, alias = "jsonl", conflicts_with = "input_format")]
     pub ndjson: bool,
     /// The CSV column or JSON member that has the key; user.id is a member of a member.

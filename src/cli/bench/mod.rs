@@ -33,5 +33,5 @@ pub async fn run(action: &args::Bench, out: &mut impl Write) -> Result<(), Comma
         })?,
         args::Bench::Consume(options) => consume::run(&client, options).await?,
     };
-    summary.show((&output, out))
+    summary.show(&output, out)
 }

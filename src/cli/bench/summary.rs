@@ -36,7 +36,7 @@ impl Latencies {
 pub(super) struct Summary {
     /// `produced` or `consumed`.
     pub what: &'static str,
-    /// Of what the latencies are.
+    /// The name of the operation whose latency is measured.
     pub latency_of: &'static str,
     pub records: u64,
     /// Bytes of values, or of batches as they were read.
@@ -97,10 +97,7 @@ impl Summary {
     }
 
     /// Prints it.
-    pub(super) fn show<W: Write>(
-        &self,
-        (output, out): (&Output, &mut W),
-    ) -> Result<(), CommandError> {
+    pub(super) fn show<W: Write>(&self, output: &Output, out: &mut W) -> Result<(), CommandError> {
         if !output.json {
             output::print(out, &self.line())?;
         }

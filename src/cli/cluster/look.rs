@@ -35,7 +35,7 @@ pub struct Look {
     pub failures: Vec<String>,
     assignments: BTreeMap<TopicPartition, Assignment>,
     reassignments: BTreeMap<TopicPartition, Reassignment>,
-    /// Of topics with a replica that is not in sync.
+    /// The settings of the topics that have a replica out of sync.
     settings: BTreeMap<(String, String), String>,
     /// The brokers that have a throttle, with the name of its setting.
     rates: BTreeSet<(i32, String)>,
@@ -126,7 +126,7 @@ impl Look {
             let held = self.assignments.iter().filter(|(_, it)| it.replicas.contains(&broker));
             let held = Vec::from_iter(held.map(|(at, _)| at.clone()));
             let connection = client.broker(broker).await?;
-            let found = lookup_at(&connection, &held, (timestamp::LATEST, Asker::Debugger)).await?;
+            let found = lookup_at(&connection, &held, timestamp::LATEST, Asker::Debugger).await?;
             Ok(found.into_iter().map(|(at, it)| (at, it.map(|it| it.offset))).collect())
         };
         let ask = &ask;
@@ -155,7 +155,7 @@ impl Look {
         let ends = end(&self.ends, assignment.leader, at).zip(end(&self.ends, broker, at));
         let lag = ends.map(|(leader, own)| u64::try_from(leader.saturating_sub(own)).unwrap_or(0));
         let moving = self.reassignments.get(at);
-        let why = || self.why(at, assignment, (broker, lag));
+        let why = || self.why(at, assignment, broker, lag);
         Replica {
             broker,
             why: (!assignment.in_sync.contains(&broker)).then(why),
@@ -167,7 +167,7 @@ impl Look {
         }
     }
 
-    fn why(&self, at: &TopicPartition, of: &Assignment, (broker, lag): (i32, Option<u64>)) -> Why {
+    fn why(&self, at: &TopicPartition, of: &Assignment, broker: i32, lag: Option<u64>) -> Why {
         let is_registered = self.cluster.brokers.iter().any(|it| it.id == broker);
         let own = match self.ends.get(&broker) {
             None if is_registered => return Why::Seen(OutOfSync::Fenced),

@@ -37,7 +37,7 @@ pub async fn run(
     let output = server.output();
     let client = server.server.connect().await?;
     match action {
-        Action::Status(own) => status::run(&client, own.all, (&output, out)).await,
+        Action::Status(own) => status::run(&client, own.all, &output, out).await,
         Action::Describe { .. } => {
             let (cluster, failure) = describe(&client).await?;
             failure.iter().for_each(|it| output::say(&format!("warning: {it}")));

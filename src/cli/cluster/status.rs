@@ -17,7 +17,8 @@ const ROWS_DEFAULT: usize = 20;
 pub async fn run(
     client: &Client,
     shows_all: bool,
-    (output, out): (&Output, &mut impl Write),
+    output: &Output,
+    out: &mut impl Write,
 ) -> Result<(), CommandError> {
     let mut look = Look::take(client).await?;
     let unserved = look.unserved(client).await;

@@ -57,7 +57,7 @@ fn shift(counts: &mut Counts, from: Option<i32>, to: Option<i32>) {
 }
 
 /// How many of the replicas, but for `except`, are in the rack of `broker`.
-fn sharing(racks: &Racks, replicas: &[i32], (broker, except): (i32, i32)) -> usize {
+fn sharing(racks: &Racks, replicas: &[i32], broker: i32, except: i32) -> usize {
     let is_near = |it: i32| racks[&it].is_some() && racks[&it] == racks[&broker];
     replicas.iter().filter(|it| **it != except && is_near(**it)).count()
 }
@@ -65,14 +65,14 @@ fn sharing(racks: &Racks, replicas: &[i32], (broker, except): (i32, i32)) -> usi
 fn resize(layout: &mut Layout, racks: &Racks, load: &mut Counts) {
     let Layout { target, in_sync, factor, .. } = layout;
     while *factor < target.len() {
-        let cost = |it: &i32| (!in_sync.contains(it), sharing(racks, target, (*it, *it)), load[it]);
+        let cost = |it: &i32| (!in_sync.contains(it), sharing(racks, target, *it, *it), load[it]);
         let dropped = target.iter().copied().max_by_key(cost);
         target.retain(|it| Some(*it) != dropped);
         shift(load, dropped, None);
     }
     while target.len() < *factor {
         let free = racks.keys().copied().filter(|it| !target.contains(it));
-        let added = free.min_by_key(|it| (sharing(racks, target, (*it, *it)), load[it]));
+        let added = free.min_by_key(|it| (sharing(racks, target, *it, *it), load[it]));
         target.push(added.expect("there are as many brokers as replicas"));
         shift(load, None, added);
     }
@@ -83,7 +83,7 @@ fn resize(layout: &mut Layout, racks: &Racks, load: &mut Counts) {
 fn even_out(layout: &mut Layout, racks: &Racks, load: &mut Counts) -> Option<()> {
     let target = &mut layout.target;
     let (at, to) = target.iter().copied().enumerate().rev().find_map(|(at, from)| {
-        let cost = |it: i32, more: usize| (sharing(racks, target, (it, from)), load[&it] + more);
+        let cost = |it: i32, more: usize| (sharing(racks, target, it, from), load[&it] + more);
         let free = racks.keys().copied().filter(|it| !target.contains(it));
         let best = free.min_by_key(|it| cost(*it, 1))?;
         (cost(best, 1) < cost(from, 0)).then_some((at, best))

@@ -84,7 +84,8 @@ pub async fn lower(client: &Client, all: &[MinIsr]) -> Result<(), CommandError> 
 pub async fn raise(
     client: &Client,
     all: &[MinIsr],
-    (wanted, is_for_cluster): (usize, bool),
+    wanted: usize,
+    is_for_cluster: bool,
 ) -> Result<(), CommandError> {
     let inherited = all.iter().filter(|it| !it.is_own).map(|it| it.value).max();
     if is_for_cluster && inherited.max(of_cluster(client).await?) <= Some(wanted) {

@@ -49,7 +49,7 @@ pub async fn run(options: &Reassign, out: &mut impl Write) -> Result<(), Command
     }
     progress::wait(&client, &layouts).await?;
     if let Some(wanted) = options.min_isr {
-        min_isr::raise(&client, &settings, (wanted.into(), options.topic.is_empty())).await?;
+        min_isr::raise(&client, &settings, wanted.into(), options.topic.is_empty()).await?;
     }
     output.line(out, &summary(&layouts, &racks, options), &json)
 }

@@ -65,7 +65,7 @@ impl Lag {
 /// The lag of a whole group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(in crate::cli) struct Total {
-    /// Of the partitions whose lag is known, if there are any.
+    /// The sum over the partitions whose lag is known; `None` if there are none.
     pub known: Option<i64>,
     /// Whether the others are empty.
     is_complete: bool,
@@ -121,7 +121,7 @@ pub(in crate::cli) async fn lags(
     Ok(rows)
 }
 
-/// The same in order, without the offsets of the logs.
+/// A sorted row for each committed or assigned partition, still without the log's offsets.
 pub(super) fn rows(group: &GroupDescription, committed: &[Committed]) -> Vec<Lag> {
     let mut rows: BTreeMap<TopicPartition, Lag> = BTreeMap::new();
     for one in committed {
@@ -140,7 +140,7 @@ pub(super) fn warnings(groups: &[(GroupDescription, Vec<Lag>)]) -> impl Iterator
     beyond_ends(groups).map(|it| format!("warning: {it}"))
 }
 
-/// The same as sentences.
+/// A sentence for each committed offset that lies beyond its log's end.
 pub(in crate::cli) fn beyond_ends(
     groups: &[(GroupDescription, Vec<Lag>)],
 ) -> impl Iterator<Item = String> {
@@ -233,7 +233,7 @@ pub(in crate::cli) fn table(groups: &[(GroupDescription, Vec<Lag>)]) -> Table {
     table
 }
 
-/// The same for programs.
+/// The groups and their lags as JSON.
 pub(in crate::cli) fn json(groups: &[(GroupDescription, Vec<Lag>)], brokers: &[Broker]) -> Value {
     let partition = |group: &str, (one, cause): (&Lag, &Option<Cause>)| {
         json!({

@@ -43,8 +43,8 @@ pub async fn run(action: &args::Group, out: &mut impl Write) -> Result<(), Comma
     let output = server.output();
     let client = server.server.connect().await?;
     match action {
-        Action::List { state, .. } => list(&client, state.as_deref(), (&output, out)).await,
-        Action::Describe { groups, .. } => describe(&client, groups, (&output, out)).await,
+        Action::List { state, .. } => list(&client, state.as_deref(), &output, out).await,
+        Action::Describe { groups, .. } => describe(&client, groups, &output, out).await,
         Action::Members { group, .. } => {
             let found = find(&client, group).await?;
             if !output.json {
@@ -56,7 +56,7 @@ pub async fn run(action: &args::Group, out: &mut impl Write) -> Result<(), Comma
                 &members_json(&found, &brokers(&client).await?),
             )
         }
-        Action::Reset(options) => reset::run(&client, options, (&output, out)).await,
+        Action::Reset(options) => reset::run(&client, options, &output, out).await,
         Action::Delete { groups, deletion, .. } => {
             for group in groups {
                 match deletion.dry_run {
@@ -77,7 +77,7 @@ pub async fn run(action: &args::Group, out: &mut impl Write) -> Result<(), Comma
                 false => client.delete_offsets(group, &partitions).await,
             };
             let deleted = misspelt::advised(&client, group, deleted).await?;
-            show_deleted(group, &deleted, *deletion, (&output, out))
+            show_deleted(group, &deleted, *deletion, &output, out)
         }
     }
 }
@@ -128,7 +128,8 @@ fn coordinator_id(group: &GroupDescription, brokers: &[Broker]) -> Option<i32> {
 async fn list<W: Write>(
     client: &Client,
     state: Option<&str>,
-    (output, out): (&Output, &mut W),
+    output: &Output,
+    out: &mut W,
 ) -> Result<(), CommandError> {
     let mut groups = client.list_groups().await?;
     groups.retain(|one| state.is_none_or(|state| one.state.eq_ignore_ascii_case(state)));
@@ -211,7 +212,8 @@ fn groups_json(groups: &[(GroupListing, Total)], brokers: &[Broker]) -> Value {
 async fn describe<W: Write>(
     client: &Client,
     names: &[String],
-    (output, out): (&Output, &mut W),
+    output: &Output,
+    out: &mut W,
 ) -> Result<(), CommandError> {
     let mut groups = Vec::new();
     if names.is_empty() {
@@ -328,7 +330,8 @@ fn show_deleted<W: Write>(
     group: &str,
     deleted: &[(TopicPartition, i16)],
     deletion: Deletion,
-    (output, out): (&Output, &mut W),
+    output: &Output,
+    out: &mut W,
 ) -> Result<(), CommandError> {
     for (at, code) in deleted {
         ClientError::check(*code, || {

@@ -106,7 +106,8 @@ fn check_idle(group: &GroupDescription) -> Result<(), CommandError> {
 pub(super) async fn run<W: Write>(
     client: &Client,
     options: &Reset,
-    (output, out): (&Output, &mut W),
+    output: &Output,
+    out: &mut W,
 ) -> Result<(), CommandError> {
     if let Some(group) = client.describe_group(&options.group).await? {
         check_idle(&group)?;

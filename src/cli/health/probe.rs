@@ -23,7 +23,7 @@ pub(super) async fn plain(address: &str) -> io::Result<()> {
     ask_versions(TcpStream::connect(address).await?).await
 }
 
-/// The same over TLS. A demand for a client certificate is an answer too.
+/// Sends ApiVersions over TLS. A demand for a client certificate also counts as a response.
 pub(super) async fn tls(address: &str) -> io::Result<()> {
     let stream = TcpStream::connect(address).await?;
     let name = ServerName::from(stream.peer_addr()?.ip());

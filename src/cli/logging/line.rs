@@ -12,8 +12,8 @@ use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use crate::cli::output::printable;
 use crate::format::text::steers;
 
-/// Of a message or a field, escapes included. journald splits lines at 48 KiB, and what follows
-/// would be an entry of its own.
+/// The size limit of a message or a field, escapes included. journald splits lines at 48 KiB, and
+/// the remainder would be an entry of its own.
 const TEXT_BYTES_MAX: usize = 4096;
 const ESCAPE_BYTES_MAX: usize = r"\u{2028}".len();
 

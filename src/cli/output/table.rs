@@ -23,12 +23,12 @@ pub struct Column {
 }
 
 impl Column {
-    /// The same, left out where there is no room; the highest rank goes first.
+    /// Lets the column be left out where there is no room. The highest rank is left out first.
     pub const fn optional(self, rank: u8) -> Column {
         Column { rank, ..self }
     }
 
-    /// The same, for generated ids and for paths, which can do without their middle.
+    /// Lets the column's cells lose their middle, which suits generated ids and paths.
     pub const fn shortened(self) -> Column {
         Column { is_shortened: true, ..self }
     }
@@ -67,7 +67,7 @@ pub struct Cell {
 }
 
 impl Cell {
-    /// The same with this tone.
+    /// Sets the cell's tone.
     pub fn toned(self, tone: Tone) -> Cell {
         Cell { tone, ..self }
     }

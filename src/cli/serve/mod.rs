@@ -129,7 +129,7 @@ pub fn run(
         rest.iter().for_each(RestPort::say_ready);
         announce(&server, &config, is_new);
     }
-    stop(server, (http, rest), orders.next())
+    stop(server, http, rest, orders.next())
 }
 
 /// The data directory in full: `--dir`, or the configuration's, or `data`.

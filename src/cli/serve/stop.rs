@@ -13,7 +13,8 @@ const LOGGER: &str = "uringlog::cli::serve";
 /// Stops everything, and says how that went.
 pub fn stop(
     server: Server,
-    (http, rest): (Option<HttpPort>, Option<RestPort>),
+    http: Option<HttpPort>,
+    rest: Option<RestPort>,
     order: Order,
 ) -> Result<(), ServeError> {
     systemd::notify("STOPPING=1\nSTATUS=closing partitions");

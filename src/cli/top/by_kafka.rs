@@ -85,7 +85,7 @@ impl ByKafka {
             "partitions": Value::from_iter(partitions),
             "partitions_omitted": rows.len().saturating_sub(limit),
         });
-        self.lags.add(&self.client, query, (&mut status, &mut problems)).await;
+        self.lags.add(&self.client, query, &mut status, &mut problems).await;
         status["problems"] = problems.into();
         Ok(status)
     }

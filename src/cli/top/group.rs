@@ -40,9 +40,9 @@ pub fn lines(group: &Value, output: Output, height: usize) -> Vec<String> {
         cause,
     ];
     let room = height.saturating_sub(lines.len() + 2 * LINES_AROUND_TABLE);
-    lines.extend(view::table(group, "readers", &members, ((room / 3).max(1), output)));
+    lines.extend(view::table(group, "readers", &members, (room / 3).max(1), output));
     let room = height.saturating_sub(lines.len() + LINES_AROUND_TABLE);
-    lines.extend(view::table(group, "partitions", &partitions, (room.max(1), output)));
+    lines.extend(view::table(group, "partitions", &partitions, room.max(1), output));
     lines
 }
 

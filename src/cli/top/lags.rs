@@ -37,7 +37,8 @@ impl Lags {
         &mut self,
         client: &Client,
         query: &Query,
-        (status, problems): (&mut Value, &mut Vec<String>),
+        status: &mut Value,
+        problems: &mut Vec<String>,
     ) {
         let all = client.list_groups().await.inspect_err(|it| problems.push(it.to_string()));
         let mut found = listed::lags(client, &all.unwrap_or_default(), LAG_WAIT).await;

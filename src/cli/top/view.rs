@@ -33,8 +33,7 @@ pub fn top(status: &Value, output: Output, has_lagging: bool) -> Vec<String> {
 /// `selected` is marked, and always among those shown.
 pub fn lines(status: &Value, output: Output, height: usize) -> Vec<String> {
     let mut lines = top(status, output, true);
-    let table =
-        |name: &str, fields: &[Field<'_>], rows| table(status, name, fields, (rows, output));
+    let table = |name: &str, fields: &[Field<'_>], rows| table(status, name, fields, rows, output);
     let stages: [Field<'_>; _] = [
         (left("STAGE"), "name", &|name, row| text(row.get("label").unwrap_or(name)).into()),
         (right("PER-S"), "per_second", &|it, _| count(it).into()),
@@ -116,7 +115,8 @@ pub fn table(
     status: &Value,
     name: &str,
     fields: &[Field<'_>],
-    (rows_max, output): (usize, Output),
+    rows_max: usize,
+    output: Output,
 ) -> Vec<String> {
     let all = list(&status[name]);
     let Some(first) = all.first() else { return Vec::new() };

@@ -26,7 +26,7 @@ pub async fn run(client: &Client, options: &Abort) -> Result<Report, CommandErro
         (Some(id), ..) => by_coordinator(client, id, options.dry_run).await,
         (None, Some(topic), Some((partition, offset))) => {
             let at = TopicPartition::new(topic.as_str(), wire_number(partition));
-            by_marker(client, (&at, offset), options.dry_run).await
+            by_marker(client, &at, offset, options.dry_run).await
         }
         _ => unreachable!("the command line demands an id, or all three"),
     }
@@ -116,7 +116,8 @@ fn moved_on(id: &str) -> CommandError {
 
 async fn by_marker(
     client: &Client,
-    (at, offset): (&TopicPartition, i64),
+    at: &TopicPartition,
+    offset: i64,
     dry_run: bool,
 ) -> Result<Report, CommandError> {
     topic::partitions_of(&topic::find(client, &at.topic).await?, Some(at.partition))?;

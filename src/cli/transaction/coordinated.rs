@@ -21,7 +21,7 @@ pub fn is_open(it: &TransactionDescription) -> bool {
     OPEN_STATES.contains(&it.state.as_str())
 }
 
-/// Of an open one. The coordinator's clock may be ahead of this host's.
+/// The age of an open transaction. It is at least 0, though the coordinator's clock may be ahead.
 pub fn age_ms(it: &TransactionDescription) -> Option<i64> {
     it.started_ms.filter(|_| is_open(it)).map(|started| now_ms().saturating_sub(started).max(0))
 }

@@ -24,7 +24,8 @@ struct Part {
 pub async fn run<W: Write>(
     client: &Client,
     ids: &[String],
-    (output, out): (&Output, &mut W),
+    output: &Output,
+    out: &mut W,
 ) -> Result<(), CommandError> {
     let mut found = match ids.is_empty() {
         true => client.list_transactions(&OPEN_STATES).await?,

@@ -27,7 +27,8 @@ struct Scan {
 pub async fn run<W: Write>(
     client: &Client,
     options: &List,
-    (output, out): (&Output, &mut W),
+    output: &Output,
+    out: &mut W,
 ) -> Result<(), CommandError> {
     let state = options.state.as_deref().or(options.hanging.then_some(HANGING));
     let state = state.map(state_named).transpose()?;

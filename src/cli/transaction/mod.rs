@@ -28,8 +28,8 @@ pub async fn run(action: &Transaction, out: &mut impl Write) -> Result<(), Comma
     let output = server.output();
     let client = server.server.connect().await?;
     match action {
-        Transaction::List(options) => list::run(&client, options, (&output, out)).await,
-        Transaction::Describe { ids, .. } => describe::run(&client, ids, (&output, out)).await,
+        Transaction::List(options) => list::run(&client, options, &output, out).await,
+        Transaction::Describe { ids, .. } => describe::run(&client, ids, &output, out).await,
         Transaction::Abort(options) => {
             let (line, json) = abort::run(&client, options).await?;
             output.line(out, &line, &json)

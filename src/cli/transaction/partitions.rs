@@ -39,7 +39,7 @@ pub fn led(topics: &[Topic]) -> Vec<TopicPartition> {
     all
 }
 
-/// Of those that answer.
+/// The last stable offset and the high watermark of each partition whose leader responds.
 pub async fn stability(
     client: &Client,
     wanted: &[TopicPartition],
@@ -57,7 +57,8 @@ pub async fn stability(
     Ok(both.collect())
 }
 
-/// Of those that tell. It takes rights and APIs that describing a topic doesn't, so nothing fails.
+/// The oldest open transaction of each partition. Errors are ignored, since this needs more rights
+/// and APIs than describing a topic does.
 pub async fn oldest(client: &Client, held: &[TopicPartition]) -> BTreeMap<TopicPartition, Oldest> {
     let mut firsts = Vec::new();
     for at in held {

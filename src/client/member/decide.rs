@@ -3,9 +3,9 @@
 use crate::client::TopicPartition;
 use crate::wire::error::ErrorCode;
 
-/// What an answer's error code means for a member.
+/// A member's reaction to the error code of a response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Verdict {
+pub enum Reaction {
     /// All is well.
     Fine,
     /// Join again; id and partitions stay.
@@ -24,18 +24,21 @@ pub enum Verdict {
     Fatal,
 }
 
-/// What to do after this error code, whatever was asked.
-pub fn verdict(code: i16) -> Verdict {
+/// The earlier name of [`Reaction`], which stays usable.
+pub use Reaction as Verdict;
+
+/// The reaction to an error code, which is the same for all requests.
+pub fn verdict(code: i16) -> Reaction {
     match ErrorCode::from_wire(code) {
-        Some(ErrorCode::None) => Verdict::Fine,
+        Some(ErrorCode::None) => Reaction::Fine,
         // A stale epoch is told to a commit that crossed the heartbeat which brings the next one.
-        Some(ErrorCode::RebalanceInProgress | ErrorCode::StaleMemberEpoch) => Verdict::Rejoin,
-        Some(ErrorCode::MemberIdRequired) => Verdict::RejoinAs,
-        Some(ErrorCode::IllegalGeneration | ErrorCode::FencedMemberEpoch) => Verdict::Lost,
-        Some(ErrorCode::UnknownMemberId) => Verdict::Forgotten,
-        Some(ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable) => Verdict::Elsewhere,
-        Some(ErrorCode::CoordinatorLoadInProgress) => Verdict::Wait,
-        _ => Verdict::Fatal,
+        Some(ErrorCode::RebalanceInProgress | ErrorCode::StaleMemberEpoch) => Reaction::Rejoin,
+        Some(ErrorCode::MemberIdRequired) => Reaction::RejoinAs,
+        Some(ErrorCode::IllegalGeneration | ErrorCode::FencedMemberEpoch) => Reaction::Lost,
+        Some(ErrorCode::UnknownMemberId) => Reaction::Forgotten,
+        Some(ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable) => Reaction::Elsewhere,
+        Some(ErrorCode::CoordinatorLoadInProgress) => Reaction::Wait,
+        _ => Reaction::Fatal,
     }
 }
 
@@ -76,23 +79,23 @@ mod tests {
     #[test]
     fn codes_say_what_to_do() {
         for (code, expected) in [
-            (0, Verdict::Fine),
-            (14, Verdict::Wait),
-            (15, Verdict::Elsewhere),
-            (16, Verdict::Elsewhere),
-            (22, Verdict::Lost),
-            (25, Verdict::Forgotten),
-            (27, Verdict::Rejoin),
-            (79, Verdict::RejoinAs),
-            (110, Verdict::Lost),
-            (113, Verdict::Rejoin),
+            (0, Reaction::Fine),
+            (14, Reaction::Wait),
+            (15, Reaction::Elsewhere),
+            (16, Reaction::Elsewhere),
+            (22, Reaction::Lost),
+            (25, Reaction::Forgotten),
+            (27, Reaction::Rejoin),
+            (79, Reaction::RejoinAs),
+            (110, Reaction::Lost),
+            (113, Reaction::Rejoin),
             // INCONSISTENT_GROUP_PROTOCOL, GROUP_AUTHORIZATION_FAILED, FENCED_INSTANCE_ID.
-            (23, Verdict::Fatal),
-            (30, Verdict::Fatal),
-            (82, Verdict::Fatal),
+            (23, Reaction::Fatal),
+            (30, Reaction::Fatal),
+            (82, Reaction::Fatal),
             // UNRELEASED_INSTANCE_ID, UNSUPPORTED_ASSIGNOR.
-            (111, Verdict::Fatal),
-            (112, Verdict::Fatal),
+            (111, Reaction::Fatal),
+            (112, Reaction::Fatal),
         ] {
             assert_eq!(verdict(code), expected, "{code}");
         }

@@ -6,13 +6,11 @@ use std::time::Duration;
 use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use kafka_protocol::messages::consumer_group_heartbeat_response::Assignment;
 use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
-use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::decide::{Change, Verdict, change, verdict};
+use super::decide::{Change, Reaction, change, verdict};
 use super::link::{Link, RETRY_PAUSE, Task};
-use super::{Happening, Identity, MemberOptions, Protocol, Shared, milliseconds};
-use crate::client::cluster::Client;
+use super::{Identity, Protocol, milliseconds};
 use crate::client::error::ClientError;
 use crate::client::groups::{TopicPartition, group_id, text};
 use crate::units::TopicId;
@@ -41,13 +39,9 @@ pub(super) struct Epochs {
 }
 
 impl Epochs {
-    pub(super) fn new(
-        client: Client,
-        options: MemberOptions,
-        told: (Shared, mpsc::Sender<Happening>),
-    ) -> Epochs {
+    pub(super) fn new(link: Link) -> Epochs {
         Epochs {
-            link: Link::new(client, options, told),
+            link,
             member_id: uuid::Uuid::new_v4().to_string(),
             epoch: JOINING,
             is_told: false,
@@ -62,12 +56,12 @@ impl Epochs {
         let connection = self.link.coordinator().await?;
         let answer = connection.ask(&self.request(self.epoch)).await?;
         match verdict(answer.error_code) {
-            Verdict::Fine => return self.take(answer).await,
-            Verdict::Rejoin | Verdict::RejoinAs => {}
-            Verdict::Lost | Verdict::Forgotten => self.join_again().await,
-            Verdict::Elsewhere => self.link.forget_coordinator(),
-            Verdict::Wait => {}
-            Verdict::Fatal => {
+            Reaction::Fine => return self.take(answer).await,
+            Reaction::Rejoin | Reaction::RejoinAs => {}
+            Reaction::Lost | Reaction::Forgotten => self.join_again().await,
+            Reaction::Elsewhere => self.link.forget_coordinator(),
+            Reaction::Wait => {}
+            Reaction::Fatal => {
                 let what = || format!("keep alive in group {:?}", self.link.options.group);
                 let message = answer.error_message.as_deref();
                 ClientError::check_message(answer.error_code, message, what)?;

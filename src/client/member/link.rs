@@ -31,7 +31,8 @@ impl Link {
     pub(super) fn new(
         client: Client,
         options: MemberOptions,
-        (shared, happenings): (Shared, mpsc::Sender<Happening>),
+        shared: Shared,
+        happenings: mpsc::Sender<Happening>,
     ) -> Link {
         Link { client, options, shared, happenings, coordinator: None, owned: Vec::new() }
     }

@@ -21,6 +21,7 @@ pub(super) mod protocol;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use kafka_protocol::messages::OffsetCommitRequest;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
@@ -149,7 +150,8 @@ impl Member {
             .await
     }
 
-    /// The same with the brokers and the security of this client, which it commits by.
+    /// Starts a member with the brokers and security settings of `client`, which also sends its
+    /// commits.
     ///
     /// # Errors
     /// As [`Member::start`].
@@ -158,15 +160,11 @@ impl Member {
         let identity = Arc::new(Mutex::new(Identity::nobody()));
         let (sender, happenings) = mpsc::channel(HAPPENINGS_MAX);
         let (leaving, leave) = oneshot::channel();
-        let told = (Arc::clone(&identity), sender);
-        let task = match options.protocol {
-            Protocol::Classic(_) => {
-                tokio::spawn(link::run(Rounds::new(own, options.clone(), told), leave))
-            }
-            Protocol::Consumer(_) => {
-                tokio::spawn(link::run(Epochs::new(own, options.clone(), told), leave))
-            }
-        };
+        let link = link::Link::new(own, options.clone(), Arc::clone(&identity), sender);
+        let task = tokio::spawn(match options.protocol {
+            Protocol::Classic(_) => link::run(Rounds::new(link), leave).boxed(),
+            Protocol::Consumer(_) => link::run(Epochs::new(link), leave).boxed(),
+        });
         Ok(Member { client, options, identity, happenings, leaving: Some(leaving), task })
     }
 

@@ -10,14 +10,12 @@ use kafka_protocol::messages::{
     HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, SyncGroupRequest,
 };
 use kafka_protocol::protocol::Request as _;
-use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::assign::{Subscriber, assign};
-use super::decide::{Change, Verdict, change, verdict};
+use super::decide::{Change, Reaction, change, verdict};
 use super::link::{Link, RETRY_PAUSE, Task};
-use super::{Happening, Identity, MemberOptions, Shared, milliseconds, protocol};
-use crate::client::cluster::Client;
+use super::{Identity, milliseconds, protocol};
 use crate::client::error::ClientError;
 use crate::client::groups::{TopicPartition, group_id, text};
 
@@ -33,12 +31,7 @@ pub(super) struct Rounds {
 }
 
 impl Rounds {
-    pub(super) fn new(
-        client: Client,
-        options: MemberOptions,
-        told: (Shared, mpsc::Sender<Happening>),
-    ) -> Rounds {
-        let link = Link::new(client, options, told);
+    pub(super) fn new(link: Link) -> Rounds {
         Rounds { link, identity: Identity::nobody(), shared_out: None }
     }
 
@@ -74,7 +67,7 @@ impl Rounds {
     async fn round(&mut self) -> Result<Option<Vec<TopicPartition>>, ClientError> {
         let connection = self.link.coordinator().await?;
         let joined = connection.ask(&self.join_request()).await?;
-        if verdict(joined.error_code) == Verdict::RejoinAs {
+        if verdict(joined.error_code) == Reaction::RejoinAs {
             self.identity.member_id = joined.member_id.to_string();
         }
         if !self.goes_on(joined.error_code, "join").await? {
@@ -101,21 +94,21 @@ impl Rounds {
     async fn goes_on(&mut self, code: i16, what: &str) -> Result<bool, ClientError> {
         let verdict = verdict(code);
         match verdict {
-            Verdict::Fine => return Ok(true),
-            Verdict::Rejoin | Verdict::RejoinAs => {}
-            Verdict::Lost | Verdict::Forgotten => {
+            Reaction::Fine => return Ok(true),
+            Reaction::Rejoin | Reaction::RejoinAs => {}
+            Reaction::Lost | Reaction::Forgotten => {
                 self.identity.generation = -1;
-                if verdict == Verdict::Forgotten {
+                if verdict == Reaction::Forgotten {
                     self.identity.member_id.clear();
                 }
                 self.link.lose().await;
             }
-            Verdict::Elsewhere => {
+            Reaction::Elsewhere => {
                 self.link.forget_coordinator();
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
-            Verdict::Wait => tokio::time::sleep(RETRY_PAUSE).await,
-            Verdict::Fatal => {
+            Reaction::Wait => tokio::time::sleep(RETRY_PAUSE).await,
+            Reaction::Fatal => {
                 ClientError::check(code, || format!("{what} group {:?}", self.link.options.group))?;
             }
         }
@@ -213,7 +206,7 @@ impl Rounds {
         loop {
             tokio::time::sleep(self.link.options.heartbeat_pause).await;
             match self.heartbeat().await {
-                Ok(code) if verdict(code) == Verdict::Fine => heard = Instant::now(),
+                Ok(code) if verdict(code) == Reaction::Fine => heard = Instant::now(),
                 Ok(code) => {
                     if !self.goes_on(code, "keep alive in").await? && !is_elsewhere(code) {
                         return Ok(());
@@ -293,5 +286,5 @@ impl Task for Rounds {
 }
 
 fn is_elsewhere(code: i16) -> bool {
-    matches!(verdict(code), Verdict::Elsewhere | Verdict::Wait)
+    matches!(verdict(code), Reaction::Elsewhere | Reaction::Wait)
 }

@@ -1,5 +1,5 @@
 //! The port itself: browsers, limits of connections, ACLs, quotas and the stop. TLS and logins are
-//! in `tests/clients/security/rest.py`.
+//! in `tests/system/clients/security/rest.py`.
 
 use std::net::{Ipv4Addr, SocketAddrV4, TcpListener};
 

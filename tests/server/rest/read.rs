@@ -53,7 +53,7 @@ fn values(port: u16, query: &str) -> String {
 }
 
 #[track_caller]
-fn assert_refused(answer: &Answer, (status, code): (u16, u32), words: &str) {
+fn assert_refused(answer: &Answer, status: u16, code: u32, words: &str) {
     assert_eq!((answer.status, &answer.json()["error_code"]), (status, &json!(code)), "{answer:?}");
     assert!(answer.text().contains(words), "{}", answer.text());
 }
@@ -199,24 +199,24 @@ fn offsets_and_times_select_records_also_when_times_are_out_of_order() {
     assert_eq!(get(port, "/topics/t/partitions/1/records?format=raw&from=1").body, b"6000\n");
     assert_eq!(delete_records(&mut client, "t", 2), (0, 2));
     assert_eq!(values(port, "partition=0"), "2000 3000 7000");
-    for (query, refusal, words) in [
-        ("partition=3", (404, 40402), "no partition 3"),
-        ("from=7:0", (404, 40402), "no partition 7"),
-        ("partition=1&from=3", (400, 40002), "partition 1 has 0 to 2"),
-        ("partition=0&from=1", (410, 41001), "partition 0 has 2 to 5"),
-        ("from=yesterday", (400, 40002), "no place to begin"),
-        ("from=1:00", (400, 40002), "no place to begin"),
-        ("from=1m&until=1h", (400, 40002), "earlier than from"),
-        ("from=@1700000000", (400, 40002), "@1700000000000"),
-        ("from=1700000000", (400, 40002), "@1700000000000"),
-        ("until=1700000000000", (400, 40002), "@1700000000000"),
-        ("isolation=serializable", (400, 40002), "read_committed"),
-        ("last_event_id=17", (400, 40002), "Last-Event-ID"),
-        ("form=1h", (400, 400), "unknown parameter"),
+    for (query, status, code, words) in [
+        ("partition=3", 404, 40402, "no partition 3"),
+        ("from=7:0", 404, 40402, "no partition 7"),
+        ("partition=1&from=3", 400, 40002, "partition 1 has 0 to 2"),
+        ("partition=0&from=1", 410, 41001, "partition 0 has 2 to 5"),
+        ("from=yesterday", 400, 40002, "no place to begin"),
+        ("from=1:00", 400, 40002, "no place to begin"),
+        ("from=1m&until=1h", 400, 40002, "earlier than from"),
+        ("from=@1700000000", 400, 40002, "@1700000000000"),
+        ("from=1700000000", 400, 40002, "@1700000000000"),
+        ("until=1700000000000", 400, 40002, "@1700000000000"),
+        ("isolation=serializable", 400, 40002, "read_committed"),
+        ("last_event_id=17", 400, 40002, "Last-Event-ID"),
+        ("form=1h", 400, 400, "unknown parameter"),
     ] {
-        assert_refused(&get(port, &format!("/topics/t/records?{query}")), refusal, words);
+        assert_refused(&get(port, &format!("/topics/t/records?{query}")), status, code, words);
     }
-    assert_refused(&get(port, "/topics/none/records"), (404, 40401), "does not exist");
+    assert_refused(&get(port, "/topics/none/records"), 404, 40401, "does not exist");
 }
 
 #[test]
@@ -240,11 +240,11 @@ fn committed_reads_leave_out_aborted_records_and_wait_for_open_transactions() {
     let cluster = Cluster::new(broker);
     let mut producer = cluster.init("p", 60_000);
     let send = |producer, values: &[&str]| {
-        assert_eq!(cluster.produce(("p", 12), ("t", 0), transactional(producer, 0, values)), 0);
+        assert_eq!(cluster.produce("p", 12, "t", 0, transactional(producer, 0, values)), 0);
     };
     for (values, commits) in [(["a", "b"], true), (["c", "d"], false)] {
         send(producer, &values);
-        producer = cluster.end(("p", 5), producer, commits).expect("it ends");
+        producer = cluster.end("p", 5, producer, commits).expect("it ends");
         cluster.settled("t", 0);
     }
     send(producer, &["e"]);
@@ -262,7 +262,7 @@ fn committed_reads_leave_out_aborted_records_and_wait_for_open_transactions() {
     let mut stream = Stream::open(port, query, &[EVENTS]);
     let (_, second) = (stream.news(), stream.news());
     let mut stream = Stream::resume(port, query, &second.id);
-    cluster.end(("p", 5), producer, true).expect("it ends");
+    cluster.end("p", 5, producer, true).expect("it ends");
     assert_eq!([stream.news(), stream.news()].map(|it| value_of(&it.data)), ["e", "f"]);
 }
 
@@ -282,13 +282,13 @@ fn events_resume_after_any_of_them_and_across_a_restart() {
     (0..3).for_each(|_| take_one(port));
     let broker = broker.stop().1.start();
     let (port, mut client) = (rest::port_of(&broker), broker.connect());
-    assert_eq!(create_partitions(&mut client, "t", (3, false)), 0);
+    assert_eq!(create_partitions(&mut client, "t", 3, false), 0);
     client.accepted("t", 2, timed(&[2500, 9000]));
     (0..2).for_each(|_| take_one(port));
     seen.sort();
     assert_eq!(seen, ["5000", "6000", "7000", "8000", "9000"]);
     assert_eq!(Stream::resume(port, "", &id).news().name, "end");
-    assert_refused(&resumed(port, "partition=1", &id), (400, 40002), "other partitions");
+    assert_refused(&resumed(port, "partition=1", &id), 400, 40002, "other partitions");
     assert_eq!(resumed(port, "", &id[..id.len() - 4]).status, 400);
 }
 
@@ -315,14 +315,14 @@ fn deleted_records_and_a_replaced_topic_are_told() {
     let mut stream = Stream::open(port, "", &[EVENTS]);
     let (first, second) = (stream.news(), stream.news());
     assert_eq!(delete_records(&mut client, "t", 2), (0, 2));
-    assert_refused(&resumed(port, "", &first.id), (410, 41001), "were deleted");
+    assert_refused(&resumed(port, "", &first.id), 410, 41001, "were deleted");
     assert_eq!(Stream::resume(port, "", &second.id).news().data["value"], "c");
     let follower = Stream::open(port, "from=latest&follow=true", &[]);
     client.delete("t");
     follower.assert_fails(40401);
     client.create("t", 1, &[]);
     client.accepted("t", 0, of(&["x", "y", "z"]));
-    assert_refused(&resumed(port, "", &second.id), (410, 41001), "created again");
+    assert_refused(&resumed(port, "", &second.id), 410, 41001, "created again");
 }
 
 #[test]
@@ -330,7 +330,7 @@ fn a_follower_gets_new_partitions_and_is_told_of_a_stop() {
     let (broker, port, mut client) = started(launch(), 1);
     let mut follower = Stream::open(port, "from=latest&follow=true", &[]);
     let mut events = Stream::open(port, "partition=0&follow=true", &[EVENTS]);
-    assert_eq!(create_partitions(&mut client, "t", (2, false)), 0);
+    assert_eq!(create_partitions(&mut client, "t", 2, false), 0);
     client.accepted("t", 1, of(&["new"]));
     client.accepted("t", 0, of(&["old"]));
     let mut both = [follower.json(), follower.json()].map(|it| value_of(&it));
@@ -350,7 +350,7 @@ fn followers_have_a_limit_and_one_that_has_gone_frees_its_place() {
     client.accepted("t", 0, of(&["a"]));
     let follower = Stream::open(port, "follow=true", &[]);
     let path = "/topics/t/records?follow=true&limit=1";
-    assert_refused(&get(port, path), (503, 50302), "uringlog.rest.followers.max");
+    assert_refused(&get(port, path), 503, 50302, "uringlog.rest.followers.max");
     // Any other status would end a browser's retries.
     let events = rest::call(port, "GET", path, &[EVENTS], b"");
     assert_eq!(events.status, 200);
@@ -402,7 +402,7 @@ fn a_reader_over_its_quota_still_gets_every_record() {
     for seed in 0..11 {
         client.accepted("t", 0, batch::large(seed, 100_000));
     }
-    assert_eq!(quotas::alter(&mut client, None, ("consumer_byte_rate", Some(105_000.0))), 0);
+    assert_eq!(quotas::alter(&mut client, None, "consumer_byte_rate", Some(105_000.0)), 0);
     assert_eq!(get(port, "/topics/t/records?format=binary").body.len(), 1_100_000);
 }
 
@@ -437,16 +437,16 @@ fn redpandas_read_gives_an_array_or_its_error_codes() {
         json!([{"topic": "t", "key": null, "value": "MS41MA==", "partition": 0, "offset": 1}]);
     assert_eq!(one_batch.json(), expected);
     assert_eq!(stateless(port, JSON, &from(3)).text(), "[]");
-    assert_refused(&stateless(port, JSON, &from(0)), (408, 40801), "offset 0 is not JSON");
+    assert_refused(&stateless(port, JSON, &from(0)), 408, 40801, "offset 0 is not JSON");
     for offset in [4, -1] {
-        assert_refused(&stateless(port, JSON, &from(offset)), (400, 40002), "out of range");
+        assert_refused(&stateless(port, JSON, &from(offset)), 400, 40002, "out of range");
     }
-    assert_refused(&stateless(port, "*/*", &from(1)), (406, 40601), JSON);
-    assert_refused(&stateless(port, JSON, "0/records?offset=0"), (400, 40002), "timeout");
+    assert_refused(&stateless(port, "*/*", &from(1)), 406, 40601, JSON);
+    assert_refused(&stateless(port, JSON, "0/records?offset=0"), 400, 40002, "timeout");
     let path = "1/records?offset=0&timeout=1&max_bytes=1";
-    assert_refused(&stateless(port, JSON, path), (404, 40402), "no partition 1");
+    assert_refused(&stateless(port, JSON, path), 404, 40402, "no partition 1");
     let path = "/topics/none/partitions/0/records?offset=0&timeout=1&max_bytes=1";
-    assert_refused(&rest::call(port, "GET", path, &[("Accept", JSON)], b""), (404, 40402), "none");
+    assert_refused(&rest::call(port, "GET", path, &[("Accept", JSON)], b""), 404, 40402, "none");
     let mut poll = Http::open(port);
     let path = "/topics/t/partitions/0/records?offset=3&timeout=60000&max_bytes=100";
     poll.request("GET", path, &[("Accept", JSON)], b"");

@@ -7,6 +7,8 @@ mod transactions;
 
 pub use transactions::TransactionRequest;
 
+use std::fmt::Display;
+
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::{
     ApiVersionsRequest, ApiVersionsResponse, ConsumerGroupDescribeRequest,
@@ -27,7 +29,7 @@ use super::frame::{HEADER_BYTES_MIN, RequestHeader};
 use super::guard;
 use super::offsets;
 use super::versions::{self, ADVERTISED, ApiRange, api};
-use super::write::Writer;
+use super::write::{Message, Writer};
 use crate::units::ByteCount;
 
 /// Authorized operations of a client that didn't ask for them, and all that versions without the
@@ -96,7 +98,7 @@ pub fn decode(header: &RequestHeader, body: BytesMut) -> Result<Request, WireErr
     decode_counted(header, body).map(|(request, _)| request)
 }
 
-/// The same, with the number of array elements.
+/// Decodes a request's body, and also returns the number of its array elements.
 ///
 /// # Errors
 /// As [`decode`].
@@ -168,10 +170,17 @@ pub(super) fn decode_body<M: Decodable>(
     version: i16,
     body: &mut Bytes,
 ) -> Result<M, WireError> {
-    M::decode(body, codec_version(key, version)).map_err(|why| {
-        let text = why.to_string();
-        WireError::Malformed { api_key: key, version, text }
-    })
+    // `map_err` and its closure would be compiled for each type of message.
+    match M::decode(body, codec_version(key, version)) {
+        Ok(message) => Ok(message),
+        Err(why) => Err(malformed(key, version, why)),
+    }
+}
+
+/// Converts an error of the codec.
+#[cold]
+pub(crate) fn malformed(api_key: i16, version: i16, why: impl Display) -> WireError {
+    WireError::Malformed { api_key, version, text: why.to_string() }
 }
 
 /// The version as `kafka-protocol` knows it. ListOffsets 11 is laid out as 10 is; it only allows
@@ -204,19 +213,20 @@ pub trait Answer: Encodable + Decodable {
 /// [`WireError::Unsupported`]; [`WireError::Malformed`] when a field has no place in this version,
 /// null where there may be none for example; [`WireError::AnswerTooLarge`].
 pub fn encode<A: Answer>(header: &RequestHeader, mut answer: A) -> Result<Bytes, WireError> {
-    let range = versions::check(A::API, header.version)?;
     answer.fit(header.version);
-    encode_fitted(range, header.version, (header.correlation_id, &answer))
+    encode_fitted(A::API, header.version, header.correlation_id, &answer)
 }
 
-fn encode_fitted<A: Answer>(
-    range: &ApiRange,
+fn encode_fitted(
+    api_key: i16,
     version: i16,
-    (correlation_id, answer): (i32, &A),
+    correlation_id: i32,
+    answer: &dyn Message,
 ) -> Result<Bytes, WireError> {
-    let codec = codec_version(A::API, version);
-    let error = |text| WireError::Malformed { api_key: A::API, version, text };
-    let size = answer.compute_size(codec).map_err(|why| error(why.to_string()))?;
+    let range = versions::check(api_key, version)?;
+    let codec = codec_version(api_key, version);
+    let error = |text| WireError::Malformed { api_key, version, text };
+    let size = answer.encoded_bytes(codec).map_err(error)?;
     let has_tags = range.answer_header_has_tags(version);
     let mut writer = Writer::answer(correlation_id, has_tags, HEADER_BYTES_MIN + 1 + size);
     writer.message(answer, codec).map_err(error)?;
@@ -228,8 +238,12 @@ fn encode_fitted<A: Answer>(
 /// # Errors
 /// [`WireError`]: unsupported version, a length that doesn't fit, or what the codec refuses.
 pub fn decode_answer<A: Answer>(version: i16, body: BytesMut) -> Result<A, WireError> {
-    guard::check_answer(A::API, version, &body)?;
-    decode_body(A::API, version, &mut body.freeze())
+    decode_body(A::API, version, &mut checked_answer(A::API, version, body)?)
+}
+
+fn checked_answer(api_key: i16, version: i16, body: BytesMut) -> Result<Bytes, WireError> {
+    guard::check_answer(api_key, version, &body)?;
+    Ok(body.freeze())
 }
 
 /// The answer to ApiVersions: everything that is advertised. Features are the broker's to add.
@@ -255,7 +269,7 @@ pub fn api_versions_unsupported(correlation_id: i32) -> Result<Bytes, WireError>
     let answer = ApiVersionsResponse::default()
         .with_error_code(ErrorCode::UnsupportedVersion.to_wire())
         .with_api_keys(vec![api_version(range)]);
-    encode_fitted(range, 0, (correlation_id, &answer))
+    encode_fitted(range.key, 0, correlation_id, &answer)
 }
 
 /// Whether a client may call itself, or its version, so (`ApiVersionsRequest.isValid`): letters,
@@ -394,12 +408,30 @@ impl Ask for DescribeConfigsRequest {
 /// [`WireError::Unsupported`]; [`WireError::Malformed`] when a field has no place in this version;
 /// [`WireError::AnswerTooLarge`].
 pub fn encode_request<Q: Ask>(header: &RequestHeader, request: &Q) -> Result<Bytes, WireError> {
-    let range = versions::check(Q::Answer::API, header.version)?;
+    encode_any_request(header, Q::Answer::API, request)
+}
+
+/// The part of [`encode_request`] that does not depend on the request's type.
+fn encode_any_request(
+    header: &RequestHeader,
+    api_key: i16,
+    request: &dyn Message,
+) -> Result<Bytes, WireError> {
+    let range = versions::check(api_key, header.version)?;
     assert_eq!(header.api_key, range.key, "the header is the request's own");
-    let codec = codec_version(range.key, header.version);
+    request_frame(header, range, codec_version(api_key, header.version), request)
+}
+
+/// Encodes a request as a whole frame, with the body in the version `codec`.
+pub(crate) fn request_frame(
+    header: &RequestHeader,
+    range: &ApiRange,
+    codec: i16,
+    request: &dyn Message,
+) -> Result<Bytes, WireError> {
     let (api_key, version) = (header.api_key, header.version);
     let error = |text| WireError::Malformed { api_key, version, text };
-    let size = request.compute_size(codec).map_err(|why| error(why.to_string()))?;
+    let size = request.encoded_bytes(codec).map_err(error)?;
     let mut writer = header.start(range, size);
     writer.message(request, codec).map_err(error)?;
     Ok(writer.finish(ByteCount(0))?.freeze())

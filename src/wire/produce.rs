@@ -184,8 +184,8 @@ impl ProduceAnswer<'_> {
         self.encode_in(BytesMut::with_capacity(self.bytes_max()))
     }
 
-    /// The same in a piece of `spare`, which is renewed when it is used up: many small answers
-    /// share one allocation.
+    /// Encodes the frame into a piece of `spare`, which is renewed when it is used up, so that many
+    /// small answers share one allocation.
     ///
     /// # Errors
     /// As [`ProduceAnswer::encode`].

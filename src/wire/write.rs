@@ -1,5 +1,7 @@
 //! Writing the protocol's primitive types; the counterpart of [`super::read`].
 
+use std::fmt::Display;
+
 use bytes::{BufMut, BytesMut};
 use kafka_protocol::protocol::Encodable;
 
@@ -14,6 +16,30 @@ pub const SIZE_BYTES: usize = size_of::<i32>();
 /// Its length is an `i16`.
 const CLASSIC_TEXT_BYTES_MAX: usize = 0x7fff;
 
+/// An object-safe [`Encodable`], so that the code around the codec is compiled once and not for
+/// each type of message. Errors are the codec's text.
+pub(crate) trait Message {
+    fn encoded_bytes(&self, version: i16) -> Result<usize, String>;
+
+    fn write_to(&self, bytes: &mut BytesMut, version: i16) -> Result<(), String>;
+}
+
+impl<M: Encodable> Message for M {
+    fn encoded_bytes(&self, version: i16) -> Result<usize, String> {
+        self.compute_size(version).map_err(text_of)
+    }
+
+    fn write_to(&self, bytes: &mut BytesMut, version: i16) -> Result<(), String> {
+        self.encode(bytes, version).map_err(text_of)
+    }
+}
+
+/// A closure in place of this function would be compiled for each type of message.
+#[cold]
+fn text_of(error: impl Display) -> String {
+    error.to_string()
+}
+
 /// A message being written, in a classic or a flexible version.
 #[derive(Debug)]
 pub struct Writer {
@@ -27,7 +53,7 @@ impl Writer {
         Writer::answer_in(BytesMut::with_capacity(capacity), correlation_id, flexible)
     }
 
-    /// The same in an empty buffer of the caller's.
+    /// Starts a frame as [`Writer::answer`] does, in an empty buffer that the caller provides.
     pub fn answer_in(mut bytes: BytesMut, correlation_id: i32, flexible: bool) -> Writer {
         bytes.put_i32(0);
         bytes.put_i32(correlation_id);
@@ -46,13 +72,9 @@ impl Writer {
         Writer { flexible, ..self }
     }
 
-    /// A message of `kafka-protocol`'s; the error is the codec's text.
-    pub(crate) fn message<M: Encodable>(
-        &mut self,
-        message: &M,
-        version: i16,
-    ) -> Result<(), String> {
-        message.encode(&mut self.bytes, version).map_err(|error| error.to_string())
+    /// Writes a message of `kafka-protocol`; the error is the codec's text.
+    pub(crate) fn message(&mut self, message: &dyn Message, version: i16) -> Result<(), String> {
+        message.write_to(&mut self.bytes, version)
     }
 
     /// Bytes written so far.

@@ -26,9 +26,9 @@ pub struct WantedIsr {
     pub topic: TopicId,
     /// The partition.
     pub partition: PartitionId,
-    /// Of the leadership that asks.
+    /// The epoch of the leadership that asks.
     pub leader_epoch: LeaderEpoch,
-    /// Of the state that is to be changed.
+    /// The partition epoch of the state that is to be changed.
     pub partition_epoch: i32,
     /// The members with their broker epochs, the leader among them.
     pub isr: Vec<(BrokerId, i64)>,
@@ -88,9 +88,9 @@ impl Call for AlterPartition<'_> {
     fn decode(body: &mut Body, _: i16) -> Result<Altered, WireError> {
         let error = body.throttle_and_error()?;
         let mut outcomes = Vec::new();
-        body.list(("topics", LIST_ELEMENTS_MAX), |body| {
+        body.list("topics", LIST_ELEMENTS_MAX, |body| {
             let topic = body.topic_id("topic id")?;
-            body.list(("partitions", LIST_ELEMENTS_MAX), |body| {
+            body.list("partitions", LIST_ELEMENTS_MAX, |body| {
                 outcomes.push(((topic, body.partition_id()?), outcome(body)?));
                 check_limit("partitions", outcomes.len(), LIST_ELEMENTS_MAX)
             })
@@ -112,7 +112,7 @@ impl Call for AlterPartition<'_> {
 
 fn outcome(body: &mut Body) -> Result<Result<AlteredIsr, ErrorCode>, WireError> {
     let (error, leader, mut isr) = (body.error_code()?, body.current_leader()?, Vec::new());
-    body.each(("ISR", NAMES_MAX), |body| body.i32("replica").map(|it| isr.push(BrokerId(it))))?;
+    body.each("ISR", NAMES_MAX, |body| body.i32("replica").map(|it| isr.push(BrokerId(it))))?;
     body.i8("recovery state")?;
     let partition_epoch = body.i32("partition epoch")?;
     let state = AlteredIsr { leader: leader.id, leader_epoch: leader.epoch, partition_epoch, isr };

@@ -83,7 +83,7 @@ impl Call for AlterConfigs<'_> {
     fn decode(body: &mut Body, _: i16) -> Result<Self::Answer, WireError> {
         enclosed(body, |inner| {
             inner.i32("throttle time")?;
-            inner.list(("resources", REQUEST_ELEMENTS_MAX), |body| {
+            inner.list("resources", REQUEST_ELEMENTS_MAX, |body| {
                 let error = body.error_code()?;
                 let message = body.nullable_text("error message")?.unwrap_or_default();
                 let resource = (body.i8("resource type")?, body.text("resource name")?);

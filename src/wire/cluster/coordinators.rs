@@ -27,7 +27,7 @@ impl Call for FindCoordinator {
 
     fn decode(body: &mut Body, _: i16) -> Result<ErrorCode, WireError> {
         body.i32("throttle time")?;
-        let errors = body.list(("coordinators", 1), |body| {
+        let errors = body.list("coordinators", 1, |body| {
             body.text("key")?;
             body.i32("node id")?;
             body.text("host")?;

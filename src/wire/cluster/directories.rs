@@ -67,11 +67,11 @@ impl Call for AssignReplicasToDirs<'_> {
     fn decode(body: &mut Body, _: i16) -> Result<Assigned, WireError> {
         let error = body.throttle_and_error()?;
         let mut outcomes = Vec::new();
-        body.list(("directories", LIST_ELEMENTS_MAX), |body| {
+        body.list("directories", LIST_ELEMENTS_MAX, |body| {
             let directory = DirectoryId(body.topic_id("directory id")?.0);
-            body.list(("topics", LIST_ELEMENTS_MAX), |body| {
+            body.list("topics", LIST_ELEMENTS_MAX, |body| {
                 let topic = body.topic_id("topic id")?;
-                body.list(("partitions", LIST_ELEMENTS_MAX), |body| {
+                body.list("partitions", LIST_ELEMENTS_MAX, |body| {
                     let partition = body.partition_id()?;
                     outcomes.push((Assignment { directory, topic, partition }, body.error_code()?));
                     check_limit("partitions", outcomes.len(), LIST_ELEMENTS_MAX)

@@ -47,7 +47,7 @@ impl Call for DescribeControllers {
         body.i8("endpoint type")?;
         let cluster_id = body.name("cluster id")?;
         body.i32("controller id")?;
-        let controllers = body.list(("controllers", NAMES_MAX), |body| {
+        let controllers = body.list("controllers", NAMES_MAX, |body| {
             let node = body.node_endpoint()?;
             body.skip(usize::from(version >= FENCED_FROM), "is fenced")?;
             Ok(node)
@@ -77,9 +77,9 @@ impl Call for DescribeVoters {
 
     fn decode(body: &mut Body, _: i16) -> Result<Vec<BrokerId>, WireError> {
         body.error_code()?;
-        let topics = body.list(("topics", 1), |body| {
+        let topics = body.list("topics", 1, |body| {
             body.text("topic name")?;
-            body.list(("partitions", 1), voters)
+            body.list("partitions", 1, voters)
         })?;
         body.skip_tags("tagged fields")?;
         Ok(topics.concat().concat())
@@ -118,7 +118,7 @@ fn voters(body: &mut Body) -> Result<Vec<BrokerId>, WireError> {
     body.error_code()?;
     body.current_leader()?;
     body.i64("high watermark")?;
-    let voters = body.list(("voters", NAMES_MAX), replica)?;
-    body.list(("observers", NAMES_MAX), replica)?;
+    let voters = body.list("voters", NAMES_MAX, replica)?;
+    body.list("observers", NAMES_MAX, replica)?;
     Ok(voters)
 }

@@ -221,9 +221,9 @@ impl Call for ReplicaFetch<'_> {
     fn decode(body: &mut Body, _: i16) -> Result<ReplicaFetched, WireError> {
         let (error, session_id) = (body.throttle_and_error()?, body.i32("session id")?);
         let (mut partitions, mut nodes) = (Vec::new(), Vec::new());
-        body.each(("topics", LIST_ELEMENTS_MAX), |body| {
+        body.each("topics", LIST_ELEMENTS_MAX, |body| {
             let topic = body.topic_id("topic id")?;
-            body.each(("partitions", LIST_ELEMENTS_MAX), |body| {
+            body.each("partitions", LIST_ELEMENTS_MAX, |body| {
                 partitions.push(FetchedPartition::decode(body, topic)?);
                 check_limit("partitions", partitions.len(), LIST_ELEMENTS_MAX)
             })?;
@@ -231,7 +231,7 @@ impl Call for ReplicaFetch<'_> {
         })?;
         body.each_tag(|number, field| {
             if number == 0 {
-                nodes = field.list(("node endpoints", NAMES_MAX), Body::node_endpoint)?;
+                nodes = field.list("node endpoints", NAMES_MAX, Body::node_endpoint)?;
             }
             Ok(())
         })?;
@@ -246,7 +246,7 @@ impl FetchedPartition {
         body.i64("last stable offset")?;
         let log_start = body.offset("log start offset")?;
         let skip = |body: &mut Body| body.skip(2 * size_of::<i64>(), "aborted transaction");
-        body.list(("aborted transactions", LIST_ELEMENTS_MAX), skip)?;
+        body.list("aborted transactions", LIST_ELEMENTS_MAX, skip)?;
         body.i32("preferred read replica")?;
         let records = body.records("records")?;
         let (mut diverging, mut leader, mut snapshot) = (None, None, None);

@@ -177,7 +177,7 @@ impl Call for CreateTopics<'_> {
 
     fn decode(body: &mut Body, _: i16) -> Result<Vec<CreatedTopic>, WireError> {
         body.i32("throttle time")?;
-        let topics = body.list(("topics", REQUEST_ELEMENTS_MAX), CreatedTopic::decode)?;
+        let topics = body.list("topics", REQUEST_ELEMENTS_MAX, CreatedTopic::decode)?;
         body.skip_tags("tagged fields")?;
         Ok(topics)
     }
@@ -194,7 +194,7 @@ impl CreatedTopic {
         let error = body.error_code()?;
         let message = body.nullable_text("error message")?.unwrap_or_default();
         body.skip(size_of::<i32>() + size_of::<i16>(), "partitions and replication factor")?;
-        body.list(("configs", REQUEST_ELEMENTS_MAX), |body| {
+        body.list("configs", REQUEST_ELEMENTS_MAX, |body| {
             body.text("config name")?;
             body.nullable_text("config value")?;
             body.skip(3, "config flags")

@@ -64,9 +64,9 @@ impl Call for ReplicaListOffsets<'_> {
 
     fn decode(body: &mut Body, _: i16) -> Result<ListedOffset, WireError> {
         body.i32("throttle time")?;
-        let topics = body.list(("topics", 1), |body| {
+        let topics = body.list("topics", 1, |body| {
             body.text("topic name")?;
-            body.list(("partitions", 1), decode_partition)
+            body.list("partitions", 1, decode_partition)
         })?;
         body.skip_tags("tagged fields")?;
         Ok(topics.into_iter().flatten().next().unwrap_or(Err(ErrorCode::UnknownServerError)))

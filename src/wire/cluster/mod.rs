@@ -57,9 +57,9 @@ const TAGS_MAX: u64 = 4 * LIST_ELEMENTS_MAX;
 pub type Body = Reader<BytesMut>;
 
 /// A request with its answer.
-pub trait Call {
+pub trait Call: Sync {
     /// What comes back.
-    type Answer;
+    type Answer: Send;
 
     /// The API, with the versions that are sent.
     const API: ApiRange;
@@ -147,7 +147,8 @@ impl Body {
     /// Calls `read` for each struct of an array, which may be null.
     fn each(
         &mut self,
-        (what, limit): (&'static str, u64),
+        what: &'static str,
+        limit: u64,
         mut read: impl FnMut(&mut Body) -> Result<(), WireError>,
     ) -> Result<(), WireError> {
         let count = self.array_length(1, what)?.unwrap_or(0);
@@ -158,11 +159,12 @@ impl Body {
     /// The structs of an array, without their tagged fields.
     fn list<T>(
         &mut self,
-        (what, limit): (&'static str, u64),
+        what: &'static str,
+        limit: u64,
         mut read: impl FnMut(&mut Body) -> Result<T, WireError>,
     ) -> Result<Vec<T>, WireError> {
         let mut list = Vec::new();
-        self.each((what, limit), |body| {
+        self.each(what, limit, |body| {
             list.push(read(body)?);
             body.skip_tags(what)
         })?;

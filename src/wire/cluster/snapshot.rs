@@ -78,9 +78,9 @@ impl Call for FetchSnapshot<'_> {
 
     fn decode(body: &mut Body, _: i16) -> Result<SnapshotPiece, WireError> {
         let error = body.throttle_and_error()?;
-        let mut topics = body.list(("topics", 1), |body| {
+        let mut topics = body.list("topics", 1, |body| {
             body.text("topic name")?;
-            body.list(("partitions", 1), SnapshotPiece::decode)
+            body.list("partitions", 1, SnapshotPiece::decode)
         })?;
         body.skip_tags("tagged fields")?;
         let piece = topics.pop().and_then(|mut it| it.pop()).filter(|_| error.is_none());

@@ -4,13 +4,12 @@
 //! Both carry many transactions, and are answered with an error code for each partition of each.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::{Body, Call, api, check_limit};
-use crate::coordinator::transactions::{
-    Producer, TopicPartition, TransactionVersion, TransactionalId,
-};
+use crate::format::names::TopicPartition;
 use crate::log::producers::Marker;
-use crate::units::{PartitionId, ProducerId};
+use crate::units::{PartitionId, ProducerEpoch, ProducerId};
 use crate::wire::StrBytes;
 use crate::wire::error::{ErrorCode, WireError};
 use crate::wire::guard::REQUEST_ELEMENTS_MAX;
@@ -21,13 +20,16 @@ use crate::wire::write::Writer;
 /// First version of WriteTxnMarkers that says whether a marker has to raise the epoch.
 const TRANSACTION_VERSION_FROM: i16 = 2;
 
+/// The level of `transaction.version` at which every marker raises the epoch (KIP-890).
+const EPOCH_RAISING_LEVEL: i8 = 2;
+
 /// An answer repeats the ids and topic names of its request.
 const ANSWER_BYTES_MAX: i32 = 16 << 20;
 
 /// One transaction's part of a request.
-pub trait TxnEntry {
+pub trait TxnEntry: Sync {
     /// What the answer knows it by. A request has each key once.
-    type Key: Ord;
+    type Key: Ord + Send;
 
     /// The API, with the versions that are sent.
     const API: ApiRange;
@@ -71,9 +73,11 @@ pub struct MarkerEntry {
 #[derive(Clone, Debug)]
 pub struct AdditionEntry {
     /// The transactional id.
-    pub id: TransactionalId,
-    /// Who produces.
-    pub producer: Producer,
+    pub id: Arc<str>,
+    /// The producer's id.
+    pub producer_id: ProducerId,
+    /// The producer's epoch.
+    pub producer_epoch: ProducerEpoch,
     /// Whether they are only looked up, because the client has added them itself.
     pub verify_only: bool,
     /// Which ones.
@@ -96,7 +100,7 @@ impl<E: TxnEntry> Call for TxnRequest<'_, E> {
     fn decode(body: &mut Body, _: i16) -> Result<Self::Answer, WireError> {
         let error = if E::HAS_COMMON_ERROR { body.throttle_and_error()? } else { ErrorCode::None };
         let (mut transactions, mut count) = (BTreeMap::new(), 0);
-        body.list(("transactions", REQUEST_ELEMENTS_MAX), |body| {
+        body.list("transactions", REQUEST_ELEMENTS_MAX, |body| {
             let errors = transactions.entry(E::decode_key(body)?).or_default();
             decode_topics(body, errors, &mut count)
         })?;
@@ -126,8 +130,7 @@ impl TxnEntry for MarkerEntry {
         encode_topics(writer, &self.partitions);
         writer.i32(coordinator_epoch);
         if TRANSACTION_VERSION_FROM <= version {
-            let its = if raises_epoch { TransactionVersion::Two } else { TransactionVersion::Zero };
-            writer.i8(i8::try_from(its.level()).expect("the levels are small"));
+            writer.i8(if raises_epoch { EPOCH_RAISING_LEVEL } else { 0 });
         }
     }
 
@@ -137,11 +140,11 @@ impl TxnEntry for MarkerEntry {
 }
 
 impl TxnEntry for AdditionEntry {
-    type Key = TransactionalId;
+    type Key = Arc<str>;
     const API: ApiRange = api(ADD_PARTITIONS_TO_TXN, "AddPartitionsToTxn", 4, 5);
     const HAS_COMMON_ERROR: bool = true;
 
-    fn key(&self) -> TransactionalId {
+    fn key(&self) -> Arc<str> {
         self.id.clone()
     }
 
@@ -151,13 +154,13 @@ impl TxnEntry for AdditionEntry {
 
     fn encode(&self, writer: &mut Writer, _: i16) {
         writer.text(Some(&self.id));
-        writer.i64(self.producer.id.0);
-        writer.i16(self.producer.epoch.0);
+        writer.i64(self.producer_id.0);
+        writer.i16(self.producer_epoch.0);
         writer.flag(self.verify_only);
         encode_topics(writer, &self.partitions);
     }
 
-    fn decode_key(body: &mut Body) -> Result<TransactionalId, WireError> {
+    fn decode_key(body: &mut Body) -> Result<Arc<str>, WireError> {
         Ok(body.text("transactional id")?.as_str().into())
     }
 }
@@ -177,9 +180,9 @@ fn decode_topics(
     errors: &mut PartitionErrors,
     count: &mut usize,
 ) -> Result<(), WireError> {
-    let topics = body.list(("topics", REQUEST_ELEMENTS_MAX), |body| {
+    let topics = body.list("topics", REQUEST_ELEMENTS_MAX, |body| {
         let topic = body.text("topic name")?;
-        let partitions = body.list(("partitions", REQUEST_ELEMENTS_MAX), |body| {
+        let partitions = body.list("partitions", REQUEST_ELEMENTS_MAX, |body| {
             errors.insert((topic.clone(), body.partition_id()?), body.error_code()?);
             *count += 1;
             check_limit("partitions", *count, REQUEST_ELEMENTS_MAX)

@@ -109,9 +109,9 @@ pub enum NotAdmitted {
          cluster id or the controllers' addresses"
     )]
     OtherClusterWanted {
-        /// In the settings.
+        /// The cluster id in the settings.
         wanted: String,
-        /// Of the controllers.
+        /// The controllers' cluster id.
         found: String,
     },
     /// The directory names another cluster.
@@ -120,9 +120,9 @@ pub enum NotAdmitted {
          correct the controllers' addresses, or keep the directory and use an empty one"
     )]
     OtherCluster {
-        /// In the directory.
+        /// The cluster id in the data directory.
         own: String,
-        /// Of the controllers.
+        /// The controllers' cluster id.
         found: String,
     },
     /// A controller has the id.
@@ -197,7 +197,7 @@ pub enum NotAdmitted {
          to let every client of this node do everything"
     )]
     Acls,
-    /// The same in a cluster that has no ACLs.
+    /// The cluster has no ACLs, but its authorizer refuses clients that this node would serve.
     #[error(
         "the cluster has an authorizer that refuses clients without rights, and this node has \
          none; set authorizer.class.name as on the other brokers, or \

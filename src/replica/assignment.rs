@@ -12,7 +12,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::units::{PartitionId, TopicId};
+use crate::units::{BrokerId, PartitionId, TopicId};
 
 /// The controller refuses a request with more partitions.
 pub const PARTITIONS_PER_REQUEST_MAX: usize = 2250;
@@ -27,7 +27,22 @@ const BACKOFF_MS_MAX: u64 = 2000;
 /// A partition that has a replica on this broker.
 pub type ReplicaId = (TopicId, PartitionId);
 
-/// What the image and the shards say about one.
+/// The part of a partition's registration that decides elections.
+#[derive(Clone, Copy, Debug)]
+pub struct Election<'a> {
+    /// The partition epoch, which rises with each change of the partition.
+    pub partition_epoch: i32,
+    /// The present leader.
+    pub leader: Option<BrokerId>,
+    /// The in-sync replicas, from which the controller elects first.
+    pub isr: &'a [BrokerId],
+    /// The eligible leader replicas, which count if the ISR is empty.
+    pub elr: &'a [BrokerId],
+    /// The last known ELR, which counts if the ISR and the ELR are empty.
+    pub last_known_elr: &'a [BrokerId],
+}
+
+/// One replica of this broker, as the image and its shard describe it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Replica {
     /// Which one.
@@ -82,7 +97,47 @@ pub enum Directory {
     Own,
 }
 
+impl Health {
+    /// A replica that fails again while it refills counts as failed.
+    pub fn of(is_failed: bool, is_refilling: bool) -> Health {
+        match (is_failed, is_refilling) {
+            (true, _) => Health::Failed,
+            (false, true) => Health::Refilling,
+            (false, false) => Health::Sound,
+        }
+    }
+}
+
 impl Replica {
+    /// Describes the replica on `broker`. A broker is active unless it is fenced or shutting down.
+    pub fn new(
+        id: ReplicaId,
+        election: Election<'_>,
+        broker: BrokerId,
+        is_active: bool,
+        directory: Option<Directory>,
+        health: Health,
+    ) -> Replica {
+        let Election { partition_epoch, leader, isr, elr, last_known_elr } = election;
+        let leader = match leader {
+            Some(leader) if leader == broker => Leader::This,
+            Some(_) => Leader::Other,
+            None => Leader::None,
+        };
+        let candidates = [isr, elr, last_known_elr].into_iter().find(|it| !it.is_empty());
+        Replica {
+            id,
+            partition_epoch,
+            leader,
+            directory,
+            is_in_isr: isr.contains(&broker),
+            is_in_elr: elr.contains(&broker),
+            has_other_in_isr: isr.iter().any(|it| *it != broker),
+            is_next_leader: is_active && candidates.is_some_and(|it| it.contains(&broker)),
+            health,
+        }
+    }
+
     /// The assignment to ask for, if any.
     pub fn wanted(&self) -> Option<Directory> {
         let (wanted, is_needed_again) = match (self.health, self.leader) {

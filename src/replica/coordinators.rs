@@ -14,9 +14,9 @@ pub struct LeadershipId {
     pub epoch: LeaderEpoch,
 }
 
-/// What this broker is for the partition now.
+/// This broker's present role for the partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Standing {
+pub enum PartitionRole {
     /// Its log leads.
     Leader(LeadershipId),
     /// It has a replica that doesn't lead: it follows, has failed, or is still being opened.
@@ -40,14 +40,16 @@ pub enum Decision {
 
 /// Decides by the present state alone, so it may be asked after any change. `current` is the
 /// leadership whose coordinator is loaded or being loaded.
-pub fn decide(current: Option<LeadershipId>, standing: Standing) -> Decision {
-    match (current, standing) {
+pub fn decide(current: Option<LeadershipId>, role: PartitionRole) -> Decision {
+    match (current, role) {
         // A change of the ISR or of the replicas is no election (KAFKA-15468).
-        (Some(current), Standing::Leader(now)) if current == now => Decision::Keep,
-        (_, Standing::Leader(now)) => Decision::Load(now),
+        (Some(current), PartitionRole::Leader(now)) if current == now => Decision::Keep,
+        (_, PartitionRole::Leader(now)) => Decision::Load(now),
         (None, _) => Decision::Keep,
         // No epochs are compared: a deletion (KAFKA-19274), a reassignment (KAFKA-13198) and a
         // failure of the log can each end a leadership without a higher one being seen here.
-        (Some(_), Standing::Follower | Standing::NoReplica | Standing::Deleted) => Decision::Unload,
+        (Some(_), PartitionRole::Follower | PartitionRole::NoReplica | PartitionRole::Deleted) => {
+            Decision::Unload
+        }
     }
 }

@@ -101,7 +101,7 @@ pub enum RegistrationOutcome {
 /// The fields of a heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Heartbeat {
-    /// Of the registration.
+    /// The epoch of the broker's registration.
     pub broker_epoch: i64,
     /// The last metadata record that has been applied; -1 before the first.
     pub metadata_offset: i64,

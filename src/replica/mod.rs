@@ -17,4 +17,6 @@ pub mod lifecycle;
 
 pub mod assignment;
 
+pub mod healing;
+
 pub mod coordinators;

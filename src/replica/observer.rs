@@ -113,12 +113,12 @@ impl Observer {
         match (answer, download) {
             (Answer::Failed, _) => self.search.failed(now_ms),
             (Answer::NotLeader { epoch, leader }, _) => {
-                self.redirect((epoch, leader), now_ms, &mut actions);
+                self.redirect(epoch, leader, now_ms, &mut actions);
             }
             // The request had an epoch that no leader has.
             _ if self.epoch < self.applied.epoch => self.search.failed(now_ms),
             (Answer::Records { records, high_watermark }, None) => {
-                self.take_records((records, high_watermark), now_ms, &mut actions);
+                self.take_records(records, high_watermark, now_ms, &mut actions);
             }
             (Answer::Diverging, None) => self.truncate(now_ms, &mut actions),
             (Answer::Snapshot(id), None) => self.begin_download(id, now_ms, &mut actions),
@@ -148,7 +148,8 @@ impl Observer {
 
     fn redirect(
         &mut self,
-        (epoch, leader): (LeaderEpoch, Option<String>),
+        epoch: LeaderEpoch,
+        leader: Option<String>,
         now_ms: u64,
         actions: &mut Vec<Action>,
     ) {
@@ -179,7 +180,8 @@ impl Observer {
 
     fn take_records(
         &mut self,
-        (mut records, high_watermark): (BytesMut, Option<Offset>),
+        mut records: BytesMut,
+        high_watermark: Option<Offset>,
         now_ms: u64,
         actions: &mut Vec<Action>,
     ) {

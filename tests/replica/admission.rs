@@ -40,7 +40,7 @@ fn sound() -> Case {
     }
 }
 
-fn verdict(change: fn(&mut Case)) -> Result<(), String> {
+fn decision(change: fn(&mut Case)) -> Result<(), String> {
     let mut case = sound();
     change(&mut case);
     case.applicant.check(&case.directory, &case.cluster).map_err(|it| it.to_string())
@@ -48,7 +48,7 @@ fn verdict(change: fn(&mut Case)) -> Result<(), String> {
 
 #[track_caller]
 fn refuses(change: fn(&mut Case), words: &str) {
-    let reason = verdict(change).expect_err(words);
+    let reason = decision(change).expect_err(words);
     assert!(reason.contains(words) && !reason.contains('\n'), "{reason}");
 }
 
@@ -72,17 +72,17 @@ fn each_refusal_has_its_reason() {
 
 #[test]
 fn what_the_leaders_can_heal_is_admitted() {
-    assert_eq!(verdict(|_| {}), Ok(()));
-    assert_eq!(verdict(|it| it.directory.clean_epoch = None), Ok(()));
-    assert_eq!(verdict(|it| it.directory.clean_epoch = Some(-1)), Ok(()));
-    assert_eq!(verdict(|it| it.cluster.brokers.clear()), Ok(()));
+    assert_eq!(decision(|_| {}), Ok(()));
+    assert_eq!(decision(|it| it.directory.clean_epoch = None), Ok(()));
+    assert_eq!(decision(|it| it.directory.clean_epoch = Some(-1)), Ok(()));
+    assert_eq!(decision(|it| it.cluster.brokers.clear()), Ok(()));
     assert_eq!(
-        verdict(|it| (it.cluster.has_acls, it.applicant.handles_acls) = (true, true)),
+        decision(|it| (it.cluster.has_acls, it.applicant.handles_acls) = (true, true)),
         Ok(())
     );
     let new_disk = |it: &mut Case| {
         it.directory =
             DirectoryFacts { identity: None, kind: DirectoryKind::Unused, clean_epoch: None };
     };
-    assert_eq!(verdict(new_disk), Ok(()));
+    assert_eq!(decision(new_disk), Ok(()));
 }

@@ -7,7 +7,7 @@ use uringlog::units::{PartitionId, TopicId};
 
 use crate::random::Random;
 
-fn replica(number: u32, leader: Leader, directory: Option<Directory>) -> Replica {
+pub fn replica(number: u32, leader: Leader, directory: Option<Directory>) -> Replica {
     let id = (TopicId([1; 16]), PartitionId(number));
     Replica {
         id,
@@ -22,7 +22,7 @@ fn replica(number: u32, leader: Leader, directory: Option<Directory>) -> Replica
     }
 }
 
-fn failed(number: u32, leader: Leader, directory: Directory) -> Replica {
+pub fn failed(number: u32, leader: Leader, directory: Directory) -> Replica {
     Replica { health: Health::Failed, ..replica(number, leader, Some(directory)) }
 }
 

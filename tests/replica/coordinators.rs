@@ -1,19 +1,19 @@
 //! When coordinators are loaded and unloaded.
 
-use uringlog::replica::coordinators::{Decision, LeadershipId, Standing, decide};
+use uringlog::replica::coordinators::{Decision, LeadershipId, PartitionRole, decide};
 use uringlog::units::{LeaderEpoch, TopicId};
 
-fn leader(topic: u8, epoch: i32) -> Standing {
-    Standing::Leader(LeadershipId { topic: TopicId([topic; 16]), epoch: LeaderEpoch(epoch) })
+fn leader(topic: u8, epoch: i32) -> PartitionRole {
+    PartitionRole::Leader(LeadershipId { topic: TopicId([topic; 16]), epoch: LeaderEpoch(epoch) })
 }
 
 /// One letter for each step: Load, Unload, or a dot for Keep.
-fn check(history: &[Standing], expected: &str) {
+fn check(history: &[PartitionRole], expected: &str) {
     let mut current = None;
-    let letters = history.iter().map(|standing| match decide(current, *standing) {
+    let letters = history.iter().map(|role| match decide(current, *role) {
         Decision::Keep => '.',
         Decision::Load(id) => {
-            assert_eq!(Standing::Leader(id), *standing);
+            assert_eq!(PartitionRole::Leader(id), *role);
             current = Some(id);
             'L'
         }
@@ -27,17 +27,17 @@ fn check(history: &[Standing], expected: &str) {
 
 #[test]
 fn a_change_of_the_isr_loads_no_coordinator_again() {
-    check(&[Standing::Follower, leader(1, 4), leader(1, 4), leader(1, 4)], ".L..");
+    check(&[PartitionRole::Follower, leader(1, 4), leader(1, 4), leader(1, 4)], ".L..");
 }
 
 #[test]
 fn each_election_loads_a_coordinator_of_its_own() {
-    check(&[leader(1, 4), leader(1, 6), Standing::Follower, leader(1, 8)], "LLUL");
+    check(&[leader(1, 4), leader(1, 6), PartitionRole::Follower, leader(1, 8)], "LLUL");
 }
 
 #[test]
 fn a_deleted_topic_takes_its_coordinator_along() {
-    check(&[leader(1, 4), Standing::Deleted, Standing::Deleted, leader(2, 0)], "LU.L");
+    check(&[leader(1, 4), PartitionRole::Deleted, PartitionRole::Deleted, leader(2, 0)], "LU.L");
 }
 
 #[test]
@@ -47,10 +47,10 @@ fn a_topic_that_is_created_again_in_one_image_gets_a_new_coordinator() {
 
 #[test]
 fn a_replica_that_is_reassigned_away_takes_its_coordinator_along() {
-    check(&[leader(1, 4), Standing::NoReplica, Standing::NoReplica], "LU.");
+    check(&[leader(1, 4), PartitionRole::NoReplica, PartitionRole::NoReplica], "LU.");
 }
 
 #[test]
 fn a_log_that_leads_again_in_the_same_epoch_gets_its_coordinator_back() {
-    check(&[leader(1, 4), Standing::Follower, leader(1, 4)], "LUL");
+    check(&[leader(1, 4), PartitionRole::Follower, leader(1, 4)], "LUL");
 }

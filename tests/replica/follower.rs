@@ -91,7 +91,7 @@ impl Rig {
     fn list(&mut self, bound: Bound, offset: u64) -> Vec<Task> {
         let Next::Lookup(lookup) = self.next() else { panic!("it looks nothing up") };
         assert_eq!((lookup.bound, lookup.leader_epoch), (bound, FACTS.leader_epoch));
-        self.follower.listed((lookup.id, Ok(Offset(offset))), self.moment.now, &self.logs);
+        self.follower.listed(lookup.id, Ok(Offset(offset)), self.moment.now, &self.logs);
         self.tasks()
     }
 

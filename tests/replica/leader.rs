@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use uringlog::log::epochs::LeaderEpochs;
 use uringlog::replica::follower::{Ends, Key};
 use uringlog::replica::leader::{
-    Change, Committed, Facts, FollowerFetch, IsrMoves, Leadership, LogView, Outcome, Peer,
-    Settings, Verdict,
+    Change, Committed, Facts, FetchDecision, FollowerFetch, IsrMoves, Leadership, LogView, Outcome,
+    Peer, Settings,
 };
 use uringlog::units::{BrokerId, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId};
 
@@ -151,16 +151,16 @@ impl Scene {
         }
     }
 
-    fn send(&mut self, fetch: FollowerFetch) -> Result<Verdict, i16> {
+    fn send(&mut self, fetch: FollowerFetch) -> Result<FetchDecision, i16> {
         let end_of_last_epoch = self.epochs.end_offset_for(fetch.last_epoch, self.ends.next);
         let log = LogView { ends: self.ends, end_of_last_epoch };
-        let verdict = self.leadership.note_fetch(&fetch, &log, self.now);
+        let decision = self.leadership.note_fetch(&fetch, &log, self.now);
         self.advance();
-        verdict
+        decision
     }
 
     fn fetch(&mut self, broker: i32, offset: u64) {
-        assert_eq!(self.send(self.request(broker, offset)), Ok(Verdict::Read));
+        assert_eq!(self.send(self.request(broker, offset)), Ok(FetchDecision::Read));
     }
 
     fn tick_after(&mut self, ms: i64) {

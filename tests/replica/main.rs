@@ -7,6 +7,7 @@ mod admission;
 mod assignment;
 mod coordinators;
 mod follower;
+mod healing;
 #[cfg(feature = "server")]
 mod image;
 mod leader;

@@ -69,7 +69,8 @@ pub(super) fn facts(id: &str, image: &Image) -> ClusterFacts {
 /// Reads the metadata log up to its high watermark, and waits for controllers if it has to.
 pub(super) async fn observe(
     observer: &mut Observer,
-    (applicant, directory): (&Applicant<'_>, &DirectoryFacts),
+    applicant: &Applicant<'_>,
+    directory: &DirectoryFacts,
     ms: u64,
 ) -> Result<Observed, ClusterFault> {
     let (began, mut reasons) = (Instant::now(), Reasons::default());

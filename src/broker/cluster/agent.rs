@@ -1,5 +1,5 @@
-//! What the tasks of the thread `cluster` share with each other and with the thread that starts
-//! and stops the server.
+//! The state that the tasks of the thread `cluster` share with each other and with the thread that
+//! starts and stops the server.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -14,23 +14,24 @@ use crate::format::properties::DirectoryId;
 use crate::replica::lifecycle::{Lifecycle, Timing};
 use crate::wire::cluster::BrokerRegistration;
 
-/// The node towards the controllers.
+/// The shared state of the tasks that talk to the controllers on this node's behalf.
 pub(super) struct Agent {
     pub config: ClusterConfig,
     pub membership: Arc<Membership>,
-    /// Without incarnation and previous epoch, which the lifecycle decides.
+    /// The registration request. The lifecycle decides its incarnation and previous epoch.
     pub registration: BrokerRegistration,
     /// The newest image of the observer.
     pub images: watch::Sender<Option<Published>>,
     /// Wakes the task that sends the lifecycle's requests.
-    pub told: Notify,
-    standing: Mutex<Standing>,
+    pub lifecycle_wakeup: Notify,
+    state: Mutex<MemberState>,
+    /// Wakes the threads in [`Agent::wait`].
     changed: Condvar,
     started: Instant,
 }
 
-/// How far the node has come.
-pub(super) struct Standing {
+/// The node's progress in joining and leaving the cluster.
+pub(super) struct MemberState {
     pub lifecycle: Lifecycle,
     /// Whether every shard has the first image in its mailbox, ahead of any order to stop.
     pub has_image: bool,
@@ -38,7 +39,8 @@ pub(super) struct Standing {
     pub is_shown_active: bool,
     /// Whether clients are let in.
     pub is_serving: bool,
-    /// For heartbeats; `None` while it is unknown, or if the cluster can't cordon.
+    /// The cordoned directories, which heartbeats report; `None` while they are unknown, or if the
+    /// cluster can't cordon.
     pub cordoned: Option<Vec<DirectoryId>>,
     /// The first fault, until the server reports it.
     pub fault: Option<ClusterFault>,
@@ -59,7 +61,7 @@ impl Agent {
             registration_timeout_ms: config.registration_timeout_ms,
             shutdown_timeout_ms: config.controlled_shutdown_ms.unwrap_or(0),
         };
-        let standing = Standing {
+        let state = MemberState {
             lifecycle: Lifecycle::new(timing, clean_epoch, 0),
             has_image: false,
             is_shown_active: false,
@@ -73,38 +75,39 @@ impl Agent {
             membership,
             registration,
             images: watch::Sender::new(None),
-            told: Notify::new(),
-            standing: Mutex::new(standing),
+            lifecycle_wakeup: Notify::new(),
+            state: Mutex::new(state),
             changed: Condvar::new(),
             started: Instant::now(),
         }
     }
 
-    /// The time of the state machines.
+    /// Milliseconds since the agent was created, which is the clock of the state machines.
     pub fn now_ms(&self) -> u64 {
         u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Sleeps until that time.
+    /// Sleeps until [`Agent::now_ms`] reaches `ms`.
     pub async fn sleep_until(&self, ms: u64) {
         tokio::time::sleep(Duration::from_millis(ms.saturating_sub(self.now_ms()))).await;
     }
 
-    /// For a look. Do not hold it across a wait.
-    pub fn standing(&self) -> MutexGuard<'_, Standing> {
-        self.standing.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Locks the state. Unlike [`Agent::update`], this wakes nobody. Do not hold the guard across
+    /// a wait.
+    pub fn state(&self) -> MutexGuard<'_, MemberState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Changes the standing, and wakes whoever waits for that.
-    pub fn update(&self, change: impl FnOnce(&mut Standing)) {
-        change(&mut self.standing());
+    /// Changes the state, and wakes whoever waits for that.
+    pub fn update(&self, change: impl FnOnce(&mut MemberState)) {
+        change(&mut self.state());
         self.changed.notify_all();
-        self.told.notify_one();
+        self.lifecycle_wakeup.notify_one();
     }
 
-    /// Blocks until the standing is as wanted, or for `limit`; says whether it is.
-    pub fn wait(&self, limit: Duration, is_wanted: impl Fn(&Standing) -> bool) -> bool {
-        let waited = self.changed.wait_timeout_while(self.standing(), limit, |it| !is_wanted(it));
+    /// Blocks until the state is as wanted, or for `limit`; says whether it is.
+    pub fn wait(&self, limit: Duration, is_wanted: impl Fn(&MemberState) -> bool) -> bool {
+        let waited = self.changed.wait_timeout_while(self.state(), limit, |it| !is_wanted(it));
         is_wanted(&waited.unwrap_or_else(PoisonError::into_inner).0)
     }
 

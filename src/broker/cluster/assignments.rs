@@ -11,7 +11,9 @@ use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::state::Shared;
 use crate::client::ControllerClient;
 use crate::format::properties::DirectoryId;
-use crate::replica::assignment::{Assignments, Directory, Health, Leader, Replica, ReplicaId};
+use crate::replica::assignment::{
+    Assignments, Directory, Election, Health, Leader, Replica, ReplicaId,
+};
 use crate::units::PartitionId;
 use crate::wire::cluster::{AssignReplicasToDirs, Assignment};
 
@@ -72,7 +74,7 @@ impl<'a> Assigner<'a> {
         for topic in image.topics() {
             replicas.extend(topic.partitions().filter_map(|number| {
                 let health = failed.get(&(topic.id, number)).copied().unwrap_or(Health::Sound);
-                describe(self.shared, image, (topic, number), health)
+                describe(self.shared, image, topic, number, health)
             }));
         }
         let is_missed = |it: &&Replica| it.health != Health::Sound && it.is_next_leader;
@@ -125,11 +127,12 @@ impl<'a> Assigner<'a> {
     }
 }
 
-/// What an image says about this node's replica of a partition, if it has one.
+/// Describes this node's replica of a partition, if the image gives it one.
 pub(super) fn describe(
     shared: &Shared,
     image: &Image,
-    (topic, number): (&Topic, PartitionId),
+    topic: &Topic,
+    number: PartitionId,
     health: Health,
 ) -> Option<Replica> {
     let (node, registration) = (shared.node, topic.registration(number)?);
@@ -137,26 +140,15 @@ pub(super) fn describe(
         DirectoryId::LOST => Some(Directory::Lost),
         other => (other == shared.log_dir_of(&topic.name, number).id()).then_some(Directory::Own),
     };
-    let leader = match registration.leader() {
-        Some(leader) if leader == node => Leader::This,
-        Some(_) => Leader::Other,
-        None => Leader::None,
-    };
-    let (isr, elr) = (registration.isr(), registration.eligible());
-    let ranks = [isr, elr, registration.last_known_eligible()];
-    let is_candidate = ranks.iter().find(|it| !it.is_empty()).is_some_and(|it| it.contains(&node));
-    let is_active = image.broker(node).is_some_and(|it| !it.is_fenced && !it.is_shutting_down);
-    Some(Replica {
-        id: (topic.id, number),
+    let election = Election {
         partition_epoch: registration.partition_epoch,
-        leader,
-        directory,
-        is_in_isr: isr.contains(&node),
-        is_in_elr: elr.contains(&node),
-        has_other_in_isr: isr.iter().any(|it| *it != node),
-        is_next_leader: is_candidate && is_active,
-        health,
-    })
+        leader: registration.leader(),
+        isr: registration.isr(),
+        elr: registration.eligible(),
+        last_known_elr: registration.last_known_eligible(),
+    };
+    let is_active = image.broker(node).is_some_and(|it| !it.is_fenced && !it.is_shutting_down);
+    Some(Replica::new((topic.id, number), election, node, is_active, directory, health))
 }
 
 /// The first partition that is not in `before`, and how many more there are.

@@ -51,7 +51,8 @@ pub async fn alter_configs(
     broker: &BrokerShard,
     requester: &Requester,
     resources: &[AlteredResource],
-    (is_incremental, is_trial): (bool, bool),
+    is_incremental: bool,
+    is_trial: bool,
 ) -> Vec<Result<(), Refusal>> {
     let request = AlterConfigs { resources, is_incremental, is_trial, origin: requester.origin() };
     let outcomes = match call(broker, &request).await.and_then(|it| it.map_err(refused)) {

@@ -1,14 +1,12 @@
 //! A replica that is damaged or can't be written leaves the ISR, and comes back when it can follow
 //! again. If it leads, another member of the ISR takes over.
 //!
-//! [`crate::replica::assignment`] says when it may be cut, and when it is sound again. Each look
-//! decides from the present state alone, so it does not matter what happened between two looks.
+//! [`crate::replica::healing`] decides; this file inspects, cuts and reopens the logs.
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::broker::cluster::assignments;
 use crate::broker::control::{replicas, roles};
@@ -17,32 +15,18 @@ use crate::broker::state::BrokerShard;
 use crate::broker::state::openings::{Id, Pending};
 use crate::log::LogState;
 use crate::replica::assignment::{Health, Replica};
+use crate::replica::healing::{Condition, Healing, Timing, Transition};
 use crate::shard::Partition;
 use crate::units::Offset;
 
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-/// A log that has been read-only for so long is failed. Until then retention may free space, and
-/// producers with `acks=all` wait for it.
-const READ_ONLY_MAX: Duration = Duration::from_secs(3);
+const TIMING: Timing = Timing { read_only_ms_max: 3000, pause_ms_min: 1000, pause_ms_max: 30_000 };
 
-/// The pause after an attempt to heal a replica doubles from the first of these to the second.
-const PAUSE_MIN: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(30);
-
-/// One shard's.
+/// The state of one shard's healing task.
 struct Healer {
     broker: Rc<BrokerShard>,
-    read_only_since: BTreeMap<Id, Instant>,
-    /// Kept beyond a success, so that a failing disk does not flap in and out of the ISR.
-    attempts: BTreeMap<Id, Attempt>,
-}
-
-#[derive(Clone, Copy)]
-struct Attempt {
-    next: Instant,
-    pause: Duration,
-    may_cut: bool,
+    healing: Healing,
 }
 
 /// What keeps an open replica from leading and following.
@@ -54,7 +38,7 @@ enum Fault {
 
 /// The shard's task; ends when the node stops.
 pub async fn run(broker: Rc<BrokerShard>) {
-    let mut healer = Healer { broker, read_only_since: BTreeMap::new(), attempts: BTreeMap::new() };
+    let mut healer = Healer { broker, healing: Healing::new(TIMING) };
     while !healer.is_stopping() {
         tokio::time::sleep(LOOK_EVERY).await;
         healer.look().await;
@@ -63,19 +47,18 @@ pub async fn run(broker: Rc<BrokerShard>) {
 
 impl Healer {
     async fn look(&mut self) {
-        let (broker, now) = (self.broker.clone(), Instant::now());
+        let broker = self.broker.clone();
         let mut faulty = broker.open_partitions_where(|id, partition| {
             Fault::of(partition).is_some() || broker.replicas.health(id) != Health::Sound
         });
-        self.read_only_since.retain(|id, _| faulty.contains(id));
-        self.attempts.retain(|_, it| now < it.next + PAUSE_MAX);
+        self.healing.prune(&faulty, broker.uptime_ms());
         let closed = broker.replicas.closed.borrow().keys().copied().collect::<Vec<Id>>();
         faulty.extend(closed);
         for id @ (topic, number) in faulty {
             // An earlier replica may have taken long, so each is looked up anew.
             let (image, health) = (broker.image(), broker.replicas.health(id));
             let Some(topic) = image.topic_by_id(topic) else { continue };
-            let replica = assignments::describe(&broker.shared, &image, (topic, number), health);
+            let replica = assignments::describe(&broker.shared, &image, topic, number, health);
             match (replica, broker.open_partition(topic.id, number)) {
                 _ if self.is_stopping() => return,
                 (Some(replica), Some(partition)) => self.heal(topic, &replica, &partition).await,
@@ -87,14 +70,44 @@ impl Healer {
 
     async fn heal(&mut self, topic: &Arc<Topic>, replica: &Replica, partition: &Partition) {
         let (broker, id) = (self.broker.clone(), replica.id);
-        let name = broker.partition_name(id);
         let fault = Fault::of(partition);
-        if !matches!(fault, Some(Fault::ReadOnly(_))) {
-            self.read_only_since.remove(&id);
-        }
-        let Some(fault) = fault.filter(|it| self.is_failure(it, replica)) else {
-            return self.take_back(replica, &name);
+        let condition = match fault {
+            None => Condition::Working,
+            Some(Fault::ReadOnly(_)) => Condition::ReadOnly,
+            Some(Fault::Offline(_) | Fault::Damaged(_)) => Condition::Broken,
         };
+        let (follower, now_ms) = (broker.replication.follower(), broker.uptime_ms());
+        let transition = self.healing.check(replica, condition, &follower.borrow(), now_ms);
+        match transition {
+            None => return,
+            Some(Transition::Fail { is_loss }) => {
+                if is_loss {
+                    broker.shared.note_loss();
+                }
+                let fault = fault.expect("a working log does not fail");
+                return self.fail(topic, replica, partition, fault).await;
+            }
+            Some(Transition::EndFailure) => _ = roles::set_failure(&broker, id, None),
+            Some(Transition::EndRefill) => broker.note_refilling(id, false),
+        }
+        if broker.replicas.health(id) == Health::Sound {
+            roles::update(&broker, [id]);
+            broker.replicas.count_healed();
+            let name = broker.partition_name(id);
+            tracing::warn!("replica {name} is online again");
+        }
+    }
+
+    /// Marks the replica as failed, and cuts or reopens its log if that is due.
+    async fn fail(
+        &mut self,
+        topic: &Arc<Topic>,
+        replica: &Replica,
+        partition: &Partition,
+        fault: Fault,
+    ) {
+        let (broker, id) = (self.broker.clone(), replica.id);
+        let name = broker.partition_name(id);
         let (cause, remedy) = fault.describe();
         if !roles::set_failure(&broker, id, Some(cause.clone())) {
             tracing::error!("replica {name} leaves the ISR: {cause}; {remedy}");
@@ -115,39 +128,9 @@ impl Healer {
         }
     }
 
-    fn is_failure(&mut self, fault: &Fault, replica: &Replica) -> bool {
-        if let Fault::ReadOnly(_) = fault {
-            let since = self.read_only_since.entry(replica.id).or_insert_with(Instant::now);
-            return READ_ONLY_MAX <= since.elapsed() && replica.is_dispensable();
-        }
-        self.broker.shared.note_loss();
-        true
-    }
-
-    /// The next step of a replica whose log has no failure now.
-    fn take_back(&self, replica: &Replica, name: &str) {
-        let (broker, id) = (&*self.broker, replica.id);
-        let lag = broker.replication.status(id).and_then(|it| it.lag);
-        match replica.health {
-            Health::Failed => _ = roles::set_failure(broker, id, None),
-            Health::Refilling if replica.is_refilled(lag) => broker.note_refilling(id, false),
-            Health::Refilling | Health::Sound => return,
-        }
-        if broker.replicas.health(id) == Health::Sound {
-            roles::update(broker, [id]);
-            broker.replicas.count_healed();
-            tracing::warn!("replica {name} is online again");
-        }
-    }
-
-    /// Whether a failed replica is to be cut now. A fetch that is on its way may still bring it
-    /// into the ISR, and the leader would count on records that are gone.
     fn begin_cut(&mut self, replica: &Replica) -> bool {
-        let is_quiet = {
-            let follower = self.broker.replication.follower().borrow();
-            !follower.has_task(replica.id) && !follower.is_confirming(replica.id)
-        };
-        let begins = replica.may_be_cut() && is_quiet && self.is_due(replica.id, true);
+        let (follower, now_ms) = (self.broker.replication.follower(), self.broker.uptime_ms());
+        let begins = self.healing.begin_cut(replica, &follower.borrow(), now_ms);
         if begins {
             self.broker.note_refilling(replica.id, true);
         }
@@ -156,8 +139,8 @@ impl Healer {
 
     /// Another attempt at a replica that could not be opened.
     fn reopen(&mut self, topic: &Arc<Topic>, replica: &Replica) {
-        let id = replica.id;
-        if !self.broker.is_pending(id.0, id.1) && self.is_due(id, replica.may_be_cut()) {
+        let (id, now_ms) = (replica.id, self.broker.uptime_ms());
+        if !self.broker.is_pending(id.0, id.1) && self.healing.begin_attempt(replica, now_ms) {
             self.enqueue(topic, id);
         }
     }
@@ -167,17 +150,6 @@ impl Healer {
         if self.broker.replicas.closed.borrow().contains_key(&id) && !self.is_stopping() {
             self.broker.enqueue_opening(id, Pending::unattended(topic.clone()));
         }
-    }
-
-    /// Whether an attempt is due, which then counts as made. The first one that may cut is.
-    fn is_due(&mut self, id: Id, may_cut: bool) -> bool {
-        let (now, last) = (Instant::now(), self.attempts.get(&id).copied());
-        let is_due = last.is_none_or(|it| it.next <= now || (may_cut && !it.may_cut));
-        if is_due {
-            let pause = last.map_or(PAUSE_MIN, |it| (2 * it.pause).min(PAUSE_MAX));
-            self.attempts.insert(id, Attempt { next: now + pause, pause, may_cut });
-        }
-        is_due
     }
 
     fn is_stopping(&self) -> bool {

@@ -5,18 +5,16 @@ use std::time::Duration;
 
 use crate::broker::state::BrokerShard;
 use crate::broker::state::leadership::CLOCK_STEP_MS_MAX;
+use crate::replica::leader::LagTimer;
 
 /// The shard's task. It also reads the leaders' clock often enough to keep that running.
 pub async fn run(broker: Rc<BrokerShard>) {
     let Some(config) = &broker.shared.config.cluster else { return };
-    let every_ms = config.replica_lag_ms_max.div_ceil(2);
-    let pause = Duration::from_millis(every_ms.min(CLOCK_STEP_MS_MAX / 2));
-    let mut last = broker.leader_now();
+    let mut timer = LagTimer::new(config.replica_lag_ms_max, broker.leader_now());
+    let pause = Duration::from_millis(timer.interval_ms.min(CLOCK_STEP_MS_MAX / 2));
     loop {
         tokio::time::sleep(pause).await;
-        let now = broker.leader_now();
-        if every_ms <= now.0.abs_diff(last.0) {
-            last = now;
+        if timer.poll(broker.leader_now()) {
             shrink(&broker);
         }
     }

@@ -19,7 +19,7 @@ use std::time::Duration;
 use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
 
-use crate::broker::cluster::agent::{Agent, Standing};
+use crate::broker::cluster::agent::{Agent, MemberState};
 use crate::broker::cluster::fault::ClusterFault;
 use crate::broker::cluster::observer::{Observed, Observer};
 use crate::broker::cluster::publisher::Publisher;
@@ -109,8 +109,8 @@ impl Member {
         let mut observer = Observer::new(controllers.clone(), config, directory, known_id);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(ClusterFault::Thread)?;
-        let (own, limit_ms) = ((&applicant, &candidate.facts), cluster.registration_timeout_ms);
-        let observing = admission::observe(&mut observer, own, limit_ms);
+        let limit_ms = cluster.registration_timeout_ms;
+        let observing = admission::observe(&mut observer, &applicant, &candidate.facts, limit_ms);
         let observed = runtime.block_on(unless(gives_up, observing))?;
         admit(joining, &candidate, &observed)?;
         if !applicant.handles_acls {
@@ -128,7 +128,7 @@ impl Member {
         if let Err(fault) = member.wait(gives_up, |it| it.lifecycle.state() == State::Recovering) {
             member.agent.shut_down();
             member.end_thread();
-            candidate.claim(member.agent.standing().lifecycle.clean_epoch(false))?;
+            candidate.claim(member.agent.state().lifecycle.clean_epoch(false))?;
             return Err(fault);
         }
         Ok((member, candidate.open(&observed.cluster_id, now())?))
@@ -162,15 +162,15 @@ impl Member {
 
     /// Whether the node has met a fault, and is to be stopped.
     pub fn has_failed(&self) -> bool {
-        self.agent.standing().fault.is_some()
+        self.agent.state().fault.is_some()
     }
 
     /// Has `call` called, on any thread, once [`Member::has_failed`].
     pub fn on_fault(&self, call: Box<dyn FnOnce() + Send>) {
-        let mut standing = self.agent.standing();
-        match standing.fault {
+        let mut state = self.agent.state();
+        match state.fault {
             Some(_) => call(),
-            None => standing.on_fault = Some(call),
+            None => state.on_fault = Some(call),
         }
     }
 
@@ -180,14 +180,14 @@ impl Member {
         self.agent.membership.begin_shutdown();
         if self.agent.config.controlled_shutdown_ms.is_some() {
             self.agent.shut_down();
-            let has_ended = |it: &Standing| matches!(it.lifecycle.state(), State::Ended(_));
+            let has_ended = |it: &MemberState| matches!(it.lifecycle.state(), State::Ended(_));
             // The lifecycle has the limit.
             self.agent.wait(Duration::MAX, has_ended);
             // The answers to waiting clients name the new leaders then.
             self.agent.wait(LAST_IMAGE_WAIT_MAX, |it| !it.is_shown_active);
         }
         self.end_thread();
-        let fault = self.agent.standing().fault.take();
+        let fault = self.agent.state().fault.take();
         Departure { agent: self.agent.clone(), fault }
     }
 
@@ -215,10 +215,10 @@ impl Member {
     fn wait(
         &self,
         gives_up: GivesUp<'_>,
-        is_wanted: fn(&Standing) -> bool,
+        is_wanted: fn(&MemberState) -> bool,
     ) -> Result<(), ClusterFault> {
         while !self.agent.wait(ASK_EVERY, is_wanted) {
-            if let Some(fault) = self.agent.standing().fault.take() {
+            if let Some(fault) = self.agent.state().fault.take() {
                 return Err(fault);
             }
             if gives_up() {
@@ -248,7 +248,7 @@ impl Departure {
     pub fn clean_epoch(&self) -> i64 {
         let membership = &self.agent.membership;
         let has_loss = membership.take_loss() || !membership.failed().borrow().is_empty();
-        self.agent.standing().lifecycle.clean_epoch(has_loss)
+        self.agent.state().lifecycle.clean_epoch(has_loss)
     }
 }
 

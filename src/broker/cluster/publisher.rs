@@ -79,7 +79,7 @@ impl<'a> Publisher<'a> {
             let (shown, epoch) =
                 (self.shown.lock().await.clone(), self.agent.membership.broker_epoch());
             let own = shown.as_ref().and_then(|it| it.broker(self.shared.node));
-            let is_running = self.agent.standing().lifecycle.state() == State::Running;
+            let is_running = self.agent.state().lifecycle.state() == State::Running;
             if is_running && own.is_some_and(|it| it.epoch == epoch && !it.is_fenced) {
                 return;
             }

@@ -57,13 +57,13 @@ pub(super) async fn run(agent: &Agent) {
         last_reason: String::new(),
     };
     let end = loop {
-        let action = agent.standing().lifecycle.poll(agent.now_ms());
+        let action = agent.state().lifecycle.poll(agent.now_ms());
         match action {
             Action::Register(registration) => sender.register(registration).await,
             Action::Heartbeat(heartbeat) => sender.beat(heartbeat).await,
             Action::WaitUntil(ms) => tokio::select! {
                 () = agent.sleep_until(ms) => {}
-                () = agent.told.notified() => {}
+                () = agent.lifecycle_wakeup.notified() => {}
             },
             Action::End(end) => break end,
         }
@@ -122,7 +122,7 @@ impl Sender<'_> {
             wants_fence: heartbeat.wants_fence,
             wants_shutdown: heartbeat.wants_shutdown,
             offline_directories: Vec::new(),
-            cordoned_directories: agent.standing().cordoned.clone(),
+            cordoned_directories: agent.state().cordoned.clone(),
         };
         // A heartbeat that is given up closes its connection. If the next had to fit TLS and SASL
         // into one interval as well, a controller that was slow once would be too slow for good.

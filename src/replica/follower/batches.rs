@@ -91,7 +91,7 @@ pub fn select(
     let mut least = ends.last_epoch;
     while !records.is_empty() {
         let (at, is_first) = (selected.next, selected.batches.is_empty());
-        let batch = match split_batch(&mut records, at, (least, leader_epoch)) {
+        let batch = match split_batch(&mut records, at, least, leader_epoch) {
             Ok(batch) => batch,
             Err(bad) if !is_first && ends_selection(bad) => break,
             Err(bad) => return Err(bad),
@@ -121,7 +121,8 @@ fn ends_selection(bad: BadBatch) -> bool {
 fn split_batch(
     records: &mut BytesMut,
     at: Offset,
-    (least, most): (LeaderEpoch, LeaderEpoch),
+    least: LeaderEpoch,
+    most: LeaderEpoch,
 ) -> Result<RecordBatch, BadBatch> {
     let header = match BatchHeader::decode(records) {
         Ok(header) if header.size <= byte_count(records.len()) => header,

@@ -6,11 +6,11 @@ use std::mem;
 use super::messages::{
     Action, Answer, Ask, Ends, Fetch, Key, Logs, Lookup, Next, RequestId, Row, Task, Ticket, code,
 };
+use super::reaction::{self, Asked, Reaction};
 use super::reason::Reason;
 use super::replica::{Facts, Phase, Replica, Status, delay_ms};
 use super::session::{Increment, Session};
 use super::tasks::{STORE_WAIT_MS_MAX, Tasks};
-use super::verdict::{self, Asked, Verdict};
 use super::{Context, Moment, Settings};
 use crate::units::{BrokerId, Offset, Timestamp};
 
@@ -119,7 +119,7 @@ impl Fetcher {
         let id = RequestId { leader: self.leader, serial: context.next_serial() };
         let next = match self.lookup(id, logs) {
             Some(lookup) => Next::Lookup(lookup),
-            None => self.fetch((id, moment), logs, context),
+            None => self.fetch(id, moment, logs, context),
         };
         self.in_flight = (!matches!(next, Next::Wait(_))).then_some(id);
         next
@@ -128,7 +128,8 @@ impl Fetcher {
     pub fn fetched(
         &mut self,
         answer: Answer<impl IntoIterator<Item = Row>>,
-        (now, logs): (Timestamp, &impl Logs),
+        now: Timestamp,
+        logs: &impl Logs,
         context: &mut Context,
     ) {
         if self.in_flight != Some(answer.request) {
@@ -152,7 +153,7 @@ impl Fetcher {
             }
             if let Some((facts, ends)) = current {
                 let asked = Asked { facts, ends, is_first };
-                self.obey((key, verdict::of_row(row, asked, logs)), now, context);
+                self.obey(key, reaction::of_row(row, asked, logs), now, context);
             }
             is_first &= !has_records;
         }
@@ -160,8 +161,10 @@ impl Fetcher {
 
     pub fn listed(
         &mut self,
-        (id, listed): (RequestId, Result<Offset, i16>),
-        (now, logs): (Timestamp, &impl Logs),
+        id: RequestId,
+        listed: Result<Offset, i16>,
+        now: Timestamp,
+        logs: &impl Logs,
         context: &mut Context,
     ) {
         let Some((key, asked)) = self.listed.filter(|_| self.in_flight == Some(id)) else { return };
@@ -169,7 +172,7 @@ impl Fetcher {
         if let Some(ends) = self.current(key, Some(asked), logs)
             && let Phase::Listing(bound) = self.replicas[&key].phase
         {
-            self.obey((key, verdict::of_lookup(listed, bound, ends)), now, context);
+            self.obey(key, reaction::of_lookup(listed, bound, ends), now, context);
         }
     }
 
@@ -183,7 +186,8 @@ impl Fetcher {
     /// Says whether the next request may have become possible.
     pub fn end_task(
         &mut self,
-        (ticket, failure): (Ticket, Option<Reason>),
+        ticket: Ticket,
+        failure: Option<Reason>,
         now: Timestamp,
         context: &mut Context,
     ) -> bool {
@@ -193,13 +197,13 @@ impl Fetcher {
         }
         match failure {
             None => replica.succeed(),
-            Some(reason) => self.delay((ticket.key, reason), now, context),
+            Some(reason) => self.delay(ticket.key, reason, now, context),
         }
         self.changed.insert(ticket.key);
         self.tasks.end(ticket.key)
     }
 
-    fn delay(&mut self, (key, why): (Key, Reason), now: Timestamp, context: &mut Context) {
+    fn delay(&mut self, key: Key, why: Reason, now: Timestamp, context: &mut Context) {
         let Some(replica) = self.replicas.get_mut(&key) else { return };
         context.refused_answers += u64::from(why.is_bad_answer());
         let is_final = why.needs_new_epoch();
@@ -243,7 +247,8 @@ impl Fetcher {
 
     fn fetch(
         &mut self,
-        (id, moment): (RequestId, Moment),
+        id: RequestId,
+        moment: Moment,
         logs: &impl Logs,
         context: &mut Context,
     ) -> Next {
@@ -292,7 +297,7 @@ impl Fetcher {
         }
         let mut increment = Increment::default();
         while let Some(key) = self.changed.pop_first() {
-            let wanted = self.wanted(key, (moment.now, logs), context);
+            let wanted = self.wanted(key, moment.now, logs, context);
             self.session.set(key, wanted, &mut increment);
         }
         // The leader fills the answer in this order. Within a session it rotates them itself.
@@ -306,7 +311,8 @@ impl Fetcher {
     fn wanted(
         &mut self,
         key: Key,
-        (now, logs): (Timestamp, &impl Logs),
+        now: Timestamp,
+        logs: &impl Logs,
         context: &mut Context,
     ) -> Option<Ask> {
         let replica = self.replicas.get_mut(&key)?;
@@ -315,11 +321,11 @@ impl Fetcher {
             return None;
         }
         let Some((ends, ask)) = logs.ends(key).and_then(|it| Some((it, replica.ask(it)?))) else {
-            self.delay((key, Reason::NotStored), now, context);
+            self.delay(key, Reason::NotStored, now, context);
             return None;
         };
         if !mem::replace(&mut replica.has_asked, true)
-            && let Some(action) = verdict::before_first_fetch(ends)
+            && let Some(action) = reaction::before_first_fetch(ends)
         {
             self.start(key, action, context);
             return None;
@@ -341,26 +347,26 @@ impl Fetcher {
         asked?.has_same_answer(ask).then_some(ends)
     }
 
-    fn obey(&mut self, (key, verdict): (Key, Verdict), now: Timestamp, context: &mut Context) {
-        let replica = self.replicas.get_mut(&key).expect("a verdict is about a followed replica");
-        match verdict {
-            Verdict::Append { append, lag } => {
+    fn obey(&mut self, key: Key, reaction: Reaction, now: Timestamp, context: &mut Context) {
+        let replica = self.replicas.get_mut(&key).expect("a reaction is about a followed replica");
+        match reaction {
+            Reaction::Append { append, lag } => {
                 replica.lag = Some(lag);
                 if !append.batches.is_empty() {
                     replica.served = context.serial;
                 }
                 self.start(key, Action::Append(append), context);
             }
-            Verdict::Cut(action) => {
+            Reaction::Cut(action) => {
                 (replica.phase, replica.lag) = (Phase::Fetching, None);
                 self.start(key, action, context);
             }
-            Verdict::List(bound) => {
+            Reaction::List(bound) => {
                 replica.phase = Phase::Listing(bound);
                 self.listing.insert(key);
                 self.changed.insert(key);
             }
-            Verdict::Fail(reason) => self.delay((key, reason), now, context),
+            Reaction::Fail(reason) => self.delay(key, reason, now, context),
         }
     }
 

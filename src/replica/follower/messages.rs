@@ -48,16 +48,16 @@ pub struct Ends {
 }
 
 impl Ends {
-    /// Those of a log, if it takes appends.
+    /// The ends of a log, if it takes appends.
     pub fn of(log: &PartitionLog) -> Option<Ends> {
+        (log.state() == LogState::Serving && !log.is_truncating()).then(|| Ends::in_any_state(log))
+    }
+
+    /// The ends of a log even if it is read-only, since followers may still copy such a log.
+    pub fn in_any_state(log: &PartitionLog) -> Ends {
         let Cursors { log_start, high_watermark, next, .. } = log.cursors();
-        (log.state() == LogState::Serving && !log.is_truncating()).then(|| Ends {
-            log_start,
-            high_watermark,
-            stored_end: log.stored_end(),
-            next,
-            last_epoch: log.last_epoch().unwrap_or(LeaderEpoch::NONE),
-        })
+        let last_epoch = log.last_epoch().unwrap_or(LeaderEpoch::NONE);
+        Ends { log_start, high_watermark, stored_end: log.stored_end(), next, last_epoch }
     }
 }
 
@@ -104,7 +104,7 @@ pub struct Fetch {
 /// What a request says about one partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Ask {
-    /// Of the registration that made this broker a follower.
+    /// The partition's leader epoch in this broker's image.
     pub leader_epoch: LeaderEpoch,
     /// Everything before it is stored.
     pub offset: Offset,
@@ -127,7 +127,7 @@ impl Ask {
 pub struct Answer<Rows> {
     /// [`Fetch::id`].
     pub request: RequestId,
-    /// Of the whole request.
+    /// The error code of the whole request.
     pub error: i16,
     /// 0 if the leader keeps no session.
     pub session_id: i32,

@@ -18,11 +18,13 @@ mod replica;
 
 mod fetcher;
 
+mod links;
+
 mod session;
 
 mod tasks;
 
-mod verdict;
+mod reaction;
 
 mod batches;
 
@@ -33,6 +35,7 @@ mod throttle;
 use std::collections::{BTreeMap, VecDeque};
 
 pub use batches::{BadBatch, Selected, select};
+pub use links::LeaderLink;
 pub use messages::{
     Action, Answer, Append, Ask, Bound, Ends, EpochEnd, Fetch, Key, Logs, Lookup, Next, RequestId,
     Row, Task, Ticket, code,
@@ -68,7 +71,7 @@ pub struct Settings {
 pub struct Moment {
     /// By a clock that never goes back.
     pub now: Timestamp,
-    /// Of this broker's registration.
+    /// The epoch of this broker's registration.
     pub broker_epoch: i64,
     /// See [`Throttle::exceeded_until`].
     pub throttled_until: Option<Timestamp>,
@@ -194,19 +197,20 @@ impl Follower {
         logs: &impl Logs,
     ) {
         if let Some(fetcher) = self.fetchers.get_mut(&answer.request.leader) {
-            fetcher.fetched(answer, (now, logs), &mut self.context);
+            fetcher.fetched(answer, now, logs, &mut self.context);
         }
     }
 
     /// Takes the answer to a [`Lookup`]: an offset or an error code.
     pub fn listed(
         &mut self,
-        (id, listed): (RequestId, Result<Offset, i16>),
+        id: RequestId,
+        listed: Result<Offset, i16>,
         now: Timestamp,
         logs: &impl Logs,
     ) {
         if let Some(fetcher) = self.fetchers.get_mut(&id.leader) {
-            fetcher.listed((id, listed), (now, logs), &mut self.context);
+            fetcher.listed(id, listed, now, logs, &mut self.context);
         }
     }
 
@@ -241,7 +245,7 @@ impl Follower {
         }
         let leader = *self.leaders.get(&ticket.key)?;
         let (fetcher, failure) = (self.fetchers.get_mut(&leader)?, outcome.err().map(Reason::Log));
-        fetcher.end_task((ticket, failure), now, &mut self.context).then_some(leader)
+        fetcher.end_task(ticket, failure, now, &mut self.context).then_some(leader)
     }
 
     /// How a replica fares.

@@ -15,7 +15,7 @@ const FIRST_DELAY_MS: i64 = 25;
 pub struct Facts {
     /// `None` while the partition has none.
     pub leader: Option<BrokerId>,
-    /// Of the partition's registration.
+    /// The partition's leader epoch.
     pub leader_epoch: LeaderEpoch,
     /// Whether the leader is registered with the inter-broker listener.
     pub has_address: bool,

@@ -16,7 +16,7 @@ const NO_SESSION: i32 = 0;
 pub(super) struct Session {
     /// A full request that names a session frees it at the leader.
     pub id: i32,
-    /// Of the next request, or of the one in flight.
+    /// The session epoch of the next request, or of the one in flight.
     pub epoch: i32,
     /// What the leader holds once it has the last request.
     asked: BTreeMap<Key, Ask>,

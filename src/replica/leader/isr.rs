@@ -6,6 +6,30 @@ use super::progress::Progress;
 use crate::replica::follower::Ends;
 use crate::units::{BrokerId, Offset, Timestamp};
 
+/// Says when [`Leadership::tick`] is due for a shard's leaderships.
+#[derive(Clone, Copy, Debug)]
+pub struct LagTimer {
+    /// The time between two ticks: half of `replica.lag.time.max.ms`.
+    pub interval_ms: u64,
+    last: Timestamp,
+}
+
+impl LagTimer {
+    /// Begins the first interval.
+    pub fn new(lag_ms_max: u64, now: Timestamp) -> LagTimer {
+        LagTimer { interval_ms: lag_ms_max.div_ceil(2), last: now }
+    }
+
+    /// Whether the interval is over. If so, the next one begins.
+    pub fn poll(&mut self, now: Timestamp) -> bool {
+        let is_due = self.interval_ms <= now.0.abs_diff(self.last.0);
+        if is_due {
+            self.last = now;
+        }
+        is_due
+    }
+}
+
 /// A change that the controller may have made, or may still make.
 #[derive(Debug)]
 pub(super) struct Pending {

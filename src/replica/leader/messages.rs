@@ -1,5 +1,6 @@
 //! What goes into a leadership and what comes out, free of any wire format.
 
+use crate::log::PartitionLog;
 use crate::replica::follower::{Ends, EpochEnd, Key};
 use crate::units::{BrokerId, LeaderEpoch, Offset};
 
@@ -52,24 +53,24 @@ pub struct Settings {
 pub struct Facts<'a> {
     /// The partition.
     pub key: Key,
-    /// Of its registration.
+    /// The partition's leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// Of its registration.
+    /// The partition epoch, which rises with each change of the partition.
     pub partition_epoch: i32,
-    /// All of them, also those that a reassignment adds or removes.
+    /// All replicas, also those that a reassignment adds or removes.
     pub replicas: &'a [BrokerId],
-    /// With this broker.
+    /// The ISR, including this broker.
     pub isr: &'a [BrokerId],
     /// `min.insync.replicas`, from the same image.
     pub min_isr: usize,
-    /// What it says about the broker of a replica; `None` if that is not registered.
+    /// Looks up the broker of a replica in the image; `None` if that is not registered.
     pub peer: &'a dyn Fn(BrokerId) -> Option<Peer>,
 }
 
 /// What the image says about the broker of a replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Peer {
-    /// Of its registration.
+    /// The epoch of the broker's registration.
     pub broker_epoch: i64,
     /// Whether its session has ended, or has not begun.
     pub is_fenced: bool,
@@ -99,19 +100,27 @@ pub struct FollowerFetch {
 /// The leader's log at the moment of a fetch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LogView {
-    /// Where it stands.
+    /// The log's offsets and last epoch.
     pub ends: Ends,
     /// What [`end_offset_for`](crate::log::epochs::LeaderEpochs::end_offset_for) says about
     /// [`FollowerFetch::last_epoch`].
     pub end_of_last_epoch: (LeaderEpoch, Option<Offset>),
 }
 
+impl LogView {
+    /// Reads from the log all that the checks of this fetch need.
+    pub fn of(log: &PartitionLog, fetch: &FollowerFetch) -> LogView {
+        let end_of_last_epoch = log.end_offset_for_epoch(fetch.last_epoch);
+        LogView { ends: Ends::in_any_state(log), end_of_last_epoch }
+    }
+}
+
 /// How to answer a fetch that is not refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Verdict {
-    /// With the records from its offset up to the stored end.
+pub enum FetchDecision {
+    /// Send the records from the fetch offset up to the stored end.
     Read,
-    /// At once, with this `DivergingEpoch` and no records.
+    /// Answer at once, with this `DivergingEpoch` and no records.
     Diverging(EpochEnd),
 }
 
@@ -121,9 +130,9 @@ pub enum Verdict {
 pub struct Change {
     /// The partition.
     pub key: Key,
-    /// Of the leadership that asks.
+    /// The epoch of the leadership that asks.
     pub leader_epoch: LeaderEpoch,
-    /// Of the ISR that it replaces.
+    /// The partition epoch of the ISR that the change replaces.
     pub partition_epoch: i32,
     pub(super) leader: BrokerId,
     /// The other members, with the broker epochs of their last fetches (KIP-903).

@@ -16,6 +16,8 @@
 
 mod messages;
 
+mod readiness;
+
 mod progress;
 
 mod fetch;
@@ -28,11 +30,13 @@ mod status;
 
 mod queue;
 
+pub use isr::LagTimer;
 pub use messages::{
-    BROKER_EPOCH_NONE, Change, Committed, Facts, FollowerFetch, IsrMoves, LogView, Outcome, Peer,
-    Settings, Verdict, code,
+    BROKER_EPOCH_NONE, Change, Committed, Facts, FetchDecision, FollowerFetch, IsrMoves, LogView,
+    Outcome, Peer, Settings, code,
 };
 pub use queue::{CHANGES_PER_REQUEST_MAX, IsrQueue};
+pub use readiness::Readiness;
 pub use status::{FollowerStatus, OutOfSync};
 
 use super::follower::Key;
@@ -51,7 +55,7 @@ pub struct Leadership {
     leader_epoch: LeaderEpoch,
     /// The log's next offset at the election. Earlier leaders have committed nothing beyond it.
     epoch_start: Offset,
-    /// Of the known ISR. An answer of the controller may put it ahead of the image.
+    /// The epoch of the known ISR. The controller's answer may put it ahead of the image.
     partition_epoch: i32,
     min_isr: usize,
     /// The other replicas, in the image's order.
@@ -112,6 +116,21 @@ impl Leadership {
         };
         let counts = |it: &&Progress| self.is_in_maximal_isr(it) || is_about_to_join(it);
         self.followers.iter().filter(counts).map(|it| it.end().unwrap_or(Offset(0))).min()
+    }
+
+    /// Hands on the results of an event: the limit of the high watermark for the log, and any new
+    /// change for the controller. The limit comes first, because the controller may add a follower
+    /// as soon as it is asked.
+    pub fn carry_out(
+        &mut self,
+        now: Timestamp,
+        set_limit: impl FnOnce(Offset),
+        ask: impl FnOnce(Change),
+    ) {
+        set_limit(self.limit(now).unwrap_or(Offset::MAX));
+        if let Some(change) = self.pop_change() {
+            ask(change);
+        }
     }
 
     /// The epoch in which it leads.

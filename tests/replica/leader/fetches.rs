@@ -1,13 +1,13 @@
 //! The checks of a follower's fetch.
 
 use uringlog::replica::follower::EpochEnd;
-use uringlog::replica::leader::{FollowerFetch, Verdict};
+use uringlog::replica::leader::{FetchDecision, FollowerFetch};
 use uringlog::units::{BrokerId, LeaderEpoch, Offset};
 
 use super::{START, Scene, ids};
 
-fn diverging(epoch: i32, end: u64) -> Result<Verdict, i16> {
-    Ok(Verdict::Diverging(EpochEnd { epoch: LeaderEpoch(epoch), end: Offset(end) }))
+fn diverging(epoch: i32, end: u64) -> Result<FetchDecision, i16> {
+    Ok(FetchDecision::Diverging(EpochEnd { epoch: LeaderEpoch(epoch), end: Offset(end) }))
 }
 
 #[test]
@@ -27,9 +27,9 @@ fn the_checks_come_in_kafkas_order_and_only_a_sound_fetch_counts() {
         ((2, 20, 5, 125, 5), diverging(5, 120)),
         ((2, 1, 5, 125, -1), Err(1)),
         ((2, 19, 5, 120, 5), Err(6)),
-        ((2, 20, 5, 120, 5), Ok(Verdict::Read)),
-        ((2, 21, 5, 120, 5), Ok(Verdict::Read)),
-        ((2, -1, -1, 120, -1), Ok(Verdict::Read)),
+        ((2, 20, 5, 120, 5), Ok(FetchDecision::Read)),
+        ((2, 21, 5, 120, 5), Ok(FetchDecision::Read)),
+        ((2, -1, -1, 120, -1), Ok(FetchDecision::Read)),
     ];
     for ((broker, broker_epoch, leader_epoch, offset, last_epoch), expected) in cases {
         let mut scene = Scene::new(&[1, 2], 2);
@@ -44,7 +44,7 @@ fn the_checks_come_in_kafkas_order_and_only_a_sound_fetch_counts() {
             log_start: None,
         };
         assert_eq!(scene.send(fetch), expected, "{fetch:?}");
-        let high_watermark = if expected == Ok(Verdict::Read) { 120 } else { 80 };
+        let high_watermark = if expected == Ok(FetchDecision::Read) { 120 } else { 80 };
         assert_eq!(scene.high_watermark(), high_watermark, "{fetch:?}");
     }
 }
@@ -54,7 +54,7 @@ fn a_late_fetch_of_a_replaced_process_is_refused_before_the_image_tells() {
     let mut scene = Scene::new(&[1, 2], 2);
     let late = scene.request(2, START);
     let restarted = FollowerFetch { broker_epoch: 21, ..scene.request(2, 90) };
-    assert_eq!([restarted, late].map(|it| scene.send(it)), [Ok(Verdict::Read), Err(6)]);
+    assert_eq!([restarted, late].map(|it| scene.send(it)), [Ok(FetchDecision::Read), Err(6)]);
     assert_eq!(scene.high_watermark(), 90);
 }
 
@@ -68,7 +68,7 @@ fn a_follower_is_not_truncated_to_what_a_new_leader_has_stored_so_far() {
 #[test]
 fn a_replica_is_served_only_while_the_image_has_it() {
     let mut scene = Scene::new(&[1, 2], 2);
-    for (replicas, expected) in [(&[1, 2, 4][..], Ok(Verdict::Read)), (&[1, 2], Err(75))] {
+    for (replicas, expected) in [(&[1, 2, 4][..], Ok(FetchDecision::Read)), (&[1, 2], Err(75))] {
         scene.publish(|it| {
             it.replicas = ids(replicas);
             it.set_isr(&[1, 2]);

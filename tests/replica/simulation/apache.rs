@@ -97,13 +97,13 @@ impl Broker for Apache {
         }
     }
 
-    fn read(&mut self, (key, ask): (Key, Ask), by: Sender, limit: usize) -> Reading {
+    fn read(&mut self, key: Key, ask: Ask, by: Sender, limit: usize) -> Reading {
         let diverging = match self.check(key, ask, by) {
             Ok(diverging) => diverging,
             Err(error) => return Reading::refused(error),
         };
         let log = self.replica(key).expect("a leader has one");
-        let reading = Reading::of(log, diverging, (ask.offset, limit));
+        let reading = Reading::of(log, diverging, ask.offset, limit);
         if diverging.is_none() {
             self.count_fetch(key, ask.offset, by);
         }

@@ -30,7 +30,7 @@ pub trait Broker {
     fn delete_records(&mut self, key: Key, before: Offset);
 
     /// Serves one partition of a follower's fetch, with at most `limit` batches.
-    fn read(&mut self, asked: (Key, Ask), by: Sender, limit: usize) -> Reading;
+    fn read(&mut self, key: Key, ask: Ask, by: Sender, limit: usize) -> Reading;
 
     fn list(&self, key: Key, epoch: LeaderEpoch, bound: Bound) -> Result<Offset, i16>;
 }
@@ -73,7 +73,7 @@ pub struct Reading {
 }
 
 impl Reading {
-    pub fn of(log: Replica<'_>, checked: Option<EpochEnd>, (from, limit): (Offset, usize)) -> Self {
+    pub fn of(log: Replica<'_>, checked: Option<EpochEnd>, from: Offset, limit: usize) -> Self {
         let limit = if checked.is_some() { 0 } else { limit };
         Reading {
             error: 0,

@@ -238,7 +238,7 @@ impl Controller {
     }
 
     /// One partition of AssignReplicasToDirs. A replica that is given up may stay in the ELR.
-    pub fn assign(&mut self, (key, id): (Key, BrokerId), is_lost: bool) {
+    pub fn assign(&mut self, key: Key, id: BrokerId, is_lost: bool) {
         self.change_partition(key, |it| {
             it.lost.remove(&id);
             if is_lost && it.replicas.contains(&id) {

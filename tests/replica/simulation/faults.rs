@@ -109,7 +109,7 @@ pub fn inject(world: &mut World, fault: Fault) {
             sessions.is_full = world.random.one_in(3);
         }
         Fault::Throttle => world.controller.change_partition(key, |it| it.is_throttled ^= true),
-        Fault::FailReplica(failure) => fail_replica(world, (key, id), failure),
+        Fault::FailReplica(failure) => fail_replica(world, key, id, failure),
         Fault::Checkpoint => checkpoint(world, id),
     }
 }
@@ -232,7 +232,7 @@ fn delete_records(world: &mut World, key: Key) {
     }
 }
 
-fn fail_replica(world: &mut World, (key, id): (Key, BrokerId), failure: Failure) {
+fn fail_replica(world: &mut World, key: Key, id: BrokerId, failure: Failure) {
     let may_fail = world.is_up(id) && is_redundant(world, key, id);
     let node = world.nodes.get_mut(&id).filter(|it| may_fail && it.stores.0.contains_key(&key));
     node.into_iter().for_each(|it| it.fail(key, failure, world.now));

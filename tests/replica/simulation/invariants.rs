@@ -32,13 +32,13 @@ pub fn check(world: &mut World) {
     let image = world.controller.image().clone();
     for (&key, partition) in &image.partitions {
         let mut truth = world.truths.remove(&key).unwrap_or_default();
-        observe(world, (key, partition), &mut truth);
+        observe(world, key, partition, &mut truth);
         replication_quorum_superset(world, key, partition);
         world.nodes.values_mut().for_each(|node| log_matching(node, key, &truth));
         // An unclean election may lose committed records, and breaks the others by design.
         if !partition.had_unclean_election {
-            leader_candidate_completeness(world, (key, partition), &truth);
-            leader_completeness(world, (key, partition), &truth);
+            leader_candidate_completeness(world, key, partition, &truth);
+            leader_completeness(world, key, partition, &truth);
             world.nodes.values().for_each(|node| consistent_read(node, key, &truth));
             let candidates = partition.candidates().filter_map(|id| world.nodes.get(&id));
             candidates.for_each(|node| no_committed_record_lost(node, key, &truth));
@@ -103,7 +103,7 @@ fn is_settled(world: &World, key: Key) -> Option<bool> {
     Some(is_at_rest && partition.replicas.iter().all(is_copy))
 }
 
-fn observe(world: &World, (key, partition): (Key, &Registration), truth: &mut Truth) {
+fn observe(world: &World, key: Key, partition: &Registration, truth: &mut Truth) {
     let leaders = BROKERS.map(|id| world.broker(id)).into_iter();
     for log in leaders.filter(|it| it.presumed(key).is_some()).filter_map(|it| it.replica(key)) {
         truth.deleted = truth.deleted.max(log.start);
@@ -136,11 +136,7 @@ fn log_matching(node: &mut Node, key: Key, truth: &Truth) {
 
 /// Also StrongIsr: every running member of the ISR or the ELR has stored all that is committed,
 /// unless it knows that it has not and would refuse to lead.
-fn leader_candidate_completeness(
-    world: &World,
-    (key, partition): (Key, &Registration),
-    truth: &Truth,
-) {
+fn leader_candidate_completeness(world: &World, key: Key, partition: &Registration, truth: &Truth) {
     for id in partition.candidates().filter(|it| world.is_up(*it) && is_sound(world, key, *it)) {
         let is_complete = is_complete(world.broker(id), key, truth);
         assert!(is_complete, "LeaderCandidateCompleteness of {id}: {}", describe(world, key));
@@ -148,7 +144,7 @@ fn leader_candidate_completeness(
 }
 
 /// The current leader has all that is committed, and never names an earlier offset as the latest.
-fn leader_completeness(world: &World, (key, partition): (Key, &Registration), truth: &Truth) {
+fn leader_completeness(world: &World, key: Key, partition: &Registration, truth: &Truth) {
     let Some(leader) = partition.leader.map(|it| world.broker(it)) else { return };
     if let Some(presumed) = leader.presumed(key).filter(|it| it.epoch == partition.leader_epoch) {
         assert!(is_complete(leader, key, truth), "LeaderCompleteness: {}", describe(world, key));

@@ -2,7 +2,7 @@
 //! on real logs. The Apache brokers, the controller and the network are models. The invariants hold
 //! after every step, and once the faults end, all replicas are equal and in the ISR.
 //!
-//! docs/dev/testing.md has the variables that choose the histories.
+//! tests/replica/README.md has the variables that choose the histories.
 
 mod apache;
 mod broker;
@@ -24,7 +24,7 @@ use controller::BROKERS;
 use faults::Fault;
 use world::World;
 
-/// Of each test, at 100 percent.
+/// The number of histories that each test runs at 100 percent.
 const HISTORIES: u64 = 1000;
 const PERCENT_DEFAULT: u64 = 1;
 const STEPS: u64 = 2000;

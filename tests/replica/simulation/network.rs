@@ -40,7 +40,7 @@ pub enum Message {
 pub struct Packet {
     pub from: BrokerId,
     pub to: BrokerId,
-    /// Of the node's incarnation that has asked.
+    /// The broker epoch of the node's incarnation that has asked.
     pub broker_epoch: i64,
     pub message: Message,
 }
@@ -85,7 +85,7 @@ impl Network {
         let Fetched { request, error, session_id, rows } = fetched;
         let row = |(key, ask, reading): (Key, Ask, Reading)| {
             let Reading { error, high_watermark, log_start, diverging, batches } = reading;
-            let (batches, is_torn) = read_again(batches, leader, (key, ask));
+            let (batches, is_torn) = read_again(batches, leader, key, ask);
             let mut records = BytesMut::new();
             batches.iter().for_each(|it| records.extend_from_slice(it.encode().as_bytes()));
             if !records.is_empty() && (is_torn || self.is_faulty(random)) {
@@ -107,7 +107,7 @@ impl Network {
 
 /// What stands in the place of these batches now, and whether it is torn. Whole batches of a later
 /// epoch may stand there (KAFKA-18723). No follower could tell those of an earlier one.
-fn read_again(sent: Vec<Batch>, leader: &dyn Broker, (key, ask): (Key, Ask)) -> (Vec<Batch>, bool) {
+fn read_again(sent: Vec<Batch>, leader: &dyn Broker, key: Key, ask: Ask) -> (Vec<Batch>, bool) {
     let Some(log) = leader.replica(key) else { return (sent, false) };
     let present =
         Vec::from_iter(log::from(log.batches, ask.offset).iter().take(sent.len()).copied());

@@ -74,7 +74,8 @@ impl Session {
 /// Answers a node with at most `limit` batches. Every partition of the session is read and
 /// counted, but only those with news are listed.
 pub fn serve(
-    (leader, sessions): (&mut dyn Broker, &mut Sessions),
+    leader: &mut dyn Broker,
+    sessions: &mut Sessions,
     fetch: &Fetch,
     by: Sender,
     mut limit: usize,
@@ -86,7 +87,7 @@ pub fn serve(
     };
     session.update(fetch);
     for Cached { key, ask, sent } in &mut session.partitions {
-        let reading = leader.read((*key, *ask), by, limit);
+        let reading = leader.read(*key, *ask, by, limit);
         limit -= reading.batches.len();
         let before = std::mem::replace(sent, (reading.high_watermark, reading.log_start));
         let has_news = reading.error != code::NONE || reading.diverging.is_some();

@@ -8,7 +8,8 @@ use uringlog::disk::Disk;
 use uringlog::disk::sim::{SimDisk, SimOptions};
 use uringlog::format::batch::{BatchHeader, RecordBatch};
 use uringlog::log::{
-    AppendOrigin, Durability, LogConfig, LogSpec, Logs, Opening, PartitionLog, Truncation,
+    AppendOrigin, Durability, LogConfig, LogSpec, Logs, OpenOptions, Opening, PartitionLog,
+    ReplicaOpening, Truncation,
 };
 use uringlog::replica::follower::{Append, Key};
 use uringlog::units::{ByteCount, LeaderEpoch, Offset, usize_of};
@@ -123,8 +124,9 @@ impl Store {
             log_start: Some(log_start),
             leader_epoch_bump: false,
         };
-        let how = (opening, &[][..], high_watermark);
-        let opened = PartitionLog::open_replica(&mut disk, self.spec.clone(), how, TIME);
+        let replica = Some(ReplicaOpening::new(high_watermark));
+        let options = OpenOptions { replica, ..OpenOptions::at(opening, &[]) };
+        let opened = PartitionLog::open(&mut disk, self.spec.clone(), options, TIME);
         let (log, _) = opened.expect("it opens");
         assert!(promised <= log.cursors().next, "what was stored is lost");
         let mut store = Store { batches: self.batches, ..Store::of(log, disk, self.spec) };

@@ -72,7 +72,7 @@ impl World {
     }
 
     pub fn broker_mut(&mut self, id: BrokerId) -> &mut dyn Broker {
-        pick((&mut self.nodes, &mut self.apaches), id)
+        pick(&mut self.nodes, &mut self.apaches, id)
     }
 
     pub fn is_up(&self, id: BrokerId) -> bool {
@@ -101,7 +101,7 @@ impl World {
     pub fn revive(&mut self, id: BrokerId) {
         if !self.is_up(id) {
             self.sessions.entry(id).or_default().evict();
-            pick((&mut self.nodes, &mut self.apaches), id).start(&mut self.controller, self.now);
+            pick(&mut self.nodes, &mut self.apaches, id).start(&mut self.controller, self.now);
         }
         self.controller.set_fenced(id, false);
     }
@@ -152,7 +152,7 @@ impl World {
             node.settle_outcome(now);
             node.tick(now);
             let requests = [node.poll_isr_changes(now), node.poll_assignments(now)];
-            requests.into_iter().flatten().for_each(|it| self.ask((id, CONTROLLER), it));
+            requests.into_iter().flatten().for_each(|it| self.ask(id, CONTROLLER, it));
         }
     }
 
@@ -174,7 +174,7 @@ impl World {
             Some(Next::Lookup(lookup)) => Message::Lookup(lookup),
             Some(Next::Wait(_)) | None => return,
         };
-        self.ask((id, leader), message);
+        self.ask(id, leader, message);
     }
 
     /// One whole round, without a delay.
@@ -188,7 +188,7 @@ impl World {
         }
         let by = Sender { id, broker_epoch: apache.broker_epoch().expect("it is up"), now };
         let limit = 1 + self.random.size_below(12);
-        let reading = self.broker_mut(leader).read((key, ask), by, limit);
+        let reading = self.broker_mut(leader).read(key, ask, by, limit);
         let list = |bound| self.broker(leader).list(key, ask.leader_epoch, bound).ok();
         let theirs = list(Bound::Earliest).zip(list(Bound::Latest));
         if !self.network.is_cut(leader, id, now) {
@@ -196,7 +196,7 @@ impl World {
         }
     }
 
-    fn ask(&mut self, (from, to): (BrokerId, BrokerId), message: Message) {
+    fn ask(&mut self, from: BrokerId, to: BrokerId, message: Message) {
         let broker_epoch = self.broker(from).broker_epoch().expect("it is up");
         self.network.send(Packet { from, to, broker_epoch, message }, self.now, &mut self.random);
     }
@@ -215,13 +215,13 @@ impl World {
     }
 
     fn serve(&mut self, Packet { from, to, message, .. }: &Packet) -> Option<Message> {
-        let leader = pick((&mut self.nodes, &mut self.apaches), *to);
+        let leader = pick(&mut self.nodes, &mut self.apaches, *to);
         leader.broker_epoch()?;
         match message {
             Message::Fetch(fetch) => {
                 let by = Sender { id: *from, broker_epoch: fetch.broker_epoch, now: self.now };
                 let (cache, limit) = (self.sessions.get_mut(to)?, 1 + self.random.size_below(12));
-                Some(Message::Fetched(sessions::serve((leader, cache), fetch, by, limit)))
+                Some(Message::Fetched(sessions::serve(leader, cache, fetch, by, limit)))
             }
             Message::Lookup(it) => {
                 Some(Message::Listed(it.id, leader.list(it.key, it.leader_epoch, it.bound)))
@@ -245,7 +245,7 @@ impl World {
             Message::Assign(serial, request) if *assigned < *serial => {
                 *assigned = *serial;
                 for (key, directory) in request {
-                    self.controller.assign((*key, *from), *directory == Directory::Lost);
+                    self.controller.assign(*key, *from, *directory == Directory::Lost);
                 }
                 Some(Message::Assigned(*serial))
             }
@@ -268,11 +268,11 @@ impl World {
         match message {
             _ if node.broker_epoch() != Some(broker_epoch) => {}
             Message::Fetched(fetched) => {
-                let leader = pick((&mut self.nodes, &mut self.apaches), from);
+                let leader = pick(&mut self.nodes, &mut self.apaches, from);
                 node.fetched(self.network.encode(fetched, leader, &mut self.random), self.now);
             }
-            Message::Listed(id, listed) => node.listed((id, listed), self.now),
-            Message::Altered(serial, rows) => node.altered((serial, rows), self.now),
+            Message::Listed(id, listed) => node.listed(id, listed, self.now),
+            Message::Altered(serial, rows) => node.altered(serial, rows, self.now),
             Message::Assigned(serial) => node.assigned(serial, self.now),
             request => panic!("{request:?} is no answer"),
         }
@@ -296,7 +296,8 @@ impl World {
 
 /// Borrows no more of the world than its brokers.
 fn pick<'a>(
-    (nodes, apaches): (&'a mut BTreeMap<BrokerId, Node>, &'a mut BTreeMap<BrokerId, Apache>),
+    nodes: &'a mut BTreeMap<BrokerId, Node>,
+    apaches: &'a mut BTreeMap<BrokerId, Apache>,
     id: BrokerId,
 ) -> &'a mut dyn Broker {
     match nodes.get_mut(&id) {

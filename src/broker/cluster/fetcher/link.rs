@@ -11,7 +11,9 @@ use super::{Driver, tasks};
 use crate::client::{ConnectionOptions, Peer};
 use crate::config::HostPort;
 use crate::format::kraft::BrokerRegistration;
-use crate::replica::follower::{Answer, Ask, Bound, EpochEnd, Fetch, Key, Lookup, Next, Row};
+use crate::replica::follower::{
+    Answer, Ask, Bound, EpochEnd, Fetch, Key, LeaderLink, Lookup, Next, Row,
+};
 use crate::shard::runtime;
 use crate::units::{BrokerId, Timestamp};
 use crate::wire::cluster::{
@@ -22,7 +24,7 @@ use crate::wire::error::ErrorCode;
 /// One run of a leader's process.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Target {
-    pub leader: BrokerId,
+    leader: BrokerId,
     broker_epoch: i64,
     address: String,
 }
@@ -66,17 +68,20 @@ impl Link {
         });
         link
     }
+}
 
-    pub fn target(&self) -> &Target {
+impl LeaderLink for Rc<Link> {
+    type Target = Target;
+
+    fn target(&self) -> &Target {
         &self.target
     }
 
-    /// The follower may have something new to ask for.
-    pub fn wake(&self) {
+    fn wake(&mut self) {
         self.woken.notify_one();
     }
 
-    pub fn close(&self) {
+    fn close(self) {
         self.closed.notify_one();
     }
 }
@@ -161,8 +166,8 @@ impl Requester {
             }
             None => Err(ErrorCode::UnknownTopicId),
         };
-        let (driver, answer) = (&*self.driver, (lookup.id, listed.map_err(ErrorCode::to_wire)));
-        driver.follower.borrow_mut().listed(answer, driver.now(), driver);
+        let (driver, listed) = (&*self.driver, listed.map_err(ErrorCode::to_wire));
+        driver.follower.borrow_mut().listed(lookup.id, listed, driver.now(), driver);
         Ok(())
     }
 

@@ -31,7 +31,7 @@ struct Driver {
     /// Borrowed for moments only.
     follower: Rc<RefCell<Follower>>,
     links: RefCell<BTreeMap<BrokerId, Rc<Link>>>,
-    /// Of the image last seen, so that a round need not look at it.
+    /// The last image's `metadata.version`, cached so that a fetch need not look it up.
     metadata_version: Cell<i16>,
     /// Without a rate no round takes the throttle's lock, which all shards share.
     has_rate: Cell<bool>,
@@ -80,20 +80,10 @@ impl Driver {
         tasks::start_all(self);
     }
 
-    /// A link ends at once when its leader leads nothing here or has restarted, so that nothing
-    /// waits for an answer that may never come.
     fn update_links(self: &Rc<Self>, image: &Image) {
-        let mut follower = self.follower.borrow_mut();
         let target = |id| Target::of(image.broker(id)?, &self.config.inter_broker_listener);
-        let wanted = Vec::from_iter(follower.leaders().filter_map(target));
-        let mut links = self.links.borrow_mut();
-        for (leader, link) in links.extract_if(.., |_, link| !wanted.contains(link.target())) {
-            link.close();
-            follower.lost(leader, self.now());
-        }
-        for target in wanted {
-            links.entry(target.leader).or_insert_with(|| Link::open(self, target)).wake();
-        }
+        let (mut follower, mut links) = (self.follower.borrow_mut(), self.links.borrow_mut());
+        follower.update_links(&mut *links, target, |it| Link::open(self, it), self.now());
     }
 
     /// Milliseconds since the broker started.

@@ -36,7 +36,7 @@ fn start(driver: &Rc<Driver>, Task { ticket, action }: Task) {
         }
         action => {
             let own = driver.clone();
-            spawn(driver, ticket, async move { cut(&own, (key, partition), action).await });
+            spawn(driver, ticket, async move { cut(&own, key, partition, action).await });
         }
     }
 }
@@ -67,7 +67,8 @@ fn store(
 
 async fn cut(
     driver: &Driver,
-    (key, partition): (Key, Partition),
+    key: Key,
+    partition: Partition,
     action: Action,
 ) -> Result<(), String> {
     let before = partition.cursors();
@@ -84,7 +85,7 @@ async fn cut(
         _ if end < before.next => {
             // An empty log has nothing to lose.
             let committed = Some(before.high_watermark).filter(|it| before.log_start < *it);
-            log_truncation(driver, key, (before.next, end), committed);
+            log_truncation(driver, key, before.next, end, committed);
         }
         _ if before.next < end => {
             let name = driver.broker.partition_name(key);
@@ -98,7 +99,8 @@ async fn cut(
 fn log_truncation(
     driver: &Driver,
     key: Key,
-    (from, to): (Offset, Offset),
+    from: Offset,
+    to: Offset,
     high_watermark: Option<Offset>,
 ) {
     let (name, above) = (driver.broker.partition_name(key), high_watermark.filter(|it| to < *it));
@@ -125,12 +127,9 @@ fn spawn(
 }
 
 fn end(driver: &Driver, ticket: Ticket, outcome: Result<(), String>) {
-    let leader = driver.follower.borrow_mut().done(ticket, outcome, driver.now());
-    if let Some(link) = leader.and_then(|it| driver.links.borrow().get(&it).cloned()) {
-        link.wake();
-    }
-    // An elected replica has waited for this.
-    if driver.follower.borrow().is_elected(ticket.key) {
+    let (follower, links, now) = (&driver.follower, &driver.links, driver.now());
+    let is_elected = follower.borrow_mut().end_task(ticket, outcome, &mut links.borrow_mut(), now);
+    if is_elected {
         roles::update(&driver.broker, [ticket.key]);
     }
 }

@@ -1,9 +1,9 @@
-//! The real follower, driven as `broker::cluster::fetcher` drives it.
+//! The follower's I/O: links to the leaders, and tasks on the logs.
 
 use std::collections::BTreeMap;
 
 use uringlog::replica::follower::{
-    Action, Answer, Ask, Fetch, Key, Moment, Next, RequestId, Row, Task, Ticket,
+    Action, Answer, Ask, Fetch, Key, LeaderLink, Moment, Next, RequestId, Row, Task, Ticket,
 };
 use uringlog::units::{BrokerId, Offset, Timestamp};
 
@@ -29,16 +29,9 @@ enum State {
 
 impl Node {
     pub(super) fn update_links(&mut self, now: Timestamp) {
-        let epoch_of = |id| (id, self.image.brokers[&id].epoch);
-        let wanted = BTreeMap::from_iter(self.follower.leaders().map(epoch_of));
-        let is_over = |id: &_, it: &mut Link| wanted.get(id) != Some(&it.leader_broker_epoch);
-        for (leader, _) in self.links.extract_if(.., is_over) {
-            self.follower.lost(leader, now);
-        }
-        for (leader, leader_broker_epoch) in wanted {
-            let link = Link { leader_broker_epoch, ..Link::default() };
-            self.links.entry(leader).or_insert(link).is_woken = true;
-        }
+        let epoch_of = |id: BrokerId| Some(self.image.brokers[&id].epoch);
+        let open = |leader_broker_epoch| Link { leader_broker_epoch, ..Link::default() };
+        self.follower.update_links(&mut self.links, epoch_of, open, now);
     }
 
     /// Runs a link if its task would run now, so that a lost wake-up shows as a replica that never
@@ -72,9 +65,9 @@ impl Node {
         self.start_tasks(now);
     }
 
-    pub fn listed(&mut self, answer: (RequestId, Result<Offset, i16>), now: Timestamp) {
-        self.answered(answer.0);
-        self.follower.listed(answer, now, &self.stores);
+    pub fn listed(&mut self, id: RequestId, listed: Result<Offset, i16>, now: Timestamp) {
+        self.answered(id);
+        self.follower.listed(id, listed, now, &self.stores);
         self.start_tasks(now);
     }
 
@@ -124,14 +117,24 @@ impl Node {
     }
 
     fn done(&mut self, ticket: Ticket, now: Timestamp) {
-        let leader = self.follower.done(ticket, Ok(()), now);
-        if let Some(link) = leader.and_then(|it| self.links.get_mut(&it)) {
-            link.is_woken = true;
-        }
-        if self.follower.is_elected(ticket.key) {
+        if self.follower.end_task(ticket, Ok(()), &mut self.links, now) {
             self.assume_role(ticket.key, now);
         }
     }
+}
+
+impl LeaderLink for Link {
+    type Target = i64;
+
+    fn target(&self) -> &i64 {
+        &self.leader_broker_epoch
+    }
+
+    fn wake(&mut self) {
+        self.is_woken = true;
+    }
+
+    fn close(self) {}
 }
 
 impl Link {

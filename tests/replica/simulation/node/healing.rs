@@ -1,13 +1,16 @@
-//! Replicas that fail, by the real rules of `replica::assignment`, driven as
-//! `broker::cluster::healing` and `broker::cluster::assignments` drive them.
+//! The I/O of replicas that fail: cuts of their logs, and directory assignments.
 
-use uringlog::replica::assignment::{Directory, Health, Leader, Replica};
+use uringlog::replica::assignment::{Directory, Election, Health, Replica};
 use uringlog::replica::follower::Key;
+use uringlog::replica::healing::{Condition, Timing, Transition};
 use uringlog::units::{Offset, Timestamp};
 
 use super::super::controller::Controller;
 use super::super::network::Message;
 use super::{Assigning, Node, TIMEOUT_MS, ms};
+
+/// There are no delays, because a history chooses the moments of the checks at random.
+pub const TIMING: Timing = Timing { read_only_ms_max: 0, pause_ms_min: 0, pause_ms_max: 0 };
 
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Failure {
@@ -19,40 +22,41 @@ pub enum Failure {
 
 impl Node {
     pub fn health(&self, key: Key) -> Health {
-        match (self.failed.contains_key(&key), self.refilling.contains(&key)) {
-            (true, _) => Health::Failed,
-            (false, true) => Health::Refilling,
-            (false, false) => Health::Sound,
-        }
+        Health::of(self.failed.contains_key(&key), self.refilling.contains(&key))
     }
 
     pub fn fail(&mut self, key: Key, failure: Failure, now: Timestamp) {
-        if failure == Failure::Damaged {
-            self.has_loss = true;
+        let (failure, condition) = match failure == Failure::Damaged || self.is_damaged(key) {
+            true => (Failure::Damaged, Condition::Broken),
+            false => (Failure::NoSpace, Condition::ReadOnly),
+        };
+        let replica = self.describe(key);
+        let transition = self.healing.check(&replica, condition, &self.follower, ms(now));
+        if let Some(Transition::Fail { is_loss }) = transition {
+            self.has_loss |= is_loss;
             self.failed.insert(key, failure);
-        } else if self.describe(key).is_dispensable() {
-            self.failed.entry(key).or_insert(failure);
         }
         self.update(now);
     }
 
-    /// One look at a replica. A cut takes so many offsets. Says whether it has cut.
+    /// Checks a replica when the disk has space again. A cut takes so many offsets. Says whether
+    /// the log was cut.
     pub fn heal(&mut self, key: Key, offsets: u64, now: Timestamp) -> bool {
-        let replica = self.describe(key);
-        let is_quiet = !self.follower.has_task(key) && !self.follower.is_confirming(key);
-        let lag = self.follower.status(key).and_then(|it| it.lag);
-        let cuts = self.failed.get(&key) == Some(&Failure::Damaged);
-        match replica.health {
-            Health::Failed if !cuts => _ = self.failed.remove(&key),
-            Health::Failed if replica.may_be_cut() && is_quiet => {
+        let (replica, cuts) = (self.describe(key), self.is_damaged(key));
+        let condition = if cuts { Condition::Broken } else { Condition::Working };
+        match self.healing.check(&replica, condition, &self.follower, ms(now)) {
+            Some(Transition::Fail { .. })
+                if self.healing.begin_cut(&replica, &self.follower, ms(now)) =>
+            {
                 let store = self.stores.0.get_mut(&key).expect("a failed replica is held");
                 let ends = store.log().cursors();
                 store.truncate(Offset(ends.next.0.saturating_sub(offsets)).max(ends.log_start));
                 self.failed.remove(&key);
                 self.refilling.insert(key);
             }
-            Health::Refilling if replica.is_refilled(lag) => _ = self.refilling.remove(&key),
-            _ => return false,
+            Some(Transition::EndFailure) => _ = self.failed.remove(&key),
+            Some(Transition::EndRefill) => _ = self.refilling.remove(&key),
+            Some(Transition::Fail { .. }) | None => return false,
         }
         self.update(now);
         cuts
@@ -80,29 +84,25 @@ impl Node {
 
     pub(super) fn assign_while_fenced(&mut self, controller: &mut Controller) {
         for (key, directory) in self.assignments.request(0) {
-            controller.assign((key, self.id), directory == Directory::Lost);
+            controller.assign(key, self.id, directory == Directory::Lost);
         }
     }
 
     pub(super) fn describe(&self, key: Key) -> Replica {
         let (id, partition) = (self.id, &self.image.partitions[&key]);
-        let leader = match partition.leader {
-            Some(leader) if leader == id => Leader::This,
-            Some(_) => Leader::Other,
-            None => Leader::None,
-        };
-        let is_lost = partition.lost.contains(&id);
-        Replica {
-            id: key,
+        let election = Election {
             partition_epoch: partition.partition_epoch,
-            leader,
-            directory: Some(if is_lost { Directory::Lost } else { Directory::Own }),
-            is_in_isr: partition.isr.contains(&id),
-            is_in_elr: partition.elr.contains(&id),
-            has_other_in_isr: partition.isr.iter().any(|it| *it != id),
-            is_next_leader: partition.successors().contains(&id)
-                && self.image.brokers[&id].is_active(),
-            health: self.health(key),
-        }
+            leader: partition.leader,
+            isr: &partition.isr,
+            elr: &partition.elr,
+            last_known_elr: partition.last_leader.as_slice(),
+        };
+        let directory = if partition.lost.contains(&id) { Directory::Lost } else { Directory::Own };
+        let is_active = self.image.brokers[&id].is_active();
+        Replica::new(key, election, id, is_active, Some(directory), self.health(key))
+    }
+
+    pub(super) fn is_damaged(&self, key: Key) -> bool {
+        self.failed.get(&key) == Some(&Failure::Damaged)
     }
 }

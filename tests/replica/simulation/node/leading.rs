@@ -1,26 +1,22 @@
-//! The real leader, driven as `broker::state::leadership` and `broker::cluster::isr_changes` drive
-//! it.
+//! The leader's I/O: fetches from followers, and requests to the controller.
 
-use uringlog::replica::follower::{Ask, EpochEnd, Key, Logs};
+use uringlog::replica::follower::{Ask, EpochEnd, Key};
 use uringlog::replica::leader::{
-    Change, Facts, FollowerFetch, Leadership, LogView, Peer, Settings, Verdict, code,
+    Change, Facts, FetchDecision, FollowerFetch, Leadership, LogView, Peer, Settings, code,
 };
-use uringlog::units::{BrokerId, Offset, Timestamp};
+use uringlog::units::{BrokerId, Timestamp};
 
 use super::super::broker::Sender;
 use super::super::controller::Proposal;
 use super::super::network::{Altered, Message};
-use super::{Node, TIMEOUT_MS, ms};
-
-const LAG_MS_MAX: i64 = 500;
+use super::{LAG_MS_MAX, Node, TIMEOUT_MS, ms};
 
 impl Node {
     /// Looks for followers that lag, if that is due.
     pub fn tick(&mut self, now: Timestamp) {
-        if now.0 - self.ticked_at.0 < LAG_MS_MAX / 2 {
+        if !self.lag_timer.poll(now) {
             return;
         }
-        self.ticked_at = now;
         for key in Vec::from_iter(self.leaderships.keys().copied()) {
             let stored_end = self.stores.0[&key].log().stored_end();
             self.change_leadership(key, now, |it| it.tick(stored_end, now));
@@ -30,7 +26,7 @@ impl Node {
     /// The AlterPartition request that is due.
     pub fn poll_isr_changes(&mut self, now: Timestamp) -> Option<Message> {
         if let Some((serial, _)) = self.altering.filter(|(_, deadline)| *deadline <= now) {
-            self.altered((serial, None), now);
+            self.altered(serial, None, now);
         }
         let (broker_epoch, changes) = (self.broker_epoch?, self.isr_changes.request(ms(now))?);
         let proposal = |change: Change| Proposal {
@@ -44,7 +40,7 @@ impl Node {
         Some(Message::Alter(serial, changes.into_iter().map(proposal).collect()))
     }
 
-    pub fn altered(&mut self, (serial, rows): (u64, Option<Altered>), now: Timestamp) {
+    pub fn altered(&mut self, serial: u64, rows: Option<Altered>, now: Timestamp) {
         if self.altering.take_if(|it| it.0 == serial).is_none() {
             return;
         }
@@ -93,12 +89,11 @@ impl Node {
 
     pub(super) fn note_fetch(
         &mut self,
-        (key, ask): (Key, Ask),
+        key: Key,
+        ask: Ask,
         by: Sender,
     ) -> Result<Option<EpochEnd>, i16> {
-        let ends = self.stores.ends(key).ok_or(code::NOT_LEADER_OR_FOLLOWER)?;
-        let log =
-            LogView { ends, end_of_last_epoch: self.stores.end_of_epoch(key, ask.last_epoch) };
+        let store = self.stores.0.get(&key).ok_or(code::NOT_LEADER_OR_FOLLOWER)?;
         let fetch = FollowerFetch {
             broker: by.id,
             broker_epoch: by.broker_epoch,
@@ -107,10 +102,11 @@ impl Node {
             last_epoch: ask.last_epoch,
             log_start: Some(ask.log_start),
         };
+        let log = LogView::of(store.log(), &fetch);
         let noted = self.change_leadership(key, by.now, |it| it.note_fetch(&fetch, &log, by.now));
         match noted.ok_or(code::NOT_LEADER_OR_FOLLOWER)?? {
-            Verdict::Read => Ok(None),
-            Verdict::Diverging(at) => Ok(Some(at)),
+            FetchDecision::Read => Ok(None),
+            FetchDecision::Diverging(at) => Ok(Some(at)),
         }
     }
 
@@ -123,8 +119,8 @@ impl Node {
         let leadership = self.leaderships.get_mut(&key)?;
         let outcome = change(leadership);
         let log = self.stores.0.get_mut(&key).expect("a leader has one").log_mut();
-        log.limit_high_watermark(leadership.limit(now).unwrap_or(Offset::MAX));
-        leadership.pop_change().into_iter().for_each(|it| self.isr_changes.push(it));
+        let set_limit = |limit| _ = log.limit_high_watermark(limit);
+        leadership.carry_out(now, set_limit, |it| self.isr_changes.push(it));
         Some(outcome)
     }
 }

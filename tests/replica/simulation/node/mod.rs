@@ -1,5 +1,5 @@
-//! A node: the real follower and the real leader on real logs, with their roles given as
-//! `broker::control::roles` gives them.
+//! A node: real logs, and the state machines of `replica` that the server runs. This module
+//! replaces the server's tasks, sockets and image.
 
 mod following;
 mod healing;
@@ -14,7 +14,8 @@ use uringlog::replica::assignment::{Assignments, Directory};
 use uringlog::replica::follower::{
     Action, Ask, Bound, Ends, Facts, Follower, Key, Logs, Settings, Throttle, Ticket,
 };
-use uringlog::replica::leader::{IsrQueue, Leadership, Outcome, code};
+use uringlog::replica::healing::Healing;
+use uringlog::replica::leader::{IsrQueue, LagTimer, Leadership, Outcome, Readiness, code};
 use uringlog::units::{BrokerId, ByteCount, LeaderEpoch, Offset, Timestamp};
 
 use super::broker::{Broker, Presumed, Reading, Replica, Sender};
@@ -25,6 +26,7 @@ use following::Link;
 pub use healing::Failure;
 
 const TIMEOUT_MS: i64 = 400;
+const LAG_MS_MAX: i64 = 500;
 const THROTTLE_RATE: u64 = 1000;
 
 pub struct Node {
@@ -35,7 +37,7 @@ pub struct Node {
     durability: Durability,
     image: Rc<Image>,
     pub stores: Stores,
-    /// Of the last request to the controller.
+    /// The serial number of the last request to the controller.
     serial: u64,
     /// What a controller knows that has lost its office, if the node still turns to it.
     pub deposed: Option<Rc<Image>>,
@@ -52,11 +54,12 @@ pub struct Node {
     altering: Option<(u64, Timestamp)>,
     /// On their way from the thread that talks to the controller.
     outcomes: VecDeque<Outcome>,
-    ticked_at: Timestamp,
+    lag_timer: LagTimer,
 
     pub failed: BTreeMap<Key, Failure>,
     refilling: BTreeSet<Key>,
     has_loss: bool,
+    healing: Healing,
     assignments: Assignments,
     assigning: Option<Assigning>,
 }
@@ -148,11 +151,11 @@ impl Broker for Node {
         }
     }
 
-    fn read(&mut self, (key, ask): (Key, Ask), by: Sender, limit: usize) -> Reading {
-        match self.note_fetch((key, ask), by) {
+    fn read(&mut self, key: Key, ask: Ask, by: Sender, limit: usize) -> Reading {
+        match self.note_fetch(key, ask, by) {
             Ok(diverging) => {
                 let log = self.replica(key).expect("a leader has one");
-                Reading::of(log, diverging, (ask.offset, limit))
+                Reading::of(log, diverging, ask.offset, limit)
             }
             Err(error) => Reading::refused(error),
         }
@@ -189,10 +192,11 @@ impl Node {
             isr_changes: IsrQueue::default(),
             altering: None,
             outcomes: VecDeque::new(),
-            ticked_at: Timestamp(0),
+            lag_timer: LagTimer::new(LAG_MS_MAX.unsigned_abs(), Timestamp(0)),
             failed: BTreeMap::new(),
             refilling: BTreeSet::new(),
             has_loss: false,
+            healing: Healing::new(healing::TIMING),
             assignments: Assignments::default(),
             assigning: None,
         }
@@ -243,11 +247,14 @@ impl Node {
 
     fn assume_role(&mut self, key: Key, now: Timestamp) {
         let partition = &self.image.partitions[&key];
-        let may_lead = partition.leader == Some(self.id)
-            && self.failed.get(&key) != Some(&Failure::Damaged)
-            && !self.refilling.contains(&key)
-            && !self.follower.has_task(key);
-        if may_lead {
+        let readiness = Readiness {
+            is_registered: Some(self.image.brokers[&self.id].epoch) == self.broker_epoch,
+            is_intact: !self.is_damaged(key),
+            is_refilling: self.refilling.contains(&key),
+            // A simulated stop takes no time.
+            is_stopping: false,
+        };
+        if readiness.may_lead(key, &self.follower) {
             return self.lead(key, now);
         }
         self.leaderships.remove(&key);

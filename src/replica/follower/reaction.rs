@@ -1,4 +1,4 @@
-//! What an answer means for one partition whose request is still the current one.
+//! How the follower reacts to a leader's answer for one partition, if the request is still current.
 
 use super::batches::{self, BadBatch, Selected};
 use super::messages::{Action, Append, Bound, Ends, EpochEnd, Logs, Row, code};
@@ -7,7 +7,7 @@ use super::replica::Facts;
 use crate::units::{ByteCount, LeaderEpoch, Offset};
 
 #[derive(Debug)]
-pub(super) enum Verdict {
+pub(super) enum Reaction {
     Append { append: Append, lag: u64 },
     Cut(Action),
     List(Bound),
@@ -30,35 +30,35 @@ pub(super) fn before_first_fetch(ends: Ends) -> Option<Action> {
     is_doubtful.then_some(Action::Truncate(ends.high_watermark))
 }
 
-pub(super) fn of_row(row: Row, asked: Asked, logs: &impl Logs) -> Verdict {
+pub(super) fn of_row(row: Row, asked: Asked, logs: &impl Logs) -> Reaction {
     match (row.error, row.diverging) {
         // The row's high watermark would cover records that are about to go (KAFKA-14704).
         (code::NONE, Some(theirs)) => {
             of_divergence(theirs, logs.end_of_epoch(row.key, theirs.epoch), asked.ends)
         }
         (code::NONE, None) => of_records(row, asked),
-        (code::OFFSET_OUT_OF_RANGE, _) => Verdict::List(Bound::Latest),
+        (code::OFFSET_OUT_OF_RANGE, _) => Reaction::List(Bound::Latest),
         (error, _) => of_error(error),
     }
 }
 
 /// After OFFSET_OUT_OF_RANGE: the leader's log ends before ours, or starts after our end.
-pub(super) fn of_lookup(listed: Result<Offset, i16>, bound: Bound, ends: Ends) -> Verdict {
+pub(super) fn of_lookup(listed: Result<Offset, i16>, bound: Bound, ends: Ends) -> Reaction {
     match (bound, listed) {
         (_, Err(error)) => of_error(error),
         (Bound::Latest, Ok(end)) if end < ends.next => cut(end, ends),
-        (Bound::Latest, Ok(_)) => Verdict::List(Bound::Earliest),
+        (Bound::Latest, Ok(_)) => Reaction::List(Bound::Earliest),
         (Bound::Earliest, Ok(start)) if ends.next < start && start < Offset::MAX => {
-            Verdict::Cut(Action::Restart(start))
+            Reaction::Cut(Action::Restart(start))
         }
         (Bound::Earliest, Ok(_)) => {
-            Verdict::Fail(Reason::OutOfRange { offset: ends.next, epoch: ends.last_epoch })
+            Reaction::Fail(Reason::OutOfRange { offset: ends.next, epoch: ends.last_epoch })
         }
     }
 }
 
-fn of_error(error: i16) -> Verdict {
-    Verdict::Fail(match error {
+fn of_error(error: i16) -> Reaction {
+    Reaction::Fail(match error {
         code::FENCED_LEADER_EPOCH => Reason::Fenced,
         code::OFFSET_MOVED_TO_TIERED_STORAGE => Reason::TieredStorage,
         _ => Reason::Error(error),
@@ -67,33 +67,33 @@ fn of_error(error: i16) -> Verdict {
 
 /// Truncates to the end of the largest epoch that may be common (KIP-279). If this log lacks the
 /// leader's epoch, the next fetch names an earlier one, and the leader may name another divergence.
-fn of_divergence(theirs: EpochEnd, ours: (LeaderEpoch, Option<Offset>), ends: Ends) -> Verdict {
+fn of_divergence(theirs: EpochEnd, ours: (LeaderEpoch, Option<Offset>), ends: Ends) -> Reaction {
     let is_divergence = (theirs.epoch, theirs.end) < (ends.last_epoch, ends.next);
     match ours {
         (epoch, Some(end)) if is_divergence && epoch == theirs.epoch => {
             cut(end.min(theirs.end), ends)
         }
         (_, Some(end)) if is_divergence => cut(end, ends),
-        _ => Verdict::Fail(Reason::NoDivergence { epoch: theirs.epoch, end: theirs.end }),
+        _ => Reaction::Fail(Reason::NoDivergence { epoch: theirs.epoch, end: theirs.end }),
     }
 }
 
 /// Also at the log's end, where an epoch without records may stand (KAFKA-10706).
-fn cut(to: Offset, ends: Ends) -> Verdict {
-    Verdict::Cut(match to < ends.log_start {
+fn cut(to: Offset, ends: Ends) -> Reaction {
+    Reaction::Cut(match to < ends.log_start {
         true => Action::Restart(to),
         false => Action::Truncate(to.min(ends.next)),
     })
 }
 
-fn of_records(row: Row, Asked { facts, ends, is_first }: Asked) -> Verdict {
+fn of_records(row: Row, Asked { facts, ends, is_first }: Asked) -> Reaction {
     // A log whose records the leader has all deleted is as good as empty.
     let log_start = ends.log_start.max(row.log_start.unwrap_or_default()).min(ends.next);
     let selected =
         match batches::select(row.records, facts.leader_epoch, Ends { log_start, ..ends }) {
             Ok(selected) => selected,
             Err(BadBatch::Cut { .. }) if !is_first => Selected::nothing(ends),
-            Err(bad) => return Verdict::Fail(Reason::Refused(bad)),
+            Err(bad) => return Reaction::Fail(Reason::Refused(bad)),
         };
     let Selected { restart_at, batches, bytes, next } = selected;
     let theirs = row.high_watermark.unwrap_or_default();
@@ -105,5 +105,5 @@ fn of_records(row: Row, Asked { facts, ends, is_first }: Asked) -> Verdict {
         log_start: row.log_start.unwrap_or_default().min(high_watermark),
         throttled_bytes: if facts.is_throttled { bytes } else { ByteCount(0) },
     };
-    Verdict::Append { append, lag: theirs - high_watermark }
+    Reaction::Append { append, lag: theirs - high_watermark }
 }

@@ -1,0 +1,124 @@
+//! When a replica whose log has a fault counts as failed, is cut, and is sound again.
+//!
+//! The caller checks such replicas periodically. Apart from the delays, each check decides from
+//! the present state alone. Times are milliseconds of a monotonic clock.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::assignment::{Health, Replica, ReplicaId};
+use super::follower::Follower;
+
+/// The delays of healing.
+#[derive(Clone, Copy, Debug)]
+pub struct Timing {
+    /// A log that has been read-only for so long is failed. Until then retention may free space,
+    /// and producers with `acks=all` wait for it.
+    pub read_only_ms_max: u64,
+    /// The pause after the first attempt to heal a replica. Each further attempt doubles it.
+    pub pause_ms_min: u64,
+    /// The longest pause.
+    pub pause_ms_max: u64,
+}
+
+/// The condition of a replica's open log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Condition {
+    /// The log takes appends and has no known damage.
+    Working,
+    /// The log has all its records, but takes no appends.
+    ReadOnly,
+    /// The log is damaged or offline, so it may lack records that it has confirmed.
+    Broken,
+}
+
+/// The change of a replica's [`Health`] that a check asks for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Transition {
+    /// The replica becomes failed, or stays so.
+    Fail {
+        /// Whether records may be lost, so that the broker must not claim a clean stop.
+        is_loss: bool,
+    },
+    /// The replica is no longer failed. If it was cut, it is still refilling.
+    EndFailure,
+    /// The replica has fetched again what the cut took.
+    EndRefill,
+}
+
+/// The timers of one shard's faulty replicas.
+#[derive(Debug)]
+pub struct Healing {
+    timing: Timing,
+    read_only_since_ms: BTreeMap<ReplicaId, u64>,
+    /// Kept beyond a success, so that a failing disk does not flap in and out of the ISR.
+    attempts: BTreeMap<ReplicaId, Attempt>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Attempt {
+    next_ms: u64,
+    pause_ms: u64,
+    may_cut: bool,
+}
+
+impl Healing {
+    /// Begins without faulty replicas.
+    pub fn new(timing: Timing) -> Healing {
+        Healing { timing, read_only_since_ms: BTreeMap::new(), attempts: BTreeMap::new() }
+    }
+
+    /// Forgets old attempts, and the read-only times of the replicas that are not `faulty`.
+    pub fn prune(&mut self, faulty: &BTreeSet<ReplicaId>, now_ms: u64) {
+        self.read_only_since_ms.retain(|id, _| faulty.contains(id));
+        self.attempts.retain(|_, it| now_ms < it.next_ms + self.timing.pause_ms_max);
+    }
+
+    /// Checks a replica whose log is open.
+    pub fn check(
+        &mut self,
+        replica: &Replica,
+        condition: Condition,
+        follower: &Follower,
+        now_ms: u64,
+    ) -> Option<Transition> {
+        if condition == Condition::ReadOnly {
+            let since_ms = *self.read_only_since_ms.entry(replica.id).or_insert(now_ms);
+            if since_ms + self.timing.read_only_ms_max <= now_ms && replica.is_dispensable() {
+                return Some(Transition::Fail { is_loss: false });
+            }
+        } else {
+            self.read_only_since_ms.remove(&replica.id);
+        }
+        let lag = follower.status(replica.id).and_then(|it| it.lag);
+        match replica.health {
+            _ if condition == Condition::Broken => Some(Transition::Fail { is_loss: true }),
+            Health::Failed => Some(Transition::EndFailure),
+            Health::Refilling if replica.is_refilled(lag) => Some(Transition::EndRefill),
+            Health::Refilling | Health::Sound => None,
+        }
+    }
+
+    /// Whether a failed replica is to be cut now, which makes it [`Health::Refilling`]. `follower`
+    /// must already know of the failure.
+    ///
+    /// A fetch that is on its way may still bring the replica into the ISR, and the leader would
+    /// count on records that are gone.
+    pub fn begin_cut(&mut self, replica: &Replica, follower: &Follower, now_ms: u64) -> bool {
+        let is_quiet = !follower.has_task(replica.id) && !follower.is_confirming(replica.id);
+        replica.may_be_cut() && is_quiet && self.begin_attempt(replica, now_ms)
+    }
+
+    /// Whether an attempt to cut or reopen the replica is due, which then counts as made. The first
+    /// attempt that may cut does not wait for the pause.
+    pub fn begin_attempt(&mut self, replica: &Replica, now_ms: u64) -> bool {
+        let (last, may_cut) = (self.attempts.get(&replica.id).copied(), replica.may_be_cut());
+        let is_due = last.is_none_or(|it| it.next_ms <= now_ms || (may_cut && !it.may_cut));
+        if is_due {
+            let Timing { pause_ms_min, pause_ms_max, .. } = self.timing;
+            let pause_ms = last.map_or(pause_ms_min, |it| (2 * it.pause_ms).min(pause_ms_max));
+            let next_ms = now_ms + pause_ms;
+            self.attempts.insert(replica.id, Attempt { next_ms, pause_ms, may_cut });
+        }
+        is_due
+    }
+}

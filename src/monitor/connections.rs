@@ -45,15 +45,20 @@ pub async fn accept(listener: TcpListener, tls: Option<Arc<ServerTls>>, router: 
 }
 
 async fn greet(stream: TcpStream, peer: SocketAddr, tls: Option<Arc<ServerTls>>, router: Router) {
-    let Some(tls) = tls else { return converse(stream, peer, router).await };
+    let Some(tls) = tls else { return converse(Box::new(stream), peer, router).await };
     match tokio::time::timeout(IDLE_MAX, tls.accept(stream)).await {
-        Ok(Ok(Some(stream))) => converse(stream, peer, router).await,
+        Ok(Ok(Some(stream))) => converse(Box::new(stream), peer, router).await,
         Ok(Err(why)) => tracing::info!(target: LOGGER, %peer, "the HTTP port wants https: {why}"),
         Ok(Ok(None)) | Err(_) => {}
     }
 }
 
-async fn converse(stream: impl AsyncRead + AsyncWrite + Unpin, peer: SocketAddr, router: Router) {
+/// A connection with or without TLS. It is boxed, so that hyper's server is compiled once for both.
+trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
+
+async fn converse(stream: Box<dyn Stream>, peer: SocketAddr, router: Router) {
     let router = TowerToHyperService::new(router);
     let service = service_fn(|mut request| {
         request.extensions_mut().insert(peer);

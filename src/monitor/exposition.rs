@@ -57,7 +57,10 @@ impl Labels {
     }
 
     pub fn and(&self, name: &str, value: impl Display) -> Labels {
-        let mut value = value.to_string();
+        self.and_text(name, value.to_string())
+    }
+
+    fn and_text(&self, name: &str, mut value: String) -> Labels {
         if value.contains(['\\', '"', '\n']) {
             value = value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
         }
@@ -71,34 +74,32 @@ impl Exposition {
         Exposition { format, text: String::new() }
     }
 
-    /// A counter if the name ends in `_total`, else a gauge. What has no value has no series.
+    /// Writes a counter if the name ends in `_total`, else a gauge. Omits series without a value.
     pub fn family<T, V: Display>(
         &mut self,
-        (name, help): (&str, &str),
+        name: &str,
+        help: &str,
         series: &[(Labels, T)],
         value: impl Fn(&T) -> Option<V>,
     ) {
-        match (name.strip_suffix("_total"), self.format) {
-            (Some(stem), Format::OpenMetrics) => self.declare(stem, help, "counter"),
-            (Some(_), Format::Text) => self.declare(name, help, "counter"),
-            (None, _) => self.declare(name, help, "gauge"),
-        }
+        self.declare_family(name, help);
         for (labels, of) in series {
             if let Some(value) = value(of) {
-                self.sample(name, &labels.0, value);
+                self.sample(name, &labels.0, &value);
             }
         }
     }
 
-    /// The same without labels.
+    /// Writes a counter or gauge that has no labels.
     pub fn single(&mut self, name: &str, help: &str, value: Option<impl Display>) {
-        self.family((name, help), &[(Labels::default(), ())], |()| value.as_ref());
+        self.family(name, help, &[(Labels::default(), ())], |()| value.as_ref());
     }
 
     /// Latencies that were kept in microseconds, in seconds.
     pub fn histograms<'a>(
         &mut self,
-        (name, help): (&str, &str),
+        name: &str,
+        help: &str,
         series: impl Iterator<Item = (&'a Labels, &'a Histogram<u64>)>,
     ) {
         self.declare(name, help, "histogram");
@@ -110,11 +111,11 @@ impl Exposition {
                 sum_us += us * count;
             }
             let sum = std::time::Duration::from_micros(sum_us).as_secs_f64();
-            self.sample(&format!("{name}_sum"), labels, sum);
-            self.sample(&format!("{name}_count"), labels, histogram.len());
+            self.sample(&format!("{name}_sum"), labels, &sum);
+            self.sample(&format!("{name}_count"), labels, &histogram.len());
             for ((_, bound), count) in BUCKETS.iter().zip(counts) {
                 below += count;
-                self.sample(&format!("{name}_bucket"), &format!("le=\"{bound}\",{labels}"), below);
+                self.sample(&format!("{name}_bucket"), &format!("le=\"{bound}\",{labels}"), &below);
             }
         }
     }
@@ -124,11 +125,19 @@ impl Exposition {
         self.text + "# EOF\n"
     }
 
+    fn declare_family(&mut self, name: &str, help: &str) {
+        match (name.strip_suffix("_total"), self.format) {
+            (Some(stem), Format::OpenMetrics) => self.declare(stem, help, "counter"),
+            (Some(_), Format::Text) => self.declare(name, help, "counter"),
+            (None, _) => self.declare(name, help, "gauge"),
+        }
+    }
+
     fn declare(&mut self, name: &str, help: &str, kind: &str) {
         self.text += &format!("# HELP {name} {help}\n# TYPE {name} {kind}\n");
     }
 
-    fn sample(&mut self, name: &str, labels: &str, value: impl Display) {
+    fn sample(&mut self, name: &str, labels: &str, value: &dyn Display) {
         let written = match labels {
             "" => writeln!(self.text, "{name} {value}"),
             _ => writeln!(self.text, "{name}{{{labels}}} {value}"),
@@ -146,7 +155,7 @@ mod tests {
         for (format, name) in [(Format::Text, "a_total"), (Format::OpenMetrics, "a")] {
             let mut out = Exposition::new(format);
             let series = [(Labels::of("g", "\\\"\n"), Some(7)), (Labels::of("g", 2), None)];
-            out.family(("a_total", "A."), &series, |value| *value);
+            out.family("a_total", "A.", &series, |value| *value);
             let sample = r#"a_total{g="\\\"\n"} 7"#;
             let expected = format!("# HELP {name} A.\n# TYPE {name} counter\n{sample}\n# EOF\n");
             assert_eq!(out.finish(), expected);
@@ -159,7 +168,7 @@ mod tests {
         histogram += 100;
         histogram += 150;
         let mut out = Exposition::new(Format::Text);
-        out.histograms(("a", "A."), [(&Labels::of("shard", 0), &histogram)].into_iter());
+        out.histograms("a", "A.", [(&Labels::of("shard", 0), &histogram)].into_iter());
         let text = out.finish();
         assert!(text.contains("a_sum{shard=\"0\"} 0.00025\na_count{shard=\"0\"} 2\n"), "{text}");
         for (bound, count) in [("0.00005", 0), ("0.0001", 1), ("0.0002", 2), ("+Inf", 2)] {

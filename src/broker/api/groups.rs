@@ -1,9 +1,11 @@
 //! What the APIs of groups have in common.
 
+use std::cell::RefCell;
 use std::net::IpAddr;
 
 use bytes::Bytes;
-use futures_util::{StreamExt, stream};
+use futures_util::future::LocalBoxFuture;
+use futures_util::{FutureExt, StreamExt, stream};
 
 use crate::broker::authorization::audit::java_address;
 use crate::broker::coordinator_routing::GROUPS;
@@ -20,7 +22,18 @@ const GROUPS_AT_ONCE_MAX: usize = 512;
 /// The answers for the groups of a request, in their order. One after the other, each would cost a
 /// round trip to its shard, and wait for a sync whenever its coordinator has just taken a commit.
 pub(super) async fn all_of<F: Future>(answers: impl Iterator<Item = F>) -> Vec<F::Output> {
-    stream::iter(answers).buffered(GROUPS_AT_ONCE_MAX).collect().await
+    let outputs = &RefCell::new(Vec::new());
+    let mut tasks = answers.enumerate().map(|(at, answer)| {
+        outputs.borrow_mut().push(None);
+        answer.map(move |output| outputs.borrow_mut()[at] = Some(output)).boxed_local()
+    });
+    run_buffered(&mut tasks).await;
+    outputs.take().into_iter().map(|it| it.expect("every task has ended")).collect()
+}
+
+/// Takes boxed futures, so that their queue is compiled once and not for each API.
+async fn run_buffered(tasks: &mut dyn Iterator<Item = LocalBoxFuture<'_, ()>>) {
+    stream::iter(tasks).buffered(GROUPS_AT_ONCE_MAX).collect().await
 }
 
 /// Puts a request to the coordinator of a group.
@@ -113,7 +126,8 @@ pub(super) fn own(bytes: &[u8]) -> Bytes {
 /// A member as a request names it.
 pub(super) fn identity(
     group: &str,
-    (member, instance): (&StrBytes, Option<StrBytes>),
+    member: &StrBytes,
+    instance: Option<StrBytes>,
     generation: i32,
 ) -> Identity {
     Identity {

@@ -118,6 +118,18 @@ impl Default for Complaints {
 impl Complaints {
     /// Writes a line, unless too many came within this second.
     pub fn write(&self, now: Instant, line: impl FnOnce() -> String) {
+        if self.admit(now) {
+            Self::warn(&line());
+        }
+    }
+
+    /// Keeps the logging macro out of `write`, which is compiled once for each caller.
+    fn warn(line: &str) {
+        tracing::warn!("{line}");
+    }
+
+    /// Counts a line, and returns whether it may be written.
+    fn admit(&self, now: Instant) -> bool {
         if now.duration_since(self.second.get()) >= Duration::from_secs(1) {
             self.second.set(now);
             self.written.set(0);
@@ -126,17 +138,15 @@ impl Complaints {
                 tracing::warn!("{suppressed} more such lines were left out");
             }
         }
-        if self.written.get() < COMPLAINTS_PER_SECOND_MAX {
+        let is_admitted = self.written.get() < COMPLAINTS_PER_SECOND_MAX;
+        if is_admitted {
             self.written.set(self.written.get() + 1);
-            let line = line();
-            tracing::warn!("{line}");
         } else {
             self.suppressed.set(self.suppressed.get() + 1);
         }
+        is_admitted
     }
-}
 
-impl Complaints {
     /// Writes a line about what clients do again and again in good faith, once a minute.
     pub fn write_rarely(&self, now: Instant, line: impl FnOnce() -> String) {
         if self.rare.get().is_none_or(|last| now.duration_since(last) >= RARE) {

@@ -55,29 +55,25 @@ impl Service for BrokerShard {
         match header.api_key {
             key::PRODUCE => {
                 let throttle_ms = api::throttle::produced(self, &header, bytes, connection);
-                api::produce::answer(self, (header, throttle_ms), connection, body)
+                api::produce::answer(self, header, throttle_ms, connection, body)
             }
             key::FETCH => match decode_fetch(self, &header, body) {
                 Ok(request) => {
                     let broker = self.clone();
                     let connection = connection.clone();
-                    Reply::Later(Box::pin(api::fetch::answer(
-                        broker,
-                        (header, connection),
-                        request,
-                    )))
+                    Reply::Later(Box::pin(api::fetch::answer(broker, header, connection, request)))
                 }
                 Err(error) => close(Some(&header), &error),
             },
             _ if body.len() > CONTROL_BYTES_AT_ONCE => {
                 let (broker, connection) = (self.clone(), connection.clone());
-                Reply::Later(Box::pin(answer_large(broker, (header, connection), body)))
+                Reply::Later(Box::pin(answer_large(broker, header, connection, body)))
             }
             _ => match control::decode(&header, body) {
                 Ok(request) => {
                     let broker = self.clone();
                     let connection = connection.clone();
-                    Reply::Later(Box::pin(answer(broker, (header, connection), request)))
+                    Reply::Later(Box::pin(answer(broker, header, connection, request)))
                 }
                 Err(error) => close(Some(&header), &error),
             },
@@ -199,7 +195,8 @@ fn sent(frame: Result<Bytes, WireError>) -> Answer {
 /// the frames themselves are by the shard's budget.
 async fn answer_large(
     broker: Rc<BrokerShard>,
-    (header, connection): (RequestHeader, ConnectionInfo),
+    header: RequestHeader,
+    connection: ConnectionInfo,
     body: BytesMut,
 ) -> Answer {
     let turn = broker.large_requests.acquire().await.expect("the semaphore is never closed");
@@ -209,7 +206,7 @@ async fn answer_large(
         Err(error) => return closing(Some(&header), &error),
     };
     let kept = (elements > REQUEST_ELEMENTS_MAX).then_some(turn);
-    let answer = answer(broker.clone(), (header, connection), request).await;
+    let answer = answer(broker.clone(), header, connection, request).await;
     drop(kept);
     answer
 }
@@ -242,7 +239,8 @@ async fn decode_aside(header: RequestHeader, body: BytesMut) -> Decoded {
 
 async fn answer(
     broker: Rc<BrokerShard>,
-    (header, connection): (RequestHeader, ConnectionInfo),
+    header: RequestHeader,
+    connection: ConnectionInfo,
     request: Request,
 ) -> Answer {
     let version = header.version;
@@ -351,7 +349,7 @@ async fn answer_group(
         ),
         Request::JoinGroup(request) => {
             let client = api::client(header.client_id.as_ref(), caller.connection);
-            let answer = api::join_group::answer(broker, request, (version, client)).await;
+            let answer = api::join_group::answer(broker, request, version, client).await;
             control::encode(header, answer)
         }
         Request::Heartbeat(request) => {
@@ -378,8 +376,8 @@ async fn answer_group(
         }
         Request::ConsumerGroupHeartbeat(request) => {
             let client = api::client(header.client_id.as_ref(), caller.connection);
-            let context = (version, client);
-            let answer = api::consumer_group_heartbeat::answer(broker, request, context).await;
+            let answer =
+                api::consumer_group_heartbeat::answer(broker, request, version, client).await;
             control::encode(header, answer)
         }
         Request::ConsumerGroupDescribe(request) => control::encode(

@@ -72,7 +72,8 @@ impl ClientSettings {
     /// `mechanism` is the name of the setting that has it.
     fn read(
         config: &ServerConfig,
-        (listener, protocol): (&str, SecurityProtocol),
+        listener: &str,
+        protocol: SecurityProtocol,
         mechanism: &str,
     ) -> Result<ClientSettings, ConfigFault> {
         let settings = config.of_listener(listener);
@@ -104,7 +105,7 @@ impl ServerConfig {
     pub(crate) fn rest_to_brokers(&self) -> ClientSettings {
         let ListenerConfig { name, protocol, .. } = &self.listeners[self.rest_listeners().0];
         let transport = SecurityProtocol { has_sasl: false, ..*protocol };
-        let mut settings = ClientSettings::read(self, (name, transport), INTER_BROKER_MECHANISM)
+        let mut settings = ClientSettings::read(self, name, transport, INTER_BROKER_MECHANISM)
             .expect("only a login can be at fault");
         if !(protocol.has_sasl && self.of_listener(name).tls(true).requires_certificate()) {
             settings.properties.retain(|name, _| !name.starts_with("ssl.key"));
@@ -135,13 +136,13 @@ pub(super) fn to_controllers(
             let why = format!("the controllers' listener {why}, as in {listener}:SSL");
             config.fault(joining(config), &why)
         })?;
-    ClientSettings::read(config, (&listener, protocol), CONTROLLER_MECHANISM)
+    ClientSettings::read(config, &listener, protocol, CONTROLLER_MECHANISM)
 }
 
 /// With the name of the inter-broker listener.
 pub(super) fn to_leaders(config: &ServerConfig) -> Result<(String, ClientSettings), ConfigFault> {
     let ListenerConfig { name, protocol, .. } = inter_broker_listener(config)?;
-    let settings = ClientSettings::read(config, (name, *protocol), INTER_BROKER_MECHANISM)?;
+    let settings = ClientSettings::read(config, name, *protocol, INTER_BROKER_MECHANISM)?;
     Ok((name.clone(), settings))
 }
 

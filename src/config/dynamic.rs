@@ -234,11 +234,11 @@ impl ServerConfig {
                 };
                 let mut listeners = self.listeners.iter().filter(is_meant);
                 return listeners::is_stricter(name, value, &self.listeners)
-                    || listeners.any(|it| self.misses(it, (None, name), value));
+                    || listeners.any(|it| self.misses(it, None, name, value));
             };
             let mut listeners = self.listeners.iter();
             let listener = listeners.find(|it| it.name.to_lowercase() == parts.listener);
-            listener.is_some_and(|it| self.misses(it, (parts.mechanism, parts.base), value))
+            listener.is_some_and(|it| self.misses(it, parts.mechanism, parts.base, value))
         };
         self.unheeded(stored.keys()).into_iter().find(is_missed)
     }
@@ -246,7 +246,8 @@ impl ServerConfig {
     fn misses(
         &self,
         listener: &ListenerConfig,
-        (mechanism, name): (Option<Mechanism>, &str),
+        mechanism: Option<Mechanism>,
+        name: &str,
         value: &str,
     ) -> bool {
         let SecurityProtocol { has_tls, has_sasl } = listener.protocol;
@@ -299,7 +300,7 @@ pub fn topic_list_default(server: &ServerConfig, name: &str) -> Option<String> {
     is_list.then(|| super::topic::server_value(server, name).unwrap_or_default())
 }
 
-/// The same of a setting of the server.
+/// The value of a server setting that is a list; `None` for any other setting.
 pub fn server_list_default(server: &ServerConfig, name: &str) -> Option<String> {
     let is_list = table::server(name)?.kind.is_list();
     is_list.then(|| server.value(name).unwrap_or_default().to_owned())

@@ -4,6 +4,8 @@
 //! Between names that mean the same Kafka's precedence holds, wherever they stand:
 //! `log.retention.ms` beats `log.retention.minutes` beats `log.retention.hours`, and a topic's
 //! config beats them all.
+//!
+//! This module is not a stable interface.
 
 mod access;
 mod address;

@@ -91,12 +91,12 @@ impl<'a> ListenerSettings<'a> {
         self.config.value(&self.given_as(name)?)
     }
 
-    /// What goes for it, unless that is empty.
+    /// The listener's own value of a setting, or else the server's; `None` if it is empty.
     pub fn text(self, name: &str) -> Option<&'a str> {
         self.own(name).or(self.config.value(name)).filter(|it| !it.is_empty())
     }
 
-    /// The same of a number that has a default and can't be negative.
+    /// The listener's value of a numeric setting that has a default and can't be negative.
     pub fn number(self, name: &str) -> u64 {
         self.text(name).and_then(|it| it.parse().ok()).expect("it was checked against its type")
     }

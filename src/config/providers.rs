@@ -25,7 +25,8 @@ pub struct Providers<'a> {
 }
 
 impl<'a> Providers<'a> {
-    /// Of several settings with one name the last counts.
+    /// Finds the config providers that the settings declare. If a name repeats, the last one
+    /// counts.
     pub fn new(
         settings: impl Iterator<Item = (&'a str, &'a str)>,
         environment: &'a BTreeMap<String, OsString>,

@@ -1,5 +1,5 @@
-//! Of what Kafka knows and this server doesn't, that which somebody relies on: serving without it
-//! would break a promise in silence. The rest (`unsupported.rs`) is ignored.
+//! Kafka settings that this server lacks and refuses, because ignoring them would silently break a
+//! guarantee. The other settings that it lacks (`unsupported.rs`) are ignored.
 
 use super::security;
 use super::value::items;

@@ -26,8 +26,8 @@ const NO_AUTHORIZER: &str = "without authorizer.class.name every client may do a
 /// Families that are ignored whole, and where a protection under a wrong name would land.
 const LOOSE_FAMILIES: [&str; 3] = ["listener.", "principal.", "broker."];
 
-/// What becomes of a setting.
-enum Verdict {
+/// How the server treats a setting.
+enum Treatment {
     Obeyed(Given),
     Ignored(&'static str),
     /// Ignored, though its writer expects something of it.
@@ -50,8 +50,8 @@ pub(super) fn sift(
     for setting in &given {
         let Given { name, value, origin, .. } = setting;
         match judge(setting, &given, mode, providers) {
-            Ok(Verdict::Obeyed(own)) => obeyed.push(own),
-            Ok(Verdict::Ignored(why)) => {
+            Ok(Treatment::Obeyed(own)) => obeyed.push(own),
+            Ok(Treatment::Ignored(why)) => {
                 let base = prefixed::split(name).map_or(name.as_str(), |it| it.base);
                 if LOOSE_FAMILIES.iter().any(|it| base.starts_with(it)) {
                     let fault = not_a_setting(name.clone(), origin.clone());
@@ -59,13 +59,13 @@ pub(super) fn sift(
                 }
                 notes.ignored.push((origin.clone(), name.clone(), mode.reason(why)));
             }
-            Ok(Verdict::Warned(why)) => notes.warn(origin, format!("{name} is ignored: {why}")),
-            Ok(Verdict::Strange(fault, meant)) => {
+            Ok(Treatment::Warned(why)) => notes.warn(origin, format!("{name} is ignored: {why}")),
+            Ok(Treatment::Strange(fault, meant)) => {
                 let warning = Some(format!("{fault} (ignored)"));
                 let protection = meant.and_then(|it| Protection::of(it, value));
                 notes.not_read(protection.or(Protection::of(name, value)), fault, warning);
             }
-            Ok(Verdict::ReadElsewhere) => {}
+            Ok(Treatment::ReadElsewhere) => {}
             Err(fault) => faults.push(fault),
         }
     }
@@ -111,7 +111,7 @@ fn judge(
     all: &[Given],
     mode: Mode,
     providers: &Providers<'_>,
-) -> Result<Verdict, ConfigFault> {
+) -> Result<Treatment, ConfigFault> {
     let (name, value, origin) = (setting.name.as_str(), setting.value.as_str(), &setting.origin);
     let refused = |why: &str| ConfigFault::Refused {
         origin: origin.clone(),
@@ -119,7 +119,7 @@ fn judge(
         why: why.to_owned(),
     };
     if let Some(why) = without_effect(setting, all) {
-        return Ok(Verdict::Warned(why));
+        return Ok(Treatment::Warned(why));
     }
     let own = match prefixed::split(name) {
         None => mode.own_name(name),
@@ -128,7 +128,7 @@ fn judge(
                 return Err(refused(CUT_SHORT));
             }
             (None, _) => return Err(refused("no listener has this name; see listeners")),
-            (Some(false), _) => return Ok(Verdict::Ignored("that listener is not opened")),
+            (Some(false), _) => return Ok(Treatment::Ignored("that listener is not opened")),
             (Some(true), Some(_)) => prefixed::setting(name, mode).map(|it| it.name),
             (Some(true), None) => {
                 return judge_prefixed(setting, parts.base).map_err(|it| refused(&it));
@@ -141,11 +141,11 @@ fn judge(
             Some(filled) => filled,
             None => exposure(setting).map_or(Ok(value.to_owned()), |why| Err(refused(why)))?,
         };
-        return Ok(Verdict::Obeyed(Given::new(secret.name, value, origin.clone())));
+        return Ok(Treatment::Obeyed(Given::new(secret.name, value, origin.clone())));
     }
     let is_old = listeners::OLD_NAMES.contains(&name);
     if is_old && listeners::is_superseded(all, name) {
-        return Ok(Verdict::Ignored("the listeners beat it"));
+        return Ok(Treatment::Ignored("the listeners beat it"));
     }
     let is_listener = is_old || listeners::NAMES.contains(&name);
     if own.is_some() || is_listener {
@@ -154,14 +154,14 @@ fn judge(
         let slip = slip.or(value.contains("-----BEGIN").then_some(PEM_AS_PATH));
         slip.map_or(Ok(()), |why| Err(refused(why)))?;
     }
-    let durability = |tier| Ok(Verdict::Obeyed(durability_setting(tier, origin.clone())));
+    let durability = |tier| Ok(Treatment::Obeyed(durability_setting(tier, origin.clone())));
     match (own, name, value) {
-        _ if is_listener || name.starts_with("config.providers") => Ok(Verdict::ReadElsewhere),
-        (_, "broker.id", "-1") => Ok(Verdict::Ignored("ids are not generated; see node.id")),
+        _ if is_listener || name.starts_with("config.providers") => Ok(Treatment::ReadElsewhere),
+        (_, "broker.id", "-1") => Ok(Treatment::Ignored("ids are not generated; see node.id")),
         (Some(table::DURABILITY), _, "device") => durability(Durability::Device),
         (Some(table::DURABILITY), _, "page-cache") => durability(Durability::PageCache),
         (Some(table::DURABILITY), ..) => Err(refused("write device or page-cache")),
-        (Some(own), ..) => Ok(Verdict::Obeyed(Given::new(own, value.to_owned(), origin.clone()))),
+        (Some(own), ..) => Ok(Treatment::Obeyed(Given::new(own, value.to_owned(), origin.clone()))),
         (_, "metadata.log.dir", _) if !value.is_empty() && !is_data_directory(value, all) => {
             Err(refused(
                 "the metadata log lies in the data directory; move __cluster_metadata-0 there and \
@@ -169,7 +169,7 @@ fn judge(
             ))
         }
         _ => match (of_others(name, mode), refusals::remedy(name, value)) {
-            (Some(why), _) => Ok(Verdict::Ignored(why)),
+            (Some(why), _) => Ok(Treatment::Ignored(why)),
             (None, Some(remedy)) => Err(refused(remedy)),
             (None, None) => judge_foreign(setting, mode),
         },
@@ -227,7 +227,7 @@ fn without_effect(setting: &Given, all: &[Given]) -> Option<&'static str> {
 }
 
 /// A listener's setting that is not obeyed fares as it would without the prefix.
-fn judge_prefixed(setting: &Given, base: &str) -> Result<Verdict, String> {
+fn judge_prefixed(setting: &Given, base: &str) -> Result<Treatment, String> {
     if table::own_name(base).is_some() {
         return Err(format!("{base} can't have this prefix; see docs/listeners.md"));
     }
@@ -235,8 +235,8 @@ fn judge_prefixed(setting: &Given, base: &str) -> Result<Verdict, String> {
         return Err(remedy.to_owned());
     }
     match judge_foreign(&Given { name: base.to_owned(), ..setting.clone() }, Mode::Standalone) {
-        Ok(ignored @ Verdict::Ignored(_)) => Ok(ignored),
-        Ok(Verdict::Strange(ConfigFault::Unknown { hint: Some(hint), .. }, Some(_)))
+        Ok(ignored @ Treatment::Ignored(_)) => Ok(ignored),
+        Ok(Treatment::Strange(ConfigFault::Unknown { hint: Some(hint), .. }, Some(_)))
         | Err(ConfigFault::Unknown { hint: Some(hint), .. }) => Err(hint),
         _ => Err("no such setting or mechanism exists here; remove it".to_owned()),
     }
@@ -258,7 +258,7 @@ fn exposure(Given { name, value, origin, is_kafkas }: &Given) -> Option<&'static
 }
 
 /// A name that is neither ours nor refused.
-fn judge_foreign(setting: &Given, mode: Mode) -> Result<Verdict, ConfigFault> {
+fn judge_foreign(setting: &Given, mode: Mode) -> Result<Treatment, ConfigFault> {
     let Given { name, origin, is_kafkas, .. } = setting.clone();
     // Whole families are ignored by their prefix; a slip must not vanish among them.
     let lower = name.to_lowercase();
@@ -275,15 +275,15 @@ fn judge_foreign(setting: &Given, mode: Mode) -> Result<Verdict, ConfigFault> {
     }
     // Kafka starts with them.
     if is_slip {
-        return Ok(Verdict::Strange(not_a_setting(name, origin), meant));
+        return Ok(Treatment::Strange(not_a_setting(name, origin), meant));
     }
     match table::unsupported(&name).or(refusals::rule(&name).map(|_| "it is switched off")) {
-        Some(why) => Ok(Verdict::Ignored(why)),
+        Some(why) => Ok(Treatment::Ignored(why)),
         None if name.contains(".class") => {
             Err(ConfigFault::Refused { origin, name, why: refusals::PLUGIN.to_owned() })
         }
         None if origin.is_kafka_variable() || (is_kafkas && name.contains('.')) => {
-            Ok(Verdict::Strange(not_a_setting(name, origin), None))
+            Ok(Treatment::Strange(not_a_setting(name, origin), None))
         }
         None => Err(not_a_setting(name, origin)),
     }

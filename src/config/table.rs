@@ -110,7 +110,7 @@ pub fn unsupported(name: &str) -> Option<&'static str> {
     UNSUPPORTED.iter().find(|(pattern, _)| matches(pattern)).map(|(_, instead)| *instead)
 }
 
-/// Of `names` the one most like `name`, if any is.
+/// The entry of `names` that is most similar to `name`, if any is similar enough.
 pub fn nearest(name: &str, names: impl Iterator<Item = &'static str>) -> Option<&'static str> {
     /// Below this likeness a guess would rather mislead.
     const LIKENESS_MIN: f64 = 0.6;

@@ -146,7 +146,7 @@ impl<'a> TopicConfigs<'a> {
         self.lists(overrides.get("follower.replication.throttled.replicas"), partition)
     }
 
-    /// The same of `leader.replication.throttled.replicas`.
+    /// Whether `leader.replication.throttled.replicas` names this broker's replica.
     pub fn is_leader_throttled(
         &self,
         overrides: &BTreeMap<String, String>,

@@ -33,8 +33,8 @@ const WORDS: &[(Protection, &[&str])] = &[
     (Protection::Authorizer, &["authorizationenable", "enableauthoriz", "aclenable", "enableacl"]),
 ];
 
-/// The same where a name is about a listener. Without these a server doesn't start, so only one
-/// that should have replaced the common value can be missed.
+/// Parts of names that ask for a protection only in a listener's setting. A server doesn't start
+/// without these settings, so only an override of the common value can go unnoticed.
 const LISTENER_WORDS: &[(Protection, &[&str])] =
     &[(Protection::Tls, &["truststore"]), (Protection::Sasl, &["mechanisms", "jaas", "jwks"])];
 
@@ -157,8 +157,8 @@ impl Protection {
     }
 }
 
-/// Of an entry of `listeners`, or of the protocol map. The stock map has `SSL:SSL` and its like,
-/// which ask for nothing.
+/// Whether an entry of `listeners` or of the protocol map asks for TLS or SASL. The default map's
+/// entries, such as `SSL:SSL`, ask for nothing.
 fn names_a_secure_protocol(entry: &str) -> bool {
     let Some((name, rest)) = entry.split_once(':').map(|it| (it.0.trim(), it.1.trim())) else {
         return false;

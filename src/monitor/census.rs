@@ -34,7 +34,7 @@ pub struct Census {
     pub image: Arc<Image>,
     /// With what was set at run time.
     pub config: Arc<ServerConfig>,
-    /// Of the limits of its coordinators.
+    /// How much of their limits the shard's coordinators use.
     pub usages: Vec<Usage>,
     /// Descriptors of its cache of open files.
     pub cached_descriptors: usize,

@@ -45,7 +45,7 @@ impl<'a> Member<'a> {
         let help = "Time since a controller last accepted a heartbeat.";
         out.single("uringlog_cluster_heartbeat_age_seconds", help, self.heartbeat_age());
         let states = ReplicaState::ALL.map(|it| (Labels::of("state", it.name()), it));
-        out.family(("uringlog_replicas", "Replicas on this broker, by state."), &states, |it| {
+        out.family("uringlog_replicas", "Replicas on this broker, by state.", &states, |it| {
             Some(self.in_state(*it).count())
         });
         let help = "The largest lag of any replica behind its leader's high watermark.";
@@ -80,14 +80,12 @@ impl<'a> Member<'a> {
             out.single(&name, "Such partitions in the whole cluster.", Some(count));
         }
         let states = ["up", "shutting_down", "fenced"].map(|it| (Labels::of("state", it), it));
-        out.family(
-            ("uringlog_cluster_brokers", "Registered brokers, by state."),
-            &states,
-            |state| Some(self.nodes.iter().filter(|it| it.state == *state).count()),
-        );
+        out.family("uringlog_cluster_brokers", "Registered brokers, by state.", &states, |state| {
+            Some(self.nodes.iter().filter(|it| it.state == *state).count())
+        });
         let kinds = self.survey.unserved().kinds().map(|(it, has)| (Labels::of("kind", it), has));
         let help = "1 if the cluster has groups of a kind that this broker does not serve.";
-        out.family(("uringlog_cluster_unserved_groups", help), &kinds, |has| Some(u8::from(*has)));
+        out.family("uringlog_cluster_unserved_groups", help, &kinds, |has| Some(u8::from(*has)));
     }
 
     /// For `/status`, with at most `limit` of the partitions that are wanted.

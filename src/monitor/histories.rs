@@ -14,8 +14,8 @@ use crate::shard::now;
 /// Groups with members come first.
 const FOLLOWED_GROUPS_MAX: usize = 10_000;
 const FOLLOWED_PARTITIONS_MAX: usize = 50_000;
-/// Of the groups without members, those with the newest commits are followed. The others lack only
-/// a trend: their cause needs no history.
+/// How many groups without members are followed; the newest commits come first. The other empty
+/// groups lack only a trend, since the cause of their lag needs no history.
 const FOLLOWED_EMPTY_GROUPS_MAX: usize = 1_000;
 
 /// By group.

@@ -170,7 +170,7 @@ async fn report(
             let window = windows.next(monitor).await;
             let is_ready = sources.ready.load(Ordering::Acquire);
             let status =
-                status::of(&window, &monitor.histories(), &query, (&sources.version, is_ready));
+                status::of(&window, &monitor.histories(), &query, &sources.version, is_ready);
             ([(header::CONTENT_TYPE, "application/json")], status.to_string()).into_response()
         }
     }

@@ -13,7 +13,7 @@ use crate::units::{Offset, Timestamp};
 /// A group with its lag.
 pub struct GroupLag<'a> {
     pub progress: &'a Progress,
-    /// Of the partitions where it is known, if there are any.
+    /// The total lag of the partitions where it is known; `None` if there are none.
     pub records: Option<u64>,
     /// Partitions that may add to it: read and never committed, offline, or on a silent shard.
     pub unknown: usize,

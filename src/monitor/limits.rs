@@ -27,7 +27,8 @@ const WARN_PERCENT: u64 = 80;
 const REARM_PERCENT: u64 = 75;
 /// Places of one limit that the log has named and that are still near it.
 const WARNED_MAX: usize = 100;
-/// Of so many descriptors the cache of open files takes half; of more, up to three quarters.
+/// The descriptor limit up to which the cache of open files counts as usage. The cache takes half
+/// of such a limit, and up to three quarters of a higher one.
 const CACHE_COUNTS_UP_TO: u64 = 4096;
 
 /// One limit.
@@ -169,20 +170,20 @@ impl Usages {
             (GROUP_OFFSETS, settings.offsets_max),
             (TRANSACTIONAL_IDS, survey.shared.config.transactional_ids_max()),
         ] {
-            all.count(limit, (0, max), || Place::Broker);
+            all.count(limit, 0, max, || Place::Broker);
         }
         for row in topics.values().flatten() {
             let place = || Place::Partition(row.topic.name.to_string(), row.number);
-            all.count(PRODUCER_IDS, (row.figures.producers, PRODUCERS_MAX), place);
+            all.count(PRODUCER_IDS, row.figures.producers, PRODUCERS_MAX, place);
         }
         for (.., census) in survey.censuses() {
             for it in &census.usages {
-                all.add(it.limit, (it.used, it.max), || it.place.clone());
+                all.add(it.limit, it.used, it.max, || it.place.clone());
             }
             for it in &census.groups {
                 let place = || Place::Group(it.group.clone());
-                all.count(GROUP_MEMBERS, (it.members, it.members_max), place);
-                all.count(GROUP_OFFSETS, (it.offsets, settings.offsets_max), place);
+                all.count(GROUP_MEMBERS, it.members, it.members_max, place);
+                all.count(GROUP_OFFSETS, it.offsets, settings.offsets_max, place);
             }
         }
         all.add_shard_producers(survey);
@@ -207,15 +208,15 @@ impl Usages {
         let label = |it: &Usage| Labels::of("limit", it.limit.name);
         let series = Vec::from_iter(self.fullest.values().map(|it| (label(it), it)));
         let help = "What counts against a limit, in the fullest partition, group or address.";
-        out.family(("uringlog_limit_used", help), &series, |it| Some(it.used));
-        out.family(("uringlog_limit_max", "The limit there."), &series, |it| Some(it.max));
+        out.family("uringlog_limit_used", help, &series, |it| Some(it.used));
+        out.family("uringlog_limit_max", "The limit there.", &series, |it| Some(it.max));
     }
 
     fn add_shard_producers(&mut self, survey: &Survey) {
         let Some(max) = survey.shared.config.memory.share(MemoryUse::Producers) else { return };
         for (shard, _, census) in survey.censuses() {
             let used = census.partitions.iter().map(|(.., it)| u64_of(it.producers)).sum();
-            self.add(SHARD_PRODUCER_IDS, (used, max), || Place::Named(format!("shard {shard}")));
+            self.add(SHARD_PRODUCER_IDS, used, max, || Place::Named(format!("shard {shard}")));
         }
     }
 
@@ -223,8 +224,8 @@ impl Usages {
     fn add_metadata(&mut self, survey: &Survey) {
         let images = survey.censuses().map(|(.., it)| &it.image).filter(|it| !it.is_of_cluster());
         let Some(image) = images.max_by_key(|it| it.version) else { return };
-        let partitions = (image.partition_count(), survey.shared.config.partitions_max.into());
-        self.add(PARTITIONS, partitions, || Place::Broker);
+        let max = survey.shared.config.partitions_max.into();
+        self.add(PARTITIONS, image.partition_count(), max, || Place::Broker);
         let (acls, settings) = (image.acls(), image.settings());
         for (limit, used, max) in [
             (ACLS, acls.count(), ACLS_MAX),
@@ -233,28 +234,30 @@ impl Usages {
             (QUOTAS, settings.quotas().len(), QUOTAS_MAX),
             (CONFIGS, settings.resources().count(), RESOURCES_MAX),
         ] {
-            self.count(limit, (used, max), || Place::Broker);
+            self.count(limit, used, max, || Place::Broker);
         }
     }
 
     fn add_connections(&mut self, survey: &Survey) {
         let listener = |number: usize| &survey.shared.config.listeners[number].name;
         for (scope, used, max) in survey.shared.listeners.limits.usage() {
-            let counts = (used.into(), max.into());
+            let (used, max) = (used.into(), max.into());
             match scope {
-                Scope::Broker => self.add(CONNECTIONS, counts, || Place::Broker),
+                Scope::Broker => self.add(CONNECTIONS, used, max, || Place::Broker),
                 Scope::InterBroker => {
                     let place = || Place::Named("the inter-broker listener".to_owned());
-                    self.add(CONNECTIONS, counts, place);
+                    self.add(CONNECTIONS, used, max, place);
                 }
                 Scope::Listener(number) => {
                     let place = || Place::Named(format!("listener {}", listener(number)));
-                    self.add(CONNECTIONS, counts, place);
+                    self.add(CONNECTIONS, used, max, place);
                 }
                 Scope::Address(Some(it)) => {
-                    self.add(ADDRESS_CONNECTIONS, counts, || Place::Named(format!("address {it}")));
+                    self.add(ADDRESS_CONNECTIONS, used, max, || {
+                        Place::Named(format!("address {it}"))
+                    });
                 }
-                Scope::Address(None) => self.add(ADDRESS_CONNECTIONS, counts, || Place::Broker),
+                Scope::Address(None) => self.add(ADDRESS_CONNECTIONS, used, max, || Place::Broker),
             }
         }
     }
@@ -268,16 +271,16 @@ impl Usages {
             true => u64_of(survey.censuses().map(|(.., it)| it.cached_descriptors).sum::<usize>()),
             false => 0,
         };
-        let others = (open.saturating_sub(cached), max.saturating_sub(cached));
-        self.add(DESCRIPTORS, others, || Place::Broker);
+        let (used, max) = (open.saturating_sub(cached), max.saturating_sub(cached));
+        self.add(DESCRIPTORS, used, max, || Place::Broker);
     }
 
-    fn count(&mut self, limit: Limit, (used, max): (usize, usize), place: impl FnOnce() -> Place) {
-        self.add(limit, (u64_of(used), u64_of(max)), place);
+    fn count(&mut self, limit: Limit, used: usize, max: usize, place: impl FnOnce() -> Place) {
+        self.add(limit, u64_of(used), u64_of(max), place);
     }
 
     /// Most places are far from their limit, and are never named.
-    fn add(&mut self, limit: Limit, (used, max): (u64, u64), place: impl FnOnce() -> Place) {
+    fn add(&mut self, limit: Limit, used: u64, max: u64, place: impl FnOnce() -> Place) {
         // A limit of 0 shuts somebody out on purpose.
         if max == 0 {
             return;

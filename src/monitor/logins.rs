@@ -10,18 +10,22 @@ pub(super) fn write(out: &mut Exposition, listeners: &Listeners, http: Option<&S
     let mechanisms = Vec::from_iter(all.iter().flat_map(|(labels, listener)| {
         listener.mechanisms.iter().map(|it| (labels.and("mechanism", it.mechanism.name()), it))
     }));
-    let family = ("uringlog_logins_total", "SASL logins that succeeded, repeated ones too.");
-    out.family(family, &mechanisms, |it| Some(it.successes.get()));
-    let family = ("uringlog_login_failures_total", "SASL logins that were refused.");
-    out.family(family, &mechanisms, |it| Some(it.failures.get()));
-    let family = ("uringlog_sessions_expired_total", "Connections closed after their session.");
-    out.family(family, &all, |it| it.mechanisms.first().map(|_| it.policy.expired_sessions.get()));
-    let family = ("uringlog_tls_handshake_failures_total", "Handshakes that failed or timed out.");
-    out.family(family, &all, |it| {
+    let help = "SASL logins that succeeded, repeated ones too.";
+    out.family("uringlog_logins_total", help, &mechanisms, |it| Some(it.successes.get()));
+    let help = "SASL logins that were refused.";
+    out.family("uringlog_login_failures_total", help, &mechanisms, |it| Some(it.failures.get()));
+    let help = "Connections closed after their session.";
+    out.family("uringlog_sessions_expired_total", help, &all, |it| {
+        it.mechanisms.first().map(|_| it.policy.expired_sessions.get())
+    });
+    let help = "Handshakes that failed or timed out.";
+    out.family("uringlog_tls_handshake_failures_total", help, &all, |it| {
         it.policy.tls.as_ref().map(|_| it.policy.failed_handshakes.get())
     });
     let own = all.into_iter().map(|(labels, it)| (labels, it.policy.tls.as_deref()));
     let certificates = Vec::from_iter(own.chain([(Labels::of("listener", HTTP_LISTENER), http)]));
-    let family = ("uringlog_certificate_expiry_timestamp_seconds", "When the certificate expires.");
-    out.family(family, &certificates, |tls| tls.map(ServerTls::expires));
+    let help = "When the certificate expires.";
+    out.family("uringlog_certificate_expiry_timestamp_seconds", help, &certificates, |tls| {
+        tls.map(ServerTls::expires)
+    });
 }

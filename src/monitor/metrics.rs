@@ -54,32 +54,32 @@ pub(super) fn write(out: &mut Exposition, survey: &Survey, series_max: usize) {
     let help = "Entries without series: beyond uringlog.metrics.series.max, or all of them for a \
                 scraper on another host while there is no --http-token-file.";
     let omitted = omitted.map(|(kind, count)| (Labels::of("kind", kind), count));
-    out.family(("uringlog_series_omitted", help), &omitted, |count| Some(*count));
+    out.family("uringlog_series_omitted", help, &omitted, |count| Some(*count));
 }
 
 /// The version, from the form `0.1.0 (94c2d84)`.
 pub(super) fn write_version(out: &mut Exposition, version: &str) {
     let (version, commit) = version.split_once(' ').unwrap_or((version, ""));
     let labels = Labels::of("version", version).and("revision", commit.trim_matches(['(', ')']));
-    out.family(("uringlog_build_info", "Version and commit."), &[(labels, ())], |()| Some(1));
+    out.family("uringlog_build_info", "Version and commit.", &[(labels, ())], |()| Some(1));
 }
 
 fn of_shards(out: &mut Exposition, survey: &Survey) {
     let shards = survey.shards.iter().enumerate();
     let up = Vec::from_iter(shards.map(|(at, it)| (Labels::of("shard", at), u8::from(it.is_up))));
     let help = "0 if the shard did not answer this scrape; its figures are then the last known.";
-    out.family(("uringlog_shard_up", help), &up, |up| Some(*up));
+    out.family("uringlog_shard_up", help, &up, |up| Some(*up));
     let stats = Vec::from_iter(survey.censuses().map(|(at, _, it)| (&up[at].0, &it.stats)));
     let Some((_, first)) = stats.first() else { return };
     for (suffix, list) in ["_total", ""].into_iter().zip([ShardStats::counts, ShardStats::gauges]) {
         let series = Vec::from_iter(stats.iter().map(|&(shard, it)| (shard.clone(), list(it))));
         for (at, (name, help, _)) in series[0].1.iter().enumerate() {
-            out.family((&format!("uringlog_{name}{suffix}"), help), &series, |it| Some(it[at].2));
+            out.family(&format!("uringlog_{name}{suffix}"), help, &series, |it| Some(it[at].2));
         }
     }
     for (at, ((name, _), help)) in first.stages.iter().zip(ShardStats::STAGE_HELP).enumerate() {
         let series = stats.iter().map(|&(shard, it)| (shard, &it.stages[at].1));
-        out.histograms((&format!("uringlog_stage_{name}_seconds"), help), series);
+        out.histograms(&format!("uringlog_stage_{name}_seconds"), help, series);
     }
 }
 
@@ -102,7 +102,7 @@ fn of_host(out: &mut Exposition, Survey { host, started, shared, .. }: &Survey) 
 
 fn of_broker(out: &mut Exposition, survey: &Survey, topics: &Topics<'_>, groups: &[GroupLag<'_>]) {
     let states = State::ALL.map(|state| (Labels::of("state", state.name()), state));
-    out.family(("uringlog_partitions", "Partitions by state."), &states, |state| {
+    out.family("uringlog_partitions", "Partitions by state.", &states, |state| {
         Some(topics.values().flatten().filter(|row| row.state == *state).count())
     });
     out.single("uringlog_topics", "Topics, internal ones included.", Some(topics.len()));
@@ -139,12 +139,12 @@ fn of_transactions(out: &mut Exposition, survey: &Survey, topics: &Topics<'_>) {
 fn of_topics(out: &mut Exposition, topics: &Topics<'_>, limit: usize) -> usize {
     let (listed, omitted) = highest(topics, limit, |(_, rows)| magnitude(bytes_of(*rows)));
     let series = labelled(listed, |(name, _)| Labels::of("topic", name));
-    let family = ("uringlog_topic_partitions", "Partitions of the topic.");
-    out.family(family, &series, |(_, rows)| Some(rows.len()));
-    let family = ("uringlog_topic_size_bytes", "Size of its .log files.");
-    out.family(family, &series, |(_, rows)| bytes_of(*rows));
+    let help = "Partitions of the topic.";
+    out.family("uringlog_topic_partitions", help, &series, |(_, rows)| Some(rows.len()));
+    let help = "Size of its .log files.";
+    out.family("uringlog_topic_size_bytes", help, &series, |(_, rows)| bytes_of(*rows));
     for (name, help, count) in TRAFFIC {
-        out.family((&format!("uringlog_topic_{name}"), help), &series, |(_, rows)| {
+        out.family(&format!("uringlog_topic_{name}"), help, &series, |(_, rows)| {
             Some(rows.iter().map(|row| count(row.figures.traffic)).sum::<u64>())
         });
     }
@@ -160,29 +160,35 @@ fn of_partitions(out: &mut Exposition, topics: &Topics<'_>, limit: usize) -> usi
     let series = labelled(listed, |row| with_partition(&Labels::default(), row));
     let failed = series.iter().filter(|(_, row)| row.state.has_failed());
     let failed = Vec::from_iter(failed.map(|(it, row)| (it.and("state", row.state.name()), ())));
-    let family = ("uringlog_partition_failed", "1 for a partition that is offline or read-only.");
-    out.family(family, &failed, |()| Some(1));
-    let family = ("uringlog_partition_size_bytes", "Size of its .log files.");
-    out.family(family, &series, |row| row.figures.bytes);
-    let family = ("uringlog_partition_segments", "Its segments.");
-    out.family(family, &series, |row| row.figures.segments.as_ref().map(|it| it.all.segments));
-    let family = ("uringlog_partition_log_start_offset", "First offset that can be read.");
-    out.family(family, &series, |row| row.figures.log_start);
-    let family = ("uringlog_partition_high_watermark", "First offset that can't be read yet.");
-    out.family(family, &series, |row| row.figures.high_watermark);
-    let family = ("uringlog_partition_last_stable_offset", "Where read_committed consumers stop.");
-    out.family(family, &series, |row| row.figures.last_stable);
+    let help = "1 for a partition that is offline or read-only.";
+    out.family("uringlog_partition_failed", help, &failed, |()| Some(1));
+    let help = "Size of its .log files.";
+    out.family("uringlog_partition_size_bytes", help, &series, |row| row.figures.bytes);
+    let help = "Its segments.";
+    out.family("uringlog_partition_segments", help, &series, |row| {
+        row.figures.segments.as_ref().map(|it| it.all.segments)
+    });
+    let help = "First offset that can be read.";
+    out.family("uringlog_partition_log_start_offset", help, &series, |row| row.figures.log_start);
+    let help = "First offset that can't be read yet.";
+    out.family("uringlog_partition_high_watermark", help, &series, |row| {
+        row.figures.high_watermark
+    });
+    let help = "Where read_committed consumers stop.";
+    out.family("uringlog_partition_last_stable_offset", help, &series, |row| {
+        row.figures.last_stable
+    });
     let help = "First offset of its oldest open transaction, while it has one.";
     let name = "uringlog_partition_oldest_open_transaction_first_offset";
-    out.family((name, help), &series, |row| row.transaction.map(|it| it.first_offset));
+    out.family(name, help, &series, |row| row.transaction.map(|it| it.first_offset));
     let help = "Age of its oldest open transaction; 0 without one.";
-    out.family(("uringlog_partition_oldest_open_transaction_age_seconds", help), &series, |row| {
+    out.family("uringlog_partition_oldest_open_transaction_age_seconds", help, &series, |row| {
         let age = row.transaction.map_or(0.0, |it| it.age.as_secs_f64());
         row.figures.last_stable.map(|_| age)
     });
     for (name, help, count) in TRAFFIC {
         let name = format!("uringlog_partition_{name}");
-        out.family((&name, help), &series, |row| Some(count(row.figures.traffic)));
+        out.family(&name, help, &series, |row| Some(count(row.figures.traffic)));
     }
     if series.iter().any(|(_, row)| row.figures.replica.is_some()) {
         of_replicas(out, &series);
@@ -192,26 +198,26 @@ fn of_partitions(out: &mut Exposition, topics: &Topics<'_>, limit: usize) -> usi
 
 fn of_replicas(out: &mut Exposition, series: &[(Labels, &Row<'_>)]) {
     let help = "How far the replica is behind its leader's high watermark.";
-    let family = ("uringlog_partition_replica_lag_records", help);
-    out.family(family, series, |row| row.figures.replica.as_ref()?.lag);
+    let name = "uringlog_partition_replica_lag_records";
+    out.family(name, help, series, |row| row.figures.replica.as_ref()?.lag);
     let mut followers = Vec::new();
     for (labels, row) in series {
         let own = row.figures.replica.iter().flat_map(|it| &it.followers);
         followers.extend(own.map(|it| (labels.and("follower", it.broker), it.lag)));
     }
     let help = "How far a follower is behind this broker, which leads the partition.";
-    out.family(("uringlog_partition_follower_lag_records", help), &followers, |lag| *lag);
+    out.family("uringlog_partition_follower_lag_records", help, &followers, |lag| *lag);
 }
 
 fn of_groups(out: &mut Exposition, groups: &[GroupLag<'_>], limit: usize) -> usize {
     let (listed, omitted) = highest(groups, limit, |it| urgency(it, it.records));
     let series = labelled(listed, |group| group_label(group));
-    let family = ("uringlog_group_members", "Members of the group.");
-    out.family(family, &series, |it| Some(it.progress.members));
-    let family = ("uringlog_group_lag_records", "Readable records after its committed offsets.");
-    out.family(family, &series, |it| it.records);
+    let help = "Members of the group.";
+    out.family("uringlog_group_members", help, &series, |it| Some(it.progress.members));
+    let help = "Readable records after its committed offsets.";
+    out.family("uringlog_group_lag_records", help, &series, |it| it.records);
     let help = "Partitions whose lag is unknown: read and never committed, or not readable.";
-    out.family(("uringlog_group_lag_unknown_partitions", help), &series, |it| Some(it.unknown));
+    out.family("uringlog_group_lag_unknown_partitions", help, &series, |it| Some(it.unknown));
     omitted
 }
 
@@ -219,8 +225,8 @@ fn of_group_topics(out: &mut Exposition, groups: &[GroupLag<'_>], limit: usize) 
     let all = groups.iter().flat_map(|group| group.topics.iter().map(move |it| (group, it)));
     let (listed, omitted) = highest(all, limit, |(group, it)| urgency(group, it.records));
     let series = labelled(listed, |(of, it)| group_label(of).and("topic", &it.progress.topic));
-    let family = ("uringlog_group_topic_lag_records", "Lag of a group in a topic.");
-    out.family(family, &series, |(_, it)| it.records);
+    let help = "Lag of a group in a topic.";
+    out.family("uringlog_group_topic_lag_records", help, &series, |(_, it)| it.records);
     omitted
 }
 
@@ -231,10 +237,12 @@ fn of_group_partitions(out: &mut Exposition, groups: &[GroupLag<'_>], limit: usi
     });
     let (listed, omitted) = highest(all, limit, |(group, .., lag)| urgency(group, *lag));
     let series = labelled(listed, |(group, row, ..)| with_partition(&group_label(group), row));
-    let family = ("uringlog_group_partition_lag_records", "Lag of a group in a partition.");
-    out.family(family, &series, |(.., lag)| *lag);
-    let family = ("uringlog_group_partition_committed_offset", "What it has committed there.");
-    out.family(family, &series, |(.., committed, _)| Some(*committed));
+    let help = "Lag of a group in a partition.";
+    out.family("uringlog_group_partition_lag_records", help, &series, |(.., lag)| *lag);
+    let help = "What it has committed there.";
+    out.family("uringlog_group_partition_committed_offset", help, &series, |(.., committed, _)| {
+        Some(*committed)
+    });
     omitted
 }
 

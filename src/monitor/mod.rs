@@ -6,6 +6,8 @@
 //! thread takes one now and then (`unattended`). Each also continues the `histories` of groups,
 //! from which `diagnosis` tells why one lags. In a `cluster` only this broker's `replicas` count
 //! as partitions; the `overview` has the `placement` of all, and `remote` asks other brokers.
+//!
+//! This module is not a stable interface.
 
 mod segments;
 

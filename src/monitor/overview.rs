@@ -118,7 +118,7 @@ impl Seen<'_> {
     }
 }
 
-/// Of a replica that is here, while another broker leads.
+/// Why this broker's replica is out of sync, while another broker leads.
 fn why_of_own(own: &Replica) -> Why {
     match &own.reason {
         Some(reason) => Why::Hindered(reason.name(), reason.to_string()),

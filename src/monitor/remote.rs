@@ -69,17 +69,25 @@ pub fn start(shared: &Shared) -> Option<mpsc::Sender<Question>> {
     // Without a thread the questions are dropped, and these figures stay unknown.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
     let thread = std::thread::Builder::new().name("monitor-remote".to_owned());
-    let work = move || runtime.block_on(serve(questions, (own, &listener, &security)));
+    let work = move || {
+        runtime.block_on(serve(questions, Access { own, listener: &listener, security: &security }))
+    };
     thread.spawn(work).ok().map(|_| sender)
 }
 
-/// This broker's id, the inter-broker listener, and how to log in there.
-type Way<'a> = (BrokerId, &'a str, &'a Security);
+/// How this broker reaches the others.
+#[derive(Clone, Copy)]
+struct Access<'a> {
+    own: BrokerId,
+    /// The name of the inter-broker listener.
+    listener: &'a str,
+    security: &'a Security,
+}
 
-async fn serve(mut questions: mpsc::Receiver<Question>, way: Way<'_>) {
+async fn serve(mut questions: mpsc::Receiver<Question>, access: Access<'_>) {
     let mut others = BTreeMap::new();
     while let Some(question) = questions.recv().await {
-        let remote = ask_all(&mut others, &question, way).await;
+        let remote = ask_all(&mut others, &question, access).await;
         drop(question.answer.send(Arc::new(remote)));
     }
 }
@@ -88,7 +96,7 @@ async fn serve(mut questions: mpsc::Receiver<Question>, way: Way<'_>) {
 async fn ask_all(
     others: &mut BTreeMap<String, Other>,
     Question { image, topics, .. }: &Question,
-    (own, listener, security): Way<'_>,
+    Access { own, listener, security }: Access<'_>,
 ) -> Remote {
     let mut asked = Vec::new();
     for broker in image.brokers().filter(|it| it.id != own && !it.is_fenced) {
@@ -176,13 +184,14 @@ async fn unserved_groups(connection: &Connection) -> Result<Vec<(String, String)
     Ok(groups.iter().map(|it| (it.group_id.to_string(), it.group_type.to_string())).collect())
 }
 
-/// Of those that tell their high watermark, and whether any was refused for want of a right.
+/// Asks another broker for offsets. Returns those of the partitions that report a high watermark,
+/// and whether authorization failed for any partition.
 async fn offsets(
     connection: &Connection,
     wanted: &[TopicPartition],
 ) -> Result<(HashMap<TopicPartition, Figures>, bool), ClientError> {
     let (mut all, mut is_refused) = (HashMap::new(), false);
-    for (at, found) in lookup_at(connection, wanted, (timestamp::LATEST, Asker::Consumer)).await? {
+    for (at, found) in lookup_at(connection, wanted, timestamp::LATEST, Asker::Consumer).await? {
         match found.map(|it| Offset::from_wire(it.offset)) {
             Ok(high_watermark) => {
                 all.insert(at, Figures { state: State::Serving, high_watermark, ..Figures::NONE });
@@ -191,12 +200,13 @@ async fn offsets(
         }
     }
     // After the high watermark, so that records which came meanwhile don't pass for a transaction.
-    for question in [(timestamp::LATEST, Asker::Committed), (timestamp::EARLIEST, Asker::Consumer)]
+    for (target, asker) in
+        [(timestamp::LATEST, Asker::Committed), (timestamp::EARLIEST, Asker::Consumer)]
     {
-        for (at, found) in lookup_at(connection, wanted, question).await? {
+        for (at, found) in lookup_at(connection, wanted, target, asker).await? {
             let Some(figures) = all.get_mut(&at) else { continue };
             let offset = found.ok().and_then(|it| Offset::from_wire(it.offset));
-            match question.0 {
+            match target {
                 timestamp::LATEST => figures.last_stable = offset.min(figures.high_watermark),
                 _ => figures.log_start = offset,
             }

@@ -15,9 +15,9 @@ pub struct RestTraffic {
     pub records_written: AtomicU64,
     /// Records in answers.
     pub records_read: AtomicU64,
-    /// Of the bodies of requests, as they were sent.
+    /// Bytes of request bodies, as they were sent.
     pub received_bytes: AtomicU64,
-    /// Of the bodies of answers.
+    /// Bytes of response bodies.
     pub sent_bytes: AtomicU64,
     /// How often a request was refused memory because others held it.
     pub memory_refusals: AtomicU64,
@@ -41,8 +41,10 @@ impl RestTraffic {
             requests.entry(status).or_default();
         }
         let series = requests.into_iter().map(|(status, it)| (Labels::of("status", status), it));
-        let family = ("uringlog_rest_requests_total", "Requests to the REST port, by status.");
-        out.family(family, &Vec::from_iter(series), |count| Some(*count));
+        let help = "Requests to the REST port, by status.";
+        out.family("uringlog_rest_requests_total", help, &Vec::from_iter(series), |count| {
+            Some(*count)
+        });
         for (name, help, counter) in [
             ("records_written", "Records stored by the REST port.", &self.records_written),
             ("records_read", "Records sent by the REST port.", &self.records_read),

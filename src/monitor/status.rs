@@ -117,7 +117,8 @@ pub(super) fn of(
     window: &Window,
     histories: &Histories,
     query: &Query,
-    (version, is_ready): (&str, bool),
+    version: &str,
+    is_ready: bool,
 ) -> Value {
     let (survey, now) = (&*window.now, now());
     let (topics, before) = (survey.topics(), window.before.topics());

@@ -10,7 +10,8 @@ const PAUSE_MIN: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// A pause is so many times as long as the survey before it.
 const PAUSE_FACTOR: u32 = 200;
-/// The same while consumers run, whose histories need a few surveys to show why they lag.
+/// The ratio of pause to survey time while consumers run. Their histories need a few surveys to
+/// show why they lag.
 const CONSUMING_PAUSE_FACTOR: u32 = 40;
 
 /// Starts the thread.

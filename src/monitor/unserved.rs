@@ -16,9 +16,9 @@ const NAMED_MAX: usize = 3;
 pub struct Unserved {
     /// Whether the topic exists that the first share consumer of a cluster brings about.
     pub has_share_state: bool,
-    /// Those that are known by name.
+    /// The share groups that are known by name.
     pub share: BTreeSet<String>,
-    /// The same of streams groups.
+    /// The streams groups that are known by name.
     pub streams: BTreeSet<String>,
 }
 

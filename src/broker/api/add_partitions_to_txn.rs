@@ -80,7 +80,7 @@ async fn add(
         .collect();
     let writable = |topic: &str, number| match denied.contains(shown(topic)) {
         true => Err(ErrorCode::TopicAuthorizationFailed),
-        false => writable(broker, (topic, number), version),
+        false => writable(broker, topic, number, version),
     };
     let (mut partitions, mut is_whole) = (BTreeSet::new(), true);
     for topic in &transaction.topics {
@@ -97,7 +97,7 @@ async fn add(
             refused.unwrap_or(ErrorCode::OperationNotAttempted)
         });
     }
-    let outcome = ask(broker, transaction, (version, partitions)).await;
+    let outcome = ask(broker, transaction, version, partitions).await;
     results(&transaction.topics, |topic, number| match &outcome {
         Ok(found) => match existing(broker, topic, number) {
             Some(partition) if found.contains(&partition) => ErrorCode::None,
@@ -111,7 +111,8 @@ async fn add(
 /// offsets for them.
 fn writable(
     broker: &BrokerShard,
-    (topic, number): (&str, i32),
+    topic: &str,
+    number: i32,
     version: i16,
 ) -> Result<TopicPartition, ErrorCode> {
     let is_for_offsets = MANY_FROM <= version && topic == Kind::Groups.topic_name();
@@ -121,11 +122,12 @@ fn writable(
     existing(broker, topic, number).ok_or(ErrorCode::UnknownTopicOrPartition)
 }
 
-/// Those that are in the transaction now.
+/// Asks the coordinator, and returns those of the partitions that are in the transaction now.
 async fn ask(
     broker: &BrokerShard,
     transaction: &AddPartitionsToTxnTransaction,
-    (version, partitions): (i16, BTreeSet<TopicPartition>),
+    version: i16,
+    partitions: BTreeSet<TopicPartition>,
 ) -> Result<BTreeSet<TopicPartition>, ErrorCode> {
     let id: TransactionalId = transaction.transactional_id.0.as_str().into();
     let producer = producer(transaction.producer_id.0, transaction.producer_epoch);

@@ -41,7 +41,7 @@ pub async fn answer(
     let named = |it: &AlterConfigsResource| (it.resource_type, it.resource_name.to_string());
     let names: Vec<(i8, String)> = request.resources.iter().map(named).collect();
     let wanted = request.resources.into_iter().map(alteration).collect();
-    let outcomes = alter(broker, caller, (names, wanted), request.validate_only).await;
+    let outcomes = alter(broker, caller, names, wanted, request.validate_only).await;
     let responses = outcomes.into_iter().map(|((kind, name), outcome)| {
         let response = AlterConfigsResourceResponse::default()
             .with_resource_type(kind)
@@ -81,15 +81,13 @@ pub(super) fn null_values(names: &[&str]) -> Refusal {
     Refusal::new(ErrorCode::InvalidRequest, message)
 }
 
-/// Resources by type and name, and what is wanted of each.
-type Wanted = (Vec<(i8, String)>, Vec<Result<Alteration, Refusal>>);
-
 /// Has the configs of these resources changed, or only looks whether they could be; every resource
-/// is answered.
+/// is answered. `names` has the type and name of each resource, and `wanted` its alteration.
 pub(super) async fn alter(
     broker: &BrokerShard,
     caller: Caller<'_>,
-    (names, wanted): Wanted,
+    names: Vec<(i8, String)>,
+    wanted: Vec<Result<Alteration, Refusal>>,
     is_trial: bool,
 ) -> Vec<((i8, String), Result<(), Refusal>)> {
     let mut changes = Vec::new();
@@ -102,13 +100,14 @@ pub(super) async fn alter(
             Err(Refusal::new(ErrorCode::InvalidRequest, message))
         } else {
             wanted.and_then(|alteration| {
-                authorize(caller, Operation::AlterConfigs, (name.0, &name.1))?;
-                find(broker, name, (alteration, is_trial))
+                authorize(caller, Operation::AlterConfigs, name.0, &name.1)?;
+                find(broker, name, alteration, is_trial)
             })
         };
         let found = match found {
-            Ok(Some(change @ (ConfigResource::Broker(_), _))) => {
-                try_listeners(broker, &change).await.map(|()| Some(change))
+            Ok(Some((resource @ ConfigResource::Broker(_), alteration))) => {
+                let tried = try_listeners(broker, &resource, &alteration).await;
+                tried.map(|()| Some((resource, alteration)))
             }
             other => other,
         };
@@ -139,7 +138,7 @@ async fn change(
 ) -> Vec<Result<(), Refusal>> {
     let current = Current { settings: broker.image().settings().clone(), config: broker.config() };
     let changes = changes.into_iter().map(|(_, (resource, alteration))| {
-        decide((broker.shared.clone(), current.clone()), resource, alteration)
+        decide(broker.shared.clone(), current.clone(), resource, alteration)
     });
     broker.change(changes.collect(), is_trial).await
 }
@@ -157,7 +156,7 @@ async fn forward(
         AlteredResource { kind: *kind, name: name.clone(), changes }
     }));
     let requester = Requester::of(caller.connection);
-    forwarding::alter_configs(broker, &requester, &resources, (is_incremental, is_trial)).await
+    forwarding::alter_configs(broker, &requester, &resources, is_incremental, is_trial).await
 }
 
 /// What is to be changed in the metadata log. Levels of loggers are changed here and now, since
@@ -165,7 +164,8 @@ async fn forward(
 fn find(
     broker: &BrokerShard,
     (kind, name): &(i8, String),
-    (alteration, is_trial): (Alteration, bool),
+    alteration: Alteration,
+    is_trial: bool,
 ) -> Result<Option<(ConfigResource, Alteration)>, Refusal> {
     if let (kind::BROKER_LOGGER, Alteration::Some(levels)) = (*kind, &alteration) {
         log_levels(broker, name)?.alter(levels, is_trial)?;
@@ -179,10 +179,11 @@ fn find(
 /// too: setting the same path again is Kafka's way to have them reloaded.
 async fn try_listeners(
     broker: &BrokerShard,
-    (resource, alteration): &(ConfigResource, Alteration),
+    resource: &ConfigResource,
+    alteration: &Alteration,
 ) -> Result<(), Refusal> {
     let (shared, image, before) = (broker.shared.clone(), broker.image(), broker.config());
-    let records = alterations::decide(&image, &before, (resource, alteration.clone()))?;
+    let records = alterations::decide(&image, &before, resource, alteration.clone())?;
     let check = move || {
         let mut settings = Settings::clone(image.settings());
         records.iter().for_each(|record| settings.apply(record));
@@ -202,17 +203,18 @@ struct Current {
 }
 
 fn decide(
-    (shared, current): (Arc<Shared>, Current),
+    shared: Arc<Shared>,
+    current: Current,
     resource: ConfigResource,
     alteration: Alteration,
 ) -> Decide {
     Box::new(move |image: &Image| {
         if Arc::ptr_eq(image.settings(), &current.settings) {
-            return alterations::decide(image, &current.config, (&resource, alteration));
+            return alterations::decide(image, &current.config, &resource, alteration);
         }
         // Settings have changed in between, perhaps by this very request.
         let (all, own) = image.settings().of_brokers(shared.node);
         let server = shared.config.changed(&all, &own);
-        alterations::decide(image, &server, (&resource, alteration))
+        alterations::decide(image, &server, &resource, alteration)
     })
 }

@@ -24,7 +24,8 @@ const IDS_FROM: i16 = 1;
 pub async fn answer(
     broker: &BrokerShard,
     request: ConsumerGroupHeartbeatRequest,
-    (version, client): (i16, Client),
+    version: i16,
+    client: Client,
 ) -> ConsumerGroupHeartbeatResponse {
     let beat = beat(request, version, client);
     let group = beat.group.clone();

@@ -97,7 +97,8 @@ fn is_wanted(resource: &DescribeConfigsResource, name: &str) -> bool {
 pub(super) fn authorize(
     caller: Caller<'_>,
     operation: Operation,
-    (kind, name): (i8, &str),
+    kind: i8,
+    name: &str,
 ) -> Result<(), Refusal> {
     let resource = match kind {
         kind::TOPIC => Resource::Topic(name),
@@ -114,7 +115,7 @@ fn entries(
 ) -> Result<Vec<Described>, Refusal> {
     let invalid = |message: String| Refusal::new(ErrorCode::InvalidRequest, message);
     let name = resource.resource_name.as_str();
-    authorize(caller, Operation::DescribeConfigs, (resource.resource_type, name))?;
+    authorize(caller, Operation::DescribeConfigs, resource.resource_type, name)?;
     let image = broker.image();
     let set = |resource| image.settings().configs(&resource).cloned().unwrap_or_default();
     match resource.resource_type {

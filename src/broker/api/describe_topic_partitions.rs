@@ -62,7 +62,7 @@ pub async fn answer(
         .into_iter()
         .filter(|name| start <= name.as_str())
         .partition(|name| caller.check(Operation::Describe, Resource::Topic(name)).is_ok());
-    let page = page(&image, (&wanted, wants_all), cursor, limit);
+    let page = page(&image, &wanted, wants_all, cursor, limit);
     let topology = Topology::of(&broker.shared, &image, caller.connection.policy().number);
     let topics = page.topics.iter().map(|(name, found)| {
         describe(topology, name, found.as_ref())
@@ -100,7 +100,8 @@ struct Page {
 
 fn page(
     image: &Image,
-    (wanted, wants_all): (&BTreeSet<String>, bool),
+    wanted: &BTreeSet<String>,
+    wants_all: bool,
     cursor: Option<(String, u32)>,
     limit: u32,
 ) -> Page {
@@ -195,7 +196,7 @@ mod tests {
         let wanted = ["a", "b", "c"].map(str::to_owned).into();
         let (mut pages, mut cursor) = (Vec::new(), None);
         loop {
-            let Page { topics, next } = page(&image, (&wanted, true), cursor, limit);
+            let Page { topics, next } = page(&image, &wanted, true, cursor, limit);
             let shown = topics.into_iter().map(|(name, found)| {
                 let (_, range) = found.expect("all of them exist");
                 (name, range)
@@ -221,10 +222,10 @@ mod tests {
     #[test]
     fn a_topic_that_isnt_there_is_told_only_if_it_was_named() {
         let wanted = ["b", "x"].map(str::to_owned).into();
-        let named = page(&image(), (&wanted, false), None, 10);
+        let named = page(&image(), &wanted, false, None, 10);
         assert_eq!(named.topics.len(), 2);
         assert_eq!(named.topics[1], ("x".to_owned(), None));
-        let all = page(&image(), (&wanted, true), Some(("c".to_owned(), 0)), 10);
+        let all = page(&image(), &wanted, true, Some(("c".to_owned(), 0)), 10);
         assert_eq!(all.topics.len(), 0);
     }
 }

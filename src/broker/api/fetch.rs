@@ -70,7 +70,8 @@ type Visit<'a> = Pin<Box<dyn Future<Output = Readings> + 'a>>;
 /// Answers a request.
 pub async fn answer(
     broker: Rc<BrokerShard>,
-    (header, connection): (RequestHeader, ConnectionInfo),
+    header: RequestHeader,
+    connection: ConnectionInfo,
     mut request: FetchRequest,
 ) -> Answer {
     let caller = Caller::new(&broker, &connection, header.api_key);
@@ -276,10 +277,10 @@ impl<'a> Round<'a> {
     async fn cut_to_limit(&mut self, request: &FetchRequest) {
         let (mut limits, mut is_crossed) = (self.limits, false);
         for (place, asked) in request.partitions.iter().enumerate() {
-            let ((bytes_max, is_first), length) = (limits.of(asked), self.readings[place].length());
-            if bytes_max < length && !is_first {
+            let (limit, length) = (limits.of(asked), self.readings[place].length());
+            if limit.bytes_max < length && !limit.at_least_one {
                 // What exceeds the partition's own limit is one batch, which can't be cut.
-                if !is_crossed && length <= self.limits.of(asked).0 {
+                if !is_crossed && length <= self.limits.of(asked).bytes_max {
                     is_crossed = true;
                     self.readings[place] = self.read_again(place, limits).await;
                 } else {

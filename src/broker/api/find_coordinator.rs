@@ -49,15 +49,14 @@ pub async fn answer(
     version: i16,
 ) -> FindCoordinatorResponse {
     broker.served().await;
-    let asked = (request.key_type, version);
     if version >= KEYS_FROM {
         let mut coordinators = Vec::with_capacity(request.coordinator_keys.len());
         for key in request.coordinator_keys {
-            coordinators.push(coordinator(broker, caller, asked, key).await);
+            coordinators.push(coordinator(broker, caller, request.key_type, version, key).await);
         }
         return FindCoordinatorResponse::default().with_coordinators(coordinators);
     }
-    let found = coordinator(broker, caller, asked, request.key).await;
+    let found = coordinator(broker, caller, request.key_type, version, request.key).await;
     // Before there were several keys Kafka named the lack of an error, too.
     let message = match found.error_code {
         0 => Some(text("NONE")),
@@ -91,7 +90,8 @@ fn kind(wire: i8) -> Result<Kind, Refusal> {
 async fn coordinator(
     broker: &Rc<BrokerShard>,
     caller: Caller<'_>,
-    (key_type, version): (i8, i16),
+    key_type: i8,
+    version: i16,
     key: StrBytes,
 ) -> Coordinator {
     let is_member = broker.shared.cluster.is_some();

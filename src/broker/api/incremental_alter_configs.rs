@@ -32,7 +32,7 @@ pub async fn answer(
     let named = |it: &AlterConfigsResource| (it.resource_type, it.resource_name.to_string());
     let names: Vec<(i8, String)> = request.resources.iter().map(named).collect();
     let wanted = request.resources.iter().map(alteration).collect();
-    let outcomes = alter(broker, caller, (names, wanted), request.validate_only).await;
+    let outcomes = alter(broker, caller, names, wanted, request.validate_only).await;
     let responses = outcomes.into_iter().map(|((kind, name), outcome)| {
         let response = AlterConfigsResourceResponse::default()
             .with_resource_type(kind)

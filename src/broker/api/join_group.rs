@@ -26,7 +26,8 @@ const SKIP_FROM: i16 = 9;
 pub async fn answer(
     broker: &BrokerShard,
     request: JoinGroupRequest,
-    (version, client): (i16, Client),
+    version: i16,
+    client: Client,
 ) -> JoinGroupResponse {
     let member = request.member_id.clone();
     let join = join(request, version, client);

@@ -41,11 +41,12 @@ impl Hints {
         self.add(broker, topics, answers)
     }
 
-    /// The same for a Fetch of this version.
+    /// Names the current leaders in a Fetch response of this version, and returns their endpoints.
     pub fn for_fetch(
         self,
         broker: &BrokerShard,
-        (topics, version): (&[TopicGroup], i16),
+        topics: &[TopicGroup],
+        version: i16,
         answers: &mut [fetch::PartitionAnswer],
     ) -> Vec<NodeEndpoint> {
         let answers = answers.iter_mut().map(|it| {

@@ -125,8 +125,8 @@ pub async fn answer(
                 return Err(ErrorCode::NotLeaderOrFollower);
             }
             check_sound(broker, location?, &it)?;
-            let known_end = check_end(broker, location?, (end, version));
-            match (target, look(broker, (&it, end), target).await?) {
+            let known_end = check_end(broker, location?, end, version);
+            match (target, look(broker, &it, end, target).await?) {
                 (Target::Latest, found) | (_, found @ None) => known_end.map(|()| found),
                 (_, found) => Ok(found),
             }
@@ -145,7 +145,8 @@ pub async fn answer(
 fn check_end(
     broker: &BrokerShard,
     location: Location,
-    (end, version): (End, i16),
+    end: End,
+    version: i16,
 ) -> Result<(), ErrorCode> {
     match broker.check_latest_offset(location) {
         Err(_) if end == End::Stored => Ok(()),
@@ -186,7 +187,8 @@ fn describe(
 
 async fn look(
     broker: &BrokerShard,
-    (partition, end): (&Partition, End),
+    partition: &Partition,
+    end: End,
     target: Target,
 ) -> Result<Option<FoundRecord>, ErrorCode> {
     let epoch = partition.leader_epoch();

@@ -58,7 +58,7 @@ pub async fn answer(
     }
     let image = broker.image();
     let topology = Topology::of(&broker.shared, &image, caller.connection.policy().number);
-    let view = (topology, version);
+    let view = View { topology, version };
     let is_visible =
         |it: &&Arc<Topic>| caller.may(Operation::Describe, Resource::Topic(it.name.as_str()));
     let mut topics: Vec<_> = match wanted {
@@ -84,7 +84,11 @@ pub async fn answer(
 }
 
 /// What the client sees of the brokers, and the version of its request.
-type View<'a> = (Topology<'a>, i16);
+#[derive(Clone, Copy)]
+struct View<'a> {
+    topology: Topology<'a>,
+    version: i16,
+}
 
 /// Which topics a request wants to see.
 enum Wanted {
@@ -210,7 +214,7 @@ fn describe(view: View<'_>, topic: &Arc<Topic>) -> MetadataResponseTopic {
 }
 
 fn describe_partition<'a>(
-    (topology, version): View<'a>,
+    View { topology, version }: View<'a>,
     partition: &'a Registration,
 ) -> MetadataResponsePartition {
     let replicas = topology.replicas(partition);

@@ -40,19 +40,19 @@ pub async fn answer(
 ) -> OffsetCommitResponse {
     broker.served().await;
     let group = request.group_id.0.to_string();
-    let member = (&request.member_id, request.group_instance_id.clone());
+    let (member, instance) = (&request.member_id, request.group_instance_id.clone());
 
     let mut topics = Vec::with_capacity(request.topics.len());
     let mut offsets = Vec::new();
     for topic in request.topics {
-        topics.push(look_up(caller, topic, (version, &mut offsets)));
+        topics.push(look_up(caller, topic, version, &mut offsets));
     }
     let outcomes = if offsets.is_empty() {
         Vec::new()
     } else {
         let count = offsets.len();
         let commit = Commit {
-            identity: identity(&group, member, request.generation_id_or_member_epoch),
+            identity: identity(&group, member, instance, request.generation_id_or_member_epoch),
             knows_group_errors: version >= GROUP_ERRORS_FROM,
             retention_ms: match version {
                 ..=RETENTION_UNTIL => request.retention_time_ms,
@@ -83,7 +83,8 @@ const PENDING: i16 = i16::MAX;
 fn look_up(
     caller: Caller<'_>,
     wanted: OffsetCommitRequestTopic,
-    (version, offsets): (i16, &mut Vec<NewOffset>),
+    version: i16,
+    offsets: &mut Vec<NewOffset>,
 ) -> OffsetCommitResponseTopic {
     let key = match version {
         IDS_FROM.. => TopicKey::Id(TopicId(wanted.topic_id.into_bytes())),

@@ -55,7 +55,7 @@ pub async fn answer(
         let mut seen = HashSet::new();
         let groups = request.groups.into_iter();
         let groups = groups.filter(|it| it.topics.is_some() || seen.insert(it.group_id.clone()));
-        let answers = groups.map(|group| fetch(broker, caller, group, (version, stable)));
+        let answers = groups.map(|group| fetch(broker, caller, group, version, stable));
         return OffsetFetchResponse::default().with_groups(all_of(answers).await);
     }
     let topics = request.topics.map(|topics| {
@@ -68,7 +68,7 @@ pub async fn answer(
     });
     let group =
         OffsetFetchRequestGroup::default().with_group_id(request.group_id).with_topics(topics);
-    of_one_group(fetch(broker, caller, group, (version, stable)).await)
+    of_one_group(fetch(broker, caller, group, version, stable).await)
 }
 
 /// The answer as versions up to 7 have it.
@@ -96,7 +96,8 @@ async fn fetch(
     broker: &BrokerShard,
     caller: Caller<'_>,
     group: OffsetFetchRequestGroup,
-    (version, require_stable): (i16, bool),
+    version: i16,
+    require_stable: bool,
 ) -> OffsetFetchResponseGroup {
     let image = broker.image();
     let name = group.group_id.0.to_string();

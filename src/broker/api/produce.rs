@@ -17,9 +17,7 @@ mod txn_verification;
 mod append;
 
 mod acks;
-
 mod answers;
-
 mod gaps;
 
 use std::pin::pin;
@@ -69,7 +67,8 @@ type Pendings = SmallVec<[Pending; 2]>;
 /// Appends the batches of a request.
 pub fn answer(
     broker: &Rc<BrokerShard>,
-    (header, throttle_ms): (RequestHeader, i32),
+    header: RequestHeader,
+    throttle_ms: i32,
     connection: &ConnectionInfo,
     body: BytesMut,
 ) -> Reply {
@@ -77,7 +76,7 @@ pub fn answer(
         let (broker, connection) = (broker.clone(), connection.clone());
         return Reply::Blocking(Box::pin(async move {
             broker.served().await;
-            answer(&broker, (header, throttle_ms), &connection, body)
+            answer(&broker, header, throttle_ms, &connection, body)
         }));
     }
     let frame = match ProduceFrame::walk(body, header.version) {
@@ -149,7 +148,7 @@ impl Request {
                         if !shards.contains(&location.shard) {
                             shards.push(location.shard);
                         }
-                        self.deliver_one(sent, (topic, location), verified, follows_gap)
+                        self.deliver_one(sent, topic, location, verified, follows_gap)
                     }
                     (&Err(code), _) | (_, Err(code)) => {
                         PartitionAnswer::refused(sent.index, code).into()
@@ -176,7 +175,8 @@ impl Request {
     fn deliver_one(
         &self,
         ProducePartition { index, batch }: ProducePartition,
-        (topic, location): (&Topic, Location),
+        topic: &Topic,
+        location: Location,
         verified: Option<&Verified>,
         follows_gap: bool,
     ) -> Pending {
@@ -220,7 +220,7 @@ impl Request {
             return self.encode(&topics, &pendings);
         }
         for pending in &mut pendings {
-            // Those behind the one that was waited for may be due.
+            // The batches after the one that was waited for may be due.
             let _ = pin!(unconstrained(pending)).poll(&mut Context::from_waker(Waker::noop()));
         }
         match self.encode(&topics, &pendings) {

@@ -17,12 +17,11 @@ pub fn produced(
     connection: &ConnectionInfo,
 ) -> i32 {
     let Some(limit) = limit(broker, PRODUCER_BYTE_RATE, header, connection) else { return 0 };
-    let key = (PRODUCER_BYTE_RATE, &limit);
     let mut meters = meters(broker);
     let now_ms = broker.uptime_ms();
-    let wait_ms = meters.record(key, bytes, now_ms);
+    let wait_ms = meters.record(&limit, bytes, now_ms);
     if wait_ms != 0 && connection.policy().is_in_process {
-        meters.hold(key, wait_ms, now_ms);
+        meters.hold(&limit, wait_ms, now_ms);
         return 0;
     }
     mute(connection, wait_ms)
@@ -38,10 +37,10 @@ pub fn fetched(
 ) -> i32 {
     let Some(limit) = limit(broker, CONSUMER_BYTE_RATE, header, connection) else { return 0 };
     let mut meters = meters(broker);
-    let (key, now_ms) = ((CONSUMER_BYTE_RATE, &limit), broker.uptime_ms());
-    let wait_ms = meters.record(key, bytes, now_ms);
+    let now_ms = broker.uptime_ms();
+    let wait_ms = meters.record(&limit, bytes, now_ms);
     if wait_ms != 0 {
-        meters.take_back(key, bytes, now_ms);
+        meters.take_back(&limit, bytes, now_ms);
     }
     mute(connection, wait_ms)
 }
@@ -77,7 +76,7 @@ fn limit(
     let client_id = header.client_id.as_deref().unwrap_or("");
     let principal = connection.principal();
     let user = principal.split_once(':').map_or("", |(_kind, name)| name);
-    broker.limits.borrow_mut().limit((quotas, image.version), key, (user, client_id))
+    broker.limits.borrow_mut().limit(quotas, image.version, key, user, client_id)
 }
 
 /// Has the connection not be read for so long; the wait as the answer tells it.

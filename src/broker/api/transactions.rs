@@ -85,7 +85,7 @@ pub enum VerificationGuard {
 }
 
 impl VerificationGuard {
-    /// Of a question that was put when the producer stood there.
+    /// Makes the guard. `before` is the producer's state when the coordinator was asked.
     pub fn of(joining: Joining, before: Option<ProducerState>) -> VerificationGuard {
         if joining == Joining::Writing {
             VerificationGuard::ForTheEpoch
@@ -94,7 +94,7 @@ impl VerificationGuard {
         }
     }
 
-    /// Whether it counts for a producer that stands there.
+    /// Whether the verification is still valid for a producer in this state.
     pub fn holds(self, state: Option<ProducerState>) -> bool {
         self == VerificationGuard::ForTheEpoch || self == VerificationGuard::WhileAt(state)
     }
@@ -105,13 +105,20 @@ impl Joining {
     async fn ask(
         self,
         broker: &BrokerShard,
-        (id, producer): (&TransactionalId, Producer),
+        id: &TransactionalId,
+        producer: Producer,
         wanted: &BTreeSet<TopicPartition>,
     ) -> Result<BTreeSet<TopicPartition>, ErrorCode> {
         if let Some(coordinator) = RemoteCoordinator::of(broker, id) {
             let (partitions, verify_only) =
                 (wanted.iter().cloned().collect(), self == Self::Asking);
-            let entry = AdditionEntry { id: id.clone(), producer, verify_only, partitions };
+            let entry = AdditionEntry {
+                id: id.clone(),
+                producer_id: producer.id,
+                producer_epoch: producer.epoch,
+                verify_only,
+                partitions,
+            };
             return coordinator.add(broker, entry).await;
         }
         let partitions = wanted.clone();
@@ -139,7 +146,8 @@ impl Joining {
 /// What the coordinator refuses, and those of [`transactions::ask_for_partition`].
 pub async fn members(
     broker: &BrokerShard,
-    (id, producer): (&TransactionalId, Producer),
+    id: &TransactionalId,
+    producer: Producer,
     partitions: &BTreeSet<TopicPartition>,
     joining: Joining,
 ) -> Result<BTreeSet<TopicPartition>, ErrorCode> {
@@ -149,7 +157,7 @@ pub async fn members(
     }
     let deadline = Instant::now() + Duration::from_millis(config.add_wait_ms_max);
     loop {
-        let answer = joining.ask(broker, (id, producer), partitions).await;
+        let answer = joining.ask(broker, id, producer, partitions).await;
         if answer != Err(ErrorCode::ConcurrentTransactions) || deadline <= Instant::now() {
             return answer;
         }

@@ -55,7 +55,7 @@ pub async fn answer(
     let mut topics: Vec<_> = request.topics.iter().map(look_up).collect();
     let outcomes = match offsets.is_empty() {
         true => Vec::new(),
-        false => at_coordinator(broker, request, (version, offsets)).await,
+        false => at_coordinator(broker, request, version, offsets).await,
     };
     let mut outcomes = outcomes.into_iter();
     for partition in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
@@ -113,15 +113,16 @@ fn new_offset(topic: &str, partition: &TxnOffsetCommitRequestPartition) -> NewOf
 async fn at_coordinator(
     broker: &BrokerShard,
     request: TxnOffsetCommitRequest,
-    (version, offsets): (i16, Vec<NewOffset>),
+    version: i16,
+    offsets: Vec<NewOffset>,
 ) -> Vec<ErrorCode> {
     let (count, location) =
         (offsets.len(), coordinator_routing::locate(broker, Kind::Groups, &request.group_id));
     // What is wrong without a home is found out anywhere.
     let shard = location.map_or(broker.shard, |location| location.shard);
-    let asked = broker.peers.ask(shard, move |broker| async move {
-        commit(&broker, &request, (version, offsets)).await
-    });
+    let asked = broker
+        .peers
+        .ask(shard, move |broker| async move { commit(&broker, &request, version, offsets).await });
     asked.await.unwrap_or_else(|_| vec![coordinator_routing::UNRESPONSIVE; count])
 }
 
@@ -129,17 +130,18 @@ async fn at_coordinator(
 async fn commit(
     broker: &BrokerShard,
     request: &TxnOffsetCommitRequest,
-    (version, offsets): (i16, Vec<NewOffset>),
+    version: i16,
+    offsets: Vec<NewOffset>,
 ) -> Vec<ErrorCode> {
     let count = offsets.len();
     if let Err(code) = join(broker, request, version).await {
         return vec![code; count];
     }
     let group = request.group_id.0.as_str();
-    let member = (&request.member_id, request.group_instance_id.clone());
+    let (member, instance) = (&request.member_id, request.group_instance_id.clone());
     let producer = producer(request.producer_id.0, request.producer_epoch);
     let commit = TransactionalCommit {
-        identity: groups::identity(group, member, request.generation_id),
+        identity: groups::identity(group, member, instance, request.generation_id),
         producer_id: producer.id,
         producer_epoch: producer.epoch,
         offsets,
@@ -189,7 +191,7 @@ async fn join(
         ADDS_FROM.. => Joining::Writing,
     };
     let name = TopicPartition { topic: topic.name.clone(), partition: number };
-    let found = members(broker, (&id, producer), &[name.clone()].into(), joining).await?;
+    let found = members(broker, &id, producer, &[name.clone()].into(), joining).await?;
     if !found.contains(&name) {
         return Err(ErrorCode::TransactionAbortable);
     }

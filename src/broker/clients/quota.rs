@@ -42,6 +42,8 @@ const SILENT_MS: u64 = 3_600_000;
 /// The quota of a client, and who shares it.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Limit {
+    /// Which rate is limited: [`PRODUCER_BYTE_RATE`] or [`CONSUMER_BYTE_RATE`].
+    pub key: &'static str,
     /// Bytes a second.
     pub rate: f64,
     /// User and client id that are counted together; an empty one means all.
@@ -59,8 +61,9 @@ impl Limit {
 /// The quota that goes for a client, by Kafka's precedence; `None` when nobody set one.
 pub fn limit(
     quotas: &BTreeMap<QuotaEntity, Quotas>,
-    (user, client_id): (&str, &str),
-    key: &str,
+    user: &str,
+    client_id: &str,
+    key: &'static str,
 ) -> Option<Limit> {
     let entity = |parts: &[(&str, Option<&str>)]| -> QuotaEntity {
         let owned =
@@ -83,7 +86,7 @@ pub fn limit(
     ];
     levels.into_iter().find_map(|(entity, (user, client_id))| {
         let rate = *quotas.get(&entity)?.get(key)?;
-        Some(Limit { rate, shared_by: Arc::new((user.to_owned(), client_id.to_owned())) })
+        Some(Limit { key, rate, shared_by: Arc::new((user.to_owned(), client_id.to_owned())) })
     })
 }
 
@@ -180,9 +183,11 @@ impl Limits {
     /// set one.
     pub fn limit(
         &mut self,
-        (quotas, version): (&BTreeMap<QuotaEntity, Quotas>, u64),
+        quotas: &BTreeMap<QuotaEntity, Quotas>,
+        version: u64,
         key: &'static str,
-        (user, client_id): (&str, &str),
+        user: &str,
+        client_id: &str,
     ) -> Option<Limit> {
         if self.version != version || METERS_MAX <= self.count {
             *self = Limits { version, ..Limits::default() };
@@ -191,7 +196,7 @@ impl Limits {
         if let Some(known) = by_user.get(user).and_then(|by_client| by_client.get(client_id)) {
             return known.clone();
         }
-        let found = limit(quotas, (user, client_id), key);
+        let found = limit(quotas, user, client_id, key);
         by_user.entry(user.to_owned()).or_default().insert(client_id.to_owned(), found.clone());
         self.count += 1;
         found
@@ -201,9 +206,9 @@ impl Limits {
 impl Meters {
     /// Counts bytes of a client. Returns for how many milliseconds it has to wait; 0 when it may go
     /// on.
-    pub fn record(&mut self, (key, limit): (&'static str, &Limit), bytes: u64, now_ms: u64) -> u64 {
+    pub fn record(&mut self, limit: &Limit, bytes: u64, now_ms: u64) -> u64 {
         let bytes = as_f64(bytes);
-        let meter = self.meter(key, limit, now_ms);
+        let meter = self.meter(limit, now_ms);
         meter.record(bytes, now_ms);
         let (rate, window_ms) = meter.rate(now_ms);
         if rate <= limit.rate {
@@ -213,24 +218,24 @@ impl Meters {
     }
 
     /// Notes a wait that no connection is muted for.
-    pub fn hold(&mut self, (key, limit): (&'static str, &Limit), wait_ms: u64, now_ms: u64) {
-        let until_ms = self.held_until_ms((key, limit)).max(now_ms.saturating_add(wait_ms));
-        self.meter(key, limit, now_ms).held = Some((until_ms, limit.rate));
+    pub fn hold(&mut self, limit: &Limit, wait_ms: u64, now_ms: u64) {
+        let until_ms = self.held_until_ms(limit).max(now_ms.saturating_add(wait_ms));
+        self.meter(limit, now_ms).held = Some((until_ms, limit.rate));
     }
 
     /// When that wait ends; 0 if there was none, or the quota has changed since.
-    pub fn held_until_ms(&self, (key, limit): (&'static str, &Limit)) -> u64 {
-        let held = self.clients.get(&(key, limit.shared_by.clone())).and_then(|it| it.held);
+    pub fn held_until_ms(&self, limit: &Limit) -> u64 {
+        let held = self.clients.get(&(limit.key, limit.shared_by.clone())).and_then(|it| it.held);
         held.filter(|(_, rate)| *rate == limit.rate).map_or(0, |(until_ms, _)| until_ms)
     }
 
     /// Takes back what was counted but not sent.
-    pub fn take_back(&mut self, (key, limit): (&'static str, &Limit), bytes: u64, now_ms: u64) {
-        self.meter(key, limit, now_ms).record(-as_f64(bytes), now_ms);
+    pub fn take_back(&mut self, limit: &Limit, bytes: u64, now_ms: u64) {
+        self.meter(limit, now_ms).record(-as_f64(bytes), now_ms);
     }
 
-    fn meter(&mut self, key: &'static str, limit: &Limit, now_ms: u64) -> &mut Meter {
-        let place = (key, limit.shared_by.clone());
+    fn meter(&mut self, limit: &Limit, now_ms: u64) -> &mut Meter {
+        let place = (limit.key, limit.shared_by.clone());
         if METERS_MAX <= self.clients.len() && !self.clients.contains_key(&place) {
             self.forget(now_ms);
         }
@@ -282,7 +287,7 @@ mod tests {
     }
 
     fn found(entities: &[Entity<'_>], client: &str) -> Option<(f64, String)> {
-        let limit = limit(&quotas(entities), (ANONYMOUS, client), PRODUCER_BYTE_RATE)?;
+        let limit = limit(&quotas(entities), ANONYMOUS, client, PRODUCER_BYTE_RATE)?;
         Some((limit.rate, format!("{}/{}", limit.shared_by.0, limit.shared_by.1)))
     }
 
@@ -320,28 +325,31 @@ mod tests {
     }
 
     fn client(rate: f64) -> Limit {
-        Limit { rate, shared_by: Arc::new((String::new(), "c".to_owned())) }
+        Limit {
+            key: PRODUCER_BYTE_RATE,
+            rate,
+            shared_by: Arc::new((String::new(), "c".to_owned())),
+        }
     }
 
     #[test]
     fn a_client_waits_until_its_rate_is_back_at_the_quota() {
         let (mut meters, limit) = (Meters::default(), client(1_000.0));
-        let key = (PRODUCER_BYTE_RATE, &limit);
         // Ten seconds count at the beginning, as if they had been quiet: 10,000 bytes are free.
-        assert_eq!(meters.record(key, 10_000, 0), 0);
+        assert_eq!(meters.record(&limit, 10_000, 0), 0);
         // 20,000 bytes in ten seconds are twice the quota: ten seconds more bring it back.
-        assert_eq!(meters.record(key, 10_000, 0), 10_000);
-        assert_eq!(meters.record(key, 0, 5_000), 10_000, "half of the window is still empty");
-        assert_eq!(meters.record(key, 0, 20_001), 0, "the window has passed");
+        assert_eq!(meters.record(&limit, 10_000, 0), 10_000);
+        assert_eq!(meters.record(&limit, 0, 5_000), 10_000, "half of the window is still empty");
+        assert_eq!(meters.record(&limit, 0, 20_001), 0, "the window has passed");
     }
 
     #[test]
     fn what_is_taken_back_doesnt_count() {
         let (mut meters, limit) = (Meters::default(), client(1_000.0));
-        let key = (CONSUMER_BYTE_RATE, &limit);
-        assert_eq!(meters.record(key, 30_000, 0), 20_000);
-        meters.take_back(key, 30_000, 0);
-        assert_eq!(meters.record(key, 10_000, 0), 0);
+        let limit = Limit { key: CONSUMER_BYTE_RATE, ..limit };
+        assert_eq!(meters.record(&limit, 30_000, 0), 20_000);
+        meters.take_back(&limit, 30_000, 0);
+        assert_eq!(meters.record(&limit, 10_000, 0), 0);
         assert_eq!(limit.at_once(), 10_000.0);
     }
 
@@ -350,8 +358,8 @@ mod tests {
         let mut meters = Meters::default();
         for number in 0..u64_of(METERS_MAX) + 5 {
             let shared_by = Arc::new((String::new(), number.to_string()));
-            let limit = Limit { rate: 1.0, shared_by };
-            assert_eq!(meters.record((PRODUCER_BYTE_RATE, &limit), 10, number), 0);
+            let limit = Limit { key: PRODUCER_BYTE_RATE, rate: 1.0, shared_by };
+            assert_eq!(meters.record(&limit, 10, number), 0);
         }
         assert_eq!(meters.clients.len(), METERS_MAX);
     }
@@ -361,9 +369,7 @@ mod tests {
         let (mut limits, client) = (Limits::default(), ("client-id", Some("c")));
         let (before, after) = (quotas(&[(&[client], 1.0)]), quotas(&[(&[client], 2.0)]));
         let mut rate = |quotas: &BTreeMap<_, _>, version, client: &str| {
-            limits
-                .limit((quotas, version), PRODUCER_BYTE_RATE, (ANONYMOUS, client))
-                .map(|it| it.rate)
+            limits.limit(quotas, version, PRODUCER_BYTE_RATE, ANONYMOUS, client).map(|it| it.rate)
         };
         assert_eq!(rate(&before, 1, "c"), Some(1.0));
         assert_eq!(rate(&after, 1, "c"), Some(1.0), "the version is what tells");
@@ -378,12 +384,12 @@ mod tests {
     fn a_steady_rate_at_the_quota_never_waits() {
         let (mut meters, limit) = (Meters::default(), client(1_000.0));
         for ms in (0..60_000).step_by(100) {
-            let wait = meters.record((PRODUCER_BYTE_RATE, &limit), 90, ms);
+            let wait = meters.record(&limit, 90, ms);
             assert_eq!(wait, 0, "at {ms}");
         }
         let waits: u64 = (60_000..120_000)
             .step_by(100)
-            .map(|ms| meters.record((PRODUCER_BYTE_RATE, &limit), 150, ms))
+            .map(|ms| meters.record(&limit, 150, ms))
             .filter(|wait| 0 < *wait)
             .count()
             .try_into()

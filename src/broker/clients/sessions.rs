@@ -218,14 +218,17 @@ impl Sessions {
     pub fn commit(
         &mut self,
         context: Context,
-        (request, answers): (&FetchRequest, &[PartitionAnswer]),
-        (new_id, by_id, now_ms): (i32, bool, u64),
+        request: &FetchRequest,
+        answers: &[PartitionAnswer],
+        new_id: i32,
+        by_id: bool,
+        now_ms: u64,
     ) -> i32 {
         match context {
             Context::Sessionless => NONE,
             Context::Full | Context::FullOfFollower => {
                 let is_of_follower = context == Context::FullOfFollower;
-                if !self.has_room((answers.len(), is_of_follower), now_ms)
+                if !self.has_room(answers.len(), is_of_follower, now_ms)
                     || self.sessions.contains_key(&new_id)
                 {
                     return NONE;
@@ -235,7 +238,7 @@ impl Sessions {
                 for group in request.topics.iter().filter(|group| 0 < group.partitions) {
                     let (topic, places, order) = session.of_topic(&group.key);
                     for (wanted, answer) in asked.by_ref().take(group.partitions) {
-                        order.add((&topic, places), *wanted);
+                        order.add(&topic, places, *wanted);
                         order.told(places, answer);
                     }
                 }
@@ -261,21 +264,22 @@ impl Sessions {
 
     /// Takes a session in that comes with its connection. Without room its client starts anew.
     pub fn adopt(&mut self, id: i32, session: Session, now_ms: u64) {
-        let claim = (session.order.len(), session.is_of_follower);
-        if self.has_room(claim, now_ms) && !self.sessions.contains_key(&id) {
+        if self.has_room(session.order.len(), session.is_of_follower, now_ms)
+            && !self.sessions.contains_key(&id)
+        {
             self.partitions += session.order.len();
             self.sessions.insert(id, session);
         }
     }
 
     /// Whether a session of so many partitions fits, once another has made room for it.
-    fn has_room(&mut self, (count, is_of_follower): (usize, bool), now_ms: u64) -> bool {
+    fn has_room(&mut self, count: usize, is_of_follower: bool, now_ms: u64) -> bool {
         if count == 0 || self.partitions_max < count || self.slots_max == 0 {
             return false;
         }
         while self.slots_max <= self.sessions.len() || self.partitions_max < self.partitions + count
         {
-            match self.dispensable((count, is_of_follower), now_ms) {
+            match self.dispensable(count, is_of_follower, now_ms) {
                 Some(id) => drop(self.remove(id)),
                 None => return false,
             }
@@ -284,7 +288,7 @@ impl Sessions {
     }
 
     /// The session that makes room for one of so many partitions.
-    fn dispensable(&self, (count, is_of_follower): (usize, bool), now_ms: u64) -> Option<i32> {
+    fn dispensable(&self, count: usize, is_of_follower: bool, now_ms: u64) -> Option<i32> {
         let is_past = |since_ms: u64| STALE_MS < now_ms.saturating_sub(since_ms);
         let stale = self.sessions.iter().min_by_key(|(_, session)| session.used_ms);
         if let Some((id, _)) = stale.filter(|(_, session)| is_past(session.used_ms)) {
@@ -344,7 +348,7 @@ impl Session {
         for group in request.topics.iter().filter(|group| 0 < group.partitions) {
             let (topic, places, order) = self.of_topic(&group.key);
             for wanted in asked.by_ref().take(group.partitions) {
-                order.add((&topic, places), *wanted);
+                order.add(&topic, places, *wanted);
             }
         }
         for forgotten in &request.forgotten {
@@ -403,7 +407,7 @@ impl Order {
         self.by_place.len()
     }
 
-    fn add(&mut self, (topic, places): (&TopicKey, &mut Places), wanted: FetchPartition) {
+    fn add(&mut self, topic: &TopicKey, places: &mut Places, wanted: FetchPartition) {
         if let Some(place) = places.get(&wanted.index) {
             if let Some(cached) = self.by_place.get_mut(place) {
                 cached.wanted = wanted;
@@ -497,19 +501,27 @@ mod tests {
         }
     }
 
-    /// One request with its answer, in which every partition has this high watermark and these
-    /// bytes; the outcome is the session and what was named.
+    /// The state that a response reports for every partition.
+    struct Log {
+        high_watermark: i64,
+        bytes: u64,
+    }
+
+    const IDLE: Log = Log { high_watermark: 5, bytes: 0 };
+
+    /// Answers one request. Returns the session's id and the partitions that the response names.
     fn exchange(
         sessions: &mut Sessions,
-        (mut request, new_id): (FetchRequest, i32),
-        (high_watermark, bytes): (i64, u64),
+        mut request: FetchRequest,
+        new_id: i32,
+        Log { high_watermark, bytes }: Log,
         now_ms: u64,
     ) -> Result<(i32, Vec<i32>), ErrorCode> {
         let context = sessions.begin(&mut request, false, now_ms)?;
         let answers: Vec<PartitionAnswer> =
             request.partitions.iter().map(|it| told(it.index, high_watermark, bytes)).collect();
         let chosen = sessions.select(context, &request, &answers)?;
-        let id = sessions.commit(context, (&request, &answers), (new_id, false, now_ms));
+        let id = sessions.commit(context, &request, &answers, new_id, false, now_ms);
         let is_chosen = |at: usize| chosen.as_ref().is_none_or(|chosen| chosen[at]);
         let named = answers.iter().enumerate().filter(|(at, _)| is_chosen(*at));
         Ok((id, named.map(|(_, answer)| answer.index).collect()))
@@ -520,7 +532,8 @@ mod tests {
         let mut sessions = Sessions::new(10);
         let mut ask = |id, epoch, bytes| {
             let request = request(id, epoch, &[(&"n".repeat(bytes), 0)]);
-            exchange(&mut sessions, (request, 7), (0, 0), 0).map(|(id, _)| id)
+            exchange(&mut sessions, request, 7, Log { high_watermark: 0, bytes: 0 }, 0)
+                .map(|(id, _)| id)
         };
         assert_eq!(ask(NONE, 0, 250), Ok(NONE));
         assert_eq!(ask(NONE, 0, 249), Ok(7));
@@ -532,27 +545,28 @@ mod tests {
     fn an_incremental_answer_names_what_is_new() {
         let mut sessions = Sessions::new(10);
         let full = request(0, 0, &[("t", 0), ("t", 1)]);
-        assert_eq!(exchange(&mut sessions, (full, 7), (5, 0), 0), Ok((7, vec![0, 1])));
-        let again = |epoch| (request(7, epoch, &[]), 0);
-        assert_eq!(exchange(&mut sessions, again(1), (5, 0), 0), Ok((7, vec![])));
-        assert_eq!(exchange(&mut sessions, again(2), (6, 0), 0), Ok((7, vec![0, 1])));
-        assert_eq!(exchange(&mut sessions, again(3), (6, 10), 0), Ok((7, vec![0, 1])));
-        assert_eq!(exchange(&mut sessions, again(4), (6, 0), 0), Ok((7, vec![])));
+        assert_eq!(exchange(&mut sessions, full, 7, IDLE, 0), Ok((7, vec![0, 1])));
+        let grown = |bytes| Log { high_watermark: 6, bytes };
+        let again = |epoch| request(7, epoch, &[]);
+        assert_eq!(exchange(&mut sessions, again(1), 0, IDLE, 0), Ok((7, vec![])));
+        assert_eq!(exchange(&mut sessions, again(2), 0, grown(0), 0), Ok((7, vec![0, 1])));
+        assert_eq!(exchange(&mut sessions, again(3), 0, grown(10), 0), Ok((7, vec![0, 1])));
+        assert_eq!(exchange(&mut sessions, again(4), 0, grown(0), 0), Ok((7, vec![])));
     }
 
     #[test]
     fn partitions_come_and_go_with_a_request() {
         let mut sessions = Sessions::new(10);
-        exchange(&mut sessions, (request(0, 0, &[("t", 0)]), 7), (5, 0), 0).expect("a session");
+        exchange(&mut sessions, request(0, 0, &[("t", 0)]), 7, IDLE, 0).expect("a session");
         let mut change = request(7, 1, &[("u", 4)]);
         change
             .forgotten
             .push(crate::wire::fetch::ForgottenTopic { key: key("t"), partitions: vec![0] });
-        assert_eq!(exchange(&mut sessions, (change, 0), (5, 0), 0), Ok((7, vec![4])));
+        assert_eq!(exchange(&mut sessions, change, 0, IDLE, 0), Ok((7, vec![4])));
         let mut last = request(7, 2, &[]);
         last.forgotten
             .push(crate::wire::fetch::ForgottenTopic { key: key("u"), partitions: vec![4] });
-        let outcome = exchange(&mut sessions, (last, 0), (5, 0), 0);
+        let outcome = exchange(&mut sessions, last, 0, IDLE, 0);
         assert_eq!(outcome, Ok((NONE, vec![])), "an empty session ends");
         assert_eq!((sessions.count(), sessions.partitions), (0, 0));
     }
@@ -560,9 +574,8 @@ mod tests {
     #[test]
     fn wrong_sessions_and_epochs_are_refused() {
         let mut sessions = Sessions::new(10);
-        exchange(&mut sessions, (request(0, 0, &[("t", 0)]), 7), (5, 0), 0).expect("a session");
-        let mut outcome =
-            |id, epoch| exchange(&mut sessions, (request(id, epoch, &[]), 0), (5, 0), 0);
+        exchange(&mut sessions, request(0, 0, &[("t", 0)]), 7, IDLE, 0).expect("a session");
+        let mut outcome = |id, epoch| exchange(&mut sessions, request(id, epoch, &[]), 0, IDLE, 0);
         assert_eq!(outcome(8, 1), Err(ErrorCode::FetchSessionIdNotFound));
         assert_eq!(outcome(7, 2), Err(ErrorCode::InvalidFetchSessionEpoch));
         assert_eq!(outcome(7, 1), Ok((7, vec![])));
@@ -574,16 +587,16 @@ mod tests {
     }
 
     fn outcome_of_end(sessions: &mut Sessions) -> Result<(i32, Vec<i32>), ErrorCode> {
-        exchange(sessions, (request(7, -1, &[("t", 0)]), 9), (5, 0), 0)
+        exchange(sessions, request(7, -1, &[("t", 0)]), 9, IDLE, 0)
     }
 
     #[test]
     fn a_request_that_is_overtaken_gets_no_answer_of_the_session() {
         let mut sessions = Sessions::new(10);
-        exchange(&mut sessions, (request(0, 0, &[("t", 0)]), 7), (5, 0), 0).expect("a session");
+        exchange(&mut sessions, request(0, 0, &[("t", 0)]), 7, IDLE, 0).expect("a session");
         let mut slow = request(7, 1, &[]);
         let context = sessions.begin(&mut slow, false, 0).expect("the next epoch");
-        exchange(&mut sessions, (request(7, 2, &[]), 0), (5, 0), 0).expect("the one after");
+        exchange(&mut sessions, request(7, 2, &[]), 0, IDLE, 0).expect("the one after");
         let outcome = sessions.select(context, &slow, &[told(0, 6, 0)]);
         assert_eq!(outcome, Err(ErrorCode::InvalidFetchSessionEpoch));
     }
@@ -592,13 +605,13 @@ mod tests {
     fn a_partition_that_gave_records_goes_to_the_end() {
         let mut sessions = Sessions::new(10);
         let full = request(0, 0, &[("t", 0), ("t", 1), ("u", 0)]);
-        exchange(&mut sessions, (full, 7), (5, 0), 0).expect("a session");
+        exchange(&mut sessions, full, 7, IDLE, 0).expect("a session");
         let mut next = request(7, 1, &[]);
         let context = sessions.begin(&mut next, false, 0).expect("the next epoch");
         let answers = [told(0, 5, 10), told(1, 5, 0), told(0, 5, 0)];
         let chosen = sessions.select(context, &next, &answers).expect("nobody overtook it");
         assert_eq!(chosen, Some(vec![true, false, false]));
-        sessions.commit(context, (&next, &answers), (0, false, 0));
+        sessions.commit(context, &next, &answers, 0, false, 0);
         let mut after = request(7, 2, &[]);
         sessions.begin(&mut after, false, 0).expect("the next epoch");
         let groups = after.topics.iter();
@@ -613,8 +626,7 @@ mod tests {
         let mut sessions = Sessions::new(2);
         let mut full = |new_id, count: i32, now_ms| {
             let partitions: Vec<_> = (0..count).map(|index| ("t", index)).collect();
-            let outcome =
-                exchange(&mut sessions, (request(0, 0, &partitions), new_id), (5, 0), now_ms);
+            let outcome = exchange(&mut sessions, request(0, 0, &partitions), new_id, IDLE, now_ms);
             (outcome.expect("a full request").0, sessions.count())
         };
         assert_eq!(full(1, 3, 0), (1, 1));
@@ -623,12 +635,12 @@ mod tests {
         assert_eq!(full(3, 1, 120_001), (3, 2), "the first one is stale");
         assert_eq!(sessions.partitions, 6);
         // The second one is old, but used; it goes for a larger one only.
-        exchange(&mut sessions, (request(2, 1, &[]), 0), (5, 0), 220_000).expect("the next epoch");
-        exchange(&mut sessions, (request(3, 1, &[]), 0), (5, 0), 220_000).expect("the next epoch");
+        exchange(&mut sessions, request(2, 1, &[]), 0, IDLE, 220_000).expect("the next epoch");
+        exchange(&mut sessions, request(3, 1, &[]), 0, IDLE, 220_000).expect("the next epoch");
         let mut full = |new_id, count: i32| {
             let partitions: Vec<_> = (0..count).map(|index| ("t", index)).collect();
             let full = request(0, 0, &partitions);
-            exchange(&mut sessions, (full, new_id), (5, 0), 230_000).expect("a full request").0
+            exchange(&mut sessions, full, new_id, IDLE, 230_000).expect("a full request").0
         };
         assert_eq!(full(4, 4), NONE);
         assert_eq!(full(5, 6), 5);
@@ -638,13 +650,13 @@ mod tests {
     fn a_followers_session_displaces_a_consumers_and_not_the_reverse() {
         let mut sessions = Sessions::new(1);
         let large = || request(0, 0, &[("t", 0), ("t", 1)]);
-        exchange(&mut sessions, (large(), 7), (5, 0), 0).expect("a session");
-        let small = (&request(0, 0, &[("t", 0)]), &[told(0, 5, 0)][..]);
-        assert_eq!(sessions.commit(Context::FullOfFollower, small, (8, false, 0)), 8);
-        assert_eq!(sessions.commit(Context::FullOfFollower, small, (9, false, 0)), NONE);
+        exchange(&mut sessions, large(), 7, IDLE, 0).expect("a session");
+        let (small, answers) = (request(0, 0, &[("t", 0)]), [told(0, 5, 0)]);
+        assert_eq!(sessions.commit(Context::FullOfFollower, &small, &answers, 8, false, 0), 8);
+        assert_eq!(sessions.commit(Context::FullOfFollower, &small, &answers, 9, false, 0), NONE);
         let context = sessions.begin(&mut request(8, 1, &[]), false, STALE_MS).expect("it is kept");
         assert!(sessions.told_high_watermarks(context).eq([5]));
-        let outcome = exchange(&mut sessions, (large(), 7), (5, 0), STALE_MS + 1);
+        let outcome = exchange(&mut sessions, large(), 7, IDLE, STALE_MS + 1);
         assert_eq!(outcome.map(|it| it.0), Ok(NONE));
     }
 
@@ -652,9 +664,9 @@ mod tests {
     fn without_room_there_are_no_sessions() {
         let mut sessions = Sessions::new(0);
         let full = request(0, 0, &[("t", 0)]);
-        assert_eq!(exchange(&mut sessions, (full, 7), (5, 0), 0), Ok((NONE, vec![0])));
+        assert_eq!(exchange(&mut sessions, full, 7, IDLE, 0), Ok((NONE, vec![0])));
         let mut sessions = Sessions::new(1);
-        assert_eq!(exchange(&mut sessions, (request(0, 0, &[]), 7), (5, 0), 0), Ok((NONE, vec![])));
+        assert_eq!(exchange(&mut sessions, request(0, 0, &[]), 7, IDLE, 0), Ok((NONE, vec![])));
     }
 
     #[test]
@@ -663,7 +675,7 @@ mod tests {
         let mut full = request(0, 0, &[("t", 0)]);
         full.topics[0].key = TopicKey::Id(TopicId([7; 16]));
         let context = sessions.begin(&mut full, true, 0).expect("a full request");
-        let id = sessions.commit(context, (&full, &[told(0, 5, 0)]), (9, true, 0));
+        let id = sessions.commit(context, &full, &[told(0, 5, 0)], 9, true, 0);
         assert_eq!(id, 9);
         let mut next = request(9, 1, &[]);
         sessions.begin(&mut next, true, 0).expect("the next epoch");

@@ -88,10 +88,12 @@ pub struct Driver<C: Coordinator> {
 }
 
 impl<C: Coordinator> Driver<C> {
-    /// One that is to be loaded, by [`Driver::run`].
+    /// Makes a driver. [`Driver::run`] then loads its coordinator.
     pub fn new(
-        (name, id): (String, PartitionId),
-        (partition, leadership): (Partition, LeadershipId),
+        name: String,
+        id: PartitionId,
+        partition: Partition,
+        leadership: LeadershipId,
         settings: Rc<C::Settings>,
         service: Rc<Service<C>>,
     ) -> Driver<C> {
@@ -181,8 +183,9 @@ impl<C: Coordinator> Driver<C> {
         answered.await.unwrap_or(Err(ErrorCode::NotCoordinator))
     }
 
-    /// The same for a listing, which writes nothing. In a cluster it doesn't wait for followers, so
-    /// that one partition without enough of them hides no other's groups or transactions.
+    /// Asks the coordinator for a listing, which writes nothing. In a cluster it doesn't wait for
+    /// followers, so that a partition with too few of them does not hide the groups or transactions
+    /// of the other partitions.
     ///
     /// # Errors
     /// As [`Driver::ask`].
@@ -420,16 +423,15 @@ impl<C: Coordinator> Driver<C> {
     fn write(&self, write: Write) -> Result<(), AppendError> {
         let appended = match write {
             Write::Records(records) => {
-                let nobody = (ProducerId::NONE, ProducerEpoch(-1));
-                self.partition.append(batch(builder(nobody, C::SEQUENCE), &records))?
+                let builder = builder(ProducerId::NONE, ProducerEpoch(-1), C::SEQUENCE);
+                self.partition.append(batch(builder, &records))?
             }
             Write::Transactional { producer_id, producer_epoch, records } => {
-                let producer = (producer_id, producer_epoch);
-                let builder = builder(producer, C::SEQUENCE).transactional();
+                let builder = builder(producer_id, producer_epoch, C::SEQUENCE).transactional();
                 let appended = self
                     .partition
                     .append_guarded(batch(builder, &records), AppendOrigin::Coordinator)?;
-                self.replay(&records, (Origin::Transaction(producer_id), appended));
+                self.replay(&records, Origin::Transaction(producer_id), appended);
                 appended
             }
             Write::Marker(marker) => {
@@ -448,8 +450,8 @@ impl<C: Coordinator> Driver<C> {
         self.last_write.replace(Some((due, self.partition.wait_for_high_watermark(due))));
     }
 
-    /// The state takes what the log has taken.
-    fn replay(&self, records: &[Record], (origin, appended): (Origin, Appended)) {
+    /// Applies appended records to the coordinator's state.
+    fn replay(&self, records: &[Record], origin: Origin, appended: Appended) {
         let State::Active(coordinator) = &mut *self.state.borrow_mut() else { return };
         for (offset, record) in (appended.base_offset.to_wire()..).zip(records) {
             let (key, value) = (record.key.as_slice(), record.value.as_deref());
@@ -499,7 +501,7 @@ enum Wait {
     Until(Option<Timestamp>),
 }
 
-fn builder((producer_id, epoch): (ProducerId, ProducerEpoch), sequence: Sequence) -> BatchBuilder {
+fn builder(producer_id: ProducerId, epoch: ProducerEpoch, sequence: Sequence) -> BatchBuilder {
     BatchBuilder::new(Codec::None).with_producer(producer_id, epoch, sequence)
 }
 

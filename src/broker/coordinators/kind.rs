@@ -23,7 +23,7 @@ impl Kind {
         }
     }
 
-    /// The same as a [`TopicName`].
+    /// The name of the internal topic, as a [`TopicName`].
     pub fn name(self) -> TopicName {
         TopicName::new(self.topic_name()).expect("a legal name")
     }

@@ -44,7 +44,7 @@ use crate::broker::metadata::registration::Role;
 use crate::config::ServerConfig;
 use crate::coordinator::group::{GroupContext, GroupCoordinator, Request};
 use crate::coordinator::transactions::{Effect, Settings, TransactionVersion, Transactions};
-use crate::replica::coordinators::{LeadershipId, Standing};
+use crate::replica::coordinators::{LeadershipId, PartitionRole};
 use crate::shard::Partition;
 use crate::units::{BrokerId, LeaderEpoch, PartitionId, TopicId};
 
@@ -88,22 +88,23 @@ impl Coordinators {
     /// Follows an image, and the leaderships of the logs that `open` finds on this shard.
     pub fn follow(
         &self,
-        (config, node): (&ServerConfig, BrokerId),
+        config: &ServerConfig,
+        node: BrokerId,
         image: &Arc<Image>,
         open: impl Fn(TopicId, PartitionId) -> Option<Partition>,
     ) {
         let member = config.cluster.as_ref().map(|_| node);
-        let standing = |topic: Option<&Arc<Topic>>, id| {
-            let Some(topic) = topic else { return (Standing::Deleted, None) };
+        let role = |topic: Option<&Arc<Topic>>, id| {
+            let Some(topic) = topic else { return (PartitionRole::Deleted, None) };
             let log = open(topic.id, id);
-            (standing(member, (topic.as_ref(), id), log.as_ref()), log)
+            (role(member, topic.as_ref(), id, log.as_ref()), log)
         };
         let topic = image.topic(Kind::Groups.topic_name());
         self.groups.configure(group_context(config, image));
-        self.groups.follow(topic, |id| standing(topic, id));
+        self.groups.follow(topic, |id| role(topic, id));
         let topic = image.topic(Kind::Transactions.topic_name());
         self.transactions.configure(transaction_settings(config, image));
-        self.transactions.follow(topic, |id| standing(topic, id));
+        self.transactions.follow(topic, |id| role(topic, id));
     }
 
     /// These topics are gone: groups forget their offsets.
@@ -117,22 +118,23 @@ impl Coordinators {
 }
 
 /// `member` is this broker's id in a cluster.
-fn standing(
+fn role(
     member: Option<BrokerId>,
-    (topic, id): (&Topic, PartitionId),
+    topic: &Topic,
+    id: PartitionId,
     log: Option<&Partition>,
-) -> Standing {
-    let leader = |epoch| Standing::Leader(LeadershipId { topic: topic.id, epoch });
+) -> PartitionRole {
+    let leader = |epoch| PartitionRole::Leader(LeadershipId { topic: topic.id, epoch });
     let Some(node) = member else {
         // A standalone broker raises epochs too, but nobody else leads between them.
-        return log.map_or(Standing::Follower, |_| leader(LeaderEpoch(0)));
+        return log.map_or(PartitionRole::Follower, |_| leader(LeaderEpoch(0)));
     };
-    let Some(registration) = topic.registration(id) else { return Standing::Deleted };
+    let Some(registration) = topic.registration(id) else { return PartitionRole::Deleted };
     let epoch = registration.leader_epoch;
     match registration.role_of(node) {
         Role::Leader if log.and_then(Partition::leadership) == Some(epoch) => leader(epoch),
-        Role::Leader | Role::Follower => Standing::Follower,
-        Role::None => Standing::NoReplica,
+        Role::Leader | Role::Follower => PartitionRole::Follower,
+        Role::None => PartitionRole::NoReplica,
     }
 }
 

@@ -9,7 +9,7 @@ use crate::broker::coordinators::driver::Driver;
 use crate::broker::coordinators::service::Service;
 use crate::broker::metadata::image::Topic;
 use crate::coordinator::Coordinator;
-use crate::replica::coordinators::{Decision, LeadershipId, Standing, decide};
+use crate::replica::coordinators::{Decision, LeadershipId, PartitionRole, decide};
 use crate::shard::{Partition, runtime};
 use crate::units::PartitionId;
 use crate::wire::error::ErrorCode;
@@ -34,20 +34,20 @@ impl<C: Coordinator> Store<C> {
         *self.settings.borrow_mut() = settings;
     }
 
-    /// Loads and unloads coordinators. `standing` says what this broker is for a partition of the
+    /// Loads and unloads coordinators. `role` says what this broker is for a partition of the
     /// internal topic, and gives the log if that is open on this shard.
     pub(super) fn follow(
         &self,
         topic: Option<&Arc<Topic>>,
-        standing: impl Fn(PartitionId) -> (Standing, Option<Partition>),
+        role: impl Fn(PartitionId) -> (PartitionRole, Option<Partition>),
     ) {
         let mut drivers = self.drivers.borrow_mut();
         let mut ids = BTreeSet::from_iter(drivers.keys().copied());
         ids.extend(topic.into_iter().flat_map(|it| it.partitions()));
         for id in ids {
-            let ((standing, log), driver) = (standing(id), drivers.get(&id));
+            let ((role, log), driver) = (role(id), drivers.get(&id));
             let current = driver.and_then(|it| it.leadership());
-            let decision = decide(current, standing);
+            let decision = decide(current, role);
             // One that has seen for itself that its leadership is over goes in any case.
             if (decision != Decision::Keep || current.is_none())
                 && let Some(driver) = drivers.remove(&id)
@@ -57,7 +57,7 @@ impl<C: Coordinator> Store<C> {
             if let (Decision::Load(leadership), Some(topic), Some(log)) = (decision, topic, log) {
                 let (name, settings) = (format!("{}-{id}", topic.name), self.settings.borrow());
                 let (settings, service) = (settings.clone(), self.service.clone());
-                let driver = Rc::new(Driver::new((name, id), (log, leadership), settings, service));
+                let driver = Rc::new(Driver::new(name, id, log, leadership, settings, service));
                 runtime::spawn(driver.clone().run());
                 drivers.insert(id, driver);
             }

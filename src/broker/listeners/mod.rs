@@ -30,7 +30,7 @@ pub type Bound = Vec<(std::net::SocketAddr, std::net::TcpListener)>;
 pub struct Listeners {
     /// In the order of the settings.
     pub all: Vec<Listener>,
-    /// Of their connections.
+    /// The connection limits of all listeners.
     pub limits: ConnectionLimits,
     /// The credentials of `uringlog.first.user`.
     pub first_user: Vec<ScramRecord>,
@@ -58,7 +58,8 @@ impl Listeners {
     /// # Errors
     /// The first setting that can't be obeyed.
     pub fn load(config: &ServerConfig) -> Result<Listeners, ConfigFault> {
-        let all = config.listeners.iter().enumerate().map(|it| Listener::load(config, it));
+        let all =
+            config.listeners.iter().enumerate().map(|(at, it)| Listener::load(config, at, it));
         let (all, limits) = (all.collect::<Result<Vec<_>, _>>()?, ConnectionLimits::default());
         limits.enforce(limits::rules(config, &Settings::default())?);
         let mut warnings = Vec::from_iter(all.iter().flat_map(Listener::warnings));
@@ -197,7 +198,8 @@ impl Listener {
 
     fn load(
         config: &ServerConfig,
-        (number, ListenerConfig { name, protocol, .. }): (usize, &ListenerConfig),
+        number: usize,
+        ListenerConfig { name, protocol, .. }: &ListenerConfig,
     ) -> Result<Listener, ConfigFault> {
         let settings = config.of_listener(name);
         let tls = protocol.has_tls.then(|| ServerTls::load(settings.tls(protocol.has_sasl)));

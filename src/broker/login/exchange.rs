@@ -120,7 +120,7 @@ async fn challenge(
     broker.served().await;
     let image = broker.image();
     let known = image.settings().credentials();
-    Challenge::new(scram, (first, &scram::random_word()), |user| {
+    Challenge::new(scram, first, &scram::random_word(), |user| {
         let decoy = scram.decoy(user, known.values().find(|it| it.mechanism == scram.code()));
         known.get(&(user.to_owned(), scram.code())).cloned().unwrap_or(decoy)
     })

@@ -24,7 +24,7 @@ use crate::wire::versions::{self, api};
 /// Ten years. Clients count in nanoseconds, and would overflow on a token that is good for ever.
 const LIFETIME_MAX: Duration = Duration::from_secs(10 * 365 * 86_400);
 
-/// Of a stranger's requests, tokens alone have a reason to be larger.
+/// The largest request that is decoded before a login, apart from SASL tokens.
 const REQUEST_BYTES_MAX: usize = 8 << 10;
 
 /// What a connection remembers of its logins.

@@ -98,15 +98,16 @@ pub fn resource(kind: i8, name: &str, node: BrokerId) -> Result<ConfigResource, 
 pub fn decide(
     image: &Image,
     server: &ServerConfig,
-    (resource, alteration): (&ConfigResource, Alteration),
+    resource: &ConfigResource,
+    alteration: Alteration,
 ) -> Result<Vec<MetadataRecord>, Refusal> {
     let before = current(image, resource);
     let after = match alteration {
         Alteration::All(all) => all,
-        Alteration::Some(changes) => changed(&before, server, (resource, changes))?,
+        Alteration::Some(changes) => changed(&before, server, resource, changes)?,
     };
     check_sizes(&after)?;
-    validate(image, server, (resource, &after))?;
+    validate(image, server, resource, &after)?;
     let is_new = before.is_empty() && !after.is_empty();
     let is_counted = !matches!(resource, ConfigResource::Topic(_));
     if is_new && is_counted && RESOURCES_MAX <= image.settings().resources().count() {
@@ -138,7 +139,8 @@ fn check_sizes(overrides: &Overrides) -> Result<(), Refusal> {
 fn changed(
     before: &Overrides,
     server: &ServerConfig,
-    (resource, changes): (&ConfigResource, Vec<(String, Operation)>),
+    resource: &ConfigResource,
+    changes: Vec<(String, Operation)>,
 ) -> Result<Overrides, Refusal> {
     let mut after = before.clone();
     for (name, operation) in changes {
@@ -150,7 +152,7 @@ fn changed(
                 after.remove(&name);
             }
             Operation::Append(items) => {
-                let mut list = list(&after, server, (resource, &name, "APPEND"))?;
+                let mut list = list(&after, server, resource, &name, "APPEND")?;
                 for item in items.split(',') {
                     if !list.iter().any(|known| known == item) {
                         list.push(item.to_owned());
@@ -159,7 +161,7 @@ fn changed(
                 after.insert(name, list.join(","));
             }
             Operation::Subtract(items) => {
-                let mut list = list(&after, server, (resource, &name, "SUBTRACT"))?;
+                let mut list = list(&after, server, resource, &name, "SUBTRACT")?;
                 for item in items.split(',') {
                     if let Some(place) = list.iter().position(|known| known == item) {
                         list.remove(place);
@@ -176,7 +178,9 @@ fn changed(
 fn list(
     overrides: &Overrides,
     server: &ServerConfig,
-    (resource, name, operation): (&ConfigResource, &str, &str),
+    resource: &ConfigResource,
+    name: &str,
+    operation: &str,
 ) -> Result<Vec<String>, Refusal> {
     let default = match resource {
         ConfigResource::Topic(_) => config::topic_list_default(server, name),
@@ -197,7 +201,8 @@ fn list(
 fn validate(
     image: &Image,
     server: &ServerConfig,
-    (resource, after): (&ConfigResource, &Overrides),
+    resource: &ConfigResource,
+    after: &Overrides,
 ) -> Result<(), Refusal> {
     let invalid = |message: String| Refusal::new(ErrorCode::InvalidConfig, message);
     match resource {
@@ -318,11 +323,12 @@ mod tests {
     fn change(
         image: &mut Image,
         resource: &ConfigResource,
-        (name, operation): (&str, Operation),
+        name: &str,
+        operation: Operation,
     ) -> Result<Written, (ErrorCode, String)> {
         let server = ServerConfig::defaults();
         let alteration = Alteration::Some(vec![(name.to_owned(), operation)]);
-        let records = decide(image, &server, (resource, alteration));
+        let records = decide(image, &server, resource, alteration);
         let records = records.map_err(|refusal| (refusal.code, refusal.message))?;
         let told = |record: MetadataRecord| {
             image.apply(&record).expect("it was decided on this image");
@@ -345,7 +351,7 @@ mod tests {
     #[test]
     fn lists_grow_and_shrink_from_their_default() {
         let mut image = image();
-        let mut change = |operation| change(&mut image, &topic(), ("cleanup.policy", operation));
+        let mut change = |operation| change(&mut image, &topic(), "cleanup.policy", operation);
         let append = Operation::Append("compact,delete".to_owned());
         assert_eq!(change(append.clone()), Ok(one("cleanup.policy", Some("delete,compact"))));
         assert_eq!(change(append), Ok(Vec::new()), "nothing changes");
@@ -359,7 +365,7 @@ mod tests {
     fn refusals_have_kafkas_codes_and_words() {
         let mut image = image();
         let mut refused = |resource: &ConfigResource, name, operation| {
-            change(&mut image, resource, (name, operation)).expect_err("refused")
+            change(&mut image, resource, name, operation).expect_err("refused")
         };
         let append = Operation::Append("1".to_owned());
         assert_eq!(refused(&topic(), "retention.ms", append), {
@@ -384,17 +390,17 @@ mod tests {
         assert_eq!(refused(&metrics, "interval.ms", set("1")).0, ErrorCode::InvalidRequest);
         assert_eq!(refused(&metrics, "match", set("foo=bar")).0, ErrorCode::InvalidConfig);
         // Kafka's pools can be resized at run time; there are none here, and no harm is done.
-        let threads = change(&mut image, &broker, ("num.io.threads", set("4")));
+        let threads = change(&mut image, &broker, "num.io.threads", set("4"));
         assert_eq!(threads, Ok(one("num.io.threads", Some("4"))));
     }
 
     #[test]
     fn replacing_all_deletes_the_rest() {
         let mut image = image();
-        change(&mut image, &topic(), ("retention.ms", set("1000"))).expect("valid");
+        change(&mut image, &topic(), "retention.ms", set("1000")).expect("valid");
         let all = Overrides::from([("segment.ms".to_owned(), "5000".to_owned())]);
         let server = ServerConfig::defaults();
-        let records = decide(&image, &server, (&topic(), Alteration::All(all))).expect("valid");
+        let records = decide(&image, &server, &topic(), Alteration::All(all)).expect("valid");
         for record in &records {
             image.apply(record).expect("it was decided on this image");
         }
@@ -408,7 +414,7 @@ mod tests {
         let broker = ConfigResource::Broker(String::new());
         let expected = one("message.max.bytes", Some("3000000"));
         for _ in 0..2 {
-            let outcome = change(&mut image, &broker, ("message.max.bytes", set("3000000")));
+            let outcome = change(&mut image, &broker, "message.max.bytes", set("3000000"));
             assert_eq!(outcome, Ok(expected.clone()));
         }
         let (all, own) = image.settings().of_brokers(BrokerId(1));

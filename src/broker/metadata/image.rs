@@ -333,7 +333,7 @@ impl Image {
         }
     }
 
-    /// Of one topic, or of all for an empty name.
+    /// Clears the eligible leader replicas of one topic, or of all topics if the name is empty.
     fn clear_eligible(&mut self, name: &str) {
         let has_any =
             |it: &Registration| !(it.eligible().is_empty() && it.last_known_eligible().is_empty());

@@ -34,7 +34,7 @@ pub(super) fn start(broker: &Rc<BrokerShard>, coordinator: PartitionId, due: Mar
                 && broker.coordinators.transactions.leadership(coordinator) == Some(leadership)
                 && broker.coordinators.transactions.reloads(coordinator) == reloads
         };
-        finish(&broker, coordinator, (&due, marker), is_current).await;
+        finish(&broker, coordinator, &due, marker, is_current).await;
         broker.coordinators.marker_rounds.end(&due.id, round);
     });
 }
@@ -42,7 +42,8 @@ pub(super) fn start(broker: &Rc<BrokerShard>, coordinator: PartitionId, due: Mar
 async fn finish(
     broker: &BrokerShard,
     coordinator: PartitionId,
-    (due, marker): (&MarkersDue, Marker),
+    due: &MarkersDue,
+    marker: Marker,
     is_current: impl Fn() -> bool,
 ) {
     let mut left = due.partitions.clone();
@@ -102,7 +103,8 @@ fn is_done(
 /// Writes a marker to all of the partitions at the same time, wherever their leaders are now.
 async fn write(broker: &BrokerShard, marker: Marker, mut here: Vec<TopicPartition>) -> Vec<Marked> {
     let elsewhere = remote::split_off(broker, &mut here).into_iter();
-    let elsewhere = join_all(elsewhere.map(|share| remote::write_marker(broker, marker, share)));
+    let elsewhere =
+        join_all(elsewhere.map(|(leader, led)| remote::write_marker(broker, marker, leader, led)));
     let (elsewhere, mut marked) =
         tokio::join!(elsewhere, local::write_marker(broker, marker, here));
     marked.extend(elsewhere.into_iter().flatten());

@@ -47,8 +47,8 @@ impl RemoteCoordinator {
         if TEXT_BYTES_MAX < entry.id.len() {
             return Err(ErrorCode::InvalidProducerIdMapping);
         }
-        let (partitions, to) = (entry.partitions.clone(), (self.leader, &[self.partition][..]));
-        let codes = call(broker, &broker.broker_calls.additions, to, entry).await;
+        let (partitions, led) = (entry.partitions.clone(), [self.partition]);
+        let codes = call(broker, &broker.broker_calls.additions, self.leader, &led, entry).await;
         let mut members = BTreeSet::new();
         for (partition, code) in partitions.into_iter().zip(codes) {
             match code {
@@ -87,10 +87,11 @@ pub(super) fn split_off(
 pub(super) async fn write_marker(
     broker: &BrokerShard,
     marker: Marker,
-    (leader, partitions): (BrokerId, Vec<TopicPartition>),
+    leader: BrokerId,
+    partitions: Vec<TopicPartition>,
 ) -> Vec<Marked> {
     let entry = MarkerEntry { marker, partitions: partitions.clone() };
-    let codes = call(broker, &broker.broker_calls.markers, (leader, &partitions[..]), entry).await;
+    let codes = call(broker, &broker.broker_calls.markers, leader, &partitions, entry).await;
     let outcomes = codes.into_iter().map(|code| match code {
         ErrorCode::None => Ok(()),
         // It may only be behind or have lost its replica. Whether a partition is deleted is for
@@ -107,7 +108,8 @@ pub(super) async fn write_marker(
 async fn call<E: TxnEntry + 'static>(
     broker: &BrokerShard,
     queues: &Queues<E>,
-    (leader, led): (BrokerId, &[TopicPartition]),
+    leader: BrokerId,
+    led: &[TopicPartition],
     entry: E,
 ) -> Vec<ErrorCode> {
     let count = entry.partitions().len();

@@ -85,7 +85,8 @@ pub(super) fn apply(image: &mut Image<'_>, Variable { origin, value: path }: &Va
 pub(super) fn apply_login(
     image: &mut Image<'_>,
     Variable { origin, value: path }: &Variable,
-    (listener, mechanism): (&str, Mechanism),
+    listener: &str,
+    mechanism: Mechanism,
     name: &str,
 ) {
     let found = file::text(Path::new(path)).map_err(|it| it.to_string()).and_then(|text| {

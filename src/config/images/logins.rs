@@ -29,7 +29,7 @@ pub(super) fn apply(image: &mut Image<'_>, file: Option<&Variable>) {
         let name = name.to_lowercase();
         match file {
             Some(file) if image.setting(&name).is_none() => {
-                jaas_file::apply_login(image, file, (listener, *mechanism), &name);
+                jaas_file::apply_login(image, file, listener, *mechanism, &name);
             }
             _ => add_bitnamis(image, &login, &name),
         }

@@ -134,7 +134,7 @@ impl History {
                 let known = self.track(partition).cloned();
                 let mut track = known.unwrap_or_else(|| Track::new(partition, log, now_ms));
                 let change = changes.entry(partition.member.unwrap_or_default()).or_default();
-                track.follow((partition, log), look, change);
+                track.follow(partition, log, look, change);
                 tracks.push(track);
             }
         }
@@ -196,9 +196,9 @@ impl Track {
         (&*self.topic, self.number)
     }
 
-    fn follow(&mut self, (now, log): (&Partition<'_>, LogOffsets), look: Look, all: &mut Change) {
+    fn follow(&mut self, now: &Partition<'_>, log: LogOffsets, look: Look, all: &mut Change) {
         if now.committed.is_some() && now.committed != self.committed {
-            self.count_commit((now, log), look, all);
+            self.count_commit(now, log, look, all);
         }
         // A consumer that starts at the end commits nothing until a record comes.
         let has_begun =
@@ -222,7 +222,8 @@ impl Track {
 
     fn count_commit(
         &mut self,
-        (now, log): (&Partition<'_>, LogOffsets),
+        now: &Partition<'_>,
+        log: LogOffsets,
         Look { before_ms, now_ms, .. }: Look,
         all: &mut Change,
     ) {

@@ -108,9 +108,10 @@ impl Asker<'_> {
         }
         // A random number costs a system call.
         let new_id = if context.is_full() { new_session_id() } else { NONE };
-        let new = (new_id, self.by_id(), self.broker.uptime_ms());
+        let (sessions, by_id, now_ms) =
+            (&self.broker.sessions, self.by_id(), self.broker.uptime_ms());
         let session_id =
-            self.broker.sessions.borrow_mut().commit(context, (request, &answers), new);
+            sessions.borrow_mut().commit(context, request, &answers, new_id, by_id, now_ms);
         self.connection.session().set(session_id);
         let topics = chosen.map(|chosen| {
             retain_chosen(&mut answers, &chosen);
@@ -119,7 +120,7 @@ impl Asker<'_> {
         });
         let topics = topics.as_ref().unwrap_or(&request.topics);
         let hints = Hints::of(self.broker, self.connection);
-        let nodes = &hints.for_fetch(self.broker, (topics, self.header.version), &mut answers);
+        let nodes = &hints.for_fetch(self.broker, topics, self.header.version, &mut answers);
         let partitions = &answers;
         join(&FetchAnswer { session_id, topics, partitions, nodes, ..self.empty() }, records)
     }

@@ -4,7 +4,7 @@
 //! A follower's offset acknowledges all that lies before it. It counts once, when the request
 //! arrives, and also for the partitions that an incremental request leaves to its session.
 
-use super::share::{Reading, Wanted, check_epoch, unreadable};
+use super::share::{ReadLimit, Reading, Wanted, check_epoch, unreadable};
 use crate::broker::api::caller::Caller;
 use crate::broker::api::topology::Topology;
 use crate::broker::authorization::Resource;
@@ -12,7 +12,7 @@ use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::Location;
 use crate::config::TopicConfigs;
 use crate::format::acl::Operation;
-use crate::replica::leader::{FollowerFetch, Verdict};
+use crate::replica::leader::{FetchDecision, FollowerFetch};
 use crate::shard::{Partition, ReadSlice};
 use crate::units::{BrokerId, ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp};
 use crate::wire::error::ErrorCode;
@@ -45,18 +45,19 @@ impl Follower {
     pub async fn read(
         self,
         broker: &BrokerShard,
-        (Wanted { location, asked, .. }, is_new): (&Wanted, bool),
-        (bytes_max, at_least_one): (ByteCount, bool),
+        Wanted { location, asked, .. }: &Wanted,
+        is_new: bool,
+        ReadLimit { bytes_max, at_least_one }: ReadLimit,
     ) -> Result<Reading<ReadSlice>, ErrorCode> {
         let partition = broker.partition(*location)?;
         let epoch = check_leading(&partition, asked.leader_epoch)?;
         let fetch = self.fetch(asked);
-        let verdict = match is_new {
+        let decision = match is_new {
             true => broker.note_follower_fetch(*location, &fetch)?,
             false => broker.check_follower_fetch(*location, &fetch)?,
         };
         let mut reading = Reading::empty(asked.index, &partition, partition.stored_end());
-        if let Verdict::Diverging(end) = verdict {
+        if let FetchDecision::Diverging(end) = decision {
             reading.answer.diverging =
                 Some(EpochEnd { epoch: end.epoch, end_offset: end.end.to_wire() });
             return Ok(Reading { is_final: true, ..reading });
@@ -152,7 +153,8 @@ pub fn nearer_brokers(broker: &BrokerShard, caller: Caller<'_>, rack: &str) -> V
 /// Which of the `nearer` brokers a consumer at `offset` should ask instead of this leader.
 pub fn preferred_replica(
     broker: &BrokerShard,
-    (location, offset): (Location, Offset),
+    location: Location,
+    offset: Offset,
     nearer: &[BrokerId],
 ) -> Option<BrokerId> {
     if nearer.is_empty() {

@@ -63,6 +63,14 @@ pub struct Wanted {
     pub asked: FetchPartition,
 }
 
+/// How much may be read from one partition.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ReadLimit {
+    pub bytes_max: ByteCount,
+    /// Whether the first batch is read even if it is larger.
+    pub at_least_one: bool,
+}
+
 /// What a partition gives.
 pub struct Reading<R> {
     pub answer: PartitionAnswer,
@@ -97,7 +105,7 @@ impl Share {
         let (mut limits, mut readings) = (self.limits, Vec::with_capacity(self.wanted.len()));
         let is_new = self.is_new.swap(false, Ordering::Relaxed);
         for wanted in &self.wanted {
-            let reading = self.read_one(broker, (wanted, is_new), limits.of(&wanted.asked)).await;
+            let reading = self.read_one(broker, wanted, is_new, limits.of(&wanted.asked)).await;
             let reading = reading.unwrap_or_else(|code| Reading::refused(wanted.asked.index, code));
             limits.take(reading.length());
             readings.push(reading);
@@ -105,7 +113,8 @@ impl Share {
         readings
     }
 
-    /// The same for another shard. While the request may go on waiting, records are only counted.
+    /// Reads for a connection on another shard. While the request may go on waiting, records are
+    /// only counted.
     pub async fn read_for_other(
         &self,
         broker: &BrokerShard,
@@ -118,7 +127,7 @@ impl Share {
         let left = ByteCount(broker.shared.copies.allowance() / u64_of(broker.shared.shards - 1));
         let (mut copies, mut remote) = (Limits { left, ..self.limits }, Vec::new());
         for (wanted, reading) in self.wanted.iter().zip(readings) {
-            let one = self.prepare_for_remote(broker, (wanted, reading), &mut copies).await;
+            let one = self.prepare_for_remote(broker, wanted, reading, &mut copies).await;
             remote.push(one.unwrap_or_else(|code| Reading::refused(wanted.asked.index, code)));
         }
         remote
@@ -146,12 +155,13 @@ impl Share {
     async fn read_one(
         &self,
         broker: &BrokerShard,
-        (wanted, is_new): (&Wanted, bool),
-        limits: (ByteCount, bool),
+        wanted: &Wanted,
+        is_new: bool,
+        limit: ReadLimit,
     ) -> Result<Reading<ReadSlice>, ErrorCode> {
         match &self.reader {
-            Reader::Consumer(consumer) => consumer.read(broker, wanted, limits).await,
-            Reader::Follower(follower) => follower.read(broker, (wanted, is_new), limits).await,
+            Reader::Consumer(consumer) => consumer.read(broker, wanted, limit).await,
+            Reader::Follower(follower) => follower.read(broker, wanted, is_new, limit).await,
         }
     }
 
@@ -160,7 +170,8 @@ impl Share {
     async fn prepare_for_remote(
         &self,
         broker: &BrokerShard,
-        (wanted, mut reading): (&Wanted, Reading<ReadSlice>),
+        wanted: &Wanted,
+        mut reading: Reading<ReadSlice>,
         copies: &mut Limits,
     ) -> Result<Reading<RemoteRead>, ErrorCode> {
         // Other answers may have taken their copies since this one began.
@@ -172,7 +183,7 @@ impl Share {
             return Ok(reading.map(|_| Some(RemoteRead::Lent(lent))));
         }
         if !fits {
-            reading = self.read_one(broker, (wanted, false), copies.of(&wanted.asked)).await?;
+            reading = self.read_one(broker, wanted, false, copies.of(&wanted.asked)).await?;
             reading.is_final = true;
         }
         copies.take(reading.length());
@@ -192,7 +203,7 @@ impl Consumer {
         &self,
         broker: &BrokerShard,
         Wanted { location, asked, .. }: &Wanted,
-        (bytes_max, at_least_one): (ByteCount, bool),
+        ReadLimit { bytes_max, at_least_one }: ReadLimit,
     ) -> Result<Reading<ReadSlice>, ErrorCode> {
         let partition = broker.partition(*location)?;
         if !self.may_follow && partition.leadership().is_none() {
@@ -212,7 +223,7 @@ impl Consumer {
         if reading.answer.diverging.is_some() {
             return Ok(Reading { is_final: true, ..reading });
         }
-        if let Some(nearer) = leader::preferred_replica(broker, (*location, offset), &self.nearer) {
+        if let Some(nearer) = leader::preferred_replica(broker, *location, offset, &self.nearer) {
             (reading.answer.preferred_replica, reading.answer.aborted) = (nearer.0, None);
             return Ok(Reading { is_final: true, ..reading });
         }
@@ -320,8 +331,9 @@ impl Limits {
     }
 
     /// How much a partition may give, and whether its first batch comes whatever its size.
-    pub fn of(&self, wanted: &FetchPartition) -> (ByteCount, bool) {
-        (bytes(wanted.bytes_max).min(self.left), self.taken.0 == 0)
+    pub fn of(&self, wanted: &FetchPartition) -> ReadLimit {
+        let bytes_max = bytes(wanted.bytes_max).min(self.left);
+        ReadLimit { bytes_max, at_least_one: self.taken.0 == 0 }
     }
 
     pub fn take(&mut self, length: ByteCount) {
@@ -451,14 +463,15 @@ mod tests {
 
     #[test]
     fn the_first_partition_with_records_ignores_the_limits_and_the_others_share_them() {
+        let limit = |bytes, at_least_one| ReadLimit { bytes_max: ByteCount(bytes), at_least_one };
         let mut limits =
             Limits { bytes_min: ByteCount(1), left: ByteCount(1_500), taken: ByteCount(0) };
-        assert_eq!(limits.of(&wanted(0, -1)), (ByteCount(1_000), true));
+        assert_eq!(limits.of(&wanted(0, -1)), limit(1_000, true));
         limits.take(ByteCount(0));
-        assert_eq!(limits.of(&wanted(0, -1)), (ByteCount(1_000), true));
+        assert_eq!(limits.of(&wanted(0, -1)), limit(1_000, true));
         limits.take(ByteCount(1_200));
-        assert_eq!(limits.of(&wanted(0, -1)), (ByteCount(300), false));
+        assert_eq!(limits.of(&wanted(0, -1)), limit(300, false));
         limits.take(ByteCount(400));
-        assert_eq!(limits.of(&wanted(0, -1)), (ByteCount(0), false));
+        assert_eq!(limits.of(&wanted(0, -1)), limit(0, false));
     }
 }

@@ -57,7 +57,8 @@ pub fn refusal(broker: &BrokerShard, location: Location, code: ErrorCode) -> Par
 /// after the deadline only the disk is waited for.
 pub fn replicated(
     broker: &Rc<BrokerShard>,
-    (location, partition): (Location, &Partition),
+    location: Location,
+    partition: &Partition,
     appended: Appended,
     deadline: Instant,
 ) -> impl Future<Output = PartitionAnswer> + use<> {

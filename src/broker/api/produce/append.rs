@@ -104,7 +104,7 @@ impl PartitionAppend {
                 Pending { answer: accepted(index, &appended), due }
             }
             (Ok(appended), Acks::Replicated { deadline }) => {
-                let told = acks::replicated(broker, (location, &partition), appended, deadline);
+                let told = acks::replicated(broker, location, &partition, appended, deadline);
                 let due = Some(Due::There(Asked::Here(Box::pin(told))));
                 Pending { answer: timed_out(index), due }
             }

@@ -141,7 +141,7 @@ impl Question {
         if names.is_empty() {
             return Verified { words, unrouted };
         }
-        let answer = members(broker, (&id, producer), &names, joining).await;
+        let answer = members(broker, &id, producer, &names, joining).await;
         for name in names {
             let code = match &answer {
                 Ok(verified) if verified.contains(&name) => continue,

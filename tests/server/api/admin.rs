@@ -61,11 +61,17 @@ fn name(name: &str) -> TopicName {
     TopicName(text(name))
 }
 
+/// Type and name of a resource that has configs.
+type Resource<'a> = (i8, &'a str);
+
+/// A config's name, an operation and its value.
+type Change<'a> = (&'a str, i8, Option<&'a str>);
+
 /// Error code of one change of one config.
 pub fn alter(
     client: &mut Client,
-    (kind, resource): (i8, &str),
-    (config, operation, value): (&str, i8, Option<&str>),
+    (kind, resource): Resource<'_>,
+    (config, operation, value): Change<'_>,
     is_trial: bool,
 ) -> i16 {
     let config = AlterableConfig::default()
@@ -84,7 +90,7 @@ pub fn alter(
 
 fn described(
     client: &mut Client,
-    (kind, resource): (i8, &str),
+    (kind, resource): Resource<'_>,
     config: &str,
 ) -> DescribeConfigsResourceResult {
     let resource = DescribeConfigsResource::default()
@@ -101,7 +107,7 @@ fn described(
 }
 
 /// Value and source of a config, and its synonyms' sources.
-fn value(client: &mut Client, of: (i8, &str), config: &str) -> (String, i8, Vec<i8>) {
+fn value(client: &mut Client, of: Resource<'_>, config: &str) -> (String, i8, Vec<i8>) {
     let found = described(client, of, config);
     assert!(found.documentation.is_some_and(|text| !text.is_empty()), "{config} is explained");
     let value = found.value.map_or_else(String::new, |value| value.to_string());
@@ -292,7 +298,7 @@ fn records_are_deleted_up_to_an_offset_and_stay_deleted() {
     }
 }
 
-pub fn create_partitions(client: &mut Client, topic: &str, (count, is_trial): (i32, bool)) -> i16 {
+pub fn create_partitions(client: &mut Client, topic: &str, count: i32, is_trial: bool) -> i16 {
     let topic = CreatePartitionsTopic::default()
         .with_name(name(topic))
         .with_count(count)
@@ -310,11 +316,11 @@ fn a_topic_gets_more_partitions_which_take_records_at_once() {
         let broker = Launch::new(engine).shards(2).start();
         let mut client = broker.connect();
         client.create("topic", 1, &[]);
-        assert_eq!(create_partitions(&mut client, "topic", (6, true)), 0);
+        assert_eq!(create_partitions(&mut client, "topic", 6, true), 0);
         assert_eq!(client.leaders("topic").len(), 1, "it was only a question");
-        assert_eq!(create_partitions(&mut client, "topic", (1, false)), INVALID_PARTITIONS);
-        assert_eq!(create_partitions(&mut client, "no", (6, false)), UNKNOWN_TOPIC_OR_PARTITION);
-        assert_eq!(create_partitions(&mut client, "topic", (6, false)), 0);
+        assert_eq!(create_partitions(&mut client, "topic", 1, false), INVALID_PARTITIONS);
+        assert_eq!(create_partitions(&mut client, "no", 6, false), UNKNOWN_TOPIC_OR_PARTITION);
+        assert_eq!(create_partitions(&mut client, "topic", 6, false), 0);
         for (partition, leader) in (0..).zip(client.leaders("topic")) {
             assert_eq!(Client::open(leader).accepted("topic", partition, of(&["x"])), 0);
         }

@@ -112,7 +112,7 @@ fn eager(launch: Launch) -> Launch {
     launch.set("log.cleaner.backoff.ms=20").set("log.cleaner.io.buffer.size=32768")
 }
 
-/// The same, saying what it has cleaned.
+/// A server that compacts eagerly and logs what it has cleaned.
 fn talkative(launch: Launch) -> Launch {
     eager(launch).wrapped(["env", "RUST_LOG=info"])
 }

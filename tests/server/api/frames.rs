@@ -37,7 +37,7 @@ fn assert_closes(broker: &Broker, bytes: &[u8], what: &str) {
     assert_eq!(outcome, Outcome::Closed, "{what}");
 }
 
-/// The same, when the client says that nothing more will come.
+/// Sends bytes and shuts down the sending side. The server has to close without a response.
 fn assert_closes_at_the_end(broker: &Broker, bytes: &[u8], what: &str) {
     let mut client = broker.connect();
     client.send(bytes).expect("it fits the socket's buffer");

@@ -51,7 +51,7 @@ pub fn coordinated(client: &mut Client) {
     wait::until("loaded groups", || client.call(&list, 4).error_code != LOAD_IN_PROGRESS);
 }
 
-pub fn commit(client: &mut Client, group: &str, (member, epoch): (&str, i32), offset: i64) -> i16 {
+pub fn commit(client: &mut Client, group: &str, member: &str, epoch: i32, offset: i64) -> i16 {
     let partition = OffsetCommitRequestPartition::default()
         .with_partition_index(0)
         .with_committed_offset(offset)
@@ -77,7 +77,7 @@ fn the_first_request_after_a_kill_waits_for_its_coordinator() {
     let port = broker.ports()[0];
     for offset in 0..4 {
         // Its partition is the last of 50, so recovery has not come to it yet.
-        assert_eq!(commit(&mut client, "1", ("", -1), offset), 0);
+        assert_eq!(commit(&mut client, "1", "", -1, offset), 0);
         broker = broker.kill().spawn(port);
         client = wait::for_some("the port", || Client::try_open(port).ok());
     }
@@ -94,7 +94,7 @@ fn many_groups_are_there_after_a_kill() {
     let names: Vec<String> =
         (0..sized(1_000, 10_000)).map(|number| format!("group-{number}")).collect();
     for (name, offset) in names.iter().zip(0..) {
-        assert_eq!(commit(&mut client, name, ("", -1), offset), 0, "{name}");
+        assert_eq!(commit(&mut client, name, "", -1, offset), 0, "{name}");
     }
     let broker = broker.kill().start();
     let mut client = broker.connect();
@@ -127,7 +127,7 @@ fn the_topic_of_committed_offsets_keeps_its_number_of_partitions() {
     let mut client = broker.connect();
     client.create("topic", 1, &[]);
     coordinated(&mut client);
-    assert_eq!(commit(&mut client, "g", ("", -1), 7), 0);
+    assert_eq!(commit(&mut client, "g", "", -1, 7), 0);
     for is_trial in [true, false] {
         let wanted = CreatePartitionsTopic::default()
             .with_name(TopicName(text("__consumer_offsets")))
@@ -143,7 +143,7 @@ fn the_topic_of_committed_offsets_keeps_its_number_of_partitions() {
         assert!(told.error_message.expect("why").starts_with(why));
     }
     assert_eq!(client.leaders("__consumer_offsets").len(), 50);
-    assert_eq!(commit(&mut client, "g", ("", -1), 8), 0);
+    assert_eq!(commit(&mut client, "g", "", -1, 8), 0);
 }
 
 #[test]
@@ -173,10 +173,10 @@ fn whoever_is_no_member_or_was_one_is_told_so() {
     let named = |member| beat(member, 0).with_instance_id(Some(text("i")));
     assert_eq!(client.call(&named("one"), 1).error_code, 0);
     assert_eq!(client.call(&named("two"), 1).error_code, UNRELEASED_INSTANCE_ID);
-    assert_eq!(commit(&mut client, "g", ("m", 2), 5), 0);
-    assert_eq!(commit(&mut client, "g", ("m", 9), 5), STALE_MEMBER_EPOCH);
-    assert_eq!(commit(&mut client, "g", ("stranger", 1), 5), UNKNOWN_MEMBER_ID);
-    assert_eq!(commit(&mut client, "g", ("", -1), 5), UNKNOWN_MEMBER_ID);
+    assert_eq!(commit(&mut client, "g", "m", 2, 5), 0);
+    assert_eq!(commit(&mut client, "g", "m", 9, 5), STALE_MEMBER_EPOCH);
+    assert_eq!(commit(&mut client, "g", "stranger", 1, 5), UNKNOWN_MEMBER_ID);
+    assert_eq!(commit(&mut client, "g", "", -1, 5), UNKNOWN_MEMBER_ID);
     let classic = HeartbeatRequest::default()
         .with_group_id(group_id("g"))
         .with_member_id(text("m"))
@@ -199,11 +199,11 @@ fn a_consumer_that_falls_silent_is_put_out() {
     let joined = client.call(&beat("m", 0), 1);
     assert_eq!(joined.error_code, 0);
     let mut stranger = broker.connect();
-    wait::until("the group is empty", || match commit(&mut stranger, "g", ("", -1), 5) {
+    wait::until("the group is empty", || match commit(&mut stranger, "g", "", -1, 5) {
         0 => true,
         code => code != UNKNOWN_MEMBER_ID,
     });
-    assert_eq!(commit(&mut stranger, "g", ("", -1), 6), 0);
+    assert_eq!(commit(&mut stranger, "g", "", -1, 6), 0);
     assert_eq!(client.call(&beat("m", joined.member_epoch), 1).error_code, UNKNOWN_MEMBER_ID);
     assert_eq!(client.call(&beat("m", 0), 1).error_code, 0, "it may come back");
 }

@@ -14,12 +14,7 @@ use crate::support::{ENGINES, wait};
 const THEN: i64 = 1_500_000_000_000;
 const KEYS: i64 = 7;
 
-fn message(
-    (magic, codec): (u8, Codec),
-    (offset, time): (i64, i64),
-    key: &[u8],
-    value: &[u8],
-) -> Vec<u8> {
+fn message(magic: u8, codec: Codec, offset: i64, time: i64, key: &[u8], value: &[u8]) -> Vec<u8> {
     let mut body = vec![magic, codec.attribute() as u8];
     if magic == 1 {
         body.extend(time.to_be_bytes());
@@ -35,24 +30,24 @@ fn message(
 }
 
 /// Five records from `first` on, each with its offset as value.
-fn five((magic, codec): (u8, Codec), first: i64, time: i64) -> Vec<u8> {
+fn five(magic: u8, codec: Codec, first: i64, time: i64) -> Vec<u8> {
     let base = if magic == 1 && codec != Codec::None { first } else { 0 };
     let one = |at: i64| {
         let (key, value) = ((at % KEYS).to_string(), at.to_string());
-        message((magic, Codec::None), (at - base, time + at), key.as_bytes(), value.as_bytes())
+        message(magic, Codec::None, at - base, time + at, key.as_bytes(), value.as_bytes())
     };
     let plain: Vec<u8> = (first..first + 5).flat_map(one).collect();
     if codec == Codec::None {
         return plain;
     }
     let packed = codec::compress(codec, Levels::default(), &plain).expect("it packs");
-    message((magic, codec), (first + 4, time + first + 4), b"", &packed)
+    message(magic, codec, first + 4, time + first + 4, b"", &packed)
 }
 
 /// Twenty records in every codec; the last ones are shorter than a header of format 2.
 fn segment(magic: u8, base: i64, time: i64) -> Vec<u8> {
     let codecs = [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::None];
-    (0..).zip(codecs).flat_map(|(at, codec)| five((magic, codec), base + 5 * at, time)).collect()
+    (0..).zip(codecs).flat_map(|(at, codec)| five(magic, codec, base + 5 * at, time)).collect()
 }
 
 fn path(launch: &Launch, base: i64) -> PathBuf {
@@ -89,7 +84,7 @@ fn old_messages_are_served_as_they_are_and_format_2_follows() {
         let mut fetched =
             |offset, bytes| client.fetch("old", 0, offset, bytes).records.expect("some");
         assert_eq!(fetched(0, 1 << 20), segment(0, 0, THEN));
-        assert_eq!(fetched(27, 1), five((1, Codec::Snappy), 25, THEN));
+        assert_eq!(fetched(27, 1), five(1, Codec::Snappy, 25, THEN));
         assert_eq!(client.list_offset("old", 0, THEN + 32), (0, 32));
         assert_eq!(client.list_offset("old", 0, 0), (0, 20), "the first that has a time");
         assert_eq!(client.list_offset("old", 0, -3), (0, 39));
@@ -120,7 +115,7 @@ fn damage_among_old_messages_costs_only_itself() {
 fn compaction_rewrites_old_messages_in_format_2() {
     let launch = left("uring", THEN).set("log.cleaner.backoff.ms=50");
     // With the key of offset 34, the last one of a packed message.
-    fs::write(path(&launch, 40), message((1, Codec::None), (41, THEN), b"6", b"41")).expect("ours");
+    fs::write(path(&launch, 40), message(1, Codec::None, 41, THEN, b"6", b"41")).expect("ours");
     fs::write(path(&launch, 42), "").expect("it is ours");
     let broker = launch.start();
     let mut client = broker.connect();

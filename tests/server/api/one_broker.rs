@@ -39,7 +39,7 @@ fn produced(client: &mut Client) -> Vec<(i16, i64)> {
 }
 
 /// So many batches for each partition.
-fn fill(client: &mut Client, (partitions, batches): (i32, i64), bytes: usize) {
+fn fill(client: &mut Client, partitions: i32, batches: i64, bytes: usize) {
     for offset in 0..batches {
         let seed = |it: i32| (offset * 1000 + i64::from(it)).unsigned_abs();
         let request = produce_all(partitions, |it| batch::large(seed(it), bytes));
@@ -146,7 +146,7 @@ fn four_shards_answer_a_fetch_as_one_does() {
         let launch = Launch::new(engine).set(STAYS).set("uringlog.splice.bytes.min=8000");
         let broker = launch.start();
         broker.connect().create(TOPIC, 9, &[]);
-        fill(&mut broker.connect(), (9, 20), 1000);
+        fill(&mut broker.connect(), 9, 20, 1000);
         let answers = |broker: &Broker| -> Vec<_> {
             let (mut client, mut random) = (broker.connect(), Random::new(16));
             let mut below = move |limit| i32::try_from(random.below(limit)).expect("small");
@@ -192,7 +192,8 @@ fn a_long_poll_wakes_on_any_shard_and_counts_the_sum() {
     assert!(fetched(&mut reader).iter().any(|it| it.error_code == UNKNOWN_TOPIC));
 }
 
-/// Of the three partitions one is the connection's own, so both ways are tried.
+/// One of the three partitions is on the connection's shard, so both local and cross-shard reads
+/// are tested.
 #[test]
 fn an_answer_under_way_outlives_its_topic_and_one_that_is_left_holds_nothing() {
     for engine in ENGINES {
@@ -200,7 +201,7 @@ fn an_answer_under_way_outlives_its_topic_and_one_that_is_left_holds_nothing() {
         let broker = launch.with(&["--durability", "page-cache"]).start();
         let mut client = broker.connect();
         client.create(TOPIC, 3, &[]);
-        fill(&mut client, (3, 12), 900_000);
+        fill(&mut client, 3, 12, 900_000);
         let request = fetch_all([(0, 0), (1, 0), (2, 0)], i32::MAX);
         let expected = client.call(&request, FETCH).responses.remove(0).partitions;
         assert_eq!(counts(&expected), [12; 3]);
@@ -384,7 +385,7 @@ fn what_the_limit_cuts_off_does_not_count_as_sent() {
     let broker = Launch::new("uring").shards(4).start();
     let mut client = broker.connect();
     client.create(TOPIC, 32, &[]);
-    fill(&mut client, (32, 1), 2_000);
+    fill(&mut client, 32, 1, 2_000);
     let request = fetch_all((0..32).map(|it| (it, 0)), 1 << 20).with_max_bytes(11_000);
     client.post(&request, FETCH).expect("sent");
     let partitions = fetched(&mut client);

@@ -79,7 +79,7 @@ fn when_all_producer_ids_are_given_out_clients_are_told_and_the_others_go_on() {
     let launch = Launch::new("uring");
     let (stopped, launch) = launch.start().stop();
     assert!(stopped.status.success(), "{}", stopped.output);
-    let appending = append(launch.place(), ("__cluster_metadata", 0), blocks_are_given_up_to(NEXT));
+    let appending = append(launch.place(), "__cluster_metadata", 0, blocks_are_given_up_to(NEXT));
     runtime::run(RuntimeKind::Tokio, appending).expect("the runtime starts");
     let broker = launch.start();
     let mut client = broker.connect();
@@ -130,9 +130,9 @@ fn a_transactional_id_whose_epochs_are_used_up_goes_on_with_another_producer_id(
     // Who had the old id is out, and the newest may begin.
     let cluster = Cluster::new(cluster.broker.kill().start());
     cluster.broker.connect().create("topic", 1, &[]);
-    assert_ne!(cluster.add("copier", (start.0, EPOCH_LAST), ("topic", &[0])), [0]);
+    assert_ne!(cluster.add("copier", (start.0, EPOCH_LAST), "topic", &[0]), [0]);
     let old = (next.0, next.1 - 1);
-    assert_eq!(cluster.end(("copier", 4), old, true), Err(PRODUCER_FENCED));
-    assert_eq!(cluster.add("copier", next, ("topic", &[0])), [0]);
-    assert_eq!(cluster.end(("copier", 4), next, true), Ok((-1, -1)));
+    assert_eq!(cluster.end("copier", 4, old, true), Err(PRODUCER_FENCED));
+    assert_eq!(cluster.add("copier", next, "topic", &[0]), [0]);
+    assert_eq!(cluster.end("copier", 4, next, true), Ok((-1, -1)));
 }

@@ -35,7 +35,7 @@ fn produce(client: &mut Client, id: Uuid, value: &str) -> i16 {
     only(client.call(&request, PRODUCE_BY_ID)).error_code
 }
 
-fn by_id(id: Uuid, (session, epoch): (i32, i32)) -> FetchRequest {
+fn by_id(id: Uuid, session: i32, epoch: i32) -> FetchRequest {
     let mut request = fetch_request("topic", 0, 0, 1 << 20);
     request.topics[0].topic_id = id;
     request.with_session_id(session).with_session_epoch(epoch)
@@ -43,7 +43,7 @@ fn by_id(id: Uuid, (session, epoch): (i32, i32)) -> FetchRequest {
 
 /// Error code and bytes of records.
 fn fetch(client: &mut Client, id: Uuid) -> (i16, usize) {
-    let mut answer = client.call(&by_id(id, (0, -1)), FETCH_BY_ID);
+    let mut answer = client.call(&by_id(id, 0, -1), FETCH_BY_ID);
     let found = answer.responses.remove(0).partitions.remove(0);
     (found.error_code, found.records.map_or(0, |it| it.len()))
 }
@@ -57,7 +57,7 @@ fn the_id_of_a_deleted_topic_is_unknown_though_its_name_is_there_again() {
         client.create("topic", 1, &[]);
         let old = id_of(&mut client, "topic");
         assert_eq!(produce(&mut client, old, "of the first"), 0);
-        let began = client.call(&by_id(old, (0, FIRST)), FETCH_BY_ID);
+        let began = client.call(&by_id(old, 0, FIRST), FETCH_BY_ID);
         assert_eq!((began.error_code, began.responses.len()), (0, 1));
         client.delete("topic");
         client.create("topic", 1, &[]);
@@ -67,7 +67,7 @@ fn the_id_of_a_deleted_topic_is_unknown_though_its_name_is_there_again() {
         assert_eq!(fetch(&mut client, old), (UNKNOWN_TOPIC_ID, 0));
         assert_eq!(fetch(&mut client, new), (0, 0), "nothing was written to it");
         // A session names it once; Kafka, too, answers for that partition alone.
-        let mut next = by_id(old, (began.session_id, FIRST + 1));
+        let mut next = by_id(old, began.session_id, FIRST + 1);
         next.topics.clear();
         let answer = client.call(&next, FETCH_BY_ID);
         assert_eq!(answer.error_code, 0);

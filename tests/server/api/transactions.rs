@@ -56,10 +56,10 @@ fn with_version_2_writing_adds_the_partition_and_every_end_raises_the_epoch() {
             for partition in 0..4 {
                 let value = format!("{number} {commits}");
                 let batch = transactional(producer, 0, &[&value]);
-                assert_eq!(cluster.produce(("copier", PRODUCE_2), ("topic", partition), batch), 0);
+                assert_eq!(cluster.produce("copier", PRODUCE_2, "topic", partition, batch), 0);
             }
             assert_eq!(cluster.describe("copier").transaction_state.as_str(), "Ongoing");
-            let ended = cluster.end(("copier", END_2), producer, commits);
+            let ended = cluster.end("copier", END_2, producer, commits);
             assert_eq!(ended, Ok((producer.0, producer.1 + 1)));
             producer.1 += 1;
         }
@@ -75,28 +75,28 @@ fn with_version_2_writing_adds_the_partition_and_every_end_raises_the_epoch() {
 fn before_version_2_partitions_are_added_first_and_the_epoch_stays() {
     let cluster = started("topic", 2);
     let producer = cluster.init("copier", 60_000);
-    let added = cluster.add("copier", producer, ("topic", &[0, 1]));
+    let added = cluster.add("copier", producer, "topic", &[0, 1]);
     assert_eq!(added, [0, 0]);
-    assert_eq!(cluster.verify("copier", producer, ("topic", 1)), 0);
+    assert_eq!(cluster.verify("copier", producer, "topic", 1), 0);
     let old = (producer.0, producer.1 - 1);
-    assert_eq!(cluster.verify("copier", old, ("topic", 1)), PRODUCER_FENCED);
+    assert_eq!(cluster.verify("copier", old, "topic", 1), PRODUCER_FENCED);
     for partition in 0..2 {
         let batch = transactional(producer, 0, &["first"]);
-        assert_eq!(cluster.produce(("copier", PRODUCE_1), ("topic", partition), batch), 0);
+        assert_eq!(cluster.produce("copier", PRODUCE_1, "topic", partition, batch), 0);
     }
-    assert_eq!(cluster.end(("copier", END_1), producer, true), Ok((-1, -1)));
-    assert_eq!(cluster.end(("copier", END_1), producer, true), Ok((-1, -1)), "the answer was lost");
-    assert_eq!(cluster.end(("copier", END_1), producer, false), Err(INVALID_TXN_STATE));
-    assert_eq!(cluster.add("copier", producer, ("topic", &[1])), [0]);
+    assert_eq!(cluster.end("copier", END_1, producer, true), Ok((-1, -1)));
+    assert_eq!(cluster.end("copier", END_1, producer, true), Ok((-1, -1)), "the answer was lost");
+    assert_eq!(cluster.end("copier", END_1, producer, false), Err(INVALID_TXN_STATE));
+    assert_eq!(cluster.add("copier", producer, "topic", &[1]), [0]);
     let batch = transactional(producer, 1, &["second"]);
-    assert_eq!(cluster.produce(("copier", PRODUCE_1), ("topic", 1), batch), 0);
-    assert_eq!(cluster.end(("copier", END_1), producer, false), Ok((-1, -1)));
+    assert_eq!(cluster.produce("copier", PRODUCE_1, "topic", 1, batch), 0);
+    assert_eq!(cluster.end("copier", END_1, producer, false), Ok((-1, -1)));
     cluster.settled("topic", 1);
     assert_eq!(cluster.committed("topic", 1), ["first"]);
     // The whole request is refused when one of its partitions isn't there.
-    let added = cluster.add("copier", producer, ("topic", &[0, 7]));
+    let added = cluster.add("copier", producer, "topic", &[0, 7]);
     assert_eq!(added, [55, UNKNOWN_TOPIC_OR_PARTITION]);
-    let added = cluster.add("copier", producer, ("__transaction_state", &[0]));
+    let added = cluster.add("copier", producer, "__transaction_state", &[0]);
     assert_eq!(added, [TOPIC_AUTHORIZATION_FAILED]);
 }
 
@@ -105,15 +105,14 @@ fn batches_outside_of_their_transaction_are_refused() {
     let cluster = started("topic", 1);
     let producer = cluster.init("copier", 60_000);
     let batch = || transactional(producer, 0, &["late"]);
-    let place = ("topic", 0);
-    assert_eq!(cluster.verify("copier", producer, place), TRANSACTION_ABORTABLE);
-    assert_eq!(cluster.produce(("copier", PRODUCE_1), place, batch()), TRANSACTION_ABORTABLE);
-    assert_eq!(cluster.produce(("copier", 10), place, batch()), INVALID_TXN_STATE);
+    assert_eq!(cluster.verify("copier", producer, "topic", 0), TRANSACTION_ABORTABLE);
+    assert_eq!(cluster.produce("copier", PRODUCE_1, "topic", 0, batch()), TRANSACTION_ABORTABLE);
+    assert_eq!(cluster.produce("copier", 10, "topic", 0, batch()), INVALID_TXN_STATE);
     let strange = transactional((producer.0 + 500, 0), 0, &["of a stranger"]);
-    let code = cluster.produce(("copier", PRODUCE_2), place, strange);
+    let code = cluster.produce("copier", PRODUCE_2, "topic", 0, strange);
     assert_eq!(code, INVALID_PRODUCER_ID_MAPPING);
     let old = transactional((producer.0, producer.1 - 1), 0, &["of a zombie"]);
-    let code = cluster.produce(("copier", PRODUCE_2), place, old);
+    let code = cluster.produce("copier", PRODUCE_2, "topic", 0, old);
     assert_eq!(code, INVALID_PRODUCER_EPOCH);
     let code = cluster.leader("topic", 0).produce("topic", 0, batch()).error_code;
     assert_eq!(code, TRANSACTIONAL_ID_AUTHORIZATION_FAILED, "no transactional id");
@@ -139,7 +138,7 @@ fn requests_that_make_no_sense_are_refused() {
     assert_eq!(init("copier", 1000, (producer.0, -1)), INVALID_REQUEST);
     assert_eq!(init("copier", 1000, (producer.0, producer.1 + 5)), PRODUCER_FENCED);
     assert_eq!(init("copier", 1000, (producer.0 + 1, producer.1)), PRODUCER_FENCED);
-    let end = |name, producer, commits| cluster.end((name, END_2), producer, commits);
+    let end = |name, producer, commits| cluster.end(name, END_2, producer, commits);
     assert_eq!(end("copier", producer, true), Err(INVALID_TXN_STATE), "nothing to commit");
     assert_eq!(end("copier", (producer.0, 30_000), true), Err(PRODUCER_FENCED));
     assert_eq!(end("copier", (producer.0 + 1, 0), true), Err(INVALID_PRODUCER_ID_MAPPING));
@@ -156,17 +155,17 @@ fn a_newer_producer_shuts_the_older_one_out_and_aborts_what_it_left_open() {
     let cluster = started("topic", 1);
     let old = cluster.init("copier", 60_000);
     let batch = transactional(old, 0, &["of the zombie"]);
-    assert_eq!(cluster.produce(("copier", PRODUCE_2), ("topic", 0), batch), 0);
+    assert_eq!(cluster.produce("copier", PRODUCE_2, "topic", 0, batch), 0);
     let new = cluster.init("copier", 60_000);
     assert!(new.0 == old.0 && old.1 < new.1, "{old:?} {new:?}");
-    assert_eq!(cluster.end(("copier", END_2), old, true), Err(PRODUCER_FENCED));
-    assert_eq!(cluster.end(("copier", 1), old, true), Err(INVALID_PRODUCER_EPOCH));
+    assert_eq!(cluster.end("copier", END_2, old, true), Err(PRODUCER_FENCED));
+    assert_eq!(cluster.end("copier", 1, old, true), Err(INVALID_PRODUCER_EPOCH));
     let late = transactional(old, 1, &["late"]);
-    let code = cluster.produce(("copier", PRODUCE_2), ("topic", 0), late);
+    let code = cluster.produce("copier", PRODUCE_2, "topic", 0, late);
     assert_eq!(code, INVALID_PRODUCER_EPOCH);
     let batch = transactional(new, 0, &["of its successor"]);
-    assert_eq!(cluster.produce(("copier", PRODUCE_2), ("topic", 0), batch), 0);
-    assert_eq!(cluster.end(("copier", END_2), new, true), Ok((new.0, new.1 + 1)));
+    assert_eq!(cluster.produce("copier", PRODUCE_2, "topic", 0, batch), 0);
+    assert_eq!(cluster.end("copier", END_2, new, true), Ok((new.0, new.1 + 1)));
     cluster.settled("topic", 0);
     assert_eq!(cluster.committed("topic", 0), ["of its successor"]);
 }
@@ -181,7 +180,7 @@ fn transactions_of_dead_clients_are_aborted_after_their_timeout() {
     cluster.broker.connect().create("topic", 1, &[]);
     let dead = cluster.init("dead", 300);
     let batch = transactional(dead, 0, &["of the dead"]);
-    assert_eq!(cluster.produce(("dead", PRODUCE_2), ("topic", 0), batch), 0);
+    assert_eq!(cluster.produce("dead", PRODUCE_2, "topic", 0, batch), 0);
     assert_eq!(cluster.stable("topic", 0), 0);
     cluster.broker.kill();
     let cluster = Cluster::new(launch.set(&every(50)).start());
@@ -189,7 +188,7 @@ fn transactions_of_dead_clients_are_aborted_after_their_timeout() {
     wait::until("it is over", || {
         cluster.describe("dead").transaction_state.as_str() == "CompleteAbort"
     });
-    let code = cluster.end(("dead", END_2), dead, true).expect_err("it is shut out");
+    let code = cluster.end("dead", END_2, dead, true).expect_err("it is shut out");
     assert!([PRODUCER_FENCED, INVALID_TXN_STATE].contains(&code), "{code}");
     assert_eq!(cluster.committed("topic", 0), [""; 0]);
 }
@@ -210,7 +209,7 @@ fn batches_that_follow_one_another_wait_for_the_first_ones_word() {
             let answer = client.collect::<ProduceRequest>(PRODUCE_2).expect("it is answered");
             assert_eq!(only(answer).error_code, 0, "{round} {sequence}");
         }
-        producer = cluster.end(("copier", END_2), producer, true).expect("it is committed");
+        producer = cluster.end("copier", END_2, producer, true).expect("it is committed");
         // The next one may begin while this one is still being ended: the server waits a little.
         cluster.settled("topic", 0);
     }
@@ -224,7 +223,7 @@ fn ids_that_nobody_uses_are_forgotten_and_stay_so() {
     cluster.broker.connect().create("topic", 1, &[]);
     let (unused, used) = (cluster.init("unused", 60_000), cluster.init("used", 600_000));
     let batch = transactional(used, 0, &["x"]);
-    assert_eq!(cluster.produce(("used", PRODUCE_2), ("topic", 0), batch), 0);
+    assert_eq!(cluster.produce("used", PRODUCE_2, "topic", 0, batch), 0);
     // Ids expire only from here on, or the used one could go before its first batch.
     let launch = cluster.broker.kill().set("transactional.id.expiration.ms=300");
     let launch = launch.set("transaction.remove.expired.transaction.cleanup.interval.ms=50");
@@ -232,7 +231,7 @@ fn ids_that_nobody_uses_are_forgotten_and_stay_so() {
     wait::until("the unused id is forgotten", || {
         cluster.describe("unused").error_code == TRANSACTIONAL_ID_NOT_FOUND
     });
-    let ended = cluster.end(("unused", END_2), unused, false);
+    let ended = cluster.end("unused", END_2, unused, false);
     assert_eq!(ended, Err(INVALID_PRODUCER_ID_MAPPING));
     assert_eq!(cluster.describe("used").transaction_state.as_str(), "Ongoing");
     let cluster = Cluster::new(cluster.broker.kill().start());
@@ -248,10 +247,10 @@ fn a_topic_may_be_deleted_under_a_transaction() {
     let producer = cluster.init("copier", 60_000);
     for (topic, partition) in [("stays", 0), ("goes", 0), ("goes", 1)] {
         let batch = transactional(producer, 0, &["x"]);
-        assert_eq!(cluster.produce(("copier", PRODUCE_2), (topic, partition), batch), 0);
+        assert_eq!(cluster.produce("copier", PRODUCE_2, topic, partition, batch), 0);
     }
     cluster.broker.connect().delete("goes");
-    let ended = cluster.end(("copier", END_2), producer, true);
+    let ended = cluster.end("copier", END_2, producer, true);
     assert_eq!(ended, Ok((producer.0, producer.1 + 1)));
     cluster.settled("stays", 0);
     assert_eq!(cluster.committed("stays", 0), ["x"]);
@@ -262,8 +261,8 @@ fn a_topic_may_be_deleted_under_a_transaction() {
     cluster.broker.connect().create("goes", 2, &[]);
     let producer = (producer.0, producer.1 + 1);
     let batch = transactional(producer, 0, &["y"]);
-    assert_eq!(cluster.produce(("copier", PRODUCE_2), ("goes", 1), batch), 0);
-    assert_eq!(cluster.end(("copier", END_2), producer, true), Ok((producer.0, producer.1 + 1)));
+    assert_eq!(cluster.produce("copier", PRODUCE_2, "goes", 1, batch), 0);
+    assert_eq!(cluster.end("copier", END_2, producer, true), Ok((producer.0, producer.1 + 1)));
     cluster.settled("goes", 1);
     assert_eq!(cluster.committed("goes", 1), ["y"]);
 }
@@ -275,24 +274,24 @@ fn offsets_count_when_their_transaction_is_committed() {
     let place = ("group", "topic", 0);
     // With version 2 the commit adds the group to the transaction.
     let commit = |version, producer, offset| {
-        cluster.commit_offset(("copier", version), producer, (place, offset))
+        cluster.commit_offset("copier", version, producer, place, offset)
     };
     assert_eq!(commit(COMMIT_1, producer, 5), TRANSACTION_ABORTABLE, "it was not added");
     assert_eq!(commit(3, producer, 5), INVALID_TXN_STATE);
     assert_eq!(commit(COMMIT_2, producer, 5), 0);
     assert_eq!(cluster.offset(place, true), (UNSTABLE_OFFSET_COMMIT, -1));
     assert_eq!(cluster.offset(place, false), (0, -1));
-    producer = cluster.end(("copier", END_2), producer, true).expect("it is committed");
+    producer = cluster.end("copier", END_2, producer, true).expect("it is committed");
     wait::until("the offset counts", || cluster.offset(place, true) == (0, 5));
     assert_eq!(commit(COMMIT_2, producer, 9), 0);
-    producer = cluster.end(("copier", END_2), producer, false).expect("it is aborted");
+    producer = cluster.end("copier", END_2, producer, false).expect("it is aborted");
     wait::until("the transaction is over", || cluster.offset(place, true).0 == 0);
     assert_eq!(cluster.offset(place, true), (0, 5));
     // Before, AddOffsetsToTxn does.
     assert_eq!(cluster.add_offsets("copier", producer, "group"), 0);
     assert_eq!(commit(COMMIT_1, producer, 12), 0);
     assert_eq!(commit(0, producer, 13), 0);
-    assert_eq!(cluster.end(("copier", END_1), producer, true), Ok((-1, -1)));
+    assert_eq!(cluster.end("copier", END_1, producer, true), Ok((-1, -1)));
     wait::until("the offset counts", || cluster.offset(place, true) == (0, 13));
     let old = (producer.0, producer.1 - 1);
     assert_eq!(commit(COMMIT_2, old, 20), INVALID_PRODUCER_EPOCH);
@@ -303,11 +302,10 @@ fn offsets_count_when_their_transaction_is_committed() {
 #[test]
 fn without_verification_a_batch_of_an_old_client_is_taken_unasked() {
     let cluster = started("topic", 1);
-    let place = ("topic", 0);
     let producer = cluster.init("hanging", 60_000);
     let send = |sequence| {
         let batch = transactional(producer, sequence, &["late"]);
-        cluster.produce(("hanging", PRODUCE_1), place, batch)
+        cluster.produce("hanging", PRODUCE_1, "topic", 0, batch)
     };
     let verifies = |value| {
         let mut client = cluster.broker.connect();
@@ -323,7 +321,7 @@ fn without_verification_a_batch_of_an_old_client_is_taken_unasked() {
     assert_eq!(cluster.describe("hanging").transaction_state.as_str(), "Empty");
     assert_eq!(cluster.stable("topic", 0), 0);
     assert_eq!(cluster.producers("topic", 0)[0].current_txn_start_offset, 0);
-    assert_eq!(cluster.write_marker("topic", 0, (producer, false)), 0);
+    assert_eq!(cluster.write_marker("topic", 0, producer, false), 0);
     cluster.settled("topic", 0);
     assert_eq!(send(2), TRANSACTION_ABORTABLE);
 }
@@ -333,7 +331,7 @@ fn an_operator_sees_transactions_and_ends_one_that_hangs() {
     let cluster = started("topic", 1);
     let producer = cluster.init("hanging", 60_000);
     let batch = transactional(producer, 0, &["x", "y"]);
-    assert_eq!(cluster.produce(("hanging", PRODUCE_2), ("topic", 0), batch), 0);
+    assert_eq!(cluster.produce("hanging", PRODUCE_2, "topic", 0, batch), 0);
     let seen = cluster.producers("topic", 0).remove(0);
     assert_eq!(seen.producer_id.0, producer.0);
     assert_eq!((seen.last_sequence, seen.current_txn_start_offset), (1, 0));
@@ -344,10 +342,10 @@ fn an_operator_sees_transactions_and_ends_one_that_hangs() {
     assert_eq!(described.topics[0].partitions, [0]);
     assert_eq!(cluster.list(&["Ongoing"]), ["hanging"]);
     assert_eq!(cluster.list(&["CompleteCommit"]), [""; 0]);
-    assert_eq!(cluster.write_marker("topic", 7, (producer, false)), UNKNOWN_TOPIC_OR_PARTITION);
+    assert_eq!(cluster.write_marker("topic", 7, producer, false), UNKNOWN_TOPIC_OR_PARTITION);
     let old = (producer.0, producer.1 - 1);
-    assert_eq!(cluster.write_marker("topic", 0, (old, false)), INVALID_PRODUCER_EPOCH);
-    assert_eq!(cluster.write_marker("topic", 0, (producer, false)), 0);
+    assert_eq!(cluster.write_marker("topic", 0, old, false), INVALID_PRODUCER_EPOCH);
+    assert_eq!(cluster.write_marker("topic", 0, producer, false), 0);
     cluster.settled("topic", 0);
     assert_eq!(cluster.committed("topic", 0), [""; 0]);
     assert_eq!(cluster.producers("topic", 0)[0].current_txn_start_offset, -1);
@@ -363,22 +361,22 @@ fn a_kill_loses_no_decision_and_gives_no_producer_id_twice() {
         let mut producer = cluster.init("copier", 60_000);
         for partition in 0..3 {
             let batch = transactional(producer, 0, &[&format!("{round}")]);
-            assert_eq!(cluster.produce(("copier", PRODUCE_2), ("topic", partition), batch), 0);
+            assert_eq!(cluster.produce("copier", PRODUCE_2, "topic", partition, batch), 0);
         }
         let commits = round % 3 != 2;
-        producer = cluster.end(("copier", END_2), producer, commits).expect("it is decided");
+        producer = cluster.end("copier", END_2, producer, commits).expect("it is decided");
         if commits {
             expected.push(format!("{round}"));
         }
         let open = cluster.init("open", 60_000);
         let batch = transactional(open, 0, &["open"]);
-        assert_eq!(cluster.produce(("open", PRODUCE_2), ("topic", round % 3), batch), 0);
+        assert_eq!(cluster.produce("open", PRODUCE_2, "topic", round % 3, batch), 0);
         let (fresh, _) = cluster.broker.connect().producer_id();
         assert!(last < fresh, "{last} {fresh}");
         last = fresh;
         cluster = Cluster::new(cluster.broker.kill().start());
         assert_eq!(cluster.describe("open").transaction_state.as_str(), "Ongoing");
-        let open = cluster.end(("open", END_2), open, false).expect("it was still open");
+        let open = cluster.end("open", END_2, open, false).expect("it was still open");
         for partition in 0..3 {
             cluster.settled("topic", partition);
             assert_eq!(cluster.committed("topic", partition), expected, "round {round}");
@@ -395,14 +393,14 @@ fn the_abort_command_leaves_a_transaction_alone_that_is_being_committed() {
     let producer = cluster.init("copier", 600_000);
     for partition in 0..2 {
         let batch = transactional(producer, 0, &["x"]);
-        assert_eq!(cluster.produce(("copier", PRODUCE_2), ("topic", partition), batch), 0);
+        assert_eq!(cluster.produce("copier", PRODUCE_2, "topic", partition, batch), 0);
     }
     let stopped = cluster.broker.stop().1;
     let segment = stopped.place().join("topic-1/00000000000000000000.log");
     std::fs::remove_file(&segment).expect("it is there");
     std::fs::create_dir(&segment).expect("it is ours");
     let cluster = Cluster::new(stopped.start());
-    cluster.end(("copier", END_2), producer, true).expect("it is open");
+    cluster.end("copier", END_2, producer, true).expect("it is open");
     let address = format!("127.0.0.1:{}", cluster.coordinator_port("copier"));
     let run = |words: &[&str]| {
         let mut command = launch("uring").command(&["transaction"]);

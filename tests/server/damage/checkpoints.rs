@@ -30,7 +30,7 @@ fn launch() -> Launch {
 /// Offsets 12 to 44 of 0 to 44.
 fn trimmed() -> Broker {
     let broker = filled(&launch());
-    delete_records(&mut broker.connect(), ("topic", 0), 12);
+    delete_records(&mut broker.connect(), "topic", 0, 12);
     wait::until("retention", || broker.count("segments_deleted") == 1);
     broker
 }
@@ -120,7 +120,7 @@ fn repair_rebuilds_a_damaged_log_start() {
 #[test]
 fn a_crash_between_the_writes_keeps_the_later_start_and_raises_no_alarm() {
     let broker = trimmed();
-    delete_records(&mut broker.connect(), ("topic", 0), 15);
+    delete_records(&mut broker.connect(), "topic", 0, 15);
     let launch = broker.kill();
     edit(&launch, STARTS, " 15", " 12");
     assert_is_quiet(&assert_starts_at(&launch, 15));
@@ -134,11 +134,11 @@ fn a_restored_folder_starts_where_it_did() {
         (3, "rm -r topic-0; tar xf backup"),
     ] {
         let broker = filled(&launch());
-        delete_records(&mut broker.connect(), ("topic", 0), start);
+        delete_records(&mut broker.connect(), "topic", 0, start);
         let launch = broker.stop().1;
         shell(&launch, "tar cf backup topic-0");
         let broker = launch.start();
-        delete_records(&mut broker.connect(), ("topic", 0), 35);
+        delete_records(&mut broker.connect(), "topic", 0, 35);
         let deleted = || names(&folder(&launch), |it| it.ends_with(".timeindex.deleted"));
         wait::until("retention", || deleted().len() == 3);
         broker.stop();
@@ -206,7 +206,7 @@ fn a_restored_folder_keeps_its_records_without_the_marker_or_the_checksums() {
         for _ in 0..appended {
             broker.connect().accepted("topic", 0, batch::of(&["later"]));
         }
-        delete_records(&mut broker.connect(), ("topic", 0), 5);
+        delete_records(&mut broker.connect(), "topic", 0, 5);
         broker.stop();
         shell(&launch, &format!("rm -r topic-0 {gone}; tar xf backup"));
         assert_says(&assert_starts_at(&launch, 0), &[STARTS, "after a restore"]);
@@ -220,7 +220,7 @@ fn a_log_start_holds_when_its_copy_cannot_be_written() {
     let broker = launch.start();
     assert_eq!(broker.connect().end("topic", 0), 45);
     shell(&launch, &format!("mkdir {COPY}.tmp"));
-    delete_records(&mut broker.connect(), ("topic", 0), 12);
+    delete_records(&mut broker.connect(), "topic", 0, 12);
     broker.kill();
     shell(&launch, &format!("rmdir {COPY}.tmp; test ! -e {COPY}"));
     assert_starts_at(&launch, 12);
@@ -234,8 +234,8 @@ fn a_copy_that_cannot_be_written_is_logged_once_and_costs_no_other_folder_record
     broker.connect().create("other", 1, &[]);
     broker.connect().accepted("other", 0, batch::of(&["one", "two"]));
     shell(&launch, "mkdir other-0/uringlog-offsets.tmp");
-    delete_records(&mut broker.connect(), ("other", 0), 1);
-    delete_records(&mut broker.connect(), ("topic", 0), 12);
+    delete_records(&mut broker.connect(), "other", 0, 1);
+    delete_records(&mut broker.connect(), "topic", 0, 12);
     let output = broker.stop().0.output;
     assert_eq!(output.matches("until it can be written").count(), 1, "{output}");
     shell(&launch, "rm -r topic-0; tar xf backup; rmdir other-0/uringlog-offsets.tmp");

@@ -198,8 +198,8 @@ fn a_flipped_marker_type_hides_no_later_transaction() {
     let mut producer = cluster.init("id", 600_000);
     for value in ["aborted", "committed"] {
         let batch = batch::transactional(producer, 0, &[value]);
-        assert_eq!(cluster.produce(("id", PRODUCE), ("topic", 0), batch), 0);
-        producer = cluster.end(("id", 5), producer, value == "committed").expect("it ends");
+        assert_eq!(cluster.produce("id", PRODUCE, "topic", 0, batch), 0);
+        producer = cluster.end("id", 5, producer, value == "committed").expect("it ends");
         cluster.settled("topic", 0);
     }
     cluster.broker.stop();
@@ -229,8 +229,8 @@ fn coordinators_load_what_follows_damage_and_end_transactions_as_the_log_did() {
     for (partition, commits) in (0..).zip([false, true, false, true]) {
         assert_eq!(cluster.add_offsets("id", producer, "group"), 0);
         let committed = ("group", "topic", partition);
-        assert_eq!(cluster.commit_offset(("id", 5), producer, (committed, 7)), 0);
-        producer = cluster.end(("id", 5), producer, commits).expect("it ends");
+        assert_eq!(cluster.commit_offset("id", 5, producer, committed, 7), 0);
+        producer = cluster.end("id", 5, producer, commits).expect("it ends");
         wait::until("it is over", || cluster.offset(committed, true).0 == 0);
     }
     cluster.broker.stop();

@@ -32,7 +32,7 @@ impl Killed {
     fn new(engine: &str) -> Killed {
         let launch = Launch::new(engine).shards(2).journal(true);
         let broker = launch.start();
-        let mut load = Load::create(&broker, ("topic", 6), 10);
+        let mut load = Load::create(&broker, "topic", 6, 10);
         load.produce(&broker, 5);
         // So that a damaged journal costs no records.
         broker.await_written();

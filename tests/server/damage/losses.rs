@@ -129,7 +129,7 @@ fn a_reader_of_committed_records_passes_a_gap_up_to_an_open_transaction() {
     let launch = Launch::new("auto").set("transaction.state.log.num.partitions=1");
     let cluster = Cluster::new(filled(&launch));
     let open = batch::transactional(cluster.init("id", 600_000), 0, &["in a new segment"]);
-    assert_eq!(cluster.produce(("id", PRODUCE), ("topic", 0), open), 0);
+    assert_eq!(cluster.produce("id", PRODUCE, "topic", 0, open), 0);
     cluster.broker.stop();
     segment(&launch, 40).set_len(0).expect("it is ours");
     let broker = launch.start();
@@ -214,8 +214,8 @@ fn a_lost_abort_marker_hides_no_later_transaction() {
     let mut producer = cluster.init("id", 600_000);
     for value in ["aborted", "committed"] {
         let batch = batch::transactional(producer, 0, &[value]);
-        assert_eq!(cluster.produce(("id", PRODUCE), ("topic", 0), batch), 0);
-        producer = cluster.end(("id", 5), producer, value == "committed").expect("it ends");
+        assert_eq!(cluster.produce("id", PRODUCE, "topic", 0, batch), 0);
+        producer = cluster.end("id", 5, producer, value == "committed").expect("it ends");
         cluster.settled("topic", 0);
     }
     client.accepted("topic", 0, batch::large(1, 900));

@@ -45,7 +45,7 @@ impl<'a> Writer<'a> {
 
     fn write(&mut self, word: &str) {
         if !self.raises_epoch {
-            assert_eq!(self.cluster.add(self.name, self.producer, ("topic", &[0])), [0]);
+            assert_eq!(self.cluster.add(self.name, self.producer, "topic", &[0]), [0]);
         }
         let (id, epoch) = (ProducerId(self.producer.0), ProducerEpoch(self.producer.1));
         let builder = BatchBuilder::new(Codec::None);
@@ -54,16 +54,14 @@ impl<'a> Writer<'a> {
         let record = NewRecord::value(batch::now(), value.as_bytes());
         builder.push(&NewRecord { key: Some(word.as_bytes()), ..record });
         let (version, bytes) = (11 + i16::from(self.raises_epoch), builder.build());
-        let sent =
-            self.cluster.produce((self.name, version), ("topic", 0), bytes.as_bytes().into());
+        let sent = self.cluster.produce(self.name, version, "topic", 0, bytes.as_bytes().into());
         assert_eq!(sent, 0);
         self.sequence += 1;
     }
 
     fn end(&mut self, commits: bool) {
         let version = 4 + i16::from(self.raises_epoch);
-        let ended =
-            self.cluster.end((self.name, version), self.producer, commits).expect("it ends");
+        let ended = self.cluster.end(self.name, version, self.producer, commits).expect("it ends");
         if self.raises_epoch {
             (self.producer, self.sequence) = (ended, 0);
         }

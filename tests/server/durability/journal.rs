@@ -106,7 +106,7 @@ fn a_journal_that_is_switched_off_is_replayed_and_removed() {
     for engine in ENGINES {
         let launch = Launch::new(engine).shards(2);
         let broker = launch.clone().journal(true).start();
-        let mut load = Load::create(&broker, ("topic", 3), 10);
+        let mut load = Load::create(&broker, "topic", 3, 10);
         let image = Image::of(&launch);
         load.kill(broker, 60);
         image.cut_power(&launch, &mut Random::new(1));
@@ -133,7 +133,7 @@ fn many_kills_lose_nothing_that_was_acknowledged() {
         launch.journal(random.below(8) != 0).set("log.segment.bytes=1048576")
     };
     let mut broker = next(&mut random).start();
-    let mut load = Load::create(&broker, ("topic", 5), 100);
+    let mut load = Load::create(&broker, "topic", 5, 100);
     load.has_large = true;
     let mut kills = 0;
     while kills < kills_min {
@@ -192,7 +192,7 @@ fn after_a_power_cut_the_journal_brings_back_what_was_acknowledged() {
         let launch = Launch::new(engine).shards(2).journal(true).set("journal.bytes=33554432");
         let launch = launch.set("uringlog.sync.interval.ms=0");
         let mut broker = launch.start();
-        let mut load = Load::create(&broker, ("topic", 4), 700);
+        let mut load = Load::create(&broker, "topic", 4, 700);
         for _ in 0..6 {
             let image = Image::of(&launch);
             let records = 50 + usize_of(random.below(200));
@@ -224,7 +224,7 @@ fn a_clean_stop_leaves_whole_files_and_an_empty_journal() {
     for engine in ENGINES {
         let launch = Launch::new(engine).shards(2).journal(true);
         let broker = launch.start();
-        let mut load = Load::create(&broker, ("topic", 3), 10);
+        let mut load = Load::create(&broker, "topic", 3, 10);
         load.produce(&broker, 20);
         let (stopped, _) = broker.stop();
         assert!(stopped.status.success(), "{engine}: {}", stopped.output);
@@ -269,7 +269,7 @@ fn recover_brings_a_directory_in_order_without_serving() {
     for engine in ENGINES {
         let launch = Launch::new(engine).shards(3).journal(true);
         let broker = launch.start();
-        let mut load = Load::create(&broker, ("topic", 3), 10);
+        let mut load = Load::create(&broker, "topic", 3, 10);
         load.produce(&broker, 20);
         let image = Image::of(&launch);
         load.produce(&broker, 1);

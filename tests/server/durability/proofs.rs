@@ -201,7 +201,7 @@ fn after_a_failed_write_of_the_journal_files_are_synced_and_the_journal_comes_ba
     }
 }
 
-/// The same through the library's face.
+/// Checks that the library's API shows no record before its sync.
 async fn prove_embedded(kind: EngineKind) {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let faults = FaultHook::new();

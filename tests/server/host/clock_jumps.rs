@@ -34,7 +34,7 @@ impl Clock {
 fn a_jump_ahead_expels_no_consumer_and_loses_no_record() {
     let (clock, launch) = Clock::new();
     let broker = launch.start();
-    let (mut load, mut client) = (Load::create(&broker, ("topic", 1), 100), broker.connect());
+    let (mut load, mut client) = (Load::create(&broker, "topic", 1, 100), broker.connect());
     client.create("stamped", 1, &[("message.timestamp.type", "LogAppendTime")]);
     coordinated(&mut client);
     let epoch = client.call(&beat("m", 0), 1).member_epoch;
@@ -43,7 +43,7 @@ fn a_jump_ahead_expels_no_consumer_and_loses_no_record() {
         let stamp = client.produce("stamped", 0, batch::of(&["x"])).log_append_time_ms;
         assert!(((stamp - batch::now().0) / 1_000 - days * DAY_SECONDS).abs() < 600, "it is set");
         // Any request has the coordinator look at its timers.
-        assert_eq!(commit(&mut client, "other", ("", -1), 1), 0);
+        assert_eq!(commit(&mut client, "other", "", -1, 1), 0);
         load.produce(&broker, 20);
         assert_eq!(client.call(&beat("m", epoch), 1).error_code, 0, "{days} days");
     }
@@ -72,6 +72,6 @@ fn a_jump_back_holds_up_no_timeout_and_no_deletion() {
     wait::until("the segment is renamed", || left() != [first]);
     assert_eq!(client.call(&beat("m", 0), 1).error_code, 0);
     clock.set(-3);
-    wait::until("the session ends", || commit(&mut client, "g", ("", -1), 5) != UNKNOWN_MEMBER_ID);
+    wait::until("the session ends", || commit(&mut client, "g", "", -1, 5) != UNKNOWN_MEMBER_ID);
     wait::until("the segment is removed", || left().is_empty());
 }

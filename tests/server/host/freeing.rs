@@ -51,7 +51,7 @@ fn create_filled(client: &mut Client, topic: &str, configs: &[(&str, &str)]) {
     }
 }
 
-fn set_config(client: &mut Client, topic: &str, (name, value): (&str, &str)) {
+fn set_config(client: &mut Client, topic: &str, name: &str, value: &str) {
     let config = AlterableConfig::default().with_name(text(name)).with_value(Some(text(value)));
     let resource = AlterConfigsResource::default()
         .with_resource_type(TOPIC)
@@ -135,11 +135,11 @@ fn everything_frees_a_disk_that_is_kept_full(engine: &str, mount: &Mount) {
         stopped_at = produce_until_refused(&mut client, "stopped");
         // More than the last block of the metadata log has room for.
         for number in 0..60 {
-            set_config(&mut client, "kept", ("retention.ms", &format!("9000000{number:02}")));
+            set_config(&mut client, "kept", "retention.ms", &format!("9000000{number:02}"));
         }
-        set_config(&mut client, "size", ("retention.bytes", "1"));
-        set_config(&mut client, "time", ("retention.ms", "1"));
-        set_config(&mut client, "stopped", ("retention.ms", "1"));
+        set_config(&mut client, "size", "retention.bytes", "1");
+        set_config(&mut client, "time", "retention.ms", "1");
+        set_config(&mut client, "stopped", "retention.ms", "1");
         assert_eq!(delete_records(&mut client, "front", BATCHES - 1), (0, BATCHES - 1));
         assert_eq!(delete_records(&mut client, "all", -1), (0, BATCHES));
         client.delete("gone");
@@ -151,7 +151,7 @@ fn everything_frees_a_disk_that_is_kept_full(engine: &str, mount: &Mount) {
         assert_eq!(consume(&mut client, "size", 0, BATCHES - 2).len(), 2);
     });
     for topic in ["time", "stopped"] {
-        set_config(&mut client, topic, ("retention.ms", "-1"));
+        set_config(&mut client, topic, "retention.ms", "-1");
     }
     let ends = [("stopped", stopped_at), ("time", BATCHES), ("all", BATCHES), ("size", BATCHES)];
     for (topic, end) in ends {
@@ -189,7 +189,7 @@ fn a_kill_after_the_deletion_of_an_unwritten_segment_keeps_the_offsets() {
     let mut launch = None;
     while_kept_full(&mount, || {
         end = produce_until_refused(&mut client, "topic");
-        set_config(&mut client, "topic", ("retention.ms", "1"));
+        set_config(&mut client, "topic", "retention.ms", "1");
         wait::until("the segment is removed", || segment_bytes(&mount, "topic") == 0);
         launch = Some(broker.kill());
     });
@@ -279,7 +279,7 @@ fn what_cannot_be_renamed_for_lack_of_space_is_unlinked() {
         client.create("topic", 1, &[("internal.segment.bytes", "1024")]);
         (0..3).for_each(|_| _ = client.accepted("topic", 0, large(1, 800)));
         let _fault = disk.fail("ENOSPC rename topic-0 0");
-        set_config(&mut client, "topic", ("retention.bytes", "1"));
+        set_config(&mut client, "topic", "retention.bytes", "1");
         let exists = |base: u64, suffix| data.join(format!("topic-0/{base:020}.{suffix}")).exists();
         wait::until("the segments are removed", || !exists(1, "log") && !exists(1, "timeindex"));
         assert!(!exists(0, "log") && !exists(0, "log.deleted"));

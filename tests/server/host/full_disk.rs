@@ -93,7 +93,7 @@ fn what_was_refused_on_a_full_file_system_does_not_come_back_from_the_journal() 
         let launch = launch.journal(true).set("journal.bytes=33554432");
         let launch = launch.set("uringlog.reserve.bytes=0");
         let mut broker = launch.start();
-        let mut load = Load::create(&broker, ("topic", 2), SMALL_VALUE_BYTES);
+        let mut load = Load::create(&broker, "topic", 2, SMALL_VALUE_BYTES);
         load.produce(&broker, 10);
         let before = broker.count("journal_plans");
         fs::write(mount.outside("filler"), vec![1; 28 << 20]).expect("there is room for it");

@@ -78,7 +78,7 @@ fn a_server_stays_in_its_directory_whatever_takes_the_name() {
         }
         let first = launch.start();
         first.connect().create("large", 1, &[]);
-        let mut load = Load::create(&first, ("wide", 40), 100);
+        let mut load = Load::create(&first, "wide", 40, 100);
         load.produce(&first, 1);
         first.stop();
         match is_copy {

@@ -20,7 +20,7 @@ fn more_partitions_are_served_than_files_may_be_open() {
                 client.accepted("wide", partition, large(1, bytes));
             }
         }
-        let mut load = Load::create(&broker, ("busy", 4), 10);
+        let mut load = Load::create(&broker, "busy", 4, 10);
         let broker = load.kill(broker, 100).start();
         load.check(&broker);
         let mut client = broker.connect();

@@ -19,13 +19,14 @@ fn steady(ms: i64) -> i64 {
 
 /// A member commits how far it has read, every 5 s.
 fn partition(now_ms: i64, end: Offsets, read: Offsets) -> Partition<'static> {
-    committing_every(5_000, now_ms, (end, read))
+    committing_every(5_000, now_ms, end, read)
 }
 
 fn committing_every(
     interval_ms: i64,
     now_ms: i64,
-    (end, read): (Offsets, Offsets),
+    end: Offsets,
+    read: Offsets,
 ) -> Partition<'static> {
     let (age_ms, end) = (now_ms % interval_ms, end(now_ms));
     Partition {
@@ -138,7 +139,7 @@ fn the_trend_rises_with_a_partition_that_was_never_committed() {
 fn a_partition_stalls_whether_its_offset_is_committed_again_or_not_or_never() {
     let (stalled, healthy) = (Some(Cause::StalledPartition), |ms| partition(ms, steady, steady));
     check(stalled, |ms| vec![healthy(ms), partition(ms, steady, |_| 0)]);
-    check(stalled, |ms| vec![healthy(ms), committing_every(i64::MAX, ms, (steady, steady))]);
+    check(stalled, |ms| vec![healthy(ms), committing_every(i64::MAX, ms, steady, steady)]);
     check(stalled, |ms| vec![healthy(ms), uncommitted(ms, |_| 50)]);
     check(stalled, |ms| vec![partition(ms, |_| 50, |_| 10)]);
     check(stalled, |ms| vec![uncommitted(ms, steady)]);
@@ -180,7 +181,7 @@ fn a_group_without_members_lags_unless_it_has_read_all_or_goes_on_committing() {
 
 #[test]
 fn a_member_that_commits_rarely_is_suspected_only_once() {
-    let (causes, _) = watch(2_000, &|ms| vec![committing_every(60_000, ms, (steady, steady))]);
+    let (causes, _) = watch(2_000, &|ms| vec![committing_every(60_000, ms, steady, steady)]);
     assert!(causes.iter().all(|(ms, cause)| *ms < 60_000 || cause.is_none()), "{causes:?}");
 }
 

@@ -71,7 +71,7 @@ pub fn commit(client: &mut Client, group: &str, offsets: &[i64]) {
     commit_at_once(client, group, offsets);
 }
 
-/// The same when the coordinators are loaded.
+/// Commits offsets of topic `t` without waiting for the coordinators to load.
 pub fn commit_at_once(client: &mut Client, group: &str, offsets: &[i64]) {
     let partitions = (0..).zip(offsets).map(|(index, offset)| {
         let partition = OffsetCommitRequestPartition::default().with_partition_index(index);
@@ -157,7 +157,7 @@ fn an_open_transaction_ages_by_the_servers_clock_and_across_a_restart() {
     cluster.broker.connect().accepted("t", 0, batch::of(&["a", "b"]));
     let (producer, before) = (cluster.init("copier", 600_000), Instant::now());
     let of_2001 = batch::transactional_at(Timestamp(1_000_000_000_000), producer, 0, &["c"]);
-    assert_eq!(cluster.produce(("copier", 12), ("t", 0), of_2001), 0);
+    assert_eq!(cluster.produce("copier", 12, "t", 0, of_2001), 0);
     let after = Instant::now();
 
     let cluster = Cluster::new(cluster.broker.stop().1.start());
@@ -174,7 +174,7 @@ fn an_open_transaction_ages_by_the_servers_clock_and_across_a_restart() {
     let first = "partition_oldest_open_transaction_first_offset{topic='t',partition='0'}";
     scrape.check(&[(stable, 2), (first, 2), (&own(1), 0)]);
 
-    cluster.end(("copier", 5), producer, true).expect("it is open");
+    cluster.end("copier", 5, producer, true).expect("it is open");
     wait::until("it is finished", || cluster.broker.gauge("open_transactions") == 0);
     cluster.settled("t", 0);
     Scrape::of(&cluster.broker).check(&[(stable, 4), (&own(0), 0), (OLDEST, 0)]);

@@ -147,11 +147,11 @@ fn a_batch_and_a_commit_that_wait_for_the_disk_are_answered() {
     producer.create("topic", PARTITIONS, &[]);
     coordinated(&mut consumer);
     producer.accepted("topic", 0, batch::of(&["first"]));
-    assert_eq!(commit(&mut consumer, "group", ("", -1), 1), 0);
+    assert_eq!(commit(&mut consumer, "group", "", -1, 1), 0);
     std::thread::scope(|scope| {
         let mut fault = disk.fail(r"stall sync (topic|offsets)-0/.*\.log 0");
         let produced = scope.spawn(move || producer.accepted("topic", 0, batch::of(&["second"])));
-        let committed = scope.spawn(move || commit(&mut consumer, "group", ("", -1), 2));
+        let committed = scope.spawn(move || commit(&mut consumer, "group", "", -1, 2));
         wait::until("both wait for the disk", || 2 <= fault.strikes());
         begin_stop(&mut broker);
         let began = Instant::now();

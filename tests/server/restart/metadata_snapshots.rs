@@ -72,7 +72,7 @@ fn retention(number: usize) -> MetadataRecord {
 fn append_records(launch: &Launch, records: &[MetadataRecord]) {
     let (mut builder, time) = (BatchBuilder::new(Codec::None), batch::now());
     records.iter().for_each(|it| builder.push(&NewRecord::value(time, &it.encode())));
-    let appending = append(launch.place(), ("__cluster_metadata", 0), builder.build());
+    let appending = append(launch.place(), "__cluster_metadata", 0, builder.build());
     runtime::run(RuntimeKind::Tokio, appending).expect("the runtime starts");
 }
 
@@ -86,7 +86,7 @@ fn with_history(launch: Launch) -> Launch {
     launch
 }
 
-/// The same with its snapshots, and the topic `later` after them.
+/// A stopped server with a long metadata log, its snapshots, and the topic `later` after them.
 fn with_pair() -> (Launch, Vec<String>) {
     let launch = with_history(Launch::new("auto"));
     let broker = launch.start();

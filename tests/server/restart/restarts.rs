@@ -60,9 +60,9 @@ fn fill(launch: &Launch) -> Broker {
     for name in ["aborted", "open"] {
         let producer = cluster.init(name, 600_000);
         let batch = batch::transactional(producer, 0, &[name]);
-        assert_eq!(cluster.produce((name, PRODUCE), ("kept", 0), batch), 0);
+        assert_eq!(cluster.produce(name, PRODUCE, "kept", 0, batch), 0);
         if name == "aborted" {
-            cluster.end((name, 5), producer, false).expect("it ends");
+            cluster.end(name, 5, producer, false).expect("it ends");
             cluster.settled("kept", 0);
         }
     }
@@ -163,7 +163,7 @@ fn a_clean_start_opens_only_what_is_asked_for() {
     client.create("many", 6, &[]);
     client.create("doomed", 2, &[]);
     client.accepted("many", 5, batch::of(&["a", "b"]));
-    delete_records(&mut client, ("many", 5), 1);
+    delete_records(&mut client, "many", 5, 1);
     let broker = stop(broker).start();
     assert_eq!(broker.gauge("partitions_unopened"), 8);
     broker.connect().accepted("many", 0, batch::of(&["c"]));
@@ -203,7 +203,7 @@ fn checkpointed() -> Launch {
     let broker = launch("auto").set("replica.high.watermark.checkpoint.interval.ms=60000").start();
     broker.connect().create("again", 1, &[]);
     broker.connect().accepted("again", 0, batch::of(&["a", "b", "c", "d"]));
-    delete_records(&mut broker.connect(), ("again", 0), 3);
+    delete_records(&mut broker.connect(), "again", 0, 3);
     stop(broker)
 }
 
@@ -226,7 +226,7 @@ fn a_topic_made_anew_has_nothing_of_its_namesakes_checkpoints() {
         assert_eq!(batch::consume(&mut broker.connect(), "again", 0, 0), [(0, b"new".to_vec())]);
         // Its own log start holds.
         broker.connect().accepted("again", 0, batch::of(&["newer"]));
-        delete_records(&mut broker.connect(), ("again", 0), 1);
+        delete_records(&mut broker.connect(), "again", 0, 1);
         let broker = stop(broker).start().kill().start();
         assert_eq!(broker.connect().list_offset("again", 0, -2), (0, 1));
     }
@@ -264,12 +264,12 @@ fn deleted_records_stay_deleted_after_a_kill() {
     let broker = launch("auto").shards(2).start();
     broker.connect().create("trimmed", 1, &[]);
     broker.connect().accepted("trimmed", 0, batch::of(&["a", "b", "c", "d"]));
-    delete_records(&mut broker.connect(), ("trimmed", 0), 3);
+    delete_records(&mut broker.connect(), "trimmed", 0, 3);
     let broker = broker.kill().start();
     assert_eq!(broker.connect().list_offset("trimmed", 0, -2), (0, 3));
 }
 
-pub fn delete_records(client: &mut Client, (topic, index): (&str, i32), to: i64) {
+pub fn delete_records(client: &mut Client, topic: &str, index: i32, to: i64) {
     let partition = DeleteRecordsPartition::default().with_partition_index(index).with_offset(to);
     let topic = DeleteRecordsTopic::default()
         .with_name(text(topic).into())
@@ -279,7 +279,7 @@ pub fn delete_records(client: &mut Client, (topic, index): (&str, i32), to: i64)
 }
 
 const PARTITIONS: i32 = 200;
-/// Of one shard, unasked.
+/// How many partitions a shard recovers at a time when no request asks for them.
 const AT_A_TIME: u64 = 24;
 
 /// A server whose recovery stands still until the hook lets it go.

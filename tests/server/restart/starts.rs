@@ -53,7 +53,7 @@ fn begin(cluster: &Cluster) -> Open {
     let producer = cluster.init(&id, 600_000);
     for partition in 0..2 {
         let batch = transactional(producer, 0, &[&format!("of {partition}")]);
-        assert_eq!(cluster.produce((&id, PRODUCE), (TOPIC, partition), batch), 0);
+        assert_eq!(cluster.produce(&id, PRODUCE, TOPIC, partition, batch), 0);
     }
     Open { id, producer, coordinator, other: on_shard("other", 1) }
 }
@@ -86,7 +86,7 @@ fn prepared(open: &Open) -> RecordBatch {
 }
 
 /// Appends to a partition that no server has.
-pub async fn append(directory: &Path, (topic, number): (&str, u32), batch: RecordBatch) {
+pub async fn append(directory: &Path, topic: &str, number: u32, batch: RecordBatch) {
     let options = EngineOptions::new(directory, EngineKind::PlainFile);
     let engine = Engine::start(options).expect("it starts");
     let spec = PartitionSpec {
@@ -133,8 +133,8 @@ fn markers_wait_for_a_shard_that_shows_no_topics_yet() {
         let open = begin(&cluster);
         let (stopped, launch) = cluster.broker.stop();
         assert!(stopped.status.success(), "{}", stopped.output);
-        let place = ("__transaction_state", open.coordinator);
-        let appending = append(launch.place(), place, prepared(&open));
+        let appending =
+            append(launch.place(), "__transaction_state", open.coordinator, prepared(&open));
         runtime::run(RuntimeKind::Tokio, appending).expect("the runtime starts");
         let missing = launch.place().join(format!("other-{}", open.other));
         std::fs::remove_dir_all(missing).expect("it is there");

@@ -38,7 +38,7 @@ fn tiered(configs: &[(&str, &str)], start: u64) -> Launch {
     };
     let mut builder = BatchBuilder::new(Codec::None);
     builder.push(&NewRecord::value(now(), &record.encode()));
-    let appending = append(launch.place(), ("__cluster_metadata", 0), builder.build());
+    let appending = append(launch.place(), "__cluster_metadata", 0, builder.build());
     runtime::run(RuntimeKind::Tokio, appending).expect("the runtime starts");
     // Kafka writes the temporary file and renames it.
     let temporary = launch.place().join(format!("{LOG_STARTS}.tmp"));

@@ -16,11 +16,7 @@ use crate::support::wait;
 const INVALID_REQUEST: i16 = 42;
 
 /// Sets or removes a rate of the clients that call themselves as the tests do, or of all.
-pub fn alter(
-    client: &mut Client,
-    client_id: Option<&str>,
-    (key, rate): (&str, Option<f64>),
-) -> i16 {
+pub fn alter(client: &mut Client, client_id: Option<&str>, key: &str, rate: Option<f64>) -> i16 {
     let part = EntityData::default()
         .with_entity_type(text("client-id"))
         .with_entity_name(client_id.map(text));
@@ -66,12 +62,16 @@ fn in_one_window<T>(mut attempt: impl FnMut() -> (Instant, T)) -> T {
 fn quotas_are_kept_changed_and_removed() {
     let broker = Launch::new("uring").start();
     let mut client = broker.connect();
-    assert_eq!(alter(&mut client, Some("c"), ("producer_byte_rate", Some(1_500.0))), 0);
-    assert_eq!(alter(&mut client, None, ("consumer_byte_rate", Some(2_500.0))), 0);
-    assert_eq!(alter(&mut client, Some("c"), ("no.such.key", Some(1.0))), INVALID_REQUEST);
-    assert_eq!(alter(&mut client, Some("c"), ("producer_byte_rate", Some(-1.0))), INVALID_REQUEST);
-    let halves = ("producer_byte_rate", Some(1_500.5));
-    assert_eq!(alter(&mut client, Some("c"), halves), INVALID_REQUEST, "bytes are whole");
+    assert_eq!(alter(&mut client, Some("c"), "producer_byte_rate", Some(1_500.0)), 0);
+    assert_eq!(alter(&mut client, None, "consumer_byte_rate", Some(2_500.0)), 0);
+    assert_eq!(alter(&mut client, Some("c"), "no.such.key", Some(1.0)), INVALID_REQUEST);
+    assert_eq!(alter(&mut client, Some("c"), "producer_byte_rate", Some(-1.0)), INVALID_REQUEST);
+    let halves = Some(1_500.5);
+    assert_eq!(
+        alter(&mut client, Some("c"), "producer_byte_rate", halves),
+        INVALID_REQUEST,
+        "bytes are whole"
+    );
     let own = (Some("c".to_owned()), "producer_byte_rate".to_owned(), 1_500.0);
     let all = (None, "consumer_byte_rate".to_owned(), 2_500.0);
     let mut before = described(&mut client);
@@ -80,7 +80,7 @@ fn quotas_are_kept_changed_and_removed() {
     let broker = broker.kill().start();
     let mut client = broker.connect();
     assert_eq!(described(&mut client).len(), 2, "after a kill");
-    assert_eq!(alter(&mut client, Some("c"), ("producer_byte_rate", None)), 0);
+    assert_eq!(alter(&mut client, Some("c"), "producer_byte_rate", None), 0);
     assert_eq!(described(&mut client), [all]);
 }
 
@@ -90,7 +90,7 @@ fn a_producer_over_its_rate_is_told_to_wait_and_not_read_meanwhile() {
         let broker = Launch::new(engine).start();
         let mut client = broker.connect();
         client.create("topic", 1, &[]);
-        assert_eq!(alter(&mut client, Some("tests"), ("producer_byte_rate", Some(2_000.0))), 0);
+        assert_eq!(alter(&mut client, Some("tests"), "producer_byte_rate", Some(2_000.0)), 0);
         // Ten quiet seconds come before the first request: 20,000 bytes are free, and a thousand
         // more take half a second.
         let request = produce_request("topic", 0, batch::large(1, 20_800).into(), -1);
@@ -99,7 +99,7 @@ fn a_producer_over_its_rate_is_told_to_wait_and_not_read_meanwhile() {
         assert!((300..5_000).contains(&answer.throttle_time_ms), "{}", answer.throttle_time_ms);
         assert_is_not_read(&mut client, sent, answer.throttle_time_ms);
         assert_eq!(client.end("topic", 0), 1, "the batch itself was taken");
-        assert_eq!(alter(&mut client, Some("tests"), ("producer_byte_rate", None)), 0);
+        assert_eq!(alter(&mut client, Some("tests"), "producer_byte_rate", None), 0);
         wait::until("nothing limits it any more", || {
             client.call(&request, PRODUCE).throttle_time_ms == 0
         });
@@ -116,7 +116,7 @@ fn a_consumer_over_its_rate_gets_an_empty_answer_and_then_its_records() {
         for seed in 0..3 {
             client.accepted("topic", 0, batch::large(seed, 11_500));
         }
-        assert_eq!(alter(&mut client, None, ("consumer_byte_rate", Some(2_000.0))), 0);
+        assert_eq!(alter(&mut client, None, "consumer_byte_rate", Some(2_000.0)), 0);
         let began = Instant::now();
         // What the rate can give at once bounds an answer: one batch of the three, then the next.
         let first = client.call(&fetch_request("topic", 0, 0, 1 << 20), FETCH);
@@ -143,7 +143,7 @@ fn connections_on_different_shards_share_their_clients_rate() {
         let broker = Launch::new("uring").shards(3).start();
         let [mut one, mut other] = [1, 2].map(|shard| Client::open(broker.ports()[shard]));
         one.create("topic", 1, &[]);
-        assert_eq!(alter(&mut one, Some("tests"), ("producer_byte_rate", Some(2_000.0))), 0);
+        assert_eq!(alter(&mut one, Some("tests"), "producer_byte_rate", Some(2_000.0)), 0);
         let request = produce_request("topic", 0, batch::large(1, 15_000).into(), -1);
         let began = Instant::now();
         assert_eq!(one.call(&request, PRODUCE).throttle_time_ms, 0);

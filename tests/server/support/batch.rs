@@ -40,12 +40,12 @@ pub fn of<T: AsRef<[u8]>>(values: &[T]) -> Vec<u8> {
     packed(Codec::None, values)
 }
 
-/// The same, compressed.
+/// A compressed batch with one record for each value.
 pub fn packed<T: AsRef<[u8]>>(codec: Codec, values: &[T]) -> Vec<u8> {
     build(BatchBuilder::new(codec), now(), values)
 }
 
-/// The same, of an idempotent producer.
+/// A batch of an idempotent producer, with one record for each value.
 pub fn sequenced(producer: (i64, i16), sequence: i32, values: &[String]) -> Vec<u8> {
     let (id, epoch) = producer;
     let builder = BatchBuilder::new(Codec::None);
@@ -53,12 +53,12 @@ pub fn sequenced(producer: (i64, i16), sequence: i32, values: &[String]) -> Vec<
     build(builder.with_producer(id, epoch, Sequence(sequence)), now(), values)
 }
 
-/// The same, as part of its transaction.
+/// A transactional batch with one record for each value.
 pub fn transactional(producer: (i64, i16), sequence: i32, values: &[&str]) -> Vec<u8> {
     transactional_at(now(), producer, sequence, values)
 }
 
-/// The same, all of this time.
+/// A transactional batch in which every record has the timestamp `at`.
 pub fn transactional_at(
     at: Timestamp,
     producer: (i64, i16),

@@ -84,7 +84,8 @@ impl Load {
     /// Makes the topic.
     pub fn create(
         broker: &Broker,
-        (topic, partitions): (&'static str, i32),
+        topic: &'static str,
+        partitions: i32,
         value_bytes: usize,
     ) -> Load {
         broker.connect().create(topic, partitions, &[]);

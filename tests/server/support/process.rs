@@ -62,7 +62,7 @@ impl Launch {
         }
     }
 
-    /// The same on a host that refuses io_uring, as container runtimes do by seccomp.
+    /// A server on a host that refuses io_uring, as container runtimes do by seccomp.
     pub fn without_io_uring(engine: &str) -> Launch {
         let manifest = env!("CARGO_MANIFEST_DIR");
         let filter = format!("{manifest}/tests/server/support/without_io_uring.py");
@@ -74,7 +74,7 @@ impl Launch {
         self.set(&format!("journal.enable={is_used}"))
     }
 
-    /// The same with its data in another place, which somebody else keeps.
+    /// Puts the server's data in a directory that the caller owns.
     pub fn in_directory(self, directory: &Path) -> Launch {
         Launch { directory: directory.to_owned(), ..self }
     }
@@ -127,7 +127,8 @@ impl Launch {
         self.try_start().unwrap_or_else(ended)
     }
 
-    /// The same for a server that may refuse.
+    /// Starts the server and waits until it answers, or returns how it ended if it refuses to
+    /// start.
     pub fn try_start(&self) -> Result<Broker, Stopped> {
         for _ in 0..START_TRIES {
             let mut broker = self.spawn(free_ports(self.shards + 1));

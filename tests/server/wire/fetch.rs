@@ -363,7 +363,7 @@ proptest! {
             .with_session_id(if has_session { session_id } else { 0 })
             .with_responses(topics.iter().map(|topic| their_topic(topic, version)).collect())
             .with_node_endpoints(their_nodes.collect());
-        let expected = framed(&theirs, version, (correlation_id, version >= 12));
+        let expected = framed(&theirs, version, correlation_id, version >= 12);
         prop_assert_eq!(send(&parts, &files), expected);
     }
 }

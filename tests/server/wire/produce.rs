@@ -131,7 +131,7 @@ proptest! {
             .with_responses(topics.iter().map(|topic| their_topic(topic, version)).collect())
             .with_throttle_time_ms(throttle_ms)
             .with_node_endpoints(their_nodes(&nodes, version));
-        prop_assert_eq!(&frame[..], &framed(&theirs, version, (correlation_id, version >= 9))[..]);
+        prop_assert_eq!(&frame[..], &framed(&theirs, version, correlation_id, version >= 9)[..]);
     }
 }
 

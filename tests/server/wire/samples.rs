@@ -36,7 +36,7 @@ pub fn unknown_tags() -> impl Strategy<Value = BTreeMap<i32, Bytes>> {
 }
 
 /// The crate's answer as a frame, size prefix included.
-pub fn framed<M: Encodable>(message: &M, version: i16, (id, tags): (i32, bool)) -> Bytes {
+pub fn framed<M: Encodable>(message: &M, version: i16, id: i32, tags: bool) -> Bytes {
     let mut body = BytesMut::new();
     message.encode(&mut body, version).expect("the message fits the version");
     let header = size_of::<i32>() + usize::from(tags);

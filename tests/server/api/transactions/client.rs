@@ -37,6 +37,9 @@ const TRANSACTIONS: i8 = 1;
 /// Id and epoch of a producer.
 pub type Producer = (i64, i16);
 
+/// Group, topic and partition of a committed offset.
+type OffsetKey<'a> = (&'a str, &'a str, i32);
+
 pub fn named(name: &str) -> TransactionalId {
     TransactionalId(text(name))
 }
@@ -109,8 +112,10 @@ impl Cluster {
     /// Error code of a batch.
     pub fn produce(
         &self,
-        (name, version): (&str, i16),
-        (topic, partition): (&str, i32),
+        name: &str,
+        version: i16,
+        topic: &str,
+        partition: i32,
         batch: Vec<u8>,
     ) -> i16 {
         let request = produce_request(topic, partition, Bytes::from(batch), -1);
@@ -124,10 +129,10 @@ impl Cluster {
     }
 
     /// AddPartitionsToTxn 3: the error codes.
-    pub fn add(&self, name: &str, producer: Producer, what: (&str, &[i32])) -> Vec<i16> {
+    pub fn add(&self, name: &str, producer: Producer, topic: &str, partitions: &[i32]) -> Vec<i16> {
         let topic = AddPartitionsToTxnTopic::default()
-            .with_name(topic_name(what.0))
-            .with_partitions(what.1.to_vec());
+            .with_name(topic_name(topic))
+            .with_partitions(partitions.to_vec());
         let request = AddPartitionsToTxnRequest::default()
             .with_v3_and_below_transactional_id(named(name))
             .with_v3_and_below_producer_id(producer.0.into())
@@ -143,7 +148,7 @@ impl Cluster {
     }
 
     /// AddPartitionsToTxn 4 of a broker that only asks: the error code.
-    pub fn verify(&self, name: &str, producer: Producer, (topic, partition): (&str, i32)) -> i16 {
+    pub fn verify(&self, name: &str, producer: Producer, topic: &str, partition: i32) -> i16 {
         let topic = AddPartitionsToTxnTopic::default()
             .with_name(topic_name(topic))
             .with_partitions(vec![partition]);
@@ -164,7 +169,8 @@ impl Cluster {
     /// EndTxn: the producer that the answer names, or the error code.
     pub fn end(
         &self,
-        (name, version): (&str, i16),
+        name: &str,
+        version: i16,
         producer: Producer,
         commits: bool,
     ) -> Result<Producer, i16> {
@@ -224,7 +230,8 @@ impl Cluster {
         &self,
         topic: &str,
         partition: i32,
-        (producer, commits): (Producer, bool),
+        producer: Producer,
+        commits: bool,
     ) -> i16 {
         let wanted = WritableTxnMarkerTopic::default()
             .with_name(topic_name(topic))
@@ -284,9 +291,11 @@ impl Cluster {
     /// TxnOffsetCommit of somebody who is no member: the error code.
     pub fn commit_offset(
         &self,
-        (name, version): (&str, i16),
+        name: &str,
+        version: i16,
         producer: Producer,
-        ((group, topic, partition), offset): ((&str, &str, i32), i64),
+        (group, topic, partition): OffsetKey<'_>,
+        offset: i64,
     ) -> i16 {
         let partition = TxnOffsetCommitRequestPartition::default()
             .with_partition_index(partition)
@@ -309,7 +318,7 @@ impl Cluster {
     }
 
     /// OffsetFetch: error code and offset.
-    pub fn offset(&self, (group, topic, partition): (&str, &str, i32), stable: bool) -> (i16, i64) {
+    pub fn offset(&self, (group, topic, partition): OffsetKey<'_>, stable: bool) -> (i16, i64) {
         let wanted = OffsetFetchRequestTopic::default()
             .with_name(topic_name(topic))
             .with_partition_indexes(vec![partition]);

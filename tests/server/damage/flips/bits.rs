@@ -171,8 +171,8 @@ fn of_text(bytes: &[u8], random: &mut Random) -> Vec<(usize, u8)> {
     digits.flat_map(|at| all_bits(at).take(4)).chain(others).collect()
 }
 
-/// Of each byte one bit that raises its number and one that lowers it. Of the zeros at the end of a
-/// preallocated file only the first few are taken.
+/// Picks in each byte one bit that raises its value and one that lowers it. Only the first few
+/// zeros at the end of a preallocated file are taken.
 fn of_binary(bytes: &[u8], random: &mut Random) -> Vec<(usize, u8)> {
     let used = bytes.iter().rposition(|it| *it != 0).map_or(0, |last| last + 1);
     let mut bits = Vec::new();

@@ -15,7 +15,7 @@ use super::image::{Image, split};
 use super::judge::Judge;
 use super::model::{METADATA, Model, Record, Topic};
 use super::sweep::variable;
-use super::{Verdict, reports};
+use super::{CheckResult, reports};
 use crate::support::batch;
 use crate::support::process::{Broker, Launch, Stopped};
 
@@ -69,7 +69,7 @@ fn upkeeping(launch: Launch) -> Launch {
 }
 
 /// The outcome of each flip. All have one state and one engine.
-pub fn flipped(flips: &[Flip]) -> Verdict<Vec<Outcome>> {
+pub fn flipped(flips: &[Flip]) -> CheckResult<Vec<Outcome>> {
     let directory = directory(flips[0].state);
     let mut image = directory.image.clone();
     flips.iter().for_each(|it| image.file(&it.path).flip(it.byte, it.bit));
@@ -81,11 +81,11 @@ pub fn flipped(flips: &[Flip]) -> Verdict<Vec<Outcome>> {
 }
 
 /// Without any excuse. Compaction must have done its work too.
-pub fn control(image: &Image, model: &Model, engine: &str) -> Verdict {
+pub fn control(image: &Image, model: &Model, engine: &str) -> CheckResult {
     run(image, model, &Hits::default(), engine).map(drop)
 }
 
-fn run(image: &Image, before: &Model, hits: &Hits, engine: &str) -> Verdict<Vec<Outcome>> {
+fn run(image: &Image, before: &Model, hits: &Hits, engine: &str) -> CheckResult<Vec<Outcome>> {
     // Syncs cost nothing on tmpfs.
     let root = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
     let root = root.expect("a temporary directory");
@@ -117,7 +117,7 @@ fn run(image: &Image, before: &Model, hits: &Hits, engine: &str) -> Verdict<Vec<
     Ok(outcomes.collect())
 }
 
-fn refusal(stopped: &Stopped, hits: &Hits, image: &Image, root: &Path) -> Verdict<Outcome> {
+fn refusal(stopped: &Stopped, hits: &Hits, image: &Image, root: &Path) -> CheckResult<Outcome> {
     let [hit] = &hits.0[..] else { return Err(format!("no start\n{}", stopped.output)) };
     let (Stopped { status, output }, after) = (stopped, Image::read(root));
     let fault = if status.code().is_none() || output.contains("panicked") {
@@ -135,7 +135,7 @@ fn refusal(stopped: &Stopped, hits: &Hits, image: &Image, root: &Path) -> Verdic
 }
 
 /// Adds the server's warnings to `log`, and that to a fault.
-fn stop(broker: Broker, verdict: Verdict, log: &mut String) -> Verdict {
+fn stop(broker: Broker, verdict: CheckResult, log: &mut String) -> CheckResult {
     let (Stopped { status, output }, _) = broker.stop();
     let is_alarm = |line: &&str| ["WARN", "ERROR", "panicked"].iter().any(|it| line.contains(it));
     log.extend(output.lines().filter(is_alarm).take(10).map(|line| format!("{line}\n")));
@@ -151,7 +151,7 @@ struct Run<'a, 'hit> {
 }
 
 impl Run<'_, '_> {
-    fn first(&mut self, model: &mut Model) -> Verdict {
+    fn first(&mut self, model: &mut Model) -> CheckResult {
         self.judge.topics(model)?;
         self.judge.client.create(CANARY, 1, &[("retention.ms", "1")]);
         for topic in &model.topics {
@@ -176,7 +176,7 @@ impl Run<'_, '_> {
         self.judge.coordinators(model)
     }
 
-    fn second(&mut self, model: &mut Model) -> Verdict {
+    fn second(&mut self, model: &mut Model) -> CheckResult {
         patiently(|| holds(0 < self.broker.count("scrub_passes"), "the scrubber is at its pass"))?;
         self.judge.topics(model)?;
         for topic in model.topics.iter().filter(|it| !it.is_internal()) {
@@ -198,7 +198,7 @@ impl Run<'_, '_> {
     }
 
     /// Waits for a retention pass that begins after now, and until the cleaner has nothing to do.
-    fn await_upkeep(&mut self) -> Verdict {
+    fn await_upkeep(&mut self) -> CheckResult {
         if self.is_paused() {
             return Ok(());
         }
@@ -210,13 +210,13 @@ impl Run<'_, '_> {
         patiently(|| holds(dirty() == 0, "the cleaner is at work"))
     }
 
-    fn await_compaction(&mut self, topic: &Topic) -> Verdict {
+    fn await_compaction(&mut self, topic: &Topic) -> CheckResult {
         let is_live = |it: &Record| topic.newest(&it.key) == Some(it);
         patiently(|| holds(self.judge.records(topic)?.iter().all(is_live), "old records stay"))
     }
 
     /// Retention may keep a segment whose own bytes it can't trust.
-    fn await_retention(&mut self, topic: &Topic) -> Verdict {
+    fn await_retention(&mut self, topic: &Topic) -> CheckResult {
         if self.is_paused() || self.hits.of(topic.name).batch_in(topic.name).is_some() {
             return Ok(());
         }
@@ -231,6 +231,6 @@ impl Run<'_, '_> {
     }
 }
 
-fn holds(condition: bool, otherwise: &str) -> Verdict {
+fn holds(condition: bool, otherwise: &str) -> CheckResult {
     if condition { Ok(()) } else { Err(otherwise.to_owned()) }
 }

@@ -15,7 +15,7 @@ use uringlog::RecordsIter;
 use uringlog::format::batch::{BatchHeader, HEADER_BYTES, check_crc};
 use uringlog::units::usize_of;
 
-use super::Verdict;
+use super::CheckResult;
 use super::model::{CONSUMED, Isolation, Record};
 use super::sweep::variable;
 use crate::api::transactions::client::named;
@@ -42,7 +42,7 @@ pub struct Page {
 }
 
 /// Tries until it works, less and less often, so that a case that hangs takes no CPU from others.
-pub fn patiently<T>(mut attempt: impl FnMut() -> Verdict<T>) -> Verdict<T> {
+pub fn patiently<T>(mut attempt: impl FnMut() -> CheckResult<T>) -> CheckResult<T> {
     let patience = variable("FLIPS_PATIENCE").map_or(PATIENCE, Duration::from_secs);
     let (began, mut pause) = (Instant::now(), Duration::from_millis(10));
     loop {
@@ -72,14 +72,14 @@ pub fn configs(client: &mut Client, topic: &str) -> BTreeMap<String, String> {
     own.map(|it| (it.name.to_string(), it.value.unwrap_or_default().to_string())).collect()
 }
 
-pub fn offset_at(client: &mut Client, topic: &str, time: i64) -> Verdict<i64> {
+pub fn offset_at(client: &mut Client, topic: &str, time: i64) -> CheckResult<i64> {
     patiently(|| match client.list_offset(topic, 0, time) {
         (0, offset) => Ok(offset),
         (code, _) => Err(format!("{topic}: ListOffsets for {time} gets error {code}")),
     })
 }
 
-pub fn append(client: &mut Client, topic: &str, batch: &[u8]) -> Verdict<i64> {
+pub fn append(client: &mut Client, topic: &str, batch: &[u8]) -> CheckResult<i64> {
     patiently(|| match client.produce(topic, 0, batch.to_vec()) {
         answer if answer.error_code == 0 => Ok(answer.base_offset),
         answer => Err(format!("{topic}: Produce gets error {}", answer.error_code)),
@@ -87,7 +87,7 @@ pub fn append(client: &mut Client, topic: &str, batch: &[u8]) -> Verdict<i64> {
 }
 
 /// -1 if the group has none.
-pub fn committed_offset(client: &mut Client, group: &str) -> Verdict<i64> {
+pub fn committed_offset(client: &mut Client, group: &str) -> CheckResult<i64> {
     let topic = OffsetFetchRequestTopic::default()
         .with_name(TopicName(text(CONSUMED)))
         .with_partition_indexes(vec![0]);
@@ -106,7 +106,7 @@ pub fn committed_offset(client: &mut Client, group: &str) -> Verdict<i64> {
     })
 }
 
-pub fn producer_id(client: &mut Client, name: &str) -> Verdict<Option<i64>> {
+pub fn producer_id(client: &mut Client, name: &str) -> CheckResult<Option<i64>> {
     let request = DescribeTransactionsRequest::default().with_transactional_ids(vec![named(name)]);
     patiently(|| {
         find_coordinator(client, 1, name);
@@ -125,7 +125,12 @@ fn find_coordinator(client: &mut Client, kind: i8, key: &str) {
     client.call(&request.with_coordinator_keys(vec![text(key)]), 4);
 }
 
-pub fn fetch(client: &mut Client, topic: &str, from: i64, isolation: Isolation) -> Verdict<Page> {
+pub fn fetch(
+    client: &mut Client,
+    topic: &str,
+    from: i64,
+    isolation: Isolation,
+) -> CheckResult<Page> {
     let is_committed = isolation == Isolation::Committed;
     let request = fetch_request(topic, 0, from, 1 << 20).with_isolation_level(is_committed.into());
     let page = patiently(|| {
@@ -141,7 +146,7 @@ pub fn fetch(client: &mut Client, topic: &str, from: i64, isolation: Isolation) 
     page.flatten().map_err(|it| format!("{topic}: a fetch from {from}, {isolation:?}: {it}"))
 }
 
-fn decode(answer: &PartitionData, from: i64) -> Verdict<Page> {
+fn decode(answer: &PartitionData, from: i64) -> CheckResult<Page> {
     let mut announced: Vec<_> = answer.aborted_transactions.iter().flatten().collect();
     let mut bytes = answer.records.as_deref().unwrap_or_default();
     let (mut records, mut next, mut aborting) = (Vec::new(), 0, BTreeSet::new());

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use uringlog::{BatchBuilder, Codec};
 
-use super::Verdict;
+use super::CheckResult;
 use super::consumer::{self, EARLIEST, LATEST, OFFSET_OUT_OF_RANGE};
 use super::history::RECENT;
 use super::hit::{Debt, Hits};
@@ -29,13 +29,13 @@ impl<'a> Judge<'a> {
         Judge { hits, client, debts: BTreeSet::new() }
     }
 
-    fn excuse(&mut self, excuse: Option<Debt>, fault: impl FnOnce() -> String) -> Verdict {
+    fn excuse(&mut self, excuse: Option<Debt>, fault: impl FnOnce() -> String) -> CheckResult {
         self.debts.insert(excuse.ok_or_else(fault)?);
         Ok(())
     }
 
     /// Takes out of the model what a lost change of metadata has taken with it.
-    pub fn topics(&mut self, model: &mut Model) -> Verdict {
+    pub fn topics(&mut self, model: &mut Model) -> CheckResult {
         let listed = consumer::topics(&mut self.client);
         let (name, id) = model.deleted;
         if listed.contains_key(name) {
@@ -62,7 +62,7 @@ impl<'a> Judge<'a> {
         Ok(())
     }
 
-    fn configs(&mut self, Topic { name, configs, .. }: &Topic) -> Verdict {
+    fn configs(&mut self, Topic { name, configs, .. }: &Topic) -> CheckResult {
         let found = consumer::configs(&mut self.client, name);
         for key in
             configs.keys().chain(found.keys()).filter(|it| configs.get(*it) != found.get(*it))
@@ -73,7 +73,7 @@ impl<'a> Judge<'a> {
         Ok(())
     }
 
-    pub fn coordinators(&mut self, model: &Model) -> Verdict {
+    pub fn coordinators(&mut self, model: &Model) -> CheckResult {
         for group in model.commits.iter().map(|it| it.group).collect::<BTreeSet<_>>() {
             let found = consumer::committed_offset(&mut self.client, group)?;
             let mut commits = model.commits.iter().rev().filter(|it| it.group == group);
@@ -96,7 +96,7 @@ impl<'a> Judge<'a> {
     }
 
     /// Appends a record. In a compacted topic it rolls the segment, which starts another round.
-    pub fn append(&mut self, topic: &mut Topic) -> Verdict {
+    pub fn append(&mut self, topic: &mut Topic) -> CheckResult {
         let value = Some("#".repeat(if topic.is_compacted() { 300 } else { 9 }));
         let mut record = Record { offset: 0, time: RECENT + 10_000, key: "#".to_owned(), value };
         let batch = batch_of(BatchBuilder::new(Codec::None), std::slice::from_ref(&record));
@@ -107,7 +107,7 @@ impl<'a> Judge<'a> {
         Ok(())
     }
 
-    fn end(&mut self, topic: &Topic, end: i64) -> Verdict {
+    fn end(&mut self, topic: &Topic, end: i64) -> CheckResult {
         let slack = if self.hits.may_add_markers(topic) { NEW_MARKERS_MAX } else { 0 };
         if (topic.end..=topic.end + slack).contains(&end) {
             return Ok(());
@@ -116,7 +116,7 @@ impl<'a> Judge<'a> {
         self.excuse(excuse, || format!("{} ends at {end}, not at {}", topic.name, topic.end))
     }
 
-    pub fn bounds(&mut self, topic: &Topic) -> Verdict {
+    pub fn bounds(&mut self, topic: &Topic) -> CheckResult {
         let name = topic.name;
         let start = consumer::offset_at(&mut self.client, name, EARLIEST)?;
         if !(topic.start..=topic.retained_from).contains(&start) {
@@ -130,32 +130,32 @@ impl<'a> Judge<'a> {
     }
 
     /// Looks up every `stride`th time and offset, which is what indexes are for.
-    pub fn lookups(&mut self, topic: &Topic, stride: usize) -> Verdict {
+    pub fn lookups(&mut self, topic: &Topic, stride: usize) -> CheckResult {
         for (record, _) in topic.required(Isolation::Uncommitted).step_by(stride) {
             self.lookup(topic, record.time)?;
         }
         for from in (topic.retained_from + 1..topic.end).step_by(stride) {
             let page = consumer::fetch(&mut self.client, topic.name, from, Isolation::Committed)?;
-            self.compare(topic, &page.records, (from..page.next, Isolation::Committed))?;
+            self.compare(topic, &page.records, from..page.next, Isolation::Committed)?;
         }
         Ok(())
     }
 
     /// Reads with both isolation levels. Gives what a reader of uncommitted records gets.
-    pub fn records(&mut self, topic: &Topic) -> Verdict<Vec<Record>> {
+    pub fn records(&mut self, topic: &Topic) -> CheckResult<Vec<Record>> {
         let committed = self.read(topic, Isolation::Committed)?;
         self.deleted_keys(topic, &committed)?;
         self.read(topic, Isolation::Uncommitted)
     }
 
-    fn read(&mut self, topic: &Topic, isolation: Isolation) -> Verdict<Vec<Record>> {
+    fn read(&mut self, topic: &Topic, isolation: Isolation) -> CheckResult<Vec<Record>> {
         // Retention may still be at work before this offset.
         let from = topic.retained_from;
         let (mut records, mut next) = (Vec::new(), from);
         loop {
             let page = consumer::fetch(&mut self.client, topic.name, next, isolation)?;
             if page.next == next {
-                self.compare(topic, &records, (from..i64::MAX, isolation))?;
+                self.compare(topic, &records, from..i64::MAX, isolation)?;
                 return Ok(records);
             }
             next = page.next;
@@ -167,9 +167,9 @@ impl<'a> Judge<'a> {
         &mut self,
         topic: &Topic,
         found: &[Record],
-        read: (Range<i64>, Isolation),
-    ) -> Verdict {
-        let (offsets, isolation) = read;
+        offsets: Range<i64>,
+        isolation: Isolation,
+    ) -> CheckResult {
         let reader = format!("{}, read from {}, {isolation:?}", topic.name, offsets.start);
         for record in found {
             match topic.records.iter().find(|(it, _)| it == record) {
@@ -198,7 +198,7 @@ impl<'a> Judge<'a> {
     }
 
     /// Compaction may remove a tombstone only with the older records of its key.
-    fn deleted_keys(&mut self, topic: &Topic, found: &[Record]) -> Verdict {
+    fn deleted_keys(&mut self, topic: &Topic, found: &[Record]) -> CheckResult {
         for record in found.iter().filter(|_| topic.is_compacted()) {
             let newest = topic.newest(&record.key).expect("it was compared");
             if !found.contains(newest) {
@@ -211,7 +211,7 @@ impl<'a> Judge<'a> {
     }
 
     /// The answer may be a marker, or a record that compaction has yet to remove.
-    fn lookup(&mut self, topic: &Topic, time: i64) -> Verdict {
+    fn lookup(&mut self, topic: &Topic, time: i64) -> CheckResult {
         let found = consumer::offset_at(&mut self.client, topic.name, time)?;
         let fault = || format!("{}: a lookup of the time {time} finds {found}", topic.name);
         let there = topic.records.iter().rfind(|(it, _)| it.offset == found);

@@ -1,6 +1,6 @@
 //! No flipped bit in any file of a data directory costs sound records. A case copies a directory
 //! whose contents are known, flips single bits, runs a server on it and compares what clients get
-//! with a model. docs/dev/testing.md has the allowed outcomes and the variables.
+//! with a model. tests/server/damage/README.md has the allowed outcomes and the variables.
 
 mod bits;
 mod case;
@@ -19,8 +19,8 @@ use history::{STATES, directory};
 
 use crate::support::ENGINES;
 
-/// What is wrong, in words.
-type Verdict<T = ()> = Result<T, String>;
+/// The result of a check. An error says in words what is wrong.
+type CheckResult<T = ()> = Result<T, String>;
 
 /// Bits on which the fate of other records depends. A negative byte counts from the file's end.
 const AIMED: &[&str] = &[
@@ -58,7 +58,7 @@ fn without_a_flip_retention_and_compaction_leave_what_the_model_says() {
     }
 }
 
-/// A sample, unless the variables of `scripts/bit-flips` choose the cases.
+/// A sample, unless the variables of `scripts/dev/bit-flips` choose the cases.
 #[test]
 fn no_flip_costs_a_sound_record() {
     let aimed = AIMED.iter().map(|it| Flip::parse(it));

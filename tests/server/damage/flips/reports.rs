@@ -7,7 +7,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use super::Verdict;
+use super::CheckResult;
 use super::hit::{Debt, Hit, Hits, Place};
 use super::model::{DAMAGED, Isolation, Model};
 use crate::support::files;
@@ -27,7 +27,7 @@ pub fn check(
     hits: &Hits,
     model: &Model,
     debts: &BTreeSet<Debt>,
-) -> Verdict<Vec<bool>> {
+) -> CheckResult<Vec<bool>> {
     let lines = read(root);
     let is_undue = |line: &&Line| !hits.0.iter().any(|hit| is_due(line, hit, model));
     if let Some(Line { folder, text, .. }) = lines.iter().find(is_undue) {

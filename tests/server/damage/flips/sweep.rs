@@ -6,7 +6,7 @@ use std::str::FromStr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-use super::Verdict;
+use super::CheckResult;
 use super::bits::{self, Flip, Random};
 use super::case::{self, Outcome};
 
@@ -88,7 +88,7 @@ pub fn run(cases: &[Case]) {
     let mut failures = 0;
     for (flips, fault) in failed {
         let fault = fault.lines().next().unwrap_or_default();
-        println!("FLIPS_CASE={} scripts/bit-flips  # {fault}", name(flips));
+        println!("FLIPS_CASE={} scripts/dev/bit-flips  # {fault}", name(flips));
         failures += 1;
     }
     assert!(failures == 0, "{failures} failures in {} cases", cases.len());
@@ -96,7 +96,7 @@ pub fn run(cases: &[Case]) {
 
 /// A verdict for each flip. If the case fails they are tried one by one, to find the guilty one;
 /// if none is, the case as a whole has failed.
-fn judged(case: &[Flip]) -> Vec<(&[Flip], Verdict<Outcome>)> {
+fn judged(case: &[Flip]) -> Vec<(&[Flip], CheckResult<Outcome>)> {
     let verdict = catch_unwind(|| case::flipped(case)).unwrap_or_else(|panic| {
         Err(panic.downcast_ref::<String>().cloned().unwrap_or_else(|| "a panic".to_owned()))
     });
@@ -116,7 +116,7 @@ fn name(case: &[Flip]) -> String {
     case.iter().map(Flip::to_string).collect::<Vec<_>>().join("+")
 }
 
-fn print_table(verdicts: &[(&[Flip], Verdict<Outcome>)]) {
+fn print_table(verdicts: &[(&[Flip], CheckResult<Outcome>)]) {
     let mut rows = BTreeMap::<String, [usize; 5]>::new();
     for (flips, verdict) in verdicts {
         let column = match verdict {

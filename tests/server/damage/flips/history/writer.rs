@@ -131,7 +131,7 @@ impl Writer {
             let builder =
                 builder.with_producer(ProducerId(*id), ProducerEpoch(*epoch), Sequence(*sequence));
             let batch = batch_of(builder.transactional(), &records);
-            assert_eq!(self.cluster.produce((name, PRODUCE), (topic, 0), batch), 0);
+            assert_eq!(self.cluster.produce(name, PRODUCE, topic, 0, batch), 0);
             *sequence += i32::try_from(records.len()).expect("a few");
             Fate::Open { producer: *id }
         } else {
@@ -154,7 +154,7 @@ impl Writer {
     /// Waits until the markers are written, and gives the producer id.
     fn end(&mut self, name: &str, commits: bool) -> i64 {
         let (producer, _) = self.producers[name];
-        let next = self.cluster.end((name, VERSION_2), producer, commits).expect("it was open");
+        let next = self.cluster.end(name, VERSION_2, producer, commits).expect("it was open");
         self.producers.insert(name.to_owned(), (next, 0));
         let state = || self.cluster.describe(name).transaction_state;
         wait::until("the transaction is complete", || state().starts_with("Complete"));
@@ -179,8 +179,8 @@ impl Writer {
 
     pub fn commit_in_transaction(&mut self, group: &'static str, offset: i64, commits: bool) {
         let (from, (producer, _)) = (self.client.end(OFFSETS, 0), self.producers["1"]);
-        let commit = ((group, CONSUMED, 0), offset);
-        assert_eq!(self.cluster.commit_offset(("1", VERSION_2), producer, commit), 0);
+        let key = (group, CONSUMED, 0);
+        assert_eq!(self.cluster.commit_offset("1", VERSION_2, producer, key, offset), 0);
         self.end("1", commits);
         let stored_at = from..self.client.end(OFFSETS, 0);
         self.model.commits.extend(commits.then_some(Commit { group, offset, stored_at }));

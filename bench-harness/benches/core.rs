@@ -12,7 +12,9 @@ use uringlog::disk::{Disk, Finished};
 use uringlog::format::batch::{self, BatchHeader, Codec, RecordBatch};
 use uringlog::format::index::{self, OffsetEntry};
 use uringlog::format::record::{BatchBuilder, NewRecord, RecordsIter};
-use uringlog::log::{AppendOrigin, Durability, LogConfig, LogSpec, Opening, PartitionLog};
+use uringlog::log::{
+    AppendOrigin, Durability, LogConfig, LogSpec, OpenOptions, Opening, PartitionLog,
+};
 use uringlog::units::{ByteCount, LeaderEpoch, Timestamp, TopicId, byte_count, u64_of};
 use uringlog::wire::error::ErrorCode;
 use uringlog::wire::fetch::FetchRequest;
@@ -157,7 +159,8 @@ fn recovery_scan(criterion: &mut Criterion) {
                     leader_epoch_bump: false,
                 };
                 let mut disk = PlainDisk::new(64, None);
-                PartitionLog::open(&mut disk, spec(&directory), killed, NOW).expect("it is whole")
+                PartitionLog::open(&mut disk, spec(&directory), OpenOptions::new(killed), NOW)
+                    .expect("it is whole")
             });
         });
     }

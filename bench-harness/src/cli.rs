@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Parser, Subcommand};
 
 use crate::failure::Failure;
-use crate::registry::{journal, load};
+use crate::registry::{journal, load, replay};
 use crate::{compare, registry, report, run};
 
 /// Experiments on a partition log, with latency histograms, engine against engine.
@@ -53,19 +53,19 @@ enum Command {
     #[command(subcommand)]
     Load(load::Load),
     /// How long a full commit journal takes to be put in place after a crash.
-    Replay(journal::replay::Options),
+    Replay(replay::Options),
     #[command(hide = true)]
     Chains(Replaced),
     #[command(hide = true)]
     Splice(Replaced),
 }
 
-/// Takes any arguments, so that the answer names the replacement and not a flag.
+/// The arguments of a command that `run uring` has replaced.
 #[derive(clap::Args)]
 #[command(disable_help_flag = true)]
 struct Replaced {
     #[arg(allow_hyphen_values = true)]
-    _arguments: Vec<String>,
+    arguments: Vec<String>,
 }
 
 /// Does what the command line says.
@@ -84,24 +84,13 @@ pub fn execute(arguments: Arguments) -> Result<(), Failure> {
         }
         Command::Compare { before, after, only } => compare::run(&before, &after, &only),
         Command::Pairs(options) => compare::pairs::run(&options),
-        Command::SelfTest { out } => run::run(self_test(out)),
-        Command::Chains(_) => Err(replaced("chains", "socket")),
-        Command::Journal(options) => journal::run(&options),
+        Command::SelfTest { out } => {
+            run::run(run::Options { out, ..Parser::parse_from(["run", "self-test", "--quick"]) })
+        }
+        Command::Chains(it) => run::commands::replaced("chains", "socket", &it.arguments),
+        Command::Journal(options) => run::commands::journal(&options),
         Command::Load(load) => load::run(&load),
-        Command::Replay(options) => journal::replay::run(&options),
-        Command::Splice(_) => Err(replaced("splice", "reads")),
-    }
-}
-
-fn replaced(command: &str, part: &str) -> Failure {
-    Failure::Usage(format!(
-        "`{command}` is replaced by `bench-harness run uring --set part={part}`"
-    ))
-}
-
-fn self_test(out: Option<PathBuf>) -> run::Options {
-    match Arguments::parse_from(["bench-harness", "run", "self-test", "--quick"]).command {
-        Command::Run(options) => run::Options { out, ..options },
-        _ => unreachable!("the second word is run"),
+        Command::Replay(options) => replay::run(&options),
+        Command::Splice(it) => run::commands::replaced("splice", "reads", &it.arguments),
     }
 }

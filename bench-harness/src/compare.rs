@@ -43,7 +43,7 @@ const FEW_ROUNDS_FACTOR: f64 = 2.0;
 
 /// How a figure of the second run stands to the first's.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum Verdict {
+enum Finding {
     Regression,
     /// Worse on its own, but no more than one of so many figures may be by chance.
     Suspect,
@@ -56,7 +56,7 @@ enum Verdict {
 /// One figure in both runs.
 struct Compared {
     name: String,
-    verdict: Verdict,
+    finding: Finding,
     /// Values and ratio, in words.
     text: String,
 }
@@ -85,27 +85,27 @@ pub fn run(before: &Path, after: &Path, only: &[String]) -> Result<(), Failure> 
         before.label, before.state.command, after.label, after.state.command
     );
     println!("{}", method(before.machine.rounds.min(after.machine.rounds), is_paired, threshold));
-    let count = |verdict| compared.iter().filter(|it| it.verdict == verdict).count();
+    let count = |finding| compared.iter().filter(|it| it.finding == finding).count();
     for one in &compared {
-        match one.verdict {
-            Verdict::Regression => println!("WORSE   {}: {}", one.name, one.text),
-            Verdict::Suspect => println!("suspect {}: {}", one.name, one.text),
-            Verdict::Gain => println!("better  {}: {}", one.name, one.text),
-            Verdict::OnlyBefore | Verdict::OnlyAfter | Verdict::Same => {}
+        match one.finding {
+            Finding::Regression => println!("WORSE   {}: {}", one.name, one.text),
+            Finding::Suspect => println!("suspect {}: {}", one.name, one.text),
+            Finding::Gain => println!("better  {}: {}", one.name, one.text),
+            Finding::OnlyBefore | Finding::OnlyAfter | Finding::Same => {}
         }
     }
-    for (verdict, which) in [(Verdict::OnlyBefore, "A"), (Verdict::OnlyAfter, "B")] {
-        for (experiment, figures) in lonely(&compared, verdict) {
+    for (finding, which) in [(Finding::OnlyBefore, "A"), (Finding::OnlyAfter, "B")] {
+        for (experiment, figures) in lonely(&compared, finding) {
             println!("only in {which}: {figures} figures of {experiment}");
         }
     }
     let (worse, gains, same) =
-        (count(Verdict::Regression), count(Verdict::Gain), count(Verdict::Same));
+        (count(Finding::Regression), count(Finding::Gain), count(Finding::Same));
     println!(
         "{} figures: {worse} worse, {gains} better, {same} without difference",
         compared.len()
     );
-    if let suspects @ 1.. = count(Verdict::Suspect) {
+    if let suspects @ 1.. = count(Finding::Suspect) {
         println!("{suspects} suspect: measure again with more rounds, and name them with --only");
     }
     match worse {
@@ -145,9 +145,9 @@ fn forget_new_parameters(figures: &mut [Figure], others: &[Figure]) {
 }
 
 /// How many figures of which experiment one run has alone.
-fn lonely(compared: &[Compared], verdict: Verdict) -> BTreeMap<&str, usize> {
+fn lonely(compared: &[Compared], finding: Finding) -> BTreeMap<&str, usize> {
     let mut counts = BTreeMap::new();
-    for one in compared.iter().filter(|it| it.verdict == verdict) {
+    for one in compared.iter().filter(|it| it.finding == finding) {
         let experiment = one.name.split(' ').next().unwrap_or_default();
         *counts.entry(experiment).or_default() += 1;
     }
@@ -203,26 +203,26 @@ fn compare(before: &[Figure], after: &After<'_>, threshold: f64) -> Vec<Compared
     });
     let mut compared: Vec<Compared> = Vec::new();
     for (name, old) in &before {
-        let (verdict, text) = match after.get(name) {
+        let (finding, text) = match after.get(name) {
             Some(new) if old[0].better == Better::Exact => judge_exact(old, new),
             Some(new) => match shifts.get(name) {
                 Some(shift) => {
                     (judge(shift, old[0].better, cutoffs, threshold), told(shift, old, new))
                 }
-                None => (Verdict::Same, String::new()),
+                None => (Finding::Same, String::new()),
             },
             None if old[0].better == Better::Exact && second.has_lost(old[0]) => {
-                (Verdict::Regression, format!("{} in A, nothing in B", old[0].value))
+                (Finding::Regression, format!("{} in A, nothing in B", old[0].value))
             }
-            None => (Verdict::OnlyBefore, old[0].value.to_string()),
+            None => (Finding::OnlyBefore, old[0].value.to_string()),
         };
-        compared.push(Compared { name: name.clone(), verdict, text });
+        compared.push(Compared { name: name.clone(), finding, text });
     }
     for (name, new) in after.iter().filter(|(name, _)| !before.contains_key(*name)) {
-        let (verdict, text) = (Verdict::OnlyAfter, new[0].value.to_string());
-        compared.push(Compared { name: name.clone(), verdict, text });
+        let (finding, text) = (Finding::OnlyAfter, new[0].value.to_string());
+        compared.push(Compared { name: name.clone(), finding, text });
     }
-    compared.sort_by(|one, other| (one.verdict, &one.name).cmp(&(other.verdict, &other.name)));
+    compared.sort_by(|one, other| (one.finding, &one.name).cmp(&(other.finding, &other.name)));
     compared
 }
 
@@ -235,30 +235,30 @@ fn by_name(figures: &[Figure]) -> HashMap<String, Vec<&Figure>> {
     })
 }
 
-fn judge_exact(before: &[&Figure], after: &[&Figure]) -> (Verdict, String) {
+fn judge_exact(before: &[&Figure], after: &[&Figure]) -> (Finding, String) {
     let expected = &before[0].value;
     let differs = |it: &&&Figure| it.value != *expected || it.unit != before[0].unit;
     match before.iter().chain(after).find(differs) {
-        None => (Verdict::Same, String::new()),
+        None => (Finding::Same, String::new()),
         Some(other) => {
             let unit = &before[0].unit;
-            (Verdict::Regression, format!("{expected} {unit}, then {} {}", other.value, other.unit))
+            (Finding::Regression, format!("{expected} {unit}, then {} {}", other.value, other.unit))
         }
     }
 }
 
 /// `cutoffs` are the p-values that a gain and a regression must reach among all figures.
-fn judge(shift: &Shift, better: Better, cutoffs: [f64; 2], threshold: f64) -> Verdict {
+fn judge(shift: &Shift, better: Better, cutoffs: [f64; 2], threshold: f64) -> Finding {
     let (is_up, least) = (0.0 < shift.moved.median, THRESHOLD_MIN.ln_1p());
     let is_worse = is_up == (better == Better::Lower);
-    let found = if is_worse { Verdict::Regression } else { Verdict::Gain };
+    let found = if is_worse { Finding::Regression } else { Finding::Gain };
     match shift.chances.map(|it| it[usize::from(is_up)]) {
         None if FEW_ROUNDS_FACTOR.max(1.0 + threshold).ln() < shift.gap() => found,
-        Some(chance) if LEVEL < chance || shift.moved.median.abs() < least => Verdict::Same,
+        Some(chance) if LEVEL < chance || shift.moved.median.abs() < least => Finding::Same,
         Some(chance) if chance <= cutoffs[usize::from(is_worse)] => found,
         Some(_) if shift.scatter.max(least) < shift.gap() => found,
-        Some(_) if is_worse => Verdict::Suspect,
-        Some(_) | None => Verdict::Same,
+        Some(_) if is_worse => Finding::Suspect,
+        Some(_) | None => Finding::Same,
     }
 }
 
@@ -297,22 +297,22 @@ mod tests {
         After { figures, cells: &[], is_paired: false }
     }
 
-    fn verdict(before: &[Figure], after: &[Figure]) -> Verdict {
+    fn finding(before: &[Figure], after: &[Figure]) -> Finding {
         let compared = compare(before, &done(after), THRESHOLD_MIN);
         assert_eq!(compared.len(), 1);
-        compared[0].verdict
+        compared[0].finding
     }
 
     #[test]
     fn exact_figures_must_be_equal() {
         let bases = |value: Vec<u64>| figures("base_offsets", &[value], unit::OFFSET);
         let seed = bases(vec![0, 1028, 2033, 3038]);
-        assert_eq!(verdict(&seed, &seed), Verdict::Same);
-        assert_eq!(verdict(&seed, &bases(vec![0, 1028, 2033, 3039])), Verdict::Regression);
-        assert_eq!(verdict(&[], &seed), Verdict::OnlyAfter);
+        assert_eq!(finding(&seed, &seed), Finding::Same);
+        assert_eq!(finding(&seed, &bases(vec![0, 1028, 2033, 3039])), Finding::Regression);
+        assert_eq!(finding(&[], &seed), Finding::OnlyAfter);
         let compared = compare(&[], &done(&seed), THRESHOLD_MIN);
-        assert_eq!(lonely(&compared, Verdict::OnlyAfter), BTreeMap::from([("test", 1)]));
-        assert!(lonely(&compared, Verdict::OnlyBefore).is_empty());
+        assert_eq!(lonely(&compared, Finding::OnlyAfter), BTreeMap::from([("test", 1)]));
+        assert!(lonely(&compared, Finding::OnlyBefore).is_empty());
     }
 
     #[test]
@@ -322,9 +322,9 @@ mod tests {
             compare(&seed, &After { figures, cells, is_paired: false }, THRESHOLD_MIN)
                 .pop()
                 .expect("one")
-                .verdict
+                .finding
         };
-        assert_eq!(judged(&[], &[]), Verdict::OnlyBefore);
+        assert_eq!(judged(&[], &[]), Finding::OnlyBefore);
         let cell = |state: &str, engine: &str| CellState {
             place: Place { engine: engine.to_owned(), round: 7, ..seed[0].place.clone() },
             state: state.to_owned(),
@@ -332,21 +332,21 @@ mod tests {
             seconds: 1.0,
         };
         for (state, engine, expected) in [
-            ("failed", "uring", Verdict::Regression),
-            ("interrupted", "none", Verdict::Regression),
-            ("failed", "plain-file", Verdict::OnlyBefore),
-            ("done", "uring", Verdict::OnlyBefore),
+            ("failed", "uring", Finding::Regression),
+            ("interrupted", "none", Finding::Regression),
+            ("failed", "plain-file", Finding::OnlyBefore),
+            ("done", "uring", Finding::OnlyBefore),
         ] {
             assert_eq!(judged(&[], &[cell(state, engine)]), expected, "{state} {engine}");
         }
         // Another figure of the same point is there, and this one isn't.
         let other = figures("segments", &[2], unit::COUNT);
         let compared = compare(&seed, &done(&other), THRESHOLD_MIN);
-        assert_eq!(compared[0].verdict, Verdict::Regression);
+        assert_eq!(compared[0].finding, Finding::Regression);
         let mut elsewhere = other;
         elsewhere[0].parameters.insert("record_size".to_owned(), 1023.into());
         let compared = compare(&seed, &done(&elsewhere), THRESHOLD_MIN);
-        assert!(compared.iter().all(|it| it.verdict != Verdict::Regression));
+        assert!(compared.iter().all(|it| it.finding != Finding::Regression));
     }
 
     #[test]
@@ -354,21 +354,21 @@ mod tests {
         let quiet = [100, 103, 98];
         let slower = [150, 149, 155];
         let times = |values: &[u64]| figures("p99", values, unit::NS);
-        assert_eq!(verdict(&times(&quiet), &times(&[99, 104, 101])), Verdict::Same);
-        assert_eq!(verdict(&times(&quiet), &times(&slower)), Verdict::Regression);
-        assert_eq!(verdict(&times(&slower), &times(&quiet)), Verdict::Gain);
+        assert_eq!(finding(&times(&quiet), &times(&[99, 104, 101])), Finding::Same);
+        assert_eq!(finding(&times(&quiet), &times(&slower)), Finding::Regression);
+        assert_eq!(finding(&times(&slower), &times(&quiet)), Finding::Gain);
         // One of three rounds reaches back: no confidence.
-        assert_eq!(verdict(&times(&quiet), &times(&[150, 149, 102])), Verdict::Same);
+        assert_eq!(finding(&times(&quiet), &times(&[150, 149, 102])), Finding::Same);
         let rates = |values: &[u64]| figures("rate", values, unit::RECORDS_PER_SECOND);
-        assert_eq!(verdict(&rates(&slower), &rates(&quiet)), Verdict::Regression);
-        assert_eq!(verdict(&rates(&quiet), &rates(&slower)), Verdict::Gain);
+        assert_eq!(finding(&rates(&slower), &rates(&quiet)), Finding::Regression);
+        assert_eq!(finding(&rates(&quiet), &rates(&slower)), Finding::Gain);
         let told = |values: &[u64]| figures("max", values, unit::NS.told());
-        assert_eq!(verdict(&told(&quiet), &told(&slower)), Verdict::Same);
+        assert_eq!(finding(&told(&quiet), &told(&slower)), Finding::Same);
     }
 
     /// Regressions among 50 figures, of which the first is slower by a factor. The machine's speed
     /// drifts by up to `drift` from round to round, and each value by up to 25 % on its own.
-    fn found(seed: u32, (rounds, drift): (u32, f64), slower: f64, is_paired: bool) -> usize {
+    fn found(seed: u32, rounds: u32, drift: f64, slower: f64, is_paired: bool) -> usize {
         let mut state = seed;
         let mut random = || {
             state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
@@ -385,14 +385,13 @@ mod tests {
         });
         // Noisy calibration loops have no say where there is a test.
         let compared = compare(&before, &After { is_paired, ..done(&after) }, 5.0);
-        compared.iter().filter(|it| it.verdict == Verdict::Regression).count()
+        compared.iter().filter(|it| it.finding == Finding::Regression).count()
     }
 
     #[test]
     fn pairs_find_on_a_busy_machine_what_separate_runs_cannot() {
-        let runs =
-            |slower| (0..20).filter(|seed| 0 < found(*seed, (12, 4.0), slower, true)).count();
-        assert_eq!((runs(1.25), found(0, (12, 4.0), 1.25, false)), (20, 0));
+        let runs = |slower| (0..20).filter(|seed| 0 < found(*seed, 12, 4.0, slower, true)).count();
+        assert_eq!((runs(1.25), found(0, 12, 4.0, 1.25, false)), (20, 0));
         assert!(runs(1.0) <= 1, "false alarms");
     }
 
@@ -400,7 +399,7 @@ mod tests {
     fn few_rounds_find_a_gross_regression_among_many_figures_and_seldom_one_that_is_none() {
         for rounds in [3, 5] {
             let runs = |slower| {
-                (0..20).filter(|seed| 0 < found(*seed, (rounds, 1.0), slower, false)).count()
+                (0..20).filter(|seed| 0 < found(*seed, rounds, 1.0, slower, false)).count()
             };
             assert_eq!(runs(3.0), 20);
             assert!(runs(1.0) <= 1, "false alarms in {rounds} rounds");
@@ -415,22 +414,22 @@ mod tests {
         }
         new[0].parameters.insert("fixed_rate".to_owned(), 1.into());
         forget_new_parameters(&mut new, &old);
-        let all = compare(&old, &done(&new), THRESHOLD_MIN).into_iter().map(|it| it.verdict);
-        assert_eq!(all.collect::<Vec<_>>(), [Verdict::Regression, Verdict::OnlyAfter]);
+        let all = compare(&old, &done(&new), THRESHOLD_MIN).into_iter().map(|it| it.finding);
+        assert_eq!(all.collect::<Vec<_>>(), [Finding::Regression, Finding::OnlyAfter]);
     }
 
     #[test]
     fn with_few_rounds_it_takes_a_factor_of_two() {
         let times = |value: u64| figures("p99", &[value], unit::NS);
-        assert_eq!(verdict(&times(100), &times(190)), Verdict::Same);
-        assert_eq!(verdict(&times(100), &times(210)), Verdict::Regression);
-        assert_eq!(verdict(&times(210), &times(100)), Verdict::Gain);
-        assert_eq!(verdict(&times(0), &times(100)), Verdict::Same);
+        assert_eq!(finding(&times(100), &times(190)), Finding::Same);
+        assert_eq!(finding(&times(100), &times(210)), Finding::Regression);
+        assert_eq!(finding(&times(210), &times(100)), Finding::Gain);
+        assert_eq!(finding(&times(0), &times(100)), Finding::Same);
         // Calibration loops that differ by more say that this machine makes such differences.
         let compared = compare(&times(100), &done(&times(290)), 2.0);
-        assert_eq!(compared[0].verdict, Verdict::Same);
+        assert_eq!(compared[0].finding, Finding::Same);
         let compared = compare(&times(100), &done(&times(310)), 2.0);
-        assert_eq!(compared[0].verdict, Verdict::Regression);
+        assert_eq!(compared[0].finding, Finding::Regression);
     }
 
     #[test]

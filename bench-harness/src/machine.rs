@@ -3,12 +3,35 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::str::FromStr;
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
 use crate::failure::{Doing, Failure};
 use crate::measure;
+
+/// A folder on a file system, and what to call it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Where {
+    /// The folder.
+    pub path: PathBuf,
+    /// As figures name the file system.
+    pub label: String,
+}
+
+impl FromStr for Where {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Where, String> {
+        match text.split_once('=') {
+            Some((path, label)) if !path.is_empty() && !label.is_empty() => {
+                Ok(Where { path: path.into(), label: label.to_owned() })
+            }
+            _ => Err("want PATH=LABEL".to_owned()),
+        }
+    }
+}
 
 /// A file system under test.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

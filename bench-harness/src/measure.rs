@@ -18,7 +18,7 @@ pub fn proc_field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     pairs.find(|it| it.0.trim() == name).map(|it| it.1.trim())
 }
 
-/// The same for a value in kB, as bytes.
+/// Reads a line `NAME: VALUE kB` of a file in `/proc`, and returns the value in bytes.
 pub fn proc_bytes(text: &str, name: &str) -> Option<u64> {
     Some(proc_field(text, name)?.strip_suffix(" kB")?.parse::<u64>().ok()? << 10)
 }
@@ -49,7 +49,7 @@ pub fn machine_cpu() -> Duration {
     machine_time(&[0, 1, 2, 5, 6])
 }
 
-/// The same for the time in which a core wanted to run and its host did not let it.
+/// The steal time so far: how long cores wanted to run and their host did not let them.
 pub fn machine_stolen() -> Duration {
     machine_time(&[7])
 }

@@ -1,6 +1,8 @@
 //! What `--set key=value` may change: typed and bounded, with the bound in the error.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use itertools::Itertools;
 use serde_json::Value;
@@ -19,7 +21,7 @@ pub struct Scaled<T> {
 }
 
 impl<T: Copy> Scaled<T> {
-    /// The same in each.
+    /// Uses one value for every size of run.
     pub const fn same(value: T) -> Scaled<T> {
         Scaled { quick: value, normal: value, full: value }
     }
@@ -67,6 +69,8 @@ pub enum Kind {
     Flag { default: bool },
     /// One of a few words.
     Choice { default: &'static str, of: &'static [&'static str] },
+    /// Some of a few words, separated by commas.
+    Choices { default: &'static str, of: &'static [&'static str] },
     /// Whole numbers, separated by commas: the points of a sweep.
     Numbers { default: Scaled<&'static [u64]>, min: u64, max: u64 },
 }
@@ -88,10 +92,11 @@ pub struct Parameter {
 pub const fn number(
     name: &'static str,
     default: Scaled<u64>,
-    (min, max): (u64, u64),
+    bounds: RangeInclusive<u64>,
     unit: &'static str,
     help: &'static str,
 ) -> Parameter {
+    let (min, max) = (*bounds.start(), *bounds.end());
     Parameter { name, kind: Kind::Number { default, min, max }, unit, help }
 }
 
@@ -99,11 +104,24 @@ pub const fn number(
 pub const fn numbers(
     name: &'static str,
     default: Scaled<&'static [u64]>,
-    (min, max): (u64, u64),
+    bounds: RangeInclusive<u64>,
     unit: &'static str,
     help: &'static str,
 ) -> Parameter {
+    let (min, max) = (*bounds.start(), *bounds.end());
     Parameter { name, kind: Kind::Numbers { default, min, max }, unit, help }
+}
+
+/// A [`Kind::Decimal`] with its bounds.
+pub const fn decimal(
+    name: &'static str,
+    default: Scaled<f64>,
+    bounds: RangeInclusive<f64>,
+    unit: &'static str,
+    help: &'static str,
+) -> Parameter {
+    let (min, max) = (*bounds.start(), *bounds.end());
+    Parameter { name, kind: Kind::Decimal { default, min, max }, unit, help }
 }
 
 /// A [`Kind::Flag`].
@@ -120,14 +138,19 @@ pub const fn choice(
     Parameter { name, kind: Kind::Choice { default: of[0], of }, unit: "", help }
 }
 
-/// The same number in every size of run.
+/// Uses one number for every size of run.
 pub const fn same(value: u64) -> Scaled<u64> {
     Scaled::same(value)
 }
 
 /// A number for each size of run.
-pub const fn scaled(quick: u64, normal: u64, full: u64) -> Scaled<u64> {
+pub const fn scaled<T>(quick: T, normal: T, full: T) -> Scaled<T> {
     Scaled { quick, normal, full }
+}
+
+/// The points of a sweep, with fewer of them in a quick run.
+pub const fn sweep(quick: &'static [u64], normal: &'static [u64]) -> Scaled<&'static [u64]> {
+    Scaled { quick, normal, full: normal }
 }
 
 impl Parameter {
@@ -143,6 +166,7 @@ impl Parameter {
             Kind::Number { min, max, .. } => format!("{min} to {max}{unit}"),
             Kind::Decimal { min, max, .. } => format!("{min} to {max}{unit}"),
             Kind::Flag { .. } => "true or false".to_owned(),
+            Kind::Choices { of, .. } => format!("some of {}, separated by commas", of.join(", ")),
             Kind::Choice { of, .. } => format!("one of {}", of.join(", ")),
             Kind::Numbers { min, max, .. } => {
                 format!("numbers from {min} to {max}{unit}, separated by commas")
@@ -156,7 +180,7 @@ impl Parameter {
             Kind::Number { default, .. } => default.of(scale).into(),
             Kind::Decimal { default, .. } => default.of(scale).into(),
             Kind::Flag { default } => default.into(),
-            Kind::Choice { default, .. } => default.into(),
+            Kind::Choice { default, .. } | Kind::Choices { default, .. } => default.into(),
             Kind::Numbers { default, .. } => default.of(scale).to_vec().into(),
         }
     }
@@ -173,6 +197,9 @@ impl Parameter {
             Kind::Number { min, max, .. } => bounded(text, min, max).map(Value::from),
             Kind::Decimal { min, max, .. } => bounded(text, min, max).map(Value::from),
             Kind::Flag { .. } => text.parse::<bool>().ok().map(Value::from),
+            Kind::Choices { of, .. } => {
+                text.split(',').all(|it| of.contains(&it)).then(|| Value::from(text))
+            }
             Kind::Choice { of, .. } => of.contains(&text).then(|| Value::from(text)),
             Kind::Numbers { min, max, .. } => {
                 let numbers = text.split(',').map(|part| bounded(part.trim(), min, max));
@@ -230,7 +257,7 @@ impl Setting {
 /// The parameters that an experiment has.
 #[derive(Clone, Copy)]
 pub struct Declared {
-    /// Of the experiment.
+    /// The name of the experiment.
     pub name: &'static str,
     /// What `--set` may change.
     pub parameters: &'static [Parameter],
@@ -285,6 +312,16 @@ impl Parameters {
         usize::try_from(self.number(name)).expect("usize is 64 bits")
     }
 
+    /// A [`Kind::Number`] whose bounds fit the protocol's 32 bits.
+    pub fn small(&self, name: &str) -> i32 {
+        i32::try_from(self.number(name)).expect("bounded by the table")
+    }
+
+    /// A [`Kind::Decimal`] that counts seconds.
+    pub fn seconds(&self, name: &str) -> Duration {
+        Duration::from_secs_f64(self.decimal(name))
+    }
+
     /// A [`Kind::Decimal`].
     pub fn decimal(&self, name: &str) -> f64 {
         self.get(name).as_f64().expect("a parameter of kind Decimal")
@@ -295,7 +332,7 @@ impl Parameters {
         self.get(name).as_bool().expect("a parameter of kind Flag")
     }
 
-    /// A [`Kind::Choice`].
+    /// A [`Kind::Choice`], or the words of a [`Kind::Choices`] with their commas.
     pub fn choice(&self, name: &str) -> &str {
         self.get(name).as_str().expect("a parameter of kind Choice")
     }
@@ -334,9 +371,9 @@ pub fn check_keys(experiments: &[Declared], settings: &[Setting]) -> Result<(), 
 mod tests {
     use super::*;
 
-    const SIZE: Parameter = number("record_size", same(1024), (0, 1 << 20), "bytes", "of a value");
+    const SIZE: Parameter = number("record_size", same(1024), 0..=1 << 20, "bytes", "of a value");
     const POINTS: Scaled<&[u64]> = Scaled { quick: &[1], normal: &[1, 10], full: &[1, 10, 100] };
-    const SWEEP: Parameter = numbers("sweep", POINTS, (1, 1000), "", "points");
+    const SWEEP: Parameter = numbers("sweep", POINTS, 1..=1000, "", "points");
     const EXPERIMENT: Declared = Declared { name: "test", parameters: &[SIZE, SWEEP] };
 
     fn parameters(settings: &[&str], scale: Scale) -> Result<Parameters, Failure> {

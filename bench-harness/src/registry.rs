@@ -57,8 +57,8 @@ use crate::cell::Experiment;
 use crate::experiments;
 use crate::failure::Failure;
 
-/// Measurements that are commands of their own, with their own options and reports.
-pub use experiments::{journal, load};
+/// Measurements that are commands, with options of their own.
+pub use experiments::{load, uring::journal, uring::replay};
 
 /// Every experiment, in the order in which `all` runs them and reports show them.
 pub const EXPERIMENTS: &[&Experiment] = &[
@@ -72,11 +72,12 @@ pub const EXPERIMENTS: &[&Experiment] = &[
     &experiments::partitions::EXPERIMENT,
     &experiments::restart::EXPERIMENT,
     &experiments::uring::EXPERIMENT,
-    &experiments::end_to_end::EXPERIMENT,
+    &journal::EXPERIMENT,
+    &experiments::loads::end_to_end::EXPERIMENT,
     &experiments::loads::EXPERIMENT,
     &experiments::cluster::EXPERIMENT,
-    &experiments::grid::EXPERIMENT,
-    &experiments::scale::EXPERIMENT,
+    &experiments::loads::grid::EXPERIMENT,
+    &experiments::loads::scale::EXPERIMENT,
     &experiments::costs::EXPERIMENT,
     &experiments::soak::EXPERIMENT,
     &experiments::self_test::EXPERIMENT,

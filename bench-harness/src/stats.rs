@@ -13,7 +13,7 @@ pub struct Spread {
     pub max: f64,
 }
 
-/// Of at least one value.
+/// The median and range of the values, or `None` if there are none.
 pub fn spread(values: &[f64]) -> Option<Spread> {
     trimmed(values, 0)
 }
@@ -50,7 +50,7 @@ fn trimmed(values: &[f64], cut: usize) -> Option<Spread> {
     Some(Spread { min, median: median_of_sorted(&sorted), max })
 }
 
-/// Of at least one value.
+/// The median of sorted values. There must be at least one.
 pub fn median_of_sorted(sorted: &[f64]) -> f64 {
     let middle = sorted.len() / 2;
     if sorted.len() % 2 == 1 {

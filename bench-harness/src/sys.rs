@@ -10,7 +10,7 @@ pub mod write_ring;
 use std::fs::File;
 use std::io::{self, Read};
 use std::mem;
-use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsRawFd, FromRawFd, RawFd};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -18,15 +18,13 @@ use bytes::Bytes;
 use io_uring::squeue::Flags;
 use io_uring::{IoUring, cqueue, opcode, squeue, types};
 use memmap2::Mmap;
-use tokio::io::Interest;
-use tokio::io::unix::AsyncFd;
 
 use mapping::Mapping;
 
 /// Most operations of one chain: log, index, time index, sync fit.
 pub const CHAIN_OPS_MAX: usize = 8;
 /// Most pieces of one gathered write, the kernel's own bound.
-pub const WRITE_PARTS_MAX: usize = 1024;
+const WRITE_PARTS_MAX: usize = 1024;
 
 /// One operation. It owns what the kernel reads from or writes to, and names files by descriptor:
 /// a descriptor that was closed too early makes the operation fail, never touch memory.
@@ -39,8 +37,8 @@ pub enum Op {
     Receive { socket: RawFd, buffer: Vec<u8> },
     /// `send` of `buffer[..len]`.
     Send { socket: RawFd, buffer: Vec<u8>, len: usize },
-    /// The same without a copy where the network can do without (`SEND_ZC`): over when the kernel
-    /// has let go of the buffer.
+    /// A send without a copy where the network allows it (`SEND_ZC`). It finishes when the kernel
+    /// has released the buffer.
     SendZeroCopy { socket: RawFd, buffer: Vec<u8>, len: usize },
     /// `send` of `len` bytes of a mapped file.
     SendMapped { socket: RawFd, file: Arc<Mapping>, at: u64, len: u32 },
@@ -87,19 +85,9 @@ impl Ring {
         Ok(Self { ring, slots: Vec::new(), free: Vec::new(), unsubmitted: 0, enters: 0 })
     }
 
-    /// Lets tokio watch the ring for completions, through a descriptor of its own.
-    pub fn watch(&self) -> io::Result<AsyncFd<OwnedFd>> {
-        // SAFETY: the ring owns the descriptor and is borrowed for as long as it is used here.
-        let descriptor = unsafe { BorrowedFd::borrow_raw(self.ring.as_raw_fd()) };
-        let descriptor = descriptor.try_clone_to_owned()?;
-        // SAFETY: the `AsyncFd` owns the descriptor until it is dropped, and then deregisters it
-        // before it is closed.
-        let watched = unsafe { AsyncFd::register_with_interest(descriptor, Interest::READABLE) };
-        watched.map_err(io::Error::from)
-    }
-
     /// Chains that the kernel may still touch, queued ones included.
-    pub fn in_flight(&self) -> usize {
+    #[cfg(test)]
+    fn in_flight(&self) -> usize {
         self.slots.len() - self.free.len()
     }
 
@@ -298,20 +286,11 @@ struct PerfAttributes {
 }
 
 impl TraceCount {
-    /// Counts `event` (for example `syscalls/sys_enter_io_uring_enter`) of thread `thread` from
-    /// now on. `None` without tracefs or without the right to it.
-    pub fn open(event: &str, thread: i32) -> Option<Self> {
-        Self::open_with(event, thread, 0)
-    }
-
-    /// As [`TraceCount::open`], with those threads that the thread starts from now on.
+    /// Counts `event` (for example `raw_syscalls/sys_enter`) in `thread` and in the threads that it
+    /// starts from now on. Returns `None` without tracefs or without the right to it.
     pub fn open_with_children(event: &str, thread: i32) -> Option<Self> {
         /// The bit `inherit` of `perf_event_attr`.
         const INHERIT: u64 = 1 << 1;
-        Self::open_with(event, thread, INHERIT)
-    }
-
-    fn open_with(event: &str, thread: i32, flags: u64) -> Option<Self> {
         /// `PERF_TYPE_TRACEPOINT` and `PERF_FLAG_FD_CLOEXEC` of the kernel's `perf_event.h`.
         const TRACEPOINT: u32 = 2;
         const CLOSE_ON_EXEC: libc::c_ulong = 8;
@@ -321,7 +300,7 @@ impl TraceCount {
             kind: TRACEPOINT,
             size: u32_of(size_of::<PerfAttributes>()),
             config,
-            flags,
+            flags: INHERIT,
             ..PerfAttributes::default()
         };
         let pointer: *const PerfAttributes = &raw const attributes;

@@ -68,7 +68,7 @@ pub struct Context {
     pub engines: Vec<EngineName>,
     /// 0 and up.
     pub round: u32,
-    /// Of everything random.
+    /// The seed of all random choices.
     pub seed: u64,
     /// Label of the file system under test.
     pub file_system: String,
@@ -96,7 +96,7 @@ impl Context {
         self.tier
     }
 
-    /// The same cell in this tier, for an experiment without cells for tiers.
+    /// Returns a copy of this context with a tier, for an experiment without cells for tiers.
     pub fn in_tier(&self, tier: Tier) -> Context {
         Context { tier: Some(tier), ..self.clone() }
     }

@@ -12,7 +12,7 @@ pub enum EngineName {
     Uring,
     /// uringlog by system calls on the shard's thread.
     PlainFile,
-    /// The same with syncs on a pool of threads; only as a server.
+    /// The plain-file engine with syncs on a pool of threads; only as a server.
     PlainPool,
     /// With the pool, and segments are written with `O_DIRECT` on other threads.
     PlainDirect,

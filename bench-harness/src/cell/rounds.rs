@@ -12,6 +12,11 @@ pub fn order(count: usize, round: u32) -> Vec<usize> {
     order
 }
 
+/// The contender of each turn, when each of `count` contenders gets `each` turns.
+pub fn turns(count: usize, first_round: u32, each: usize) -> impl Iterator<Item = usize> {
+    (first_round..).take(each).flat_map(move |round| order(count, round))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

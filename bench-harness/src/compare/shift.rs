@@ -11,7 +11,8 @@ const ROUNDS_MIN: usize = 3;
 
 /// All in natural logarithms of B over A.
 pub struct Shift {
-    /// Of the pairs; without pairs, of the medians and of the ends of the ranges.
+    /// The change within the pairs. Without pairs, the change of the medians and of the ends of the
+    /// ranges.
     pub moved: Spread,
     /// The p-values of a fall and of a rise; `None` with too few rounds.
     pub chances: Option<[f64; 2]>,

@@ -24,7 +24,7 @@ pub fn uniform(values: &[&[u8]], timestamp: Timestamp) -> RecordBatch {
     batch.build()
 }
 
-/// The same batch once more: appending takes it by value and writes offsets into its bytes.
+/// Copies a batch, because appending takes it by value and writes offsets into its bytes.
 pub fn copy(batch: &RecordBatch) -> RecordBatch {
     let bytes = BytesMut::from(batch.as_bytes());
     RecordBatch::decode(bytes).expect("these are the bytes of a valid batch")
@@ -47,7 +47,8 @@ pub fn length(records: u64, value: u64) -> u64 {
 /// When it would lie before 1970, where times don't reach; `gap` is the parameter to be lowered.
 pub fn first_time(
     last: Timestamp,
-    (count, gap_ms): (u64, u64),
+    count: u64,
+    gap_ms: u64,
     gap: &str,
 ) -> Result<Timestamp, Failure> {
     let span = count.saturating_sub(1).saturating_mul(gap_ms);
@@ -66,7 +67,7 @@ mod tests {
 
     #[test]
     fn times_do_not_reach_before_1970() {
-        let first = |count, gap_ms| first_time(Timestamp(1000), (count, gap_ms), "gap_ms");
+        let first = |count, gap_ms| first_time(Timestamp(1000), count, gap_ms, "gap_ms");
         assert_eq!(first(11, 100).expect("it does"), Timestamp(0));
         assert_eq!(first(0, 100).expect("it does"), Timestamp(1000));
         let text = first(12, 100).expect_err("too far").to_string();

@@ -61,7 +61,8 @@ pub fn with_engine<T>(
 /// When `topic` is no valid name.
 pub fn spec(
     context: &Context,
-    (topic, partition): (&str, u32),
+    topic: &str,
+    partition: u32,
     change: impl FnOnce(&mut LogConfig),
 ) -> PartitionSpec {
     let topic = TopicName::new(topic).expect("topics of experiments have valid names");

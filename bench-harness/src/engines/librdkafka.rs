@@ -1,4 +1,4 @@
-//! librdkafka's performance example, the outside client, run by `scripts/rdkafka-performance`.
+//! librdkafka's performance example, the outside client, run by `scripts/dev/rdkafka-performance`.
 
 use std::fs;
 use std::os::unix::process::CommandExt;
@@ -14,7 +14,7 @@ use crate::cell::Context;
 use crate::failure::{Doing, Failure};
 use crate::parameters::Scale;
 
-const SCRIPT: &str = "scripts/rdkafka-performance";
+const SCRIPT: &str = "scripts/dev/rdkafka-performance";
 const RUN_MAX: Duration = Duration::from_secs(180);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
@@ -35,7 +35,7 @@ pub struct Finished {
     /// By its own clock: a producer's from its start to the last acknowledgement, a consumer's from
     /// the first record to the last.
     pub time: Duration,
-    /// Of all its threads.
+    /// The CPU time of all the client's threads.
     pub cpu: Duration,
 }
 
@@ -63,7 +63,8 @@ impl Librdkafka {
     /// `-s 1000 -X linger.ms=5`.
     pub fn produce(
         &self,
-        (address, topic): (&str, &str),
+        address: &str,
+        topic: &str,
         records: u64,
         options: &str,
     ) -> Result<Running, Failure> {
@@ -73,8 +74,10 @@ impl Librdkafka {
     /// Starts a consumer of partition 0 at an offset.
     pub fn consume(
         &self,
-        (address, topic): (&str, &str),
-        (offset, records): (u64, u64),
+        address: &str,
+        topic: &str,
+        offset: u64,
+        records: u64,
         options: &str,
     ) -> Result<Running, Failure> {
         // By default it rests for a second whenever its queue is full.

@@ -28,15 +28,20 @@ impl Reach<'_> {
     ///
     /// # Panics
     /// For a setting that the table below doesn't have.
-    pub async fn topic(&self, topic: (&str, u32), settings: Settings<'_>) -> Result<Sink, Failure> {
+    pub async fn topic(
+        &self,
+        topic: &str,
+        partitions: u32,
+        settings: Settings<'_>,
+    ) -> Result<Sink, Failure> {
         match self {
             Reach::Library(context, engine) => {
                 let change = |config: &mut LogConfig| {
                     settings.iter().for_each(|setting| configure(config, *setting));
                 };
-                Sink::library(context, engine, topic, change).await
+                Sink::library(context, engine, topic, partitions, change).await
             }
-            Reach::Wire(server) => Sink::wire(server, topic, settings).await,
+            Reach::Wire(server) => Sink::wire(server, topic, partitions, settings).await,
         }
     }
 

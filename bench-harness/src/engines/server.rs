@@ -82,11 +82,11 @@ impl Server {
         name: &str,
         settings: &[(&str, &str)],
     ) -> Result<Server, Failure> {
-        Server::start_on(context, (name, ANY_PORT), settings)
+        Server::start_on(context, name, ANY_PORT, settings)
     }
 
-    /// The same for an experiment that reads the files right after an acknowledgement. Like Kafka
-    /// and the library, uringlog then writes each batch to its segment first.
+    /// Starts a server for an experiment that reads the files right after an acknowledgement. Like
+    /// Kafka and the library, uringlog then writes each batch to its segment first.
     pub fn start_writing_through(
         context: &Context,
         name: &str,
@@ -97,35 +97,43 @@ impl Server {
         Server::start(context, name, &[settings, own.as_slice()].concat())
     }
 
-    /// The same with uringlog on this address; Kafka keeps the port that its folder has.
+    /// Starts the cell's engine. uringlog listens on `address`; Kafka keeps its folder's port.
     pub fn start_on(
         context: &Context,
-        at: (&str, &str),
+        name: &str,
+        address: &str,
         settings: &[(&str, &str)],
     ) -> Result<Server, Failure> {
         let engine = context.engine().expect("an experiment with servers has cells for engines");
-        Server::launch(context, (engine, &Confinement::default()), at, settings)
+        Server::launch(context, engine, &Confinement::default(), name, address, settings)
     }
 
-    /// The same for a cell that has several engines, each in a folder of its name.
-    pub fn start_as(context: &Context, engine: EngineName) -> Result<Server, Failure> {
-        Server::start_confined(context, engine, &[], &Confinement::default())
+    /// Starts one of several servers of a cell, with its data in the folder `name`.
+    pub fn start_as(
+        context: &Context,
+        engine: EngineName,
+        name: &str,
+        settings: &[(&str, &str)],
+    ) -> Result<Server, Failure> {
+        Server::launch(context, engine, &Confinement::default(), name, ANY_PORT, settings)
     }
 
-    /// The same with settings, and confined.
+    /// Starts an engine within `confinement`, with its data in a folder of the engine's name.
     pub fn start_confined(
         context: &Context,
         engine: EngineName,
         settings: &[(&str, &str)],
         confinement: &Confinement,
     ) -> Result<Server, Failure> {
-        Server::launch(context, (engine, confinement), (engine.name(), ANY_PORT), settings)
+        Server::launch(context, engine, confinement, engine.name(), ANY_PORT, settings)
     }
 
     fn launch(
         context: &Context,
-        (engine, confinement): (EngineName, &Confinement),
-        (name, address): (&str, &str),
+        engine: EngineName,
+        confinement: &Confinement,
+        name: &str,
+        address: &str,
         settings: &[(&str, &str)],
     ) -> Result<Server, Failure> {
         let folder = context.folder.join(name);

@@ -35,12 +35,13 @@ impl Sink {
     pub async fn library(
         context: &Context,
         engine: &Engine,
-        (topic, partitions): (&str, u32),
+        topic: &str,
+        partitions: u32,
         change: impl Fn(&mut LogConfig),
     ) -> Result<Sink, Failure> {
         let mut opened = Vec::new();
         for number in 0..partitions {
-            let spec = library::spec(context, (topic, number), &change);
+            let spec = library::spec(context, topic, number, &change);
             opened.push(engine.open_or_create(spec).await?);
         }
         Ok(Sink::Library(opened))
@@ -49,7 +50,8 @@ impl Sink {
     /// A new topic of the server, with these settings by Kafka's names.
     pub async fn wire(
         server: &Server,
-        (topic, partitions): (&str, u32),
+        topic: &str,
+        partitions: u32,
         settings: &[(&str, u64)],
     ) -> Result<Sink, Failure> {
         let client = server.client().await?;
@@ -65,14 +67,11 @@ impl Sink {
             // Asked until it is answered: a new partition has no leader for a moment.
             client.list_offsets(topic, partition, timestamp::LATEST).await?;
         }
-        Sink::attach(server, (topic, partitions)).await
+        Sink::attach(server, topic, partitions).await
     }
 
     /// A topic that the server has already.
-    pub async fn attach(
-        server: &Server,
-        (topic, partitions): (&str, u32),
-    ) -> Result<Sink, Failure> {
+    pub async fn attach(server: &Server, topic: &str, partitions: u32) -> Result<Sink, Failure> {
         let client = server.client().await?;
         let (topic, data) = (topic.to_owned(), server.data.clone());
         Ok(Sink::Wire(Remote { client, topic, partitions, data }))
@@ -95,7 +94,7 @@ impl Sink {
     }
 
     /// Changes a setting of the topic, given by Kafka's name.
-    pub async fn set(&self, (name, value): (&str, u64)) -> Result<(), Failure> {
+    pub async fn set(&self, name: &str, value: u64) -> Result<(), Failure> {
         if let Sink::Wire(Remote { client, topic, .. }) = self {
             let set = Alteration::Set(name.to_owned(), value.to_string());
             client.alter_settings(&Resource::Topic(topic.clone()), &[set], false).await?;

@@ -27,7 +27,7 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// Of a process that runs; `None` when it has ended, waited for or not.
+    /// Reads a process's usage. Returns `None` if the process has ended, reaped or not.
     pub fn of(pid: Pid) -> Option<Usage> {
         let folder = format!("/proc/{}", pid.as_raw_nonzero());
         let status = fs::read_to_string(format!("{folder}/status")).ok()?;

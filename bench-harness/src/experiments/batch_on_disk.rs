@@ -54,7 +54,7 @@ pub const EXPERIMENT: Experiment = Experiment {
     run,
 };
 
-/// Of every topic: old times don't make records go, and the sweeps' batches are let in.
+/// The settings of every topic: retention ignores old timestamps, and the sweeps' batches fit.
 const SETTINGS: Settings<'_> =
     &[("retention.ms", NO_LIMIT), ("max.message.bytes", 2 * VALUES_BYTES_MAX)];
 /// Values of a batch together.
@@ -64,13 +64,13 @@ const PARAMETERS: &[Parameter] = &[
     numbers(
         "value_sizes",
         Scaled::same(&[6, 6, 1, 1]),
-        (0, 1 << 20),
+        0..=1 << 20,
         "bytes",
         "values of the records that stand alone in their batches",
     ),
-    number("key_size", same(0), (0, 1 << 16), "bytes", "their keys; 0: none"),
-    number("headers", same(0), (0, 1000), "", "their headers, each with the key `h`"),
-    number("header_size", same(8), (0, 1 << 16), "bytes", "value of a header"),
+    number("key_size", same(0), 0..=1 << 16, "bytes", "their keys; 0: none"),
+    number("headers", same(0), 0..=1000, "", "their headers, each with the key `h`"),
+    number("header_size", same(8), 0..=1 << 16, "bytes", "value of a header"),
     THROUGH,
     numbers(
         "batch_records",
@@ -79,27 +79,27 @@ const PARAMETERS: &[Parameter] = &[
             normal: &[1, 2, 5, 10, 20, 50, 100, 200, 500, 1000],
             full: &[1, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 2000, 5000, 10_000],
         },
-        (1, 1_000_000),
+        1..=1_000_000,
         "",
         "records in a batch",
     ),
-    numbers("record_sizes", Scaled::same(&[10, 100, 1000]), (0, 1 << 20), "bytes", "their values"),
-    number("record_gap_ms", same(0), (0, 86_400_000), "ms", "between them in a batch"),
-    number("cost_record_size", same(100), (0, 1 << 20), "bytes", "values where timed"),
+    numbers("record_sizes", Scaled::same(&[10, 100, 1000]), 0..=1 << 20, "bytes", "their values"),
+    number("record_gap_ms", same(0), 0..=86_400_000, "ms", "between them in a batch"),
+    number("cost_record_size", same(100), 0..=1 << 20, "bytes", "values where timed"),
     number(
         "cost_batches",
         scaled(30, 500, 5000),
-        (1, 1_000_000),
+        1..=1_000_000,
         "",
         "batches that are timed at each number of records",
     ),
-    number("codec_records", same(100), (1, 100_000), "", "records in a packed batch"),
-    number("codec_record_size", same(1000), (0, 1 << 20), "bytes", "their values"),
+    number("codec_records", same(100), 1..=100_000, "", "records in a packed batch"),
+    number("codec_record_size", same(1000), 0..=1 << 20, "bytes", "their values"),
     choice("codec_values", &["json", "random", "zeros"], "what they hold"),
     number(
         "codec_rounds",
         scaled(10, 200, 1000),
-        (1, 1_000_000),
+        1..=1_000_000,
         "",
         "how often each is packed, unpacked and appended",
     ),

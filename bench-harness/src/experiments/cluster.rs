@@ -49,19 +49,19 @@ pub const EXPERIMENT: Experiment = Experiment {
 
 const MB: u64 = 1_000_000;
 const PARAMETERS: &[Parameter] = &[
-    number("partitions", scaled(3, 12, 12), (1, 1000), "", "each with three replicas"),
-    number("producers", scaled(3, 24, 24), (1, 1000), "", "each of which writes to one partition"),
-    number("turns", scaled(1, 5, 11), (1, 1000), "", "of each contender"),
-    number("turn_ms", scaled(300, 3000, 6000), (10, 60_000), "ms", "at full speed, and at `rate`"),
+    number("partitions", scaled(3, 12, 12), 1..=1000, "", "each with three replicas"),
+    number("producers", scaled(3, 24, 24), 1..=1000, "", "each of which writes to one partition"),
+    number("turns", scaled(1, 5, 11), 1..=1000, "", "of each contender"),
+    number("turn_ms", scaled(300, 3000, 6000), 10..=60_000, "ms", "at full speed, and at `rate`"),
     number(
         "turn_bytes",
         scaled(8 * MB, 300 * MB, 1000 * MB),
-        (MB, 100_000 * MB),
+        MB..=100_000 * MB,
         "bytes",
         "at which the time at full speed ends early",
     ),
-    number("rate", scaled(MB, 6 * MB, 6 * MB), (100_000, 1000 * MB), "bytes/s", "for latencies"),
-    number("kafka_warm_up_ms", scaled(0, 150_000, 400_000), (0, 3_600_000), "ms", "of load"),
+    number("rate", scaled(MB, 6 * MB, 6 * MB), 100_000..=1000 * MB, "bytes/s", "for latencies"),
+    number("kafka_warm_up_ms", scaled(0, 150_000, 400_000), 0..=3_600_000, "ms", "of load"),
     warm::REST,
 ];
 
@@ -133,7 +133,8 @@ impl Contender<'_> {
         name: &str,
         work: impl FnOnce(&str) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let (name, partitions) = (format!("{}-{name}", self.name), self.small("partitions"));
+        let (name, partitions) =
+            (format!("{}-{name}", self.name), self.context.parameters.small("partitions"));
         // An acknowledgement then needs all three, whatever becomes of the ISR.
         let configs = [("min.insync.replicas", "3"), ("file.delete.delay.ms", "0")];
         let configs = configs.into_iter().chain(self.setting);
@@ -176,7 +177,7 @@ impl Contender<'_> {
         let stored = brokers.iter().map(|broker| self.stored(broker, topic, bytes));
         let stored = stored.collect::<Result<Vec<u64>, Failure>>()?;
         let source = "each broker's files have all that was acknowledged, with valid CRCs";
-        recorder.expect("stored_bytes", (stored, vec![bytes; brokers.len()]), source);
+        recorder.expect("stored_bytes", stored, vec![bytes; brokers.len()], source);
         Ok(())
     }
 
@@ -188,9 +189,9 @@ impl Contender<'_> {
 
     fn load(&self, topic: &str, pace: Pace, counted: Duration) -> Result<Measured, Failure> {
         let plan = Plan {
-            partitions: self.small("partitions"),
+            partitions: self.context.parameters.small("partitions"),
             pace,
-            connections: self.small("producers"),
+            connections: self.context.parameters.small("producers"),
             reach: Reach::OnePartition,
             in_flight: IN_FLIGHT,
             batch_records: BATCH_RECORDS,
@@ -209,7 +210,8 @@ impl Contender<'_> {
             Ok(batches.iter().map(StoredBatch::bytes).sum())
         };
         loop {
-            let found: Result<u64, Failure> = (0..self.small("partitions")).map(of_partition).sum();
+            let found: Result<u64, Failure> =
+                (0..self.context.parameters.small("partitions")).map(of_partition).sum();
             if found.as_ref().is_ok_and(|it| *it == expected) || until < Instant::now() {
                 return found;
             }
@@ -223,10 +225,6 @@ impl Contender<'_> {
 
     fn number(&self, name: &str) -> u64 {
         self.context.parameters.number(name)
-    }
-
-    fn small(&self, name: &str) -> i32 {
-        i32::try_from(self.number(name)).expect("bounded by the table")
     }
 }
 

@@ -53,11 +53,11 @@ const PARAMETERS: &[Parameter] = &[
         ],
         "what is measured",
     ),
-    number("round_trips", scaled(100, 4000, 20_000), (100, 1 << 30), "", "of one small record"),
-    number("case_mb", scaled(5, 200, 1000), (5, 100_000), "MB", "written in a case at full speed"),
-    number("backup_mb", scaled(5, 1000, 5000), (1, 1_000_000), "MB", "of the large backup"),
-    number("many_partitions", scaled(20, 2000, 9000), (1, 9000), "", "created, and backed up"),
-    number("beside_ms", scaled(100, 3000, 20_000), (10, 600_000), "ms", "of work without an end"),
+    number("round_trips", scaled(100, 4000, 20_000), 100..=1 << 30, "", "of one small record"),
+    number("case_mb", scaled(5, 200, 1000), 5..=100_000, "MB", "written in a case at full speed"),
+    number("backup_mb", scaled(5, 1000, 5000), 1..=1_000_000, "MB", "of the large backup"),
+    number("many_partitions", scaled(20, 2000, 9000), 1..=9000, "", "created, and backed up"),
+    number("beside_ms", scaled(100, 3000, 20_000), 10..=600_000, "ms", "of work without an end"),
     warm::REST,
 ];
 
@@ -107,9 +107,9 @@ impl Rows<'_> {
         self.table.row(cells);
     }
 
-    /// Of the row that was added last.
+    /// Checks a value of the row that was added last.
     fn expect<T: Into<Value>>(&mut self, name: &str, measured: T, expected: T) {
-        self.recorder.expect(name, (measured, expected), "the work was done");
+        self.recorder.expect(name, measured, expected, "the work was done");
     }
 }
 

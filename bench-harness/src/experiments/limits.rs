@@ -8,6 +8,8 @@ mod flush;
 mod refusal;
 mod settings;
 
+use std::ops::RangeInclusive;
+
 use serde_json::Value;
 
 use crate::cell::{Context, EngineName, Experiment};
@@ -38,37 +40,37 @@ const PARAMETERS: &[Parameter] = &[
     number(
         "refused_segment_bytes",
         same(300),
-        (1, (1 << 20) - 1),
+        1..=(1 << 20) - 1,
         "bytes",
         "a segment.bytes that servers are to refuse",
     ),
-    sweep("segment_bytes", &[1 << 20, 2 << 20, 4 << 20, 16 << 20], (1 << 20, INT_MAX), "bytes"),
-    sweep("segment_hours", &[6, 24, 168], (1, HOURS_MAX), "hours"),
-    sweep("retention_hours", &[168, 72, 24], (1, HOURS_MAX), "hours"),
-    sweep("index_interval_bytes", &[0, 4096, 65_536, 1 << 20], (0, INT_MAX), "bytes"),
-    sweep("index_bytes", &[120, 1200, 10 << 20], (48, INT_MAX), "bytes"),
-    sweep("flush_messages", &[1, 10, 100, 1000, NO_LIMIT], (1, NO_LIMIT), "records"),
+    sweep("segment_bytes", &[1 << 20, 2 << 20, 4 << 20, 16 << 20], 1 << 20..=INT_MAX, "bytes"),
+    sweep("segment_hours", &[6, 24, 168], 1..=HOURS_MAX, "hours"),
+    sweep("retention_hours", &[168, 72, 24], 1..=HOURS_MAX, "hours"),
+    sweep("index_interval_bytes", &[0, 4096, 65_536, 1 << 20], 0..=INT_MAX, "bytes"),
+    sweep("index_bytes", &[120, 1200, 10 << 20], 48..=INT_MAX, "bytes"),
+    sweep("flush_messages", &[1, 10, 100, 1000, NO_LIMIT], 1..=NO_LIMIT, "records"),
     number(
         "flush_appends",
         scaled(300, 5000, 50_000),
-        (10, 100_000_000),
+        10..=100_000_000,
         "",
         "records to be timed for each flush.messages, one in a batch",
     ),
     number(
         "flush_warm_up",
         scaled(300, 5000, 20_000),
-        (0, 100_000_000),
+        0..=100_000_000,
         "",
         "records before that through the wire, not timed: a Java server runs slowly at first",
     ),
-    number("flush_record_size", same(1000), (1, 1 << 20), "bytes", "their values"),
+    number("flush_record_size", same(1000), 1..=1 << 20, "bytes", "their values"),
 ];
 
 const fn sweep(
     name: &'static str,
     points: &'static [u64],
-    bounds: (u64, u64),
+    bounds: RangeInclusive<u64>,
     unit: &'static str,
 ) -> Parameter {
     numbers(name, Scaled::same(points), bounds, unit, "points of the sweep")

@@ -4,7 +4,8 @@
 //! the schedule names, not from when the request could be sent: a broker that stalls pays for every
 //! request of the stall (no coordinated omission). The harness says when it was late itself.
 //!
-//! [`drive`] carries a load out; the experiments end-to-end and soak use it, too.
+//! [`drive`] is the one load generator: `loads` and its presets, `cluster`, `costs` and `soak` use
+//! it. The command `load` gives its [`Plan`] a command line.
 
 mod alarm;
 mod consume;

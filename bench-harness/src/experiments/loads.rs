@@ -4,6 +4,9 @@
 //! their servers run at once and take turns of about a second, in changing order. The
 //! [notes](findings::notes) that it records tell the method.
 //!
+//! The presets [`end_to_end`], [`scale`] and [`grid`] ask other questions with the same load
+//! generator. Each chooses loads and servers, and has [`point`] or [`turns`] measure.
+//!
 //! # Figures
 //!
 //! For each engine and `load`, of all its turns in the round together:
@@ -22,7 +25,12 @@
 //! | `achieved`, `p50`, `p99` | of `keyed` at each offered `rate` in bytes/s; `backlog` has a p99 |
 
 pub(super) mod contender;
+pub mod end_to_end;
 mod findings;
+pub mod grid;
+mod point;
+pub mod scale;
+pub(super) mod turns;
 mod work;
 
 use std::time::{Duration, Instant};
@@ -30,7 +38,7 @@ use std::time::{Duration, Instant};
 use uringlog::ring::affinity::allowed_cores;
 
 use super::warm;
-use crate::cell::rounds::order;
+use crate::cell::rounds::{self, order};
 use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::cgroup::{Cgroup, Parent};
 use crate::engines::librdkafka::Librdkafka;
@@ -54,18 +62,25 @@ pub const EXPERIMENT: Experiment = Experiment {
     run,
 };
 
-const NAMES: &[&str] =
-    &["all", "keyed", "large", "tail-1", "tail-3", "retention", "backlog", "keyed-all-shards"];
-/// In the order of [`NAMES`], which is that of a round.
-const LOADS: [Load; 7] = [
-    Load::Keyed,
-    Load::Tail(0),
-    Load::Tail(1),
-    Load::Tail(3),
-    Load::Retention,
-    Load::Backlog,
-    Load::KeyedOnAllShards,
+/// Every load with its name, in the order of a round.
+const LOADS: &[(&str, Load)] = &[
+    ("keyed", Load::Keyed),
+    ("large", Load::Tail(0)),
+    ("tail-1", Load::Tail(1)),
+    ("tail-3", Load::Tail(3)),
+    ("retention", Load::Retention),
+    ("backlog", Load::Backlog),
+    ("keyed-all-shards", Load::KeyedOnAllShards),
 ];
+/// The values of the parameter `load`.
+const NAMES: &[&str] = &{
+    let (mut names, mut at) = (["all"; LOADS.len() + 1], 0);
+    while at < LOADS.len() {
+        names[at + 1] = LOADS[at].0;
+        at += 1;
+    }
+    names
+};
 const RATES: &[u64] = &[2_000_000, 5_000_000, 10_000_000, 20_000_000, 40_000_000, 80_000_000];
 const MB: u64 = 1_000_000;
 
@@ -74,36 +89,36 @@ const PARAMETERS: &[Parameter] = &[
     number(
         "memory_cap",
         scaled(1 << 30, 1 << 30, 2 << 30),
-        (128 << 20, 1 << 40),
+        128 << 20..=1 << 40,
         "bytes",
         "of each server's cgroup; half of it is Kafka's heap",
     ),
-    number("producers", scaled(4, 32, 32), (1, 1000), "", "of keyed batches"),
-    number("keyed_partitions", scaled(8, 128, 128), (1, 10_000), "", "that each of them writes to"),
+    number("producers", scaled(4, 32, 32), 1..=1000, "", "of keyed batches"),
+    number("keyed_partitions", scaled(8, 128, 128), 1..=10_000, "", "that each of them writes to"),
     numbers(
         "keyed_rates",
         Scaled { quick: &[MB, 2 * MB], normal: RATES, full: RATES },
-        (100_000, 10_000 * MB),
+        100_000..=10_000 * MB,
         "bytes/s",
         "that they offer",
     ),
     number(
         "backlog_rate",
         scaled(50_000, 2 * MB, 2 * MB),
-        (10_000, 1000 * MB),
+        10_000..=1000 * MB,
         "bytes/s",
         "that they offer while the backlog is drained",
     ),
-    number("turns", scaled(1, 2, 6), (1, 1000), "", "of each engine at each point"),
-    number("turn_ms", scaled(100, 1200, 1200), (10, 60_000), "ms", "of keyed batches in a turn"),
+    number("turns", scaled(1, 2, 6), 1..=1000, "", "of each engine at each point"),
+    number("turn_ms", scaled(100, 1200, 1200), 10..=60_000, "ms", "of keyed batches in a turn"),
     number(
         "turn_bytes",
         scaled(8 * MB, 448 * MB, 448 * MB),
-        (8 * MB, 100_000 * MB),
+        8 * MB..=100_000 * MB,
         "bytes",
         "of 1 MB batches in a turn; each engine needs 1.75 times that of disk for each turn",
     ),
-    number("kafka_warm_up_ms", scaled(0, 100_000, 300_000), (0, 600_000), "ms", "at most"),
+    number("kafka_warm_up_ms", scaled(0, 100_000, 300_000), 0..=600_000, "ms", "at most"),
     warm::REST,
 ];
 
@@ -116,7 +131,7 @@ const OVERLOAD_MAX: f64 = 2.0;
 
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let chosen = context.parameters.choice("load");
-    let loads = NAMES[1..].iter().copied().zip(LOADS).filter(|it| ["all", it.0].contains(&chosen));
+    let loads = LOADS.iter().copied().filter(|it| ["all", it.0].contains(&chosen));
     let mut loads = Vec::from_iter(loads);
     let needs_client = loads.iter().any(|it| !it.1.is_keyed());
     let client = needs_client.then(|| Librdkafka::find(context)).transpose();
@@ -128,12 +143,12 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let parent = Parent::find();
     let cgroups = cgroups(context, recorder, parent.as_ref());
     findings::notes(context, recorder, &cores);
-    let measured = measure(&work, recorder, (&cores, &cgroups), &loads);
+    let measured = measure(&work, recorder, &cores, &cgroups, &loads);
     recorder.vary("load", chosen);
     recorder.forget("rate");
     for (engine, cgroup) in context.engines.iter().zip(&cgroups) {
         recorder.as_engine(engine.name());
-        recorder.expect("oom_kills", (cgroup.oom_kills(), 0), "the server fits its cgroup");
+        recorder.expect("oom_kills", cgroup.oom_kills(), 0, "the server fits its cgroup");
     }
     measured.and(client.map(drop))
 }
@@ -171,7 +186,8 @@ fn cgroups(
 fn measure(
     work: &Work<'_>,
     recorder: &mut Recorder,
-    (cores, cgroups): (&Cores, &[Cgroup]),
+    cores: &Cores,
+    cgroups: &[Cgroup],
     loads: &[(&str, Load)],
 ) -> Result<(), Failure> {
     let context = work.context;
@@ -182,23 +198,24 @@ fn measure(
         let mut contenders = Vec::new();
         // Who starts first gets the first blocks of the device for its journal.
         for at in order(context.engines.len(), context.round) {
-            let of = (context.engines[at], cgroups.get(at));
-            let running = kafka.take_if(|_| of.0 == EngineName::Kafka);
-            contenders.push(ready(work, of, running, (cores, load))?);
+            let (engine, cgroup) = (context.engines[at], cgroups.get(at));
+            let running = kafka.take_if(|_| engine == EngineName::Kafka);
+            contenders.push(ready(work, engine, cgroup, running, cores, load)?);
         }
         contenders.sort_by_key(|it| it.engine);
         warm::rest(context);
         let all = Vec::from_iter(&contenders);
-        let maxima = turns(work, &all, load)?;
+        let maxima = take_turns(work, &all, load)?;
         for (contender, spent) in all.iter().zip(&maxima) {
-            findings.at_full_speed((name, load), contender, spent)?;
+            findings.at_full_speed(name, load, contender, spent)?;
         }
         let rates = context.parameters.numbers("keyed_rates");
         for rate in rates.into_iter().filter(|_| load == Load::Keyed) {
             let copes = |spent: &Spent| f64_of(rate) <= OVERLOAD_MAX * spent.moved.per_second();
             let able = Vec::from_iter(all.iter().zip(&maxima).filter(|it| copes(it.1)));
             let able = Vec::from_iter(able.into_iter().map(|it| *it.0));
-            for (contender, spent) in able.iter().zip(turns(work, &able, Load::KeyedAt(rate))?) {
+            for (contender, spent) in able.iter().zip(take_turns(work, &able, Load::KeyedAt(rate))?)
+            {
                 findings.at_rate(rate, contender.engine, &spent);
             }
         }
@@ -218,12 +235,14 @@ fn measure(
 /// A server with the load's topics. Only Kafka is used again, for its start and warm-up are long.
 fn ready<'a>(
     work: &Work<'_>,
-    of: (EngineName, Option<&'a Cgroup>),
+    engine: EngineName,
+    cgroup: Option<&'a Cgroup>,
     running: Option<Contender<'a>>,
-    (cores, load): (&Cores, Load),
+    cores: &Cores,
+    load: Load,
 ) -> Result<Contender<'a>, Failure> {
     let (is_new, has_all) = (running.is_none(), load == Load::KeyedOnAllShards);
-    let start = || Contender::start(work.context, of, (cores, has_all));
+    let start = || Contender::start(work.context, engine, cgroup, cores, has_all);
     let contender = running.map_or_else(start, Ok)?;
     let is_kafka = contender.engine == EngineName::Kafka;
     if is_kafka {
@@ -243,7 +262,7 @@ fn ready<'a>(
 }
 
 /// What each one's turns add up to.
-fn turns(
+fn take_turns(
     work: &Work<'_>,
     contenders: &[&Contender<'_>],
     load: Load,
@@ -255,10 +274,8 @@ fn turns(
         Load::KeyedAt(_) => turns.div_ceil(2),
         Load::Tail(_) | Load::Retention | Load::Backlog => turns,
     };
-    for number in (work.context.round..).take(count) {
-        for at in order(contenders.len(), number) {
-            work.turn(contenders[at], load, &mut all[at])?;
-        }
+    for at in rounds::turns(contenders.len(), work.context.round, count) {
+        work.turn(contenders[at], load, &mut all[at])?;
     }
     Ok(all)
 }

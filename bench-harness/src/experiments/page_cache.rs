@@ -41,7 +41,7 @@ pub fn device_bytes() -> u64 {
     device_bytes_of(rustix::process::getpid())
 }
 
-/// The same of another process.
+/// The bytes that a process has read from devices so far, its kernel workers included.
 pub fn device_bytes_of(pid: Pid) -> u64 {
     let text = fs::read_to_string(format!("/proc/{}/io", pid.as_raw_nonzero())).unwrap_or_default();
     proc_field(&text, "read_bytes").and_then(|it| it.parse().ok()).unwrap_or_default()
@@ -52,12 +52,12 @@ pub fn device_bytes_of(pid: Pid) -> u64 {
 pub struct Resident {
     /// Its own: heap and stacks, in bytes.
     pub anonymous: u64,
-    /// Of mapped files, in bytes.
+    /// The resident bytes of mapped files.
     pub files: u64,
 }
 
 impl Resident {
-    /// Of this process, counted page by page.
+    /// Reads the resident memory of this process, counted page by page.
     pub fn now() -> Resident {
         parse(&fs::read_to_string("/proc/self/smaps_rollup").unwrap_or_default())
     }

@@ -57,13 +57,13 @@ pub const EXPERIMENT: Experiment = Experiment {
 };
 
 const PARAMETERS: &[Parameter] = &[
-    number("keys", same(1000), (1, 1_000_000), "", "keys, `user-0` and up"),
-    number("example_key", same(7), (0, 1_000_000), "", "number of the key that is followed"),
-    number("partitions", same(4), (1, 1000), "", "partitions at first"),
+    number("keys", same(1000), 1..=1_000_000, "", "keys, `user-0` and up"),
+    number("example_key", same(7), 0..=1_000_000, "", "number of the key that is followed"),
+    number("partitions", same(4), 1..=1000, "", "partitions at first"),
     numbers(
         "grown_partitions",
         Scaled::same(&[5, 6, 8]),
-        (1, 1000),
+        1..=1000,
         "",
         "partitions afterwards, no fewer than before; a topic for each",
     ),
@@ -71,29 +71,29 @@ const PARAMETERS: &[Parameter] = &[
     numbers(
         "sticky_partitions",
         Scaled { quick: &[1, 8], normal: &[1, 4, 16, 64], full: &[1, 4, 16, 64, 256] },
-        (1, 1000),
+        1..=1000,
         "",
         "partitions over which records without keys are spread",
     ),
     number(
         "sticky_records",
         scaled(1000, 20_000, 200_000),
-        (1, 100_000_000),
+        1..=100_000_000,
         "",
         "records without keys",
     ),
-    number("record_size", same(100), (0, 1 << 20), "bytes", "their values"),
-    number("batch_bytes", same(16_384), (100, 16 << 20), "bytes", "batch.size"),
+    number("record_size", same(100), 0..=1 << 20, "bytes", "their values"),
+    number("batch_bytes", same(16_384), 100..=16 << 20, "bytes", "batch.size"),
     number(
         "linger_records",
         same(100),
-        (1, 100_000_000),
+        1..=100_000_000,
         "",
         "records that come within linger.ms: then open batches are sent, full or not",
     ),
-    number("gap_records", same(1000), (1, 1_000_000), "", "records of the log with gaps"),
-    number("gap_keys", same(100), (1, 1_000_000), "", "keys that they have by turns"),
-    number("transaction_records", same(10), (1, 10_000), "", "records in a transaction"),
+    number("gap_records", same(1000), 1..=1_000_000, "", "records of the log with gaps"),
+    number("gap_keys", same(100), 1..=1_000_000, "", "keys that they have by turns"),
+    number("transaction_records", same(10), 1..=10_000, "", "records in a transaction"),
     flag("compacted", true, "take away all but the newest record of each key"),
 ];
 

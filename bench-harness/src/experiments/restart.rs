@@ -8,8 +8,9 @@
 //!
 //! # Figures
 //!
-//! Of the log before (`record_size`, `records`, `batch_records`, `segment_bytes`,
-//! `index_interval_bytes`, `partitions`): `records_acknowledged`, `base_offsets` (partition 0).
+//! Figures of the log before the restart (`record_size`, `records`, `batch_records`,
+//! `segment_bytes`, `index_interval_bytes`, `partitions`): `records_acknowledged`, `base_offsets`
+//! (partition 0).
 //!
 //! For each `case` (clean, killed, killed-before-checkpoint, killed-two-days-ago, index-removed,
 //! torn-tail), sums over the partitions unless they are lists:
@@ -74,29 +75,29 @@ pub const EXPERIMENT: Experiment = Experiment {
 const INT_MAX: u64 = (1 << 31) - 1;
 
 const PARAMETERS: &[Parameter] = &[
-    number("record_size", same(1024), (0, 1 << 20), "bytes", "value of a record"),
-    number("records", same(4000), (1, 10_000_000), "", "records over all partitions"),
-    number("batch_records", same(15), (1, 1_000_000), "", "records in a batch"),
-    number("segment_bytes", same(1 << 20), (1 << 20, INT_MAX), "bytes", "segment.bytes"),
-    number("index_interval_bytes", same(4096), (0, INT_MAX), "bytes", "index.interval.bytes"),
-    number("partitions", same(1), (1, 1000), "", "partitions that take the batches by turns"),
-    number("torn_bytes", same(100), (1, INT_MAX), "bytes", "cut off the newest segment's end"),
+    number("record_size", same(1024), 0..=1 << 20, "bytes", "value of a record"),
+    number("records", same(4000), 1..=10_000_000, "", "records over all partitions"),
+    number("batch_records", same(15), 1..=1_000_000, "", "records in a batch"),
+    number("segment_bytes", same(1 << 20), 1 << 20..=INT_MAX, "bytes", "segment.bytes"),
+    number("index_interval_bytes", same(4096), 0..=INT_MAX, "bytes", "index.interval.bytes"),
+    number("partitions", same(1), 1..=1000, "", "partitions that take the batches by turns"),
+    number("torn_bytes", same(100), 1..=INT_MAX, "bytes", "cut off the newest segment's end"),
     choice(
         "journal",
         &["always", "auto", "never"],
         "the commit journal (journal.enable); auto asks a probe of the device",
     ),
-    number("repeats", scaled(1, 3, 11), (1, 1000), "", "starts of each case"),
-    number("outage_appends", scaled(100, 2000, 10_000), (1, 10_000_000), "", "before and after"),
+    number("repeats", scaled(1, 3, 11), 1..=1000, "", "starts of each case"),
+    number("outage_appends", scaled(100, 2000, 10_000), 1..=10_000_000, "", "before and after"),
     flag("cost", true, "vary partitions and data, too"),
     numbers(
         "cost_partitions",
         Scaled { quick: &[1, 8], normal: &[1, 10, 100], full: &[1, 10, 100, 1000] },
-        (1, 10_000),
+        1..=10_000,
         "",
         "partitions of a restart",
     ),
-    number("cost_partition_bytes", same(256 << 10), (1, INT_MAX), "bytes", "in each of these"),
+    number("cost_partition_bytes", same(256 << 10), 1..=INT_MAX, "bytes", "in each of these"),
     numbers(
         "cost_data_bytes",
         Scaled {
@@ -104,18 +105,18 @@ const PARAMETERS: &[Parameter] = &[
             normal: &[4 << 20, 32 << 20, 256 << 20],
             full: &[16 << 20, 128 << 20, 1 << 30, 4 << 30],
         },
-        (1, 1 << 40),
+        1..=1 << 40,
         "bytes",
         "data in one partition",
     ),
     number(
         "cost_segment_bytes",
         scaled(2 << 20, 16 << 20, 256 << 20),
-        (1 << 20, INT_MAX),
+        1 << 20..=INT_MAX,
         "bytes",
         "segment.bytes of both",
     ),
-    number("cost_batch_bytes", same(65_536), (100, 1 << 20), "bytes", "batches of both"),
+    number("cost_batch_bytes", same(65_536), 100..=1 << 20, "bytes", "batches of both"),
     choice(
         "part",
         &["all", "startup", "syncs", "segments"],
@@ -124,7 +125,7 @@ const PARAMETERS: &[Parameter] = &[
     numbers(
         "startup_partitions",
         Scaled { quick: &[8], normal: &[1, 1000], full: &[1, 100, 1000, 10_000] },
-        (1, 10_000),
+        1..=10_000,
         "",
         "partitions of a timed start",
     ),
@@ -135,18 +136,18 @@ const PARAMETERS: &[Parameter] = &[
             normal: &[1_000_000_000],
             full: &[1_000_000_000, 20_000_000_000],
         },
-        (1, 1 << 40),
+        1..=1 << 40,
         "bytes",
         "data in all of them together",
     ),
-    number("startup_segments", scaled(500, 100_000, 100_000), (1, 1_000_000), "", "sealed ones"),
-    number("startup_repeats", same(1), (1, 100), "", "of each start, on one filling; of each load"),
+    number("startup_segments", scaled(500, 100_000, 100_000), 1..=1_000_000, "", "sealed ones"),
+    number("startup_repeats", same(1), 1..=100, "", "of each start, on one filling; of each load"),
     super::warm::REST,
-    number("syncs_rate", same(0), (0, 1 << 40), "bytes/s", "of the load that counts; 0: flat out"),
+    number("syncs_rate", same(0), 0..=1 << 40, "bytes/s", "of the load that counts; 0: flat out"),
     number(
         "syncs_warm_up_bytes",
         same(0),
-        (0, 1 << 40),
+        0..=1 << 40,
         "bytes",
         "produced before the load that counts; a quarter of the memory makes the kernel write back",
     ),

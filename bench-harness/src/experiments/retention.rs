@@ -7,8 +7,8 @@
 //!
 //! # Figures
 //!
-//! Of the two stages, with the parameters `through` (`library`, `wire`), `rule` (`time`, `size`)
-//! and those of the workload; all read back from names and sizes of files and from the log:
+//! Figures of the two stages, with the parameters `through` (`library`, `wire`), `rule` (`time`,
+//! `size`) and those of the workload; all read back from names and sizes of files and from the log:
 //!
 //! - `base_offsets`, `log_bytes`: of all segments before any went (lists).
 //! - `deleted_base_offsets`, `deleted_log_bytes`: of those renamed to `.deleted` (lists).
@@ -21,18 +21,17 @@
 //! - `renamed_after`, `gone_after` (s): from the newest record's time to the first `.deleted`
 //!   name, and from there to the last one's end.
 //!
-//! Of lifetimes, with the parameter `span_ms`: `oldest_record_lifetime`, `newest_record_lifetime`
-//! and `segment_span` (ms; the greatest, the least, and the greatest over the segments that went),
-//! `segments_that_went`. Series `age of the
-//! oldest record`.
+//! Figures of lifetimes, with the parameter `span_ms`: `oldest_record_lifetime`,
+//! `newest_record_lifetime` and `segment_span` (ms; the greatest, the least, and the greatest over
+//! the segments that went), `segments_that_went`. Series `age of the oldest record`.
 //!
-//! Of the record from the future: `held_from_offset`, `held_records`, `earliest_after_release`;
-//! `released_after` (ms) counts from the time that the record bears.
+//! Figures of the record from the future: `held_from_offset`, `held_records`,
+//! `earliest_after_release`; `released_after` (ms) counts from the time that the record bears.
 //!
-//! Of the cost, with the parameter `cost_segments`: latencies `append_before_pass`,
+//! Figures of the cost, with the parameter `cost_segments`: latencies `append_before_pass`,
 //! `append_during_pass`, `fetch_before_pass`, `fetch_during_pass` with their quantiles;
-//! `segments_deleted`, `files_removed`; `pass_time` (s) from the first segment's renaming
-//! until no file of a deleted segment is left.
+//! `segments_deleted`, `files_removed`; `pass_time` (s) from the first segment's renaming until no
+//! file of a deleted segment is left.
 
 mod cost;
 mod held;
@@ -76,24 +75,24 @@ const MS: Unit = Unit { name: "ms", better: Better::None };
 const CHECK_MS: u64 = 100;
 
 const PARAMETERS: &[Parameter] = &[
-    number("record_size", same(1024), (0, 1 << 20), "bytes", "value of a record"),
-    number("records", same(4000), (1, 1_000_000), "", "records of the log"),
-    number("batch_records", same(15), (1, 1_000_000), "", "records in a batch"),
+    number("record_size", same(1024), 0..=1 << 20, "bytes", "value of a record"),
+    number("records", same(4000), 1..=1_000_000, "", "records of the log"),
+    number("batch_records", same(15), 1..=1_000_000, "", "records in a batch"),
     flag("numbered", false, "a value ends with a hyphen and the record's number"),
-    number("segment_bytes", same(1 << 20), (1 << 20, INT_MAX), "bytes", "segment.bytes"),
+    number("segment_bytes", same(1 << 20), 1 << 20..=INT_MAX, "bytes", "segment.bytes"),
     number(
         "retention_ms",
         scaled(600, 10_000, 10_000),
-        (1, HOUR_MS),
+        1..=HOUR_MS,
         "ms",
         "retention.ms, set when all records are there",
     ),
-    number("retention_bytes", same(2 << 20), (0, 1 << 40), "bytes", "retention.bytes"),
+    number("retention_bytes", same(2 << 20), 0..=1 << 40, "bytes", "retention.bytes"),
     number(
         "file_delete_delay_ms",
         Scaled { quick: 400, normal: 5_000, full: 60_000 },
         // What is gone sooner may not be seen in between.
-        (100, HOUR_MS),
+        100..=HOUR_MS,
         "ms",
         "file.delete.delay.ms: from the first stage to the second, long enough to be seen",
     ),
@@ -104,7 +103,7 @@ const PARAMETERS: &[Parameter] = &[
     number(
         "lifetime_retention_ms",
         scaled(400, 2_000, 5_000),
-        (1, HOUR_MS),
+        1..=HOUR_MS,
         "ms",
         "retention.ms where lifetimes are measured and a record comes from the future",
     ),
@@ -115,47 +114,47 @@ const PARAMETERS: &[Parameter] = &[
             normal: &[500, 1000, 2000, 4000],
             full: &[500, 1000, 2000, 4000, 8000, 16_000, 32_000],
         },
-        (10, HOUR_MS),
+        10..=HOUR_MS,
         "ms",
         "segment.ms where lifetimes are measured: how much time a segment spans",
     ),
-    number("span_records", same(8), (2, 1000), "", "records appended within such a span"),
+    number("span_records", same(8), 2..=1000, "", "records appended within such a span"),
     number(
         "future_ms",
         scaled(800, 5_000, 10_000),
-        (1, HOUR_MS),
+        1..=HOUR_MS,
         "ms",
         "how far ahead of the clock the record from the future is",
     ),
-    number("future_record", same(3), (0, 7), "", "its offset; each segment has two of 8"),
+    number("future_record", same(3), 0..=7, "", "its offset; each segment has two of 8"),
     DETAILS,
     flag("cost", true, "measure what a pass costs, too; through the server unless through=library"),
     numbers(
         "cost_segments",
         // A segment goes in about 0.2 ms, and a pass has to outlast many appends.
         Scaled { quick: &[1, 400], normal: &[1, 100, 3000], full: &[1, 100, 10_000] },
-        (1, 100_000),
+        1..=100_000,
         "",
         "segments that a pass deletes",
     ),
     number(
         "cost_partitions",
         scaled(4, 8, 8),
-        (1, 400),
+        1..=400,
         "",
         "partitions that these segments are spread over, at most",
     ),
     number(
         "cost_before_ms",
         scaled(200, 3_000, 10_000),
-        (100, HOUR_MS),
+        100..=HOUR_MS,
         "ms",
         "how long appends and fetches are timed before a pass",
     ),
     number(
         "cost_interval_us",
         same(2_000),
-        (100, 1_000_000),
+        100..=1_000_000,
         "us",
         "from one append and fetch to the next ones, while a pass is measured",
     ),
@@ -181,7 +180,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
         let server = Server::start_writing_through(context, "server", &CHECKS)?;
         let seen = server::block_on(all_stages(context, &Reach::Wire(&server), &runs))?;
         server.stop()?;
-        record(context, (&seen, &runs), recorder);
+        record(context, &seen, &runs, recorder);
     }
     // The same way for all engines: the library's figures lack the network.
     if parameters.flag("cost") && through != "library" {
@@ -224,7 +223,7 @@ fn by_library(
         let (lifetimes, held) = (lifetime::run(context, engine), held::run(context, engine));
         tokio::try_join!(all_stages(context, &reach, runs), lifetimes, held)
     })?;
-    record(context, (&seen, runs), recorder);
+    record(context, &seen, runs, recorder);
     lifetime::record(context, &lifetimes, recorder);
     held.record(context, recorder);
     Ok(())
@@ -237,14 +236,14 @@ async fn all_stages(
     runs: &[(Rule, Workload)],
 ) -> Result<Vec<Stages>, Failure> {
     let all = runs.iter().enumerate().map(|(number, (rule, workload))| async move {
-        stages::run(context, reach, (&format!("stages-{number}"), *rule, workload)).await
+        stages::run(context, reach, &format!("stages-{number}"), *rule, workload).await
     });
     try_join_all(all).await
 }
 
-fn record(context: &Context, (seen, runs): (&[Stages], &[(Rule, Workload)]), to: &mut Recorder) {
+fn record(context: &Context, seen: &[Stages], runs: &[(Rule, Workload)], to: &mut Recorder) {
     for (stages, (rule, workload)) in seen.iter().zip(runs) {
-        stages.record(context, (*rule, workload), to);
+        stages.record(context, *rule, workload, to);
     }
     runs[0].1.declare(to);
 }

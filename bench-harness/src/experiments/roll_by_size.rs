@@ -42,44 +42,44 @@ pub const OF_THE_WORKLOAD: &[&str] = &[
     "partitions",
 ];
 
-/// Of the three experiments that the report has in front.
+/// A parameter that the report's three main experiments share.
 pub const DETAILS: Parameter =
     flag("details", true, "false: only the main picture and the default server's latencies");
 
 const PARAMETERS: &[Parameter] = &[
-    number("record_size", same(1024), (0, 1 << 20), "bytes", "value of a record"),
-    number("records", same(4000), (1, 10_000_000), "", "records, without the small ones"),
-    number("batch_records", same(15), (1, 1_000_000), "", "records in a batch"),
+    number("record_size", same(1024), 0..=1 << 20, "bytes", "value of a record"),
+    number("records", same(4000), 1..=10_000_000, "", "records, without the small ones"),
+    number("batch_records", same(15), 1..=1_000_000, "", "records in a batch"),
     flag(
         "small_records",
         true,
         "begin with 23 small records in batches of one: 22 of 106 bytes, one of 116",
     ),
     flag("numbered", false, "a value ends with a hyphen and the record's number"),
-    number("segment_bytes", same(1 << 20), (1 << 20, (1 << 31) - 1), "bytes", "segment.bytes"),
-    number("index_interval_bytes", same(4096), (0, (1 << 31) - 1), "bytes", "index.interval.bytes"),
-    number("partitions", same(1), (1, 1000), "", "partitions that take the batches in rotation"),
+    number("segment_bytes", same(1 << 20), 1 << 20..=(1 << 31) - 1, "bytes", "segment.bytes"),
+    number("index_interval_bytes", same(4096), 0..=(1 << 31) - 1, "bytes", "index.interval.bytes"),
+    number("partitions", same(1), 1..=1000, "", "partitions that take the batches in rotation"),
     THROUGH,
     DETAILS,
     flag("cost", true, "time the appends that roll, too"),
     numbers(
         "cost_partitions",
         Scaled { quick: &[1, 8], normal: &[1, 10, 100], full: &[1, 10, 100, 1000] },
-        (1, 1000),
+        1..=1000,
         "",
         "partitions that roll together",
     ),
     number(
         "cost_rolls",
         scaled(40, 300, 3000),
-        (3, 1_000_000),
+        3..=1_000_000,
         "",
         "rolls to be timed at each number of partitions, three of each at least",
     ),
     number(
         "cost_batches",
         same(16),
-        (4, 1000),
+        4..=1000,
         "",
         "batches that fit a segment where rolls are timed",
     ),
@@ -98,10 +98,10 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
         for (number, workload) in workloads.iter().enumerate() {
             let topic = format!("{TOPIC}-{number}");
             let settings = workload.settings();
-            let sink = reach.topic((&topic, workload.partition_count()), &settings).await?;
+            let sink = reach.topic(&topic, workload.partition_count(), &settings).await?;
             workload.declare(recorder);
             if number == 0 && reach.is_measured(context) {
-                phenomenon::growth(context, (&sink, workload), recorder).await?;
+                phenomenon::growth(context, &sink, workload, recorder).await?;
             } else {
                 workload.play(context, &sink).await?;
             }

@@ -68,17 +68,17 @@ const OF_THE_WORKLOAD: &[&str] =
     &["segment_ms", "records", "record_gap_ms", "record_size", "first_record_size", "timestamps"];
 
 const PARAMETERS: &[Parameter] = &[
-    number("segment_ms", same(10_000), (1, MS_MAX), "ms", "segment.ms"),
-    number("records", same(3), (1, 100_000), "", "records, one in a batch"),
+    number("segment_ms", same(10_000), 1..=MS_MAX, "ms", "segment.ms"),
+    number("records", same(3), 1..=100_000, "", "records, one in a batch"),
     number(
         "record_gap_ms",
         same(10_000),
-        (0, MS_MAX),
+        0..=MS_MAX,
         "ms",
         "between the timestamps of a record and the next",
     ),
-    number("record_size", same(6), (0, 10_000), "bytes", "value of a record"),
-    number("first_record_size", same(5), (0, 10_000), "bytes", "value of the first one"),
+    number("record_size", same(6), 0..=10_000, "bytes", "value of a record"),
+    number("first_record_size", same(5), 0..=10_000, "bytes", "value of the first one"),
     choice(
         "timestamps",
         &["rising", "falling", "none"],
@@ -88,55 +88,55 @@ const PARAMETERS: &[Parameter] = &[
     number(
         "segment_index_bytes",
         same(120),
-        (48, 1 << 20),
+        48..=1 << 20,
         "bytes",
         "segment.index.bytes, where an index fills up",
     ),
     number(
         "index_records",
         scaled(24, 50, 50),
-        (1, 100_000),
+        1..=100_000,
         "",
         "records, where an index fills up",
     ),
     number(
         "idle_segment_ms",
         scaled(100, 500, 2000),
-        (20, 60_000),
+        20..=60_000,
         "ms",
         "segment.ms under a real clock",
     ),
-    number("idle_spans", same(5), (2, 1000), "", "so many times that is waited for"),
+    number("idle_spans", same(5), 2..=1000, "", "so many times that is waited for"),
     numbers(
         "jitter_ms",
         Scaled::same(&[0, 10_000]),
-        (0, MS_MAX),
+        0..=MS_MAX,
         "ms",
         "values of segment.jitter.ms; those above jitter_segment_ms count as that",
     ),
     number(
         "jitter_segment_ms",
         same(10_000),
-        (1, MS_MAX),
+        1..=MS_MAX,
         "ms",
         "segment.ms, where jitter is swept",
     ),
-    number("jitter_gap_ms", same(500), (1, MS_MAX), "ms", "between a turn and the next"),
+    number("jitter_gap_ms", same(500), 1..=MS_MAX, "ms", "between a turn and the next"),
     number(
         "jitter_partitions",
         scaled(8, 100, 500),
-        (1, 1000),
+        1..=1000,
         "",
         "partitions whose segments begin together",
     ),
     number(
         "jitter_turns",
         scaled(45, 200, 500),
-        (2, 100_000),
+        2..=100_000,
         "",
         "batches for each of them, a record in each",
     ),
-    number("jitter_record_size", same(1000), (0, 10_000), "bytes", "their values"),
+    number("jitter_record_size", same(1000), 0..=10_000, "bytes", "their values"),
 ];
 
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {

@@ -31,12 +31,12 @@ const PARAMETERS: &[Parameter] = &[
     number(
         "delay_ms",
         same(5),
-        (1, 1000),
+        1..=1000,
         "ms",
         "how much later a delayed sync begins; more on a slow disk, unless set",
     ),
-    number("delay_every", same(1000), (200, 100_000), "syncs", "one sync of so many is delayed"),
-    number("delays", scaled(4, 10, 20), (1, 1000), "", "how many delayed syncs there are"),
+    number("delay_every", same(1000), 200..=100_000, "syncs", "one sync of so many is delayed"),
+    number("delays", scaled(4, 10, 20), 1..=1000, "", "how many delayed syncs there are"),
 ];
 
 /// How many times the disk's own 99th percentile a delay has to be to stand out.
@@ -54,7 +54,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     // With the journal an append is one write in place, and no sync.
     options.journals.mode = JournalMode::Never;
     let (latency, delay) = library::with_engine(context, options, async |engine| {
-        let partition = library::spec(context, ("known-delay", 0), |_| {});
+        let partition = library::spec(context, "known-delay", 0, |_| {});
         let partition = engine.open_or_create(partition).await?;
         standing_out(context, &partition, &hook).await
     })?;
@@ -62,7 +62,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     recorder.figure("delay", delay_ns, unit::NS.told());
     recorder.latency("append", &latency);
     pictures(recorder);
-    check(context, recorder, (&latency, delay))
+    check(context, recorder, &latency, delay)
 }
 
 /// Appends with the delay that is set; unless it is, with a longer one on a slow disk, so that it
@@ -74,14 +74,14 @@ async fn standing_out(
 ) -> Result<(Latency, Duration), Failure> {
     let mut delay = Duration::from_millis(context.parameters.number("delay_ms"));
     if context.parameters.is_any_set(&["delay_ms"]) {
-        return Ok((appends(context, partition, (hook, delay)).await?, delay));
+        return Ok((appends(context, partition, hook, delay).await?, delay));
     }
     let mut usual = p99(&single_appends(context, partition, PROBES).await?);
     let mut attempt = 1;
     loop {
         let stands_out = u64::try_from((STANDS_OUT * usual).as_millis());
         delay = delay.max(Duration::from_millis(stands_out.expect("milliseconds are few")));
-        let latency = appends(context, partition, (hook, delay)).await?;
+        let latency = appends(context, partition, hook, delay).await?;
         usual = p99(&latency);
         if usual < delay || attempt == ATTEMPTS {
             return Ok((latency, delay));
@@ -97,7 +97,8 @@ fn p99(latency: &Latency) -> Duration {
 async fn appends(
     context: &Context,
     partition: &Partition,
-    (hook, delay): (&FaultHook, Duration),
+    hook: &FaultHook,
+    delay: Duration,
 ) -> Result<Latency, Failure> {
     let every = context.parameters.number("delay_every");
     let count = every * context.parameters.number("delays");
@@ -132,7 +133,8 @@ async fn single_appends(
 fn check(
     context: &Context,
     recorder: &mut Recorder,
-    (latency, delay): (&Latency, Duration),
+    latency: &Latency,
+    delay: Duration,
 ) -> Result<(), Failure> {
     let parameters = &context.parameters;
     let (every, delays) = (parameters.number("delay_every"), parameters.number("delays"));
@@ -140,19 +142,20 @@ fn check(
     let slices = parse_log(&latency.log("append"));
     let slices = slices.ok_or_else(|| Failure::Wrong("the log can't be read back".to_owned()))?;
     let histogram = total(slices.iter().map(|it| &it.histogram));
-    recorder.expect("appends", (histogram.len(), every * delays), "as many as were made");
+    recorder.expect("appends", histogram.len(), every * delays, "as many as were made");
     let high = histogram.iter_recorded().filter(|it| delay_ns <= it.value_iterated_to());
     let high: u64 = high.map(|it| it.count_since_last_iteration()).sum();
     recorder.figure("delayed_appends", high, unit::COUNT.told());
     let is_enough = delays <= high;
     recorder.expect(
         "every_delay_is_shown_at_its_height_or_above",
-        (is_enough, true),
+        is_enough,
+        true,
         "the delay that was put in",
     );
     let p99 = histogram.value_at_quantile(0.99);
     let is_below = p99 < delay_ns;
-    recorder.expect("p99_is_below_the_delay", (is_below, true), "one sync of many is delayed");
+    recorder.expect("p99_is_below_the_delay", is_below, true, "one sync of many is delayed");
     if !is_below {
         recorder.note(
             "The device itself takes as long as the delay for more than one sync of a hundred: \
@@ -160,7 +163,7 @@ fn check(
         );
     }
     let slowest = slices.iter().filter(|it| delay_ns <= it.histogram.max()).count();
-    recorder.expect("slices_with_a_delay", (0 < slowest, true), "the delay that was put in");
+    recorder.expect("slices_with_a_delay", 0 < slowest, true, "the delay that was put in");
     let told = u64_of(slowest);
     recorder.figure("slices_with_delay", told, unit::COUNT.told());
     Ok(())

@@ -37,7 +37,7 @@ use std::time::Duration;
 
 use uringlog::client::timestamp;
 
-use super::end_to_end;
+use super::load::drive;
 use super::load::served::{Observed, observe};
 use super::load::{Kind as Load, Pace, Plan, Tally};
 use crate::cell::{Context, EngineName, Experiment, Tier};
@@ -45,7 +45,7 @@ use crate::engines::server::{self, Server};
 use crate::engines::usage::{Usage, Watcher};
 use crate::failure::Failure;
 use crate::measure::f64_of;
-use crate::parameters::{Kind, Parameter, Scaled, number, same, scaled};
+use crate::parameters::{Parameter, Scaled, decimal, number, same, scaled};
 use crate::record::Recorder;
 
 use findings::Findings;
@@ -72,41 +72,42 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 const SETTLE_MAX: Duration = Duration::from_secs(20);
 
 const PARAMETERS: &[Parameter] = &[
-    decimal("seconds", (1.6, 60.0, 3600.0), "s", "time that counts"),
-    decimal("warm_up_seconds", (0.2, 5.0, 60.0), "s", "time before that: Java is slow at first"),
-    decimal("slice_seconds", (0.2, 2.0, 30.0), "s", "time between two values of a series"),
-    number("rate", scaled(600, 500, 500), (1, 1_000_000), "requests/s", "batches that are sent"),
-    number("partitions", scaled(1, 4, 4), (1, 1000), "", "of the topic"),
-    number("connections", scaled(1, 4, 4), (1, 1000), "", "that take the batches by turns"),
-    number("batch_records", same(10), (1, 100_000), "", "records in a batch"),
-    number("record_bytes", same(1000), (16, 65_536), "bytes", "value of a record"),
-    number("segment_mib", scaled(1, 4, 16), (1, 1024), "MiB", "segment.bytes"),
+    decimal("seconds", scaled(1.6, 60.0, 3600.0), 0.05..=1e6, "s", "time that counts"),
+    decimal(
+        "warm_up_seconds",
+        scaled(0.2, 5.0, 60.0),
+        0.05..=1e6,
+        "s",
+        "time before that: Java is slow at first",
+    ),
+    decimal(
+        "slice_seconds",
+        scaled(0.2, 2.0, 30.0),
+        0.05..=1e6,
+        "s",
+        "time between two values of a series",
+    ),
+    number("rate", scaled(600, 500, 500), 1..=1_000_000, "requests/s", "batches that are sent"),
+    number("partitions", scaled(1, 4, 4), 1..=1000, "", "of the topic"),
+    number("connections", scaled(1, 4, 4), 1..=1000, "", "that take the batches by turns"),
+    number("batch_records", same(10), 1..=100_000, "", "records in a batch"),
+    number("record_bytes", same(1000), 16..=65_536, "bytes", "value of a record"),
+    number("segment_mib", scaled(1, 4, 16), 1..=1024, "MiB", "segment.bytes"),
     number(
         "retention_mib",
         scaled(5, 16, 64),
-        (1, 1 << 20),
+        1..=1 << 20,
         "MiB",
         "retention.bytes of a partition",
     ),
     number(
         "retention_check_ms",
         scaled(200, 1000, 5000),
-        (10, 3_600_000),
+        10..=3_600_000,
         "ms",
         "log.retention.check.interval.ms",
     ),
 ];
-
-const fn decimal(
-    name: &'static str,
-    (quick, normal, full): (f64, f64, f64),
-    unit: &'static str,
-    help: &'static str,
-) -> Parameter {
-    let default = Scaled { quick, normal, full };
-    let kind = Kind::Decimal { default, min: 0.05, max: 1_000_000.0 };
-    Parameter { name, kind, unit, help }
-}
 
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     pictures::declare(recorder);
@@ -118,7 +119,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     ];
     let mut server = Server::start(context, "server", &settings)?;
     let mut findings = Findings::new(recorder.elapsed(), slice(context));
-    let observed = soak(context, &mut server, (&mut findings, recorder));
+    let observed = soak(context, &mut server, &mut findings, recorder);
     let observed = observed.inspect_err(|_| findings.record(recorder))?;
     findings.record(recorder);
     findings::whole(recorder, &observed);
@@ -127,14 +128,14 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     }
     let scheduled = observed.measured.tally.scheduled_count();
     let written = observed.measured.tally.bytes_ever();
-    let length = observed.measured.plan.warm_up + observed.measured.plan.counted;
-    let planned = end_to_end::scheduled(f64_of(context.parameters.number("rate")), length);
+    let length = observed.measured.plan.length();
+    let planned = drive::scheduled(f64_of(context.parameters.number("rate")), length);
     let source = "an open loop offers what its rate says, whatever becomes of it";
     let beside = scheduled.abs_diff(planned);
-    recorder.expect("requests_beside_the_schedule", (beside, 0), source);
+    recorder.expect("requests_beside_the_schedule", beside, 0, source);
     let source = "every batch that is sent reaches the consumer";
-    recorder.expect("unanswered_requests", (observed.measured.tally.open(), 0), source);
-    retention(context, (&server, written), recorder)?;
+    recorder.expect("unanswered_requests", observed.measured.tally.open(), 0, source);
+    retention(context, &server, written, recorder)?;
     server.stop()
 }
 
@@ -145,7 +146,8 @@ fn slice(context: &Context) -> Duration {
 fn soak(
     context: &Context,
     server: &mut Server,
-    (findings, recorder): (&mut Findings, &mut Recorder),
+    findings: &mut Findings,
+    recorder: &mut Recorder,
 ) -> Result<Observed, Failure> {
     /// Looks in a slice.
     const LOOKS: u32 = 10;
@@ -160,12 +162,12 @@ fn soak(
         progress.advance(elapsed.as_secs().saturating_sub(told));
         told = elapsed.as_secs();
         let kept = kept.read().unwrap_or_default();
-        findings.look(elapsed, (samples, &kept), recorder);
+        findings.look(elapsed, samples, &kept, recorder);
         if warm_up <= elapsed {
             findings.slice_if_due(elapsed, tally, recorder);
         }
     };
-    observe(context, server, (plan, every), &mut each)
+    observe(context, server, plan, every, &mut each)
 }
 
 fn plan(context: &Context, server: &Server) -> Plan {
@@ -194,7 +196,8 @@ fn plan(context: &Context, server: &Server) -> Plan {
 /// Nothing is written any more: retention comes to its end, and what it leaves is looked at.
 fn retention(
     context: &Context,
-    (server, written): (&Server, u64),
+    server: &Server,
+    written: u64,
     recorder: &mut Recorder,
 ) -> Result<(), Failure> {
     let parameters = &context.parameters;
@@ -220,6 +223,6 @@ fn retention(
         }
         Ok((starts, ends))
     })?;
-    findings::retention(recorder, (kept, most, written), (&starts, &ends));
+    findings::retention(recorder, kept, most, written, &starts, &ends);
     Ok(())
 }

@@ -7,8 +7,9 @@
 //!
 //! # Figures
 //!
-//! Of the workload's first segment (`record_size`, `records`, `batch_records`, `small_records`,
-//! `numbered`, `segment_bytes`, `index_interval_bytes`; `through` says by what it was reached):
+//! Figures of the workload's first segment (`record_size`, `records`, `batch_records`,
+//! `small_records`, `numbered`, `segment_bytes`, `index_interval_bytes`; `through` says by what it
+//! was reached):
 //!
 //! | figure | |
 //! |---|---|
@@ -17,15 +18,15 @@
 //! | `batches`, `records_of_the_segment` | counted in its `.log` |
 //! | `dense_index_bytes`, `records_per_entry` | with an entry a record; how sparse it is |
 //!
-//! Of the lookup of `lookup_offset`: `lookup_segment` (base), `lookup_probed_offsets` (entries that
-//! the binary search compares, in order), `lookup_floor_offset` and `lookup_floor_position` (the
-//! entry; the segment's base and 0 without one), `lookup_headers` (read from there, the batch's own
-//! included), `lookup_scanned_bytes` (from the entry's position to the batch's),
-//! `lookup_batch_offset`, `lookup_batch_last_offset`, `lookup_batch_position`,
+//! Figures of the lookup of `lookup_offset`: `lookup_segment` (base), `lookup_probed_offsets`
+//! (entries that the binary search compares, in order), `lookup_floor_offset` and
+//! `lookup_floor_position` (the entry; the segment's base and 0 without one), `lookup_headers`
+//! (read from there, the batch's own included), `lookup_scanned_bytes` (from the entry's position
+//! to the batch's), `lookup_batch_offset`, `lookup_batch_last_offset`, `lookup_batch_position`,
 //! `lookup_batch_bytes`, `lookup_record_in_batch` (0 is its first), `read_begins_at_offset` (what
 //! the engine or server gives).
 //!
-//! Of the lookup at `lookup_ms`, times in ms since the first record: `time_floor_ms`,
+//! Figures of the lookup at `lookup_ms`, times in ms since the first record: `time_floor_ms`,
 //! `time_floor_offset`, `time_walk_from_position`, `time_walk_headers`, `time_batch_offset`,
 //! `time_batch_position`, `time_found_offset` (the engine's or server's answer),
 //! `time_index_entries`, `time_index_file_bytes`, `time_offset_index_bytes`; latencies
@@ -85,18 +86,18 @@ pub const EXPERIMENT: Experiment = Experiment {
 const INT_MAX: u64 = (1 << 31) - 1;
 
 const PARAMETERS: &[Parameter] = &[
-    number("record_size", same(1024), (0, 1 << 20), "bytes", "value of a record"),
-    number("records", same(4000), (1, 10_000_000), "", "records, without the small ones"),
-    number("batch_records", same(15), (1, 1_000_000), "", "records in a batch"),
+    number("record_size", same(1024), 0..=1 << 20, "bytes", "value of a record"),
+    number("records", same(4000), 1..=10_000_000, "", "records, without the small ones"),
+    number("batch_records", same(15), 1..=1_000_000, "", "records in a batch"),
     flag("small_records", true, "begin with 23 small records in batches of one"),
     flag("numbered", false, "a value ends with a hyphen and the record's number"),
-    number("segment_bytes", same(1 << 20), (1 << 20, INT_MAX), "bytes", "segment.bytes"),
-    number("index_interval_bytes", same(4096), (0, INT_MAX), "bytes", "index.interval.bytes"),
-    number("lookup_offset", same(60), (0, 10_000_022), "", "the offset to look up step by step"),
+    number("segment_bytes", same(1 << 20), 1 << 20..=INT_MAX, "bytes", "segment.bytes"),
+    number("index_interval_bytes", same(4096), 0..=INT_MAX, "bytes", "index.interval.bytes"),
+    number("lookup_offset", same(60), 0..=10_000_022, "", "the offset to look up step by step"),
     THROUGH,
-    number("time_records", scaled(5000, 100_000, 500_000), (10, 10_000_000), "", "one each ms"),
-    number("time_record_size", same(100), (0, 65_536), "bytes", "their values"),
-    number("lookup_ms", same(1234), (0, 10_000_000), "ms", "the time to look up step by step"),
+    number("time_records", scaled(5000, 100_000, 500_000), 10..=10_000_000, "", "one each ms"),
+    number("time_record_size", same(100), 0..=65_536, "bytes", "their values"),
+    number("lookup_ms", same(1234), 0..=10_000_000, "ms", "the time to look up step by step"),
     DETAILS,
     flag("cost", true, "sweep, search and measure memory, too"),
     numbers(
@@ -106,7 +107,7 @@ const PARAMETERS: &[Parameter] = &[
             normal: &[100, 1000, 16_384, 131_072, 1 << 20],
             full: &[100, 1000, 4096, 16_384, 65_536, 262_144, 1 << 20],
         },
-        (fill::BATCH_BYTES_MIN, 1 << 20),
+        fill::BATCH_BYTES_MIN..=1 << 20,
         "bytes",
         "lengths of batches, one record in each",
     ),
@@ -117,45 +118,45 @@ const PARAMETERS: &[Parameter] = &[
             normal: &[0, 1024, 4096, 16_384, 65_536, 262_144, 1 << 20],
             full: &[0, 512, 1024, 2048, 4096, 8192, 16_384, 65_536, 262_144, 1 << 20],
         },
-        (0, INT_MAX),
+        0..=INT_MAX,
         "bytes",
         "index.interval.bytes",
     ),
     number(
         "sweep_segment_bytes",
         scaled(2 << 20, 32 << 20, 256 << 20),
-        (1 << 20, INT_MAX),
+        1 << 20..=INT_MAX,
         "bytes",
         "segments to look up in",
     ),
-    number("hot_lookups", scaled(120, 3000, 30_000), (1, 10_000_000), "", "for each point"),
-    number("cold_lookups", scaled(24, 100, 1000), (1, 1_000_000), "", "for each point"),
+    number("hot_lookups", scaled(120, 3000, 30_000), 1..=10_000_000, "", "for each point"),
+    number("cold_lookups", scaled(24, 100, 1000), 1..=1_000_000, "", "for each point"),
     number(
         "search_entries",
         scaled(32_768, 655_360, 1_310_720),
-        (2, 20_000_000),
+        2..=20_000_000,
         "",
         "entries of the index that is searched in every way",
     ),
-    number("searches", scaled(10_000, 1_000_000, 5_000_000), (1, 100_000_000), "", "in memory"),
+    number("searches", scaled(10_000, 1_000_000, 5_000_000), 1..=100_000_000, "", "in memory"),
     numbers(
         "memory_partitions",
         Scaled { quick: &[1000, 10_000], normal: &[1000, 10_000], full: &[100, 1000, 10_000] },
-        (1, 60_000),
+        1..=60_000,
         "",
         "partitions whose indexes are in memory",
     ),
     numbers(
         "memory_intervals",
         Scaled { quick: &[4096], normal: &[0, 4096, 65_536], full: &[0, 4096, 65_536] },
-        (0, INT_MAX),
+        0..=INT_MAX,
         "bytes",
         "index.interval.bytes of these",
     ),
     number(
         "memory_segment_bytes",
         same(1 << 20),
-        (1 << 20, INT_MAX),
+        1 << 20..=INT_MAX,
         "bytes",
         "segments of these, with batches of 1,000 bytes",
     ),
@@ -199,14 +200,14 @@ fn by_library(
             workload.configure(config);
             config.flush_messages = u64::MAX;
         };
-        let sink = Sink::library(context, engine, (TOPIC, 1), configure).await?;
-        let times = Sink::library(context, engine, (times::TOPIC, 1), |config| {
+        let sink = Sink::library(context, engine, TOPIC, 1, configure).await?;
+        let times = Sink::library(context, engine, times::TOPIC, 1, |config| {
             config.segment_bytes.0 = times::segment_bytes(context);
             config.flush_messages = u64::MAX;
         });
         let times = times.await?;
-        let first = both(context, (&sink, &times), (workload, &mut *recorder)).await?;
-        times::latencies(context, (&times, first), rustix::process::getpid(), recorder).await
+        let first = both(context, &sink, &times, workload, &mut *recorder).await?;
+        times::latencies(context, &times, first, rustix::process::getpid(), recorder).await
     })
 }
 
@@ -217,17 +218,17 @@ fn through_the_wire(
 ) -> Result<(), Failure> {
     let server = Server::start_writing_through(context, "server", &[])?;
     let first = server::block_on(async {
-        let sink = Sink::wire(&server, (TOPIC, 1), &workload.settings()).await?;
+        let sink = Sink::wire(&server, TOPIC, 1, &workload.settings()).await?;
         let settings = [("segment.bytes", times::segment_bytes(context))];
-        let times = Sink::wire(&server, (times::TOPIC, 1), &settings).await?;
-        both(context, (&sink, &times), (workload, &mut *recorder)).await
+        let times = Sink::wire(&server, times::TOPIC, 1, &settings).await?;
+        both(context, &sink, &times, workload, &mut *recorder).await
     })?;
     server.stop()?;
     // Default settings, and nothing in the write cache, which would answer without the index.
     let server = Server::start(&context.in_tier(Tier::Device), "server", &[])?;
     server::block_on(async {
-        let times = Sink::attach(&server, (times::TOPIC, 1)).await?;
-        times::latencies(context, (&times, first), server.pid(), recorder).await
+        let times = Sink::attach(&server, times::TOPIC, 1).await?;
+        times::latencies(context, &times, first, server.pid(), recorder).await
     })?;
     server.stop()
 }
@@ -235,11 +236,13 @@ fn through_the_wire(
 /// Fills both topics and looks one record up in each; returns the first time of the second.
 async fn both(
     context: &Context,
-    (sink, times): (&Sink, &Sink),
-    (workload, recorder): (&Workload, &mut Recorder),
+    sink: &Sink,
+    times: &Sink,
+    workload: &Workload,
+    recorder: &mut Recorder,
 ) -> Result<Timestamp, Failure> {
     workload.play(context, sink).await?;
     let offset = context.parameters.number("lookup_offset");
-    phenomenon::record(sink, (workload, offset), recorder).await?;
+    phenomenon::record(sink, workload, offset, recorder).await?;
     times::run(context, times, recorder).await
 }

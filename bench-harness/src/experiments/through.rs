@@ -3,7 +3,7 @@
 use crate::cell::Context;
 use crate::parameters::{Parameter, choice};
 
-/// Of every experiment that can reach a log in both ways.
+/// A parameter of every experiment that can reach a log in both ways.
 pub const THROUGH: Parameter = choice(
     "through",
     &["both", "library", "wire"],

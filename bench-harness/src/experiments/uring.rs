@@ -7,18 +7,18 @@
 //! |---|---|---|
 //! | [`disk`] | sequential against random writes | `write` |
 //! | [`plans`] | the log's own plans as linked chains and in seven other ways | `append` |
-//! | [`socket`] | frames from a socket into files, chains against calls | `frame` |
+//! | [`socket`] | batches through the server into files, chains against calls | - |
 //! | [`reads`] | file ranges to sockets in five ways | `read` |
 //! | [`queues`] | set-ups of a ring, registration, depth of the queue | `queued_write` |
 //! | [`syncs`] | ways to make one append durable | `synced_write` |
 //! | [`index`] | index entries by a write or by a store into mapped memory | `indexed_append` |
 //!
 //! The last three can't run the log's plans, so they are loops of their own; each says what
-//! differs.
+//! differs. [`journal`] is a preset of `plans`.
 //!
 //! # Figures
 //!
-//! Of each operation and way:
+//! Each operation and way has these figures:
 //!
 //! | figure | is |
 //! |---|---|
@@ -29,10 +29,10 @@
 //! | `OPERATION_workers` | kernel workers of the ring that were seen |
 //! | `OPERATION_p50` ... `OPERATION_max`, `OPERATION_count` | its latency |
 //!
-//! Of each way on the ring, at each point, against the best of all others there (which may be
-//! another one for each of the three): `throughput_to_best_other`, `p99_to_best_other`,
-//! `cpu_to_best_other`. Of each part, with way `none`: `points_compared`, and `points_lost` where
-//! the ring has less throughput than the best other way, more latency, or more CPU.
+//! Each way on the ring is compared with the best other way at each point, which may differ by
+//! measure: `throughput_to_best_other`, `p99_to_best_other`, `cpu_to_best_other`. Each part has,
+//! with way `none`, `points_compared` and `points_lost`. A point is lost if the ring has less
+//! throughput than the best other way, more latency, or more CPU.
 //!
 //! Further, by part:
 //!
@@ -41,8 +41,7 @@
 //! | `sequential_to_random` | disk: throughput in order over that in disorder |
 //! | `append_syncs` | plans: syncs and durable writes handed over for one batch |
 //! | `append_chains`, `append_entries`, `append_enters` | plans, on the ring: of one batch |
-//! | `frame_rate`, `frame_cpu`, `frame_enters`, `frame_punted` | socket: MB/s; of one frame |
-//! | `frames_in_a_plan` | socket: frames that a write gathers |
+//! | `throughput`, `server_cpu_per_gb` | socket: see [`turns`](super::loads::turns) |
 //! | `read_enters` | reads: calls that enter the ring, for one answer |
 //! | `device_bytes_read` | reads: what the device gave; nothing when hot, all of it when cold |
 //! | `rewritten_bytes` | syncs: of the block at the log's end, for one append |
@@ -55,11 +54,14 @@
 mod cost;
 mod disk;
 mod index;
+pub mod journal;
 mod parameters;
 mod pictures;
 mod plans;
 mod queues;
 mod reads;
+pub mod replay;
+mod sizes;
 mod socket;
 mod syncs;
 
@@ -122,10 +124,8 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let asked = context.parameters.choice("part");
     for (name, part, pictures) in PARTS.iter().filter(|it| asked == "all" || asked == it.0) {
         context.check()?;
-        if *name != "disk"
-            && let Err(error) = Ring::new(8)
-        {
-            return Err(Failure::Skipped(format!("io_uring is refused here: {error}")));
+        if *name != "disk" {
+            need_ring()?;
         }
         restore(context, recorder);
         recorder.vary("part", *name);
@@ -135,6 +135,12 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     restore(context, recorder);
     cost::notes(recorder);
     Ok(())
+}
+
+/// Skips the cell where io_uring is refused.
+fn need_ring() -> Result<(), Failure> {
+    let skipped = |error| Failure::Skipped(format!("io_uring is refused here: {error}"));
+    Ring::new(8).map(drop).map_err(skipped)
 }
 
 /// All parameters as they were given, and no way.

@@ -30,7 +30,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 pub const REST: Parameter = number(
     "rest_ms",
     scaled(0, 2500, 5000),
-    (0, 60_000),
+    0..=60_000,
     "ms",
     "pause before a load whose p99 counts",
 );

@@ -31,7 +31,7 @@ pub struct Unit {
 }
 
 impl Unit {
-    /// The same unit where it is told and not judged.
+    /// Returns this unit for a figure that is reported, but not judged by `compare`.
     pub const fn told(self) -> Unit {
         Unit { better: Better::None, ..self }
     }
@@ -66,7 +66,7 @@ pub mod unit {
 /// A figure as it stands in `results.json`; see the [module](super).
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Figure {
-    /// Of which cell.
+    /// The cell that recorded the figure.
     #[serde(flatten)]
     pub place: Place,
     /// All parameters with the values that it belongs to.

@@ -161,7 +161,7 @@ pub fn hgrm(latencies: &Histogram<u64>) -> String {
     format!("{text}#[Buckets = {buckets:>12}, SubBuckets     = {:>12}]\n", 2048)
 }
 
-/// The same without the line about buckets, in another unit and with values of this width.
+/// Formats the percentile distribution in any unit and column width, without the line on buckets.
 pub fn distribution(latencies: &Histogram<u64>, ns_per_unit: f64, width: usize) -> String {
     let mut text = format!(
         "{:>width$} {:>14} {:>10} {:>14}\n\n",

@@ -119,7 +119,7 @@ pub enum Line {
 }
 
 impl Line {
-    /// Of which cell; pictures are declared for all.
+    /// The cell that recorded the line. A picture has none, since it is declared for all cells.
     pub fn place(&self) -> Option<&Place> {
         match self {
             Line::Check { place, .. }

@@ -23,7 +23,7 @@ pub struct MachineRecord {
     pub file_systems: Vec<FileSystem>,
     /// Whether io_uring can be had, and why not.
     pub io_uring: String,
-    /// Of the harness and of uringlog.
+    /// The version of the harness and of uringlog.
     pub version: String,
     /// As git knows it, or "unknown".
     pub revision: String,
@@ -41,7 +41,7 @@ pub struct MachineRecord {
     pub scale: String,
     /// How many there are.
     pub rounds: u32,
-    /// Of everything random.
+    /// The seed of all random choices.
     pub seed: u64,
     /// Load average of the minute before.
     pub load_before: String,

@@ -7,7 +7,7 @@ use serde_json::Value;
 /// side.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Picture {
-    /// Of its file, unique in the experiment: lower case, with hyphens.
+    /// The name of the picture's file, unique in the experiment: lower case, with hyphens.
     pub name: String,
     /// Above it.
     pub title: String,
@@ -24,7 +24,7 @@ pub struct Picture {
 }
 
 impl Picture {
-    /// Of all data that the kind names.
+    /// Declares a picture of all data that `draw` names.
     pub fn new(name: &str, title: &str, see: &str, draw: Kind) -> Picture {
         let (name, title, see) = (name.to_owned(), title.to_owned(), see.to_owned());
         Picture { name, title, see, draw, only: Vec::new(), marks: Vec::new() }

@@ -135,7 +135,8 @@ impl Recorder {
     pub fn expect(
         &mut self,
         name: &str,
-        (measured, expected): (impl Into<Value>, impl Into<Value>),
+        measured: impl Into<Value>,
+        expected: impl Into<Value>,
         source: &str,
     ) {
         let (measured, expected) = (measured.into(), expected.into());
@@ -191,11 +192,11 @@ impl Recorder {
 
     /// A value of a series, now.
     pub fn sample(&mut self, series: &str, value: f64, unit: Unit) {
-        self.sample_at(series, self.started.elapsed(), (value, unit));
+        self.sample_at(series, self.started.elapsed(), value, unit);
     }
 
     /// A value of a series at a time since the cell began.
-    pub fn sample_at(&mut self, series: &str, at: Duration, (value, unit): (f64, Unit)) {
+    pub fn sample_at(&mut self, series: &str, at: Duration, value: f64, unit: Unit) {
         self.line(Line::Sample {
             place: self.place.clone(),
             parameters: self.parameters.clone(),
@@ -367,8 +368,8 @@ mod tests {
     fn a_figure_that_is_not_as_expected_fails_the_cell() {
         let folder = tempfile::tempdir().expect("a folder");
         let mut recorder = recorder(folder.path());
-        recorder.expect("sizes", (vec![1, 2], vec![1, 2]), "the rule");
-        recorder.expect("bases", (vec![0, 9], vec![0, 8]), "the rule");
+        recorder.expect("sizes", vec![1, 2], vec![1, 2], "the rule");
+        recorder.expect("bases", vec![0, 9], vec![0, 8], "the rule");
         let (_, outcome) = recorder.finish();
         let text = outcome.expect_err("a mismatch").to_string();
         assert_eq!(text, "wrong: bases is [0,9], not [0,8] (the rule)");

@@ -274,7 +274,7 @@ impl Axis {
         }
     }
 
-    /// The same one, logarithmic.
+    /// Makes the axis logarithmic.
     #[must_use]
     pub fn logarithmic(self) -> Axis {
         Axis { is_log: true, ..self }

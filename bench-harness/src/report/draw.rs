@@ -10,7 +10,7 @@ const LEFT: f64 = 66.0;
 const BELOW: f64 = 52.0;
 /// Between a plot and the names of its lines.
 const LEADER: f64 = 30.0;
-/// Of the plot of a chart's only panel, and of one among several.
+/// The height of a plot if the chart has one panel. `HEIGHT_AMONG` applies if it has several.
 const HEIGHT_ALONE: f64 = 260.0;
 const HEIGHT_AMONG: f64 = 170.0;
 /// More markers than this hide their line.
@@ -96,13 +96,13 @@ fn plot(svg: &mut Svg, panel: &Panel, top: f64, height: f64) -> f64 {
         let corners = [(x.at(it.x.0), y.at(it.y.1)), (x.at(it.x.1), y.at(it.y.0))];
         svg.rectangle("c0", corners, 0.1 + 0.9 * it.heat);
     }
-    events(svg, panel, &x, (top, bottom));
+    events(svg, panel, &x, top, bottom);
     let last = curves.iter().filter_map(|it| it.points.last());
     let ends: Vec<At> = last.map(|it| (x.at(it.x), y.at(it.y))).collect();
     let wanted: Vec<_> = ends.iter().map(|it| it.1).zip(heights).collect();
-    for (number, level) in apart(&wanted, (top, bottom)).into_iter().enumerate() {
+    for (number, level) in apart(&wanted, top, bottom).into_iter().enumerate() {
         let (colour, end) = (colour(panel, &curves[number].engine), ends[number]);
-        curve(svg, curves[number], (&x, &y), (&colour, number));
+        curve(svg, curves[number], &x, &y, &colour, number);
         // A long leader would read as more of the line; one that ends early is told by its marker.
         if right - end.0 < 2.0 * LEADER {
             svg.path("thin leader faint", &[end, (right, end.1), (right + 14.0, level)]);
@@ -114,7 +114,7 @@ fn plot(svg: &mut Svg, panel: &Panel, top: f64, height: f64) -> f64 {
 }
 
 /// The median as a line, in a band that holds all rounds.
-fn curve(svg: &mut Svg, of: &Curve, (x, y): (&Ruler, &Ruler), (colour, number): (&str, usize)) {
+fn curve(svg: &mut Svg, of: &Curve, x: &Ruler, y: &Ruler, colour: &str, number: usize) {
     if of.points.iter().any(|it| it.low < it.high) {
         let upper = of.points.iter().map(|it| (x.at(it.x), y.at(it.high)));
         let lower = of.points.iter().rev().map(|it| (x.at(it.x), y.at(it.low)));
@@ -132,7 +132,7 @@ fn curve(svg: &mut Svg, of: &Curve, (x, y): (&Ruler, &Ruler), (colour, number): 
 
 /// Levels for labels, each given with the level that it wants and its height, such that none covers
 /// another.
-fn apart(wanted: &[(f64, f64)], (mut top, mut bottom): (f64, f64)) -> Vec<f64> {
+fn apart(wanted: &[(f64, f64)], mut top: f64, mut bottom: f64) -> Vec<f64> {
     let mut order: Vec<usize> = (0..wanted.len()).collect();
     order.sort_by(|one, other| wanted[*one].0.total_cmp(&wanted[*other].0));
     let mut levels = vec![0.0; wanted.len()];
@@ -147,7 +147,7 @@ fn apart(wanted: &[(f64, f64)], (mut top, mut bottom): (f64, f64)) -> Vec<f64> {
     levels
 }
 
-fn events(svg: &mut Svg, panel: &Panel, x: &Ruler, (top, bottom): (f64, f64)) {
+fn events(svg: &mut Svg, panel: &Panel, x: &Ruler, top: f64, bottom: f64) {
     // Labels above each other become a smear: one for each stretch of the axis.
     let mut free_from = 0.0;
     for (value, text) in &panel.events {
@@ -182,15 +182,15 @@ fn bars(svg: &mut Svg, panel: &Panel, top: f64) -> f64 {
     let from = 2.0 * MARGIN + names.min(WIDTH / 2.0);
     let ruler = Ruler { axis: &panel.y, range: panel.y_range(), from, to: WIDTH - 70.0 };
     ruler.draw_below(svg, top, bottom);
-    events(svg, panel, &ruler, (top, bottom));
+    events(svg, panel, &ruler, top, bottom);
     for (of, name, level) in rows {
         svg.block("end", (from - 8.0, level), &name);
-        bar(svg, of, &ruler, (&colour(panel, &of.engine), level));
+        bar(svg, of, &ruler, &colour(panel, &of.engine), level);
     }
     bottom
 }
 
-fn bar(svg: &mut Svg, bar: &Bar, ruler: &Ruler, (colour, level): (&str, f64)) {
+fn bar(svg: &mut Svg, bar: &Bar, ruler: &Ruler, colour: &str, level: f64) {
     let [low, value, high] = [bar.low, bar.value, bar.high].map(|it| ruler.at(it));
     // A length says nothing on an axis without a zero.
     match ruler.axis.is_log {
@@ -250,6 +250,6 @@ mod tests {
     #[test]
     fn labels_make_room_for_each_other_within_the_plot() {
         let wanted = [(99.0, 10.0), (0.0, 10.0), (98.0, 20.0), (40.0, 10.0)];
-        assert_eq!(apart(&wanted, (0.0, 100.0)), [95.0, 5.0, 80.0, 40.0]);
+        assert_eq!(apart(&wanted, 0.0, 100.0), [95.0, 5.0, 80.0, 40.0]);
     }
 }

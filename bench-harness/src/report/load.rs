@@ -40,20 +40,20 @@ pub struct Run {
 
 /// Latencies as recorded: what they are of, and where their histograms are.
 pub struct LatencyFile<'a> {
-    /// Of which cell.
+    /// The cell that recorded the latencies.
     pub place: &'a Place,
     /// With which parameters.
     pub parameters: &'a BTreeMap<String, Value>,
     /// Its name.
     pub latency: &'a str,
-    /// Of which run.
+    /// The run that recorded the latencies.
     pub run: &'a Run,
     /// Its file's name, without the extension.
     pub file: &'a str,
 }
 
 impl LatencyFile<'_> {
-    /// Of its log, from the run's folder.
+    /// The path of the histogram log, relative to the run's folder.
     pub fn path(&self) -> String {
         format!("{}/{}.hlog", self.place.experiment, self.file)
     }
@@ -152,7 +152,7 @@ pub fn lines_of<'a>(
     runs.iter().flat_map(move |run| run.lines(experiment).iter().map(move |line| (run, line)))
 }
 
-/// The same for its figures.
+/// The figures of an experiment in all runs, each with its run.
 pub fn figures_of<'a>(
     runs: &'a [Run],
     experiment: &'a str,

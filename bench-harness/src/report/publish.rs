@@ -37,7 +37,7 @@ pub fn check(out: &Path) -> Result<(), Failure> {
 }
 
 /// Makes the set of a run inside that run's folder, then puts it in place of the set in `out`.
-/// Of that one, the data of the other kind of run stays.
+/// The old set's data of the other kind of run stays.
 ///
 /// # Errors
 /// Files that are in the way, or can't be written.

@@ -142,7 +142,7 @@ impl Source<'_> {
         with_curves(panel, grouped(keyed), |rounds| percentile_points(&total(rounds.iter())))
     }
 
-    /// Of the panel that an engine has in a picture over time.
+    /// The title of the panel that an engine has in a picture over time.
     fn title(&self, run: &Run, place: &Place) -> String {
         match self.runs.len() {
             1 => place.engine.clone(),

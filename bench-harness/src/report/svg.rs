@@ -3,9 +3,9 @@
 
 use crate::measure::{f64_of, u64_of};
 
-/// Of every picture: at this size its text is as large as a page's small print.
+/// The width of every picture: at this size its text is as large as a page's small print.
 pub const WIDTH: f64 = 700.0;
-/// Of a letter of ordinary text in a wide font, on average.
+/// The average width of a letter of ordinary text in a wide font.
 pub const LETTER: f64 = 7.0;
 /// From one line of ordinary text to the next.
 pub const LINE: f64 = 15.0;

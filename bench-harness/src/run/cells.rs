@@ -24,7 +24,7 @@ pub struct Choice {
 
 /// One cell.
 pub struct Cell {
-    /// Of which experiment.
+    /// The experiment that the cell belongs to.
     pub experiment: &'static Experiment,
     /// On which engine, if the experiment has one per cell.
     pub engine: Option<EngineName>,

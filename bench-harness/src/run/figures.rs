@@ -8,6 +8,9 @@ use super::resume::without_option;
 use crate::cell::{EngineName, Tier};
 use crate::clock;
 use crate::failure::{DoingTo, Failure};
+use crate::machine::Where;
+use crate::measure::file_system;
+use crate::parameters::Setting;
 use crate::record::Output;
 use crate::record::output::{RUN_FILE, State};
 use crate::report::load::Run;
@@ -55,6 +58,12 @@ pub struct Options {
     /// Measure three brokers instead, in about 6 minutes, and keep the other figures.
     #[arg(long, conflicts_with = "without_kafka")]
     cluster: bool,
+    /// Measure on this folder's file system, and not on that of --out.
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
+    /// Change a parameter, as with `run`; may be repeated.
+    #[arg(long, value_name = "KEY=VALUE")]
+    set: Vec<Setting>,
 }
 
 /// Measures, and replaces the published set if all went well.
@@ -74,7 +83,7 @@ pub fn run(options: &Options) -> Result<(), Failure> {
         });
     if !is_measured {
         let narrowed = |choice: &mut Choice| narrow(choice, options.quick);
-        let measured = super::run_narrowed(of_run(options, &work), &narrowed);
+        let measured = super::run_narrowed(of_run(options, &work)?, &narrowed);
         let measured = measured.and_then(|()| if options.quick { Ok(()) } else { whole(&work) });
         if measured.is_err() && work.join(RUN_FILE).exists() {
             eprintln!("nothing is published; add --resume to go on with {}", work.display());
@@ -103,24 +112,27 @@ fn check(options: &Options, work: &Path) -> Result<(), Failure> {
     Err(Failure::Usage(why))
 }
 
-fn of_run(options: &Options, work: &Path) -> super::Options {
+fn of_run(options: &Options, work: &Path) -> Result<super::Options, Failure> {
     let engines = EngineName::KNOWN.iter().copied();
     let more = SETTINGS_UNLESS_QUICK.iter().filter(|_| !options.quick);
     let names = if options.cluster { &["cluster"][..] } else { &EXPERIMENTS };
     let settings = SETTINGS.iter().chain(more).filter(|_| !options.cluster);
-    super::Options {
+    let settings = settings.map(|it| it.parse().expect("key=value"));
+    let place = |path: &PathBuf| Ok(Where { path: path.clone(), label: file_system(path)? });
+    Ok(super::Options {
         names: names.iter().copied().map(str::to_owned).collect(),
         engines: engines.filter(|it| !options.without_kafka || *it != EngineName::Kafka).collect(),
         durability: Tier::ALL.to_vec(),
-        fs: Vec::new(),
+        fs: options.dir.iter().map(place).collect::<Result<_, Failure>>()?,
         quick: options.quick,
         full: false,
         rounds: options.rounds.or((!options.quick).then_some(if options.cluster { 1 } else { 5 })),
         out: Some(work.to_owned()),
         resume: options.resume,
         seed: 1,
-        set: settings.map(|it| it.parse().expect("key=value")).collect(),
-    }
+        set: settings.chain(options.set.clone()).collect(),
+        is_temporary: false,
+    })
 }
 
 /// Only the engines and modes that the pages show, and the time of the parts that are run.

@@ -9,7 +9,7 @@ use crate::record::machine::MachineRecord;
 use crate::{clock, measure};
 
 impl MachineRecord {
-    /// Of this machine.
+    /// Describes this machine and the run's options.
     pub fn here(options: &Options, places: &[Where]) -> Result<MachineRecord, Failure> {
         let file_systems = places.iter().map(|it| FileSystem::of(&it.path, &it.label));
         let probed = uringlog::ring::probe::probe();

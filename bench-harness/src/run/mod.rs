@@ -1,6 +1,7 @@
 //! Carries out a run: cells in their order, each on its own, all findings on disk as they come.
 
 pub mod cells;
+pub mod commands;
 pub mod figures;
 pub mod machine;
 pub mod options;
@@ -8,12 +9,13 @@ mod resume;
 
 use std::time::{Duration, Instant};
 
-pub use options::{Options, Where};
+pub use options::Options;
 
 use cells::{Cell, Choice};
 
 use crate::cell::{Context, Endings, EngineName, Interrupt};
 use crate::failure::{Doing, DoingTo, Failure};
+use crate::machine::Where;
 use crate::noise::{self, Noise};
 use crate::parameters::{Parameters, Scale, check_keys};
 use crate::record::machine::MachineRecord;
@@ -143,7 +145,7 @@ impl Run {
             if self.interrupt.is_set() {
                 break;
             }
-            self.cell(cell, (cell.place(&labels), &cells[number + 1..]))?;
+            self.cell(cell, cell.place(&labels), &cells[number + 1..])?;
             self.calibrate("between", cell.file_system);
             bar.advance(1);
         }
@@ -159,12 +161,14 @@ impl Run {
         if !self.state.cells.is_empty() {
             self.terminal.tell(&format!("{} cells are done already", self.state.cells.len()));
         }
-        self.terminal.tell(&format!(
-            "cells to run: {}, {}; raw data and report in {}",
-            cells.len(),
-            about(estimate(cells, self.options.scale())),
-            self.output.folder().display(),
-        ));
+        let time = about(estimate(cells, self.options.scale()));
+        let folder = self.output.folder().display();
+        self.terminal.tell(&match self.options.is_temporary {
+            true => format!("cells to run: {}", cells.len()),
+            false => {
+                format!("cells to run: {}, {time}; raw data and report in {folder}", cells.len())
+            }
+        });
         if cfg!(debug_assertions) {
             self.terminal.tell("this is a debug build: its times say little");
         }
@@ -192,7 +196,7 @@ impl Run {
     }
 
     /// One cell; only what makes it senseless to go on is an error.
-    fn cell(&mut self, cell: &Cell, (place, left): (Place, &[&Cell])) -> Result<(), Failure> {
+    fn cell(&mut self, cell: &Cell, place: Place, left: &[&Cell]) -> Result<(), Failure> {
         let parameters =
             Parameters::new(cell.experiment.declared(), self.options.scale(), &self.options.set)?;
         let mut recorder = Recorder::new(
@@ -270,7 +274,9 @@ impl Run {
         self.output.write_state(&self.state)?;
         let folders = vec![self.output.folder().to_owned()];
         let report = report::write(&report::Options { folders, ..Default::default() })?;
-        self.terminal.print(&format!("report: {}", report.display()));
+        if !self.options.is_temporary {
+            self.terminal.print(&format!("report: {}", report.display()));
+        }
         let failed = self.state.cells.iter().filter(|it| it.state == "failed").count();
         match (self.interrupt.is_set(), failed) {
             (true, _) => Err(Failure::Interrupted),

@@ -1,18 +1,18 @@
 //! What `run` takes, checked before anything runs.
 
 use std::path::{Path, PathBuf};
-use std::str::FromStr;
 
 use crate::cell::{EngineName, Tier};
 use crate::clock;
 use crate::failure::{DoingTo, Failure};
+use crate::machine::Where;
 use crate::parameters::{Scale, Setting};
 
 /// Rounds without `--rounds`, but for quick runs, which have one.
 const ROUNDS: u32 = 3;
 
 /// What to run, on what, how large.
-#[derive(clap::Args, Clone, Debug)]
+#[derive(clap::Parser, Clone, Debug)]
 pub struct Options {
     /// Experiments by name, or `all`.
     #[arg(value_name = "NAME", required = true)]
@@ -43,35 +43,16 @@ pub struct Options {
     /// are done stay.
     #[arg(long, requires = "out")]
     pub resume: bool,
-    /// Of everything random.
+    /// The seed of all random choices.
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub seed: u64,
     /// A parameter of every chosen experiment that has it (`list` shows them), or of one by
     /// EXPERIMENT.KEY=VALUE; may be repeated.
     #[arg(long, value_name = "KEY=VALUE")]
     pub set: Vec<Setting>,
-}
-
-/// A folder on a file system, and what to call it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Where {
-    /// The folder.
-    pub path: PathBuf,
-    /// As figures name the file system.
-    pub label: String,
-}
-
-impl FromStr for Where {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Where, String> {
-        match text.split_once('=') {
-            Some((path, label)) if !path.is_empty() && !label.is_empty() => {
-                Ok(Where { path: path.into(), label: label.to_owned() })
-            }
-            _ => Err("want PATH=LABEL".to_owned()),
-        }
-    }
+    /// Whether `out` is removed afterwards, by a command that passes the results on itself.
+    #[arg(skip)]
+    pub is_temporary: bool,
 }
 
 impl Options {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rustix::process::Pid;
 
-/// Of all its threads so far, kernel workers included; `None` when it is gone.
+/// The CPU time of a process so far, kernel workers included, or `None` if it is gone.
 pub fn time_of(pid: Pid) -> Option<Duration> {
     let (mut clock, mut time) = (0, libc::timespec { tv_sec: 0, tv_nsec: 0 });
     // SAFETY: the call writes only `clock`, which this function owns.

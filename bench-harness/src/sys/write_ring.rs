@@ -70,7 +70,8 @@ impl WriteRing {
     pub fn new(
         setup: RingSetup,
         files: Vec<File>,
-        (depth, bytes): (u32, usize),
+        depth: u32,
+        bytes: usize,
     ) -> io::Result<WriteRing> {
         let mut builder = IoUring::builder();
         match setup {
@@ -248,7 +249,7 @@ mod tests {
         ];
         for setup in all {
             let files: Vec<File> = (0..2).map(|_| tempfile::tempfile().expect("a file")).collect();
-            let mut ring = WriteRing::new(setup, files, (2, 5000)).expect("a ring");
+            let mut ring = WriteRing::new(setup, files, 2, 5000).expect("a ring");
             for file in 0..2 {
                 let append = Append { file, at: 0, bytes: 5000, is_synced: file == 1 };
                 ring.push(append).expect("room");

@@ -26,7 +26,7 @@ fn used_modules(code: &str) -> Vec<&str> {
     used
 }
 
-/// Of a file, given by its path inside `src`.
+/// The forbidden imports of a file, given by its path inside `src`.
 fn violations(path: &str, text: &str) -> Vec<String> {
     let module = path.trim_end_matches(".rs").trim_end_matches("/mod");
     let layer = module.split('/').next().unwrap_or_default();

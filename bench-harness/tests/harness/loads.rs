@@ -140,7 +140,7 @@ fn stopped_at(
     })
 }
 
-/// Of the partitions whose names hold `topic`, unless they are deleted.
+/// The segment bytes of the partitions whose names hold `topic`, unless they are deleted.
 fn segment_bytes(path: &Path, topic: &str) -> u64 {
     if path.extension().is_some_and(|it| it == "log") {
         let folder = path.parent().and_then(Path::file_name).unwrap_or_default().to_string_lossy();

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::{files, folder, harness, json, run, said, values};
+use crate::support::{files, folder, harness, json, json_lines, run, said, values};
 
 #[test]
 fn the_self_test_finds_the_delay() {
@@ -48,17 +48,57 @@ fn every_experiment_is_run_by_a_test() {
 }
 
 #[test]
-fn replaced_commands_name_what_replaces_them() {
+fn replaced_commands_name_and_run_what_replaces_them() {
+    let folder = folder();
+    let dir = folder.path().to_str().expect("a path of ours");
+    let out = format!("{dir}/figures.jsonl");
     let cases: [(&[&str], &str); 3] = [
-        (&["chains"], "socket"),
+        (&["chains", "--load", "10240:1:3"], "socket"),
         (&["chains", "--help"], "socket"),
-        (&["splice", "--mode", "steal"], "reads"),
+        (&["splice", "--mode", "steal", "--answer-bytes=4096"], "reads"),
     ];
     for (arguments, part) in cases {
-        let output = harness(arguments);
-        assert_eq!(output.status.code(), Some(1));
-        assert!(said(&output).contains(&format!("run uring --set part={part}")), "{output:?}");
+        let output = harness(&[arguments, &["--quick", "--dir", dir, "--out", &out]].concat());
+        let text = said(&output);
+        assert!(output.status.success(), "{text}");
+        assert!(text.contains(&format!("run uring --set part={part}")), "{text}");
+        assert_eq!(text.contains("--mode has no equivalent"), part == "reads", "{text}");
     }
+    let figures = json_lines(Path::new(&out));
+    assert_eq!(values(&figures, "server_cpu_per_gb", &[("in_flight", 3.into())]).len(), 3);
+    assert!(!values(&figures, "read_throughput", &[("answer_bytes", 4096.into())]).is_empty());
+}
+
+#[test]
+fn the_journal_command_takes_ratios_round_by_round_and_writes_both_files() {
+    let folder = folder();
+    let dir = folder.path().to_str().expect("a path of ours");
+    let (place, out) = (format!("{dir}=here"), format!("{dir}/journal.md"));
+    let options = "--cells 2x16k,3x64k --variants linked,journal --rounds 2 --journal-bytes 1m \
+                   --plan-max none --sustain 0.5 --seconds-max 60 --core none --quiet-wait 0";
+    let mut arguments = vec!["journal", "--dir", &place, "--out", &out];
+    arguments.extend(options.split(' '));
+    let output = harness(&arguments);
+    assert!(output.status.success(), "{}", said(&output));
+    let figures = json_lines(&folder.path().join("journal.jsonl"));
+    let of = |way: &str, figure: &str| -> Vec<f64> {
+        let all = figures.as_array().expect("a list").iter();
+        let own = all.filter(|it| it["engine"] == way && it["figure"] == figure);
+        own.filter_map(|it| it["value"].as_f64()).collect()
+    };
+    // Half a MiB in turns of 32 and of 192 KiB.
+    assert_eq!(of("linked", "turns"), [16.0, 3.0, 16.0, 3.0]);
+    for measure in ["throughput", "p50", "cpu"] {
+        let [own, other] = ["journal", "linked"].map(|it| of(it, &format!("append_{measure}")));
+        let ratios = of("journal", &format!("{measure}_to_linked"));
+        let is_right = |at: usize| (own[at] / other[at] / ratios[at] - 1.0).abs() < 1e-3;
+        assert!((0..4).all(is_right), "{measure}: {own:?} / {other:?} is not {ratios:?}");
+    }
+    let report = fs::read_to_string(&out).expect("a report");
+    assert!(report.contains("| throughput_to_linked |") && report.contains("**here**"), "{report}");
+    assert_eq!(files(folder.path(), "").len(), 2);
+    let refused = said(&harness(&["journal", "--dir", &place, "--variants", "fast"]));
+    assert!(refused.contains("variants must be some of linked, "), "{refused}");
 }
 
 #[test]

@@ -36,6 +36,12 @@ pub fn json(path: &Path) -> Value {
     serde_json::from_str(&text).unwrap_or_else(|error| panic!("{path:?}: {error}"))
 }
 
+/// Reads a file of JSON lines as a list.
+pub fn json_lines(path: &Path) -> Value {
+    let text = fs::read_to_string(path).unwrap_or_else(|error| panic!("{path:?}: {error}"));
+    text.lines().map(|it| serde_json::from_str::<Value>(it).expect("a line of JSON")).collect()
+}
+
 /// Values of a figure, those whose parameters agree.
 pub fn values(results: &Value, figure: &str, parameters: &[(&str, Value)]) -> Vec<Value> {
     let list = results.as_array().expect("results are a list").iter();

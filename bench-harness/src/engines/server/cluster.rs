@@ -63,8 +63,8 @@ impl Cluster {
             }
             let own = [("node.id", id), ("uringlog.join", controller.address.as_str())];
             let (name, address) = (format!("{engine}-{id}"), format!("127.0.0.1:{port}"));
-            let (how, settings) = ((engine, &Confinement::default()), [own, SETTINGS].concat());
-            brokers.push(Server::launch(context, how, (&name, &address), &settings)?);
+            let (confinement, settings) = (&Confinement::default(), [own, SETTINGS].concat());
+            brokers.push(Server::launch(context, engine, confinement, &name, &address, &settings)?);
         }
         brokers.extend(up(context, &formatted, &KAFKA_JAVA)?);
         Ok(Cluster { brokers, controller })

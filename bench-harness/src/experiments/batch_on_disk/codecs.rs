@@ -41,7 +41,7 @@ fn values(parameters: &Parameters, seed: u64) -> Vec<Vec<u8>> {
     (0..parameters.number("codec_records")).map(|it| value(kind, size, seed ^ it)).collect()
 }
 
-/// Of exactly so many bytes; JSON is cut where it has to be.
+/// Makes a value of exactly `size` bytes. JSON is cut off at that size.
 fn value(kind: &str, size: usize, seed: u64) -> Vec<u8> {
     let random = |length| batches::bytes(length, seed.wrapping_mul(0x9e37_79b9_7f4a_7c15));
     let field = |(number, it): (usize, u8)| {
@@ -79,13 +79,13 @@ async fn by_producers(
         context.check()?;
         recorder.vary("codec", codec.name());
         let (batch, pack) = timed(context, || Ok(packed(&values, codec, at)))?;
-        let sink = reach.topic((&format!("packed-{}", codec.name()), 1), SETTINGS).await?;
+        let sink = reach.topic(&format!("packed-{}", codec.name()), 1, SETTINGS).await?;
         sink.append(0, batch).await?;
         let stored = first_stored(&sink)?;
         let (records, unpack) = timed(context, || stored.records())?;
-        recorder.expect("codec", (stored.codec()?, codec.name()), "kept as it came");
+        recorder.expect("codec", stored.codec()?, codec.name(), "kept as it came");
         let is_same = records == plain.payload();
-        recorder.expect("records_come_back", (is_same, true), "what was packed");
+        recorder.expect("records_come_back", is_same, true, "what was packed");
         let unpacked = u64_of(plain.as_bytes().len());
         let ratio = f64_of(unpacked) / f64_of(stored.bytes());
         recorder.figure("packed_bytes", stored.bytes(), PACKED);
@@ -146,13 +146,13 @@ async fn by_the_log(
             config.compression = Some(codec);
             config.batch_bytes_max.0 = 2 * super::VALUES_BYTES_MAX;
         };
-        let sink = Sink::library(context, engine, (&name, 1), change).await?;
+        let sink = Sink::library(context, engine, &name, 1, change).await?;
         let rounds = context.parameters.number("codec_rounds");
         let latency = appends::timed(context, &sink, &plain, rounds).await?;
         let first = first_stored(&sink)?;
-        recorder.expect("repacked_codec", (first.codec()?, codec.name()), "compression.type");
+        recorder.expect("repacked_codec", first.codec()?, codec.name(), "compression.type");
         let is_same = first.records()? == plain.payload();
-        recorder.expect("records_come_back", (is_same, true), "what was appended");
+        recorder.expect("records_come_back", is_same, true, "what was appended");
         recorder.figure("repacked_bytes", first.bytes(), PACKED);
         recorder.latency("append_repacked", &latency);
         let median = latency.total().value_at_quantile(0.5) / 1000;

@@ -52,7 +52,7 @@ pub async fn run(
     recorder: &mut Recorder,
 ) -> Result<(), Failure> {
     let is_known = !context.parameters.is_any_set(OF_THE_LAYOUT);
-    let sink = reach.topic(("layout", 1), SETTINGS).await?;
+    let sink = reach.topic("layout", 1, SETTINGS).await?;
     let sent = if is_known { known() } else { as_set(context) };
     for batch in sent {
         sink.append(0, batch).await?;
@@ -63,10 +63,10 @@ pub async fn run(
     let crcs = list(&|it| u64::from(it.header.crc));
     let overhead = overhead(&stored)?;
     if is_known {
-        recorder.expect("positions", (positions.clone(), vec![0, 74, 148, 217]), KAFKA);
-        recorder.expect("batch_bytes", (lengths.clone(), vec![74, 74, 69, 69]), KAFKA);
-        recorder.expect("overhead_bytes", (overhead.clone(), vec![68; 4]), KAFKA);
-        recorder.expect("crcs", (crcs.clone(), CRCS.to_vec()), KAFKA);
+        recorder.expect("positions", positions.clone(), vec![0, 74, 148, 217], KAFKA);
+        recorder.expect("batch_bytes", lengths.clone(), vec![74, 74, 69, 69], KAFKA);
+        recorder.expect("overhead_bytes", overhead.clone(), vec![68; 4], KAFKA);
+        recorder.expect("crcs", crcs.clone(), CRCS.to_vec(), KAFKA);
     }
     let segments = files::segments(&sink.directory(0))?;
     let log = segments.iter().filter_map(|it| it.log).map(|it| it.bytes).sum::<u64>();
@@ -106,7 +106,7 @@ fn as_set(context: &Context) -> Vec<RecordBatch> {
     parameters.numbers("value_sizes").into_iter().map(lone).collect()
 }
 
-/// Of each batch, its bytes that are not of keys, values and headers.
+/// Counts the bytes of each batch that belong to no key, value or header.
 fn overhead(stored: &[StoredBatch]) -> Result<Vec<u64>, Failure> {
     let length = |bytes: Option<&[u8]>| u64_of(bytes.map_or(0, <[u8]>::len));
     let mut overhead = Vec::new();

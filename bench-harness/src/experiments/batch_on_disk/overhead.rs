@@ -29,17 +29,17 @@ pub async fn run(
     if reach.is_measured(context) {
         for count in &counts {
             recorder.vary("batch_records", *count);
-            cost(context, reach, (*count, recorder)).await?;
+            cost(context, reach, *count, recorder).await?;
         }
     }
     recorder.vary("batch_records", Value::from(counts));
     Ok(())
 }
 
-fn batch(context: &Context, (count, size): (u64, u64)) -> Result<RecordBatch, Failure> {
+fn batch(context: &Context, count: u64, size: u64) -> Result<RecordBatch, Failure> {
     let value = batches::bytes(usize_of(size), context.seed);
     let gap = context.parameters.number("record_gap_ms");
-    let first = batches::first_time(now(), (count, gap), "record_gap_ms")?;
+    let first = batches::first_time(now(), count, gap, "record_gap_ms")?;
     let mut batch = BatchBuilder::new(Codec::None);
     for number in 0..count {
         let since = (number * gap).cast_signed();
@@ -60,12 +60,12 @@ async fn sizes_on_disk(
     for size in context.parameters.numbers("record_sizes") {
         context.check()?;
         recorder.vary("record_sizes", size);
-        let sink = reach.topic((&format!("overhead-{size}"), 1), SETTINGS).await?;
+        let sink = reach.topic(&format!("overhead-{size}"), 1, SETTINGS).await?;
         for count in &counts {
-            sink.append(0, batch(context, (*count, size))?).await?;
+            sink.append(0, batch(context, *count, size)?).await?;
         }
         let stored = stored::batches(&sink.directory(0))?;
-        recorder.expect("batches", (stored.len(), counts.len()), "one for each point");
+        recorder.expect("batches", stored.len(), counts.len(), "one for each point");
         for (batch, count) in stored.iter().zip(&counts) {
             recorder.vary("batch_records", *count);
             let (mut records, mut values) = (0, 0);
@@ -75,7 +75,7 @@ async fn sizes_on_disk(
             })?;
             let (bytes, beside) = (batch.bytes(), f64_of(batch.bytes() - values));
             let (each, share) = (beside / f64_of(records), beside / f64_of(bytes));
-            recorder.expect("records", (records, *count), "what was appended");
+            recorder.expect("records", records, *count, "what was appended");
             recorder.figure("bytes_in_batch", bytes, unit::BYTES);
             recorder.figure("overhead_per_record", each, BYTES_PER_RECORD);
             recorder.figure("overhead_share", share, unit::RATIO);
@@ -92,12 +92,13 @@ async fn sizes_on_disk(
 async fn cost(
     context: &Context,
     reach: &Reach<'_>,
-    (count, recorder): (u64, &mut Recorder),
+    count: u64,
+    recorder: &mut Recorder,
 ) -> Result<(), Failure> {
     let size = context.parameters.number("cost_record_size");
     let rounds = context.parameters.number("cost_batches");
-    let sink = reach.topic((&format!("cost-{count}"), 1), SETTINGS).await?;
-    let batch = batch(context, (count, size))?;
+    let sink = reach.topic(&format!("cost-{count}"), 1, SETTINGS).await?;
+    let batch = batch(context, count, size)?;
     // The first one makes the connection, or the files' first blocks.
     sink.append(0, batches::copy(&batch)).await?;
     let started = Instant::now();

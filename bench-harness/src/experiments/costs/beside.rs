@@ -58,11 +58,13 @@ fn each(context: &Context, rows: &mut Rows<'_>, cases: &[Case]) -> Result<(), Fa
 /// Adds the row of some work. Its duration is the seconds that it returns, or else all of it.
 fn row(
     context: &Context,
-    (rows, case): (&mut Rows<'_>, &str),
-    client: (&Server, Kind),
+    rows: &mut Rows<'_>,
+    case: &str,
+    server: &Server,
+    kind: Kind,
     work: impl FnOnce() -> Result<Option<f64>, Failure>,
 ) -> Result<(), Failure> {
-    let (waits, seconds) = paced_beside(context, client, || {
+    let (waits, seconds) = paced_beside(context, server, kind, || {
         let began = Instant::now();
         Ok(work()?.unwrap_or_else(|| began.elapsed().as_secs_f64()))
     })?;
@@ -72,7 +74,7 @@ fn row(
 
 fn nothing_to_fetch_beside(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
     with_server(context, &[], |server| {
-        row(context, (rows, "nothing"), (server, Kind::Fetch), || idle(context).map(|_| None))
+        row(context, rows, "nothing", server, Kind::Fetch, || idle(context).map(|_| None))
     })
 }
 
@@ -83,9 +85,9 @@ fn many_partitions(context: &Context) -> u32 {
 fn creation(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
     let partitions = many_partitions(context);
     with_server(context, &[], |server| {
-        let create = || block_on(Sink::wire(server, (TOPIC, partitions), &[])).map(|_| None);
+        let create = || block_on(Sink::wire(server, TOPIC, partitions, &[])).map(|_| None);
         let case = format!("creating {partitions} partitions");
-        row(context, (rows, &case), (server, Kind::Fetch), create)?;
+        row(context, rows, &case, server, Kind::Fetch, create)?;
         let is_made = |it: &u32| server.data.join(format!("{TOPIC}-{it}")).is_dir();
         rows.expect(
             "partitions",
@@ -105,7 +107,7 @@ fn compaction(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
         |server| {
             block_on(async {
                 let settings = [("segment.bytes", (bytes / 4).min(1 << 30))];
-                let topic = Sink::wire(server, (TOPIC, 1), &settings).await?;
+                let topic = Sink::wire(server, TOPIC, 1, &settings).await?;
                 for first in (0..records).step_by(5000) {
                     context.check()?;
                     let (mut batch, now) = (BatchBuilder::new(Codec::None), uringlog::now());
@@ -121,7 +123,7 @@ fn compaction(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
             })?;
             sync_file_system(&context.folder)?;
             let case = format!("compacting {records} records");
-            row(context, (rows, &case), (server, Kind::Fetch), || {
+            row(context, rows, &case, server, Kind::Fetch, || {
                 let compact = [Alteration::Set("cleanup.policy".to_owned(), "compact".to_owned())];
                 let (topic, until) =
                     (Resource::Topic(TOPIC.to_owned()), Instant::now() + COMPACTION_MAX);
@@ -145,7 +147,7 @@ fn compaction(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
 fn no_backup(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
     with_server(context, TWO_SHARDS, |server| {
         settle(context)?;
-        row(context, (rows, "nothing"), (server, Kind::Produce), || idle(context).map(|_| None))
+        row(context, rows, "nothing", server, Kind::Produce, || idle(context).map(|_| None))
     })
 }
 
@@ -172,17 +174,17 @@ fn backups(context: &Context, rows: &mut Rows<'_>, load: Load<'_>) -> Result<(),
     let what = format!("{} MB in {partitions} partitions", bytes.div_ceil(MB));
     with_server(context, TWO_SHARDS, |server| {
         block_on(async {
-            Sink::wire(server, (TOPIC, partitions), &[]).await?;
+            Sink::wire(server, TOPIC, partitions, &[]).await?;
             load.produce(context, server, &connect(server).await?).await
         })?;
         settle(context)?;
-        let (client, mut copied) = ((server, Kind::Produce), 0);
-        row(context, (rows, &format!("the first backup of {what}")), client, || {
+        let mut copied = 0;
+        row(context, rows, &format!("the first backup of {what}"), server, Kind::Produce, || {
             copied = back_up(server)?;
             Ok(None)
         })?;
         rows.expect("all_is_copied", bytes <= copied, true);
-        row(context, (rows, &format!("later backups of {what}")), client, || {
+        row(context, rows, &format!("later backups of {what}"), server, Kind::Produce, || {
             repeat(context, || back_up(server).map(|it| copied = it)).map(Some)
         })?;
         rows.expect("all_is_copied", bytes <= copied, false);

@@ -105,15 +105,16 @@ pub fn leave_first_core() -> Result<(), Failure> {
 /// from just before the work to just after it; and what the work returns.
 pub fn paced_beside<T>(
     context: &Context,
-    (server, kind): (&Server, Kind),
+    server: &Server,
+    kind: Kind,
     work: impl FnOnce() -> Result<T, Failure>,
 ) -> Result<(Histogram<u64>, T), Failure> {
     // A fetch from an empty partition would wait.
     let first = batches::uniform(&[&[0; 100]], uringlog::now());
     block_on(async {
         let topic = match server.data.join(format!("{PACED}-0")).exists() {
-            true => Sink::attach(server, (PACED, 1)).await?,
-            false => Sink::wire(server, (PACED, 1), &[]).await?,
+            true => Sink::attach(server, PACED, 1).await?,
+            false => Sink::wire(server, PACED, 1, &[]).await?,
         };
         topic.append(0, first).await
     })?;

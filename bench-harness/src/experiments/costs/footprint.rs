@@ -44,7 +44,7 @@ fn run(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
             settle(context)?;
             let ended = || Failure::Wrong("the server has ended".to_owned());
             let memory = f64_of(Usage::of(server.pid()).ok_or_else(ended)?.memory_bytes);
-            let topic = Sink::wire(server, (TOPIC, 1), &[]).await?;
+            let topic = Sink::wire(server, TOPIC, 1, &[]).await?;
             leave_first_core()?;
             Load { batches: 5 * batches, ..load }.produce(context, server, &connection).await?;
             let trips = load.produce(context, server, &connection).await?.latencies;

@@ -59,10 +59,9 @@ fn against_kafka(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> 
                 warm::touch_and_free(bytes);
                 let before = server.cpu();
                 let took = if client == "HTTP" {
-                    post_at_once(context, rest, (&body, bodies))?
+                    post_at_once(context, rest, &body, bodies)?
                 } else {
-                    let running =
-                        librdkafka.produce((&server.address, TOPIC), records, &options)?;
+                    let running = librdkafka.produce(&server.address, TOPIC, records, &options)?;
                     running.finish(context)?.time
                 };
                 let (bytes, cpu) = (f64_of(bytes), ns(server.cpu() - before));
@@ -80,7 +79,8 @@ fn against_kafka(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> 
 fn post_at_once(
     context: &Context,
     rest: &str,
-    (body, times): (&str, u64),
+    body: &str,
+    times: u64,
 ) -> Result<Duration, Failure> {
     let began = Instant::now();
     let each = || {
@@ -100,7 +100,7 @@ fn beside(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
         with_rest(context, |server, rest| {
             settle(context)?;
             let (mut http, mut posts) = (Http::open(rest)?, 0_u32);
-            let (waits, _) = paced_beside(context, (server, Kind::Produce), || {
+            let (waits, _) = paced_beside(context, server, Kind::Produce, || {
                 if !is_posting {
                     return idle(context);
                 }
@@ -128,7 +128,7 @@ fn with_rest(
 ) -> Result<(), Failure> {
     let rest = free_address()?;
     with_server(context, &[("uringlog.rest", rest.as_str())], |server| {
-        block_on(Sink::wire(server, (TOPIC, 1), &[]))?;
+        block_on(Sink::wire(server, TOPIC, 1, &[]))?;
         work(server, &rest)
     })
 }
@@ -138,7 +138,7 @@ fn post(http: &mut Http, body: &str) -> Result<(), Failure> {
 }
 
 fn records_of(server: &Server) -> Result<u64, Failure> {
-    block_on(async { Sink::attach(server, (TOPIC, 1)).await?.appended().await })
+    block_on(async { Sink::attach(server, TOPIC, 1).await?.appended().await })
 }
 
 /// As many lines of so many bytes as fit.

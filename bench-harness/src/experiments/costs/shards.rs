@@ -53,7 +53,7 @@ fn hand_over(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
         let settings = [(SHARDS, "2"), (METRICS, metrics.as_str()), (FOLLOWS, follows.as_str())];
         with_server(context, &settings, |server| {
             block_on(async {
-                let topic = Sink::wire(server, (TOPIC, 2), &[]).await?;
+                let topic = Sink::wire(server, TOPIC, 2, &[]).await?;
                 let id = server.client().await?.metadata(Some(&[TOPIC])).await?.topics[0].id;
                 let partitions = &[i32::from(shard_of(id, PartitionId(0), 2) != 0)];
                 let connection = connect_to_shard(server, &metrics, shard).await?;
@@ -110,7 +110,7 @@ fn spread(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
     for (case, shards) in in_turn(context, &cases) {
         with_server(context, &[(SHARDS, shards)], |server| {
             block_on(async {
-                let topic = Sink::wire(server, (TOPIC, 16), &[]).await?;
+                let topic = Sink::wire(server, TOPIC, 16, &[]).await?;
                 let connection = connect(server).await?;
                 let warm_up = Load { batches: WARM_UP_BATCHES, ..load };
                 warm_up.produce(context, server, &connection).await?;

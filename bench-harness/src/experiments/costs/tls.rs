@@ -49,7 +49,7 @@ fn run(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
         let security = Security::from_properties(&properties)?;
         with_server(context, &settings, |server| {
             block_on(async {
-                Sink::wire(server, (TOPIC, 1), &[]).await?;
+                Sink::wire(server, TOPIC, 1, &[]).await?;
                 let options = ClientOptions::default();
                 let client = Client::connect_secured(&address, options, security).await?;
                 let connection = client.leader(TOPIC, 0).await?;

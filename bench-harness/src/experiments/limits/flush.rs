@@ -20,7 +20,7 @@ const BATCH_BYTES_MAX: u64 = 2 << 20;
 const US_CPU_PER_RECORD: Unit = Unit { name: "us CPU/record", better: Better::Lower };
 
 /// Records and latencies of a point.
-fn record(recorder: &mut Recorder, (prefix, latency): (&str, &Latency), started: Instant) {
+fn record(recorder: &mut Recorder, prefix: &str, latency: &Latency, started: Instant) {
     let rate = f64_of(latency.total().len()) / started.elapsed().as_secs_f64();
     recorder.latency(&format!("{prefix}_append"), latency);
     recorder.figure(&format!("{prefix}_throughput"), rate.round(), unit::RECORDS_PER_SECOND);
@@ -36,16 +36,16 @@ pub fn directly(context: &Context, recorder: &mut Recorder) -> Result<(), Failur
                 it.flush_messages = every;
                 it.batch_bytes_max = ByteCount(BATCH_BYTES_MAX);
             };
-            let sink = Sink::library(context, engine, ("flush", 1), change).await?;
+            let sink = Sink::library(context, engine, "flush", 1, change).await?;
             let (count, started) = (context.parameters.number("flush_appends"), Instant::now());
             Ok((appends(context, &sink, count).await?, started))
         })?;
-        record(recorder, ("library", &latency), started);
+        record(recorder, "library", &latency, started);
         Ok(())
     })
 }
 
-/// The same through the wire: one connection, one request under way.
+/// Times appends of single records through the wire, with one request in flight.
 pub fn through_the_wire(
     context: &Context,
     server: &Server,
@@ -54,7 +54,7 @@ pub fn through_the_wire(
     let warm_up = context.parameters.number("flush_warm_up");
     block_on(async {
         let setting = [("max.message.bytes", BATCH_BYTES_MAX)];
-        let sink = Sink::wire(server, ("warm-up", 1), &setting).await?;
+        let sink = Sink::wire(server, "warm-up", 1, &setting).await?;
         appends(context, &sink, warm_up).await
     })?;
     each(context, recorder, "flush_messages", |every, recorder| {
@@ -62,13 +62,13 @@ pub fn through_the_wire(
         let topic = format!("flush-{every}");
         let (latency, started, cpu) = block_on(async {
             let settings = [("flush.messages", every), ("max.message.bytes", BATCH_BYTES_MAX)];
-            let sink = Sink::wire(server, (&topic, 1), &settings).await?;
+            let sink = Sink::wire(server, &topic, 1, &settings).await?;
             // The first one finds the leader, and makes the connection.
             appends(context, &sink, 1).await?;
             let (cpu, started) = (server.cpu(), Instant::now());
             Ok((appends(context, &sink, count).await?, started, cpu))
         })?;
-        record(recorder, ("wire", &latency), started);
+        record(recorder, "wire", &latency, started);
         let cpu = (server.cpu() - cpu).as_secs_f64() * 1e6 / f64_of(latency.total().len());
         recorder.figure("wire_server_cpu", cpu, US_CPU_PER_RECORD);
         Ok(())

@@ -36,9 +36,9 @@ pub fn run(context: &Context, server: &Server, recorder: &mut Recorder) -> Resul
         )
     };
     let said = |number: usize| answers[number].clone().unwrap_or_default();
-    recorder.expect("refusal", (said(0), words(asked)), KAFKA);
-    recorder.expect("refusal_below_the_minimum", (said(1), words(values[1])), KAFKA);
-    recorder.expect("the_minimum_is_accepted", (answers[2].is_none(), true), KAFKA);
+    recorder.expect("refusal", said(0), words(asked), KAFKA);
+    recorder.expect("refusal_below_the_minimum", said(1), words(values[1]), KAFKA);
+    recorder.expect("the_minimum_is_accepted", answers[2].is_none(), true, KAFKA);
     if let Some(least) = least_named(&said(0)) {
         recorder.figure("segment_bytes_min", least, unit::BYTES);
     }

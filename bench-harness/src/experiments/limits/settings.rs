@@ -73,7 +73,7 @@ impl Found {
     }
 
     fn expect_segments(&self, expected: u64, recorder: &mut Recorder) {
-        recorder.expect("segments", (self.segments.len(), expected), RULE);
+        recorder.expect("segments", self.segments.len(), expected, RULE);
         recorder.figure("segments", self.segments.len(), unit::COUNT);
     }
 }
@@ -94,7 +94,7 @@ fn filled(
     let unsynced = context.in_tier(Tier::PageCache);
     let settings = [settings, &[("retention.ms", NO_LIMIT)]].concat();
     library::with_engine(context, options, async |engine| {
-        let log = Reach::Library(&unsynced, engine).topic(("settings", 1), &settings).await?;
+        let log = Reach::Library(&unsynced, engine).topic("settings", 1, &settings).await?;
         fill(&log).await?;
         Found::of(&log).await
     })
@@ -143,7 +143,7 @@ fn by_rolling(
         // An entry when more than the interval was appended since the last one, never for the
         // first batch.
         let entries = (segment / length - 1) / (interval / length + 1);
-        recorder.expect("closed_index_bytes", (found.closed_index_bytes(), 8 * entries), RULE);
+        recorder.expect("closed_index_bytes", found.closed_index_bytes(), 8 * entries, RULE);
         recorder.figure("closed_index_bytes", found.closed_index_bytes(), unit::BYTES);
         row(table, "index.interval.bytes", interval, &found);
         Ok(())
@@ -171,10 +171,10 @@ fn by_retention(
         hourly(log).await?;
         for hours in points {
             recorder.vary("retention_hours", hours);
-            log.set(("retention.ms", hours * HOUR_MS)).await?;
+            log.set("retention.ms", hours * HOUR_MS).await?;
             let expected = first_kept(hours);
             let found = after_passes(context, log, expected).await?;
-            recorder.expect("log_start_offset", (found.log_start, expected), RULE);
+            recorder.expect("log_start_offset", found.log_start, expected, RULE);
             recorder.figure("log_start_offset", found.log_start, unit::OFFSET);
             recorder.figure("oldest_record_age", HOURLY - found.log_start, HOURS);
             row(table, "retention.ms, in hours", hours, &found);

@@ -14,10 +14,10 @@ use super::send::STAMP_BYTES;
 use crate::measure::usize_of;
 
 /// Fetches from `offset` on, as a consumer does: a request waits at the broker for more.
-pub async fn follow(run: Rc<Run>, connection: Connection, (partition, offset): (i32, i64)) {
+pub async fn follow(run: Rc<Run>, connection: Connection, partition: i32, offset: i64) {
     let mut next = offset;
     loop {
-        match fetch(&run, &connection, (partition, next)).await {
+        match fetch(&run, &connection, partition, next).await {
             Ok(records) => next = take(&run, &records).unwrap_or(next),
             Err(error) => return run.failed(&error.to_string()),
         }
@@ -27,7 +27,8 @@ pub async fn follow(run: Rc<Run>, connection: Connection, (partition, offset): (
 async fn fetch(
     run: &Run,
     connection: &Connection,
-    (partition, offset): (i32, i64),
+    partition: i32,
+    offset: i64,
 ) -> Result<Vec<u8>, ClientError> {
     let (topic, bytes_max) = (run.plan.topic.clone(), run.plan.fetch_bytes);
     let from = FetchFrom { topic, partition, offset, bytes_max };

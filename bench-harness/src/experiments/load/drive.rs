@@ -12,6 +12,7 @@ use uringlog::client::{
 use super::alarm::Alarm;
 use super::tally::{Measured, Tally};
 use super::{consume, send};
+use crate::engines::batches;
 use crate::failure::Failure;
 use crate::measure::{self, f64_of, u64_of, usize_of};
 
@@ -74,7 +75,7 @@ pub struct Plan {
     /// Requests under way on one connection.
     pub in_flight: usize,
     pub batch_records: usize,
-    /// Of a record's value; [`send::STAMP_BYTES`] at least.
+    /// The size of a record's value; [`send::STAMP_BYTES`] at least.
     pub record_bytes: usize,
     pub acks: Acks,
     /// Bytes that one fetch may bring.
@@ -110,7 +111,17 @@ impl Plan {
         }
     }
 
-    /// The same batches, so many of them and flat out, for fetches to read.
+    /// The time of the schedule, warm-up included.
+    pub fn length(&self) -> Duration {
+        self.warm_up + self.counted
+    }
+
+    /// The size of one batch whose records have no keys.
+    pub fn batch_bytes(&self) -> u64 {
+        batches::length(u64_of(self.batch_records), u64_of(self.record_bytes))
+    }
+
+    /// A plan that writes `requests_max` of this plan's batches flat out, for fetches to read.
     pub fn fill(&self, requests_max: u64) -> Plan {
         Plan {
             kind: Kind::Produce,
@@ -175,7 +186,7 @@ pub async fn drive(plan: Plan, watch: Watch<'_>) -> Result<Measured, Failure> {
     if run.plan.kind == Kind::EndToEnd {
         for (partition, end) in (0..).zip(ends.iter().copied()) {
             let connection = connect(&client, &run.plan, partition).await?;
-            tokio::task::spawn_local(consume::follow(run.clone(), connection, (partition, end)));
+            tokio::task::spawn_local(consume::follow(run.clone(), connection, partition, end));
         }
     }
     let mut queues = Vec::new();
@@ -228,10 +239,6 @@ async fn watched(run: &Run, watch: Watch<'_>) -> Failure {
 }
 
 impl Run {
-    fn length(&self) -> Duration {
-        self.plan.warm_up + self.plan.counted
-    }
-
     fn counts(&self, due: Duration) -> bool {
         self.plan.warm_up <= due
     }
@@ -240,11 +247,11 @@ impl Run {
     pub fn answered(&self, due: Duration, bytes: usize) {
         self.places.add_permits(1);
         let now = self.start.elapsed();
-        let of = (u64_of(bytes), self.counts(due));
+        let bytes = u64_of(bytes);
         let mut tally = self.tally.borrow_mut();
-        tally.answered((now, now.saturating_sub(due)), of);
-        if self.counts(now) && now < self.length() {
-            tally.arrived(of.0);
+        tally.answered(now, now.saturating_sub(due), bytes, self.counts(due));
+        if self.counts(now) && now < self.plan.length() {
+            tally.arrived(bytes);
         }
     }
 
@@ -252,7 +259,7 @@ impl Run {
     pub fn acknowledged(&self, due: Duration) {
         if self.counts(due) {
             let now = self.start.elapsed();
-            self.tally.borrow_mut().acknowledged((now, now.saturating_sub(due)));
+            self.tally.borrow_mut().acknowledged(now, now.saturating_sub(due));
         }
     }
 
@@ -267,7 +274,7 @@ impl Run {
 async fn schedule(run: &Run, queues: Vec<mpsc::UnboundedSender<Duration>>, rate: f64) {
     for (number, queue) in (0..).zip(queues.iter().cycle()) {
         let due = Duration::from_secs_f64(f64_of(number) / rate);
-        if run.length() <= due || run.tally.borrow().is_stopped {
+        if run.plan.length() <= due || run.tally.borrow().is_stopped {
             return;
         }
         run.alarm.until(run.start + due).await;
@@ -278,14 +285,30 @@ async fn schedule(run: &Run, queues: Vec<mpsc::UnboundedSender<Duration>>, rate:
     }
 }
 
+/// How many requests the schedule has at a rate: those due before its end.
+pub fn scheduled(rate: f64, length: Duration) -> u64 {
+    let mut count = 0;
+    // As the schedule does it: counting up would take as long as the schedule has requests.
+    let mut step = 1_u64 << 62;
+    while 0 < step {
+        let last = count + step - 1;
+        let due = f64_of(last) / rate;
+        if due < 1e15 && Duration::from_secs_f64(due) < length {
+            count += step;
+        }
+        step /= 2;
+    }
+    count
+}
+
 /// Hands out a request for each place that is free.
 async fn closed(run: &Run, queues: Vec<mpsc::UnboundedSender<Duration>>, requests_max: u64) {
     for (_, queue) in (0..requests_max).zip(queues.iter().cycle()) {
-        let left = run.length().saturating_sub(run.start.elapsed());
+        let left = run.plan.length().saturating_sub(run.start.elapsed());
         let Ok(place) = tokio::time::timeout(left, run.places.acquire()).await else { return };
         place.expect("the semaphore is never closed").forget();
         let due = run.start.elapsed();
-        if run.length() <= due {
+        if run.plan.length() <= due {
             return;
         }
         run.tally.borrow_mut().scheduled(Duration::ZERO, run.counts(due));
@@ -369,6 +392,13 @@ async fn ends(client: &Client, plan: &Plan) -> Result<Vec<i64>, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_schedule_has_what_is_due_before_its_end() {
+        let of = |rate, ms| scheduled(rate, Duration::from_millis(ms));
+        assert_eq!((of(1000.0, 1000), of(1000.0, 1001), of(3.0, 1000)), (1000, 1001, 3));
+        assert_eq!((of(0.5, 1000), of(7.0, 0)), (1, 0));
+    }
 
     #[test]
     fn connections_share_the_partitions() {

@@ -107,8 +107,8 @@ mod tests {
 
     #[test]
     fn the_distribution_ends_with_all_of_them() {
-        let latency = (Duration::from_millis(2), Duration::ZERO);
-        let measured = tally::tests::measured(Pace::Rate(10.0), latency);
+        let measured =
+            tally::tests::measured(Pace::Rate(10.0), Duration::from_millis(2), Duration::ZERO);
         let text = hgrm(&measured.tally.latencies.total());
         assert!(text.contains("Total count    =          100"), "{text}");
         assert!(text.lines().any(|line| line.contains(" 1.000000000000        100")), "{text}");

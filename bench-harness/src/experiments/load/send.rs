@@ -28,12 +28,13 @@ pub async fn serve(
 ) {
     // Batches that nobody reads are all the same, which costs the harness nothing.
     let same = batch(&run, Duration::ZERO);
-    let mut offsets: Vec<_> = partitions.iter().map(|it| Offsets::new(*it)).collect();
+    let mut offsets: Vec<_> =
+        partitions.iter().map(|&(partition, end)| Offsets::new(partition, end)).collect();
     let mut turn = 0;
     while let Some(due) = due.recv().await {
         let partition = partitions[turn].0;
         let request = match run.plan.kind {
-            Kind::Fetch => fetch(&run, &connection, (partition, offsets[turn].next())),
+            Kind::Fetch => fetch(&run, &connection, partition, offsets[turn].next()),
             Kind::Produce => produce(&run, &connection, partition, same.clone()),
             Kind::EndToEnd => produce(&run, &connection, partition, batch(&run, due)),
         };
@@ -46,7 +47,9 @@ pub async fn serve(
             Err(error) => Err(error),
         };
         match sent {
-            Ok(sent) => drop(tokio::task::spawn_local(take_answer(run.clone(), sent, due))),
+            Ok((answering, version, bytes)) => {
+                tokio::task::spawn_local(take_answer(run.clone(), answering, version, bytes, due));
+            }
             Err(error) => run.failed(&error.to_string()),
         }
     }
@@ -54,10 +57,12 @@ pub async fn serve(
 
 async fn take_answer(
     run: Rc<Run>,
-    (answering, version, bytes): (Answering, i16, usize),
+    answering: Answering,
+    version: i16,
+    bytes: usize,
     due: Duration,
 ) {
-    match answer(&run, answering, (version, bytes)).await {
+    match answer(&run, answering, version, bytes).await {
         // An end-to-end latency ends at the consumer.
         Ok(_) if run.plan.kind == Kind::EndToEnd => run.acknowledged(due),
         Ok(bytes) => run.answered(due, bytes),
@@ -69,7 +74,8 @@ async fn take_answer(
 async fn answer(
     run: &Run,
     answering: Answering,
-    (version, bytes): (i16, usize),
+    version: i16,
+    bytes: usize,
 ) -> Result<usize, ClientError> {
     let connection = answering.connection().clone();
     let body = answering.body().await?;
@@ -99,7 +105,8 @@ fn produce(
 fn fetch(
     run: &Run,
     connection: &Connection,
-    (partition, offset): (i32, i64),
+    partition: i32,
+    offset: i64,
 ) -> Result<(Encoded, usize), ClientError> {
     let (topic, bytes_max) = (run.plan.topic.clone(), run.plan.fetch_bytes);
     let limits = FetchLimits { bytes_max, ..FetchLimits::default() };
@@ -140,7 +147,7 @@ struct Offsets {
 }
 
 impl Offsets {
-    fn new((partition, end): (i32, i64)) -> Offsets {
+    fn new(partition: i32, end: i64) -> Offsets {
         Offsets { end, state: u64::from(partition.unsigned_abs()) + 1 }
     }
 
@@ -158,11 +165,11 @@ mod tests {
 
     #[test]
     fn offsets_stay_inside_and_move_about() {
-        let mut offsets = Offsets::new((0, 1_000));
+        let mut offsets = Offsets::new(0, 1_000);
         let some: Vec<_> = (0..1_000).map(|_| offsets.next()).collect();
         assert!(some.iter().all(|offset| (0..1_000).contains(offset)));
         assert!(some.iter().any(|offset| *offset < 100));
         assert!(some.iter().any(|offset| 900 <= *offset));
-        assert_eq!(Offsets::new((0, 0)).next(), 0);
+        assert_eq!(Offsets::new(0, 0).next(), 0);
     }
 }

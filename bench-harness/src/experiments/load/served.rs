@@ -33,11 +33,11 @@ pub struct Observed {
 /// CPU time of the server, and for what.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Cost {
-    /// Of all its threads, kernel workers included.
+    /// The CPU time of all the server's threads, kernel workers included.
     pub cpu: Duration,
     /// From when requests began to count to the last answer.
     pub wall: Duration,
-    /// Of records, moved in that time.
+    /// The bytes of records that were moved during `wall`.
     pub bytes: u64,
 }
 
@@ -105,7 +105,8 @@ pub type Each<'a> = &'a mut dyn FnMut(Duration, &mut Tally, &[Usage]);
 pub fn observe(
     context: &Context,
     server: &mut Server,
-    (plan, every): (Plan, Duration),
+    plan: Plan,
+    every: Duration,
     each: Each<'_>,
 ) -> Result<Observed, Failure> {
     let (pid, warm_up) = (server.pid(), plan.warm_up);

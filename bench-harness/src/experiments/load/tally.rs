@@ -81,7 +81,7 @@ impl Tally {
     }
 
     /// So long after the beginning, with this latency.
-    pub fn answered(&mut self, (at, latency): (Duration, Duration), (bytes, counts): (u64, bool)) {
+    pub fn answered(&mut self, at: Duration, latency: Duration, bytes: u64, counts: bool) {
         self.answered += 1;
         self.bytes_ever += bytes;
         if counts {
@@ -97,7 +97,7 @@ impl Tally {
     }
 
     /// So long after the beginning, with this latency.
-    pub fn acknowledged(&mut self, (at, latency): (Duration, Duration)) {
+    pub fn acknowledged(&mut self, at: Duration, latency: Duration) {
         self.acknowledged.record_at(at, latency);
     }
 
@@ -134,7 +134,7 @@ impl Tally {
         self.bytes
     }
 
-    /// The same, warm-up included.
+    /// The bytes of records in all answered requests, warm-up included.
     pub fn bytes_ever(&self) -> u64 {
         self.bytes_ever
     }
@@ -198,7 +198,7 @@ impl Measured {
         }
     }
 
-    /// Of a closed loop that went on to its end.
+    /// The answers and bytes that came in the counted time, if a closed loop ran to its end.
     fn arrived(&self) -> Option<(u64, u64)> {
         let is_closed = matches!(self.plan.pace, Pace::Closed { .. });
         let is_whole = self.plan.warm_up + self.plan.counted <= self.after;
@@ -224,13 +224,13 @@ pub mod tests {
     use super::super::Kind;
     use super::*;
 
-    pub fn measured(pace: Pace, (latency, late): (Duration, Duration)) -> Measured {
+    pub fn measured(pace: Pace, latency: Duration, late: Duration) -> Measured {
         let (warm_up, counted) = (Duration::from_secs(1), Duration::from_secs(9));
         let plan = Plan { pace, warm_up, counted, ..Plan::new(Kind::Produce, "", "") };
         let mut tally = Tally::new();
         for _ in 0..100 {
             tally.scheduled(late, true);
-            tally.answered((Duration::from_secs(1), latency), (10, true));
+            tally.answered(Duration::from_secs(1), latency, 10, true);
         }
         let (cpu, wall) = (Duration::from_secs(1), Duration::from_secs(10));
         Measured { plan, cpu, wall, after: wall, tally, broken_off: None }
@@ -240,17 +240,17 @@ pub mod tests {
     fn a_late_harness_says_so() {
         let (short, long) = (Duration::from_micros(50), Duration::from_millis(5));
         let rate = Pace::Rate(10.0);
-        assert_eq!(measured(rate, (short, short)).bottleneck(), None);
-        let late = measured(rate, (short, long)).bottleneck();
+        assert_eq!(measured(rate, short, short).bottleneck(), None);
+        let late = measured(rate, short, long).bottleneck();
         assert!(late.is_some_and(|text| text.contains("5.0")));
         // Nothing is due at a time there.
         let closed = Pace::Closed { requests_max: 100 };
-        assert_eq!(measured(closed, (short, long)).bottleneck(), None);
+        assert_eq!(measured(closed, short, long).bottleneck(), None);
     }
 
     #[test]
     fn a_busy_harness_says_so_but_not_one_that_only_waits() {
-        let mut busy = measured(Pace::Rate(10.0), (Duration::ZERO, Duration::ZERO));
+        let mut busy = measured(Pace::Rate(10.0), Duration::ZERO, Duration::ZERO);
         busy.cpu = Duration::from_millis(9_800);
         assert_eq!(busy.bottleneck().as_deref(), Some("its thread was busy 98 %"));
         busy.cpu = Duration::from_millis(4_800);
@@ -260,7 +260,7 @@ pub mod tests {
 
     #[test]
     fn rates_are_of_the_time_until_the_last_answer() {
-        let mut late = measured(Pace::Rate(10.0), (Duration::ZERO, Duration::ZERO));
+        let mut late = measured(Pace::Rate(10.0), Duration::ZERO, Duration::ZERO);
         assert!((late.bytes_rate() - 1000.0 / 9.0).abs() < 1e-9);
         late.after = Duration::from_secs(21);
         assert!((late.answered_rate() - 5.0).abs() < 1e-9);
@@ -271,11 +271,11 @@ pub mod tests {
         let mut tally = Tally::new();
         tally.scheduled(Duration::ZERO, false);
         assert_eq!(tally.open(), 1);
-        let latency = (Duration::ZERO, Duration::from_millis(1));
-        tally.answered(latency, (10, false));
+        let (at, latency) = (Duration::ZERO, Duration::from_millis(1));
+        tally.answered(at, latency, 10, false);
         assert_eq!((tally.open(), tally.latencies.total().len(), tally.bytes), (0, 0, 0));
         assert_eq!(tally.bytes_ever(), 10);
-        tally.answered(latency, (10, true));
+        tally.answered(at, latency, 10, true);
         assert_eq!((tally.window().len(), tally.window().len()), (1, 0));
     }
 }

@@ -42,7 +42,7 @@ pub struct Cores(pub Vec<usize>);
 pub struct Contender<'a> {
     pub engine: EngineName,
     pub server: Server,
-    cgroup: Option<&'a Cgroup>,
+    pub cgroup: Option<&'a Cgroup>,
 }
 
 /// What clients did.
@@ -53,7 +53,7 @@ pub struct Moved {
     /// Produced while `bytes` were drained.
     pub bytes_beside: u64,
     pub deleted_bytes: u64,
-    /// Of clients that are processes of their own.
+    /// The CPU time of clients that are processes of their own.
     pub outside_cpu: Duration,
     pub latency: Latency,
     /// How late the generator sent one request in a hundred, in nanoseconds.
@@ -99,8 +99,10 @@ impl<'a> Contender<'a> {
     /// Leaves the calling thread on the clients' cores, and Kafka on all, for its warm-up.
     pub fn start(
         context: &Context,
-        (engine, cgroup): (EngineName, Option<&'a Cgroup>),
-        (cores, has_all): (&Cores, bool),
+        engine: EngineName,
+        cgroup: Option<&'a Cgroup>,
+        cores: &Cores,
+        has_all: bool,
     ) -> Result<Contender<'a>, Failure> {
         let often = (context.parameters.number("turn_ms") / 2).to_string();
         let mut settings = vec![
@@ -221,7 +223,7 @@ fn cpu(servers: &[Server]) -> Duration {
     servers.iter().map(Server::cpu).sum()
 }
 
-/// Of Java's compiler threads so far, in ticks of 10 ms.
+/// The CPU time of Java's compiler threads so far, in ticks of 10 ms.
 fn compiler_cpu(server: &Server) -> Duration {
     let threads = fs::read_dir(format!("/proc/{}/task", server.pid().as_raw_nonzero()));
     let ticks = threads.into_iter().flatten().flatten().filter_map(|thread| {
@@ -233,8 +235,8 @@ fn compiler_cpu(server: &Server) -> Duration {
     Duration::from_millis(10 * ticks.sum::<u64>())
 }
 
-/// The calling thread, and so whatever it starts.
-fn run_on(cores: &[usize]) -> Result<(), Failure> {
+/// Confines the calling thread, and so whatever it starts, to these cores.
+pub fn run_on(cores: &[usize]) -> Result<(), Failure> {
     let mut set = CpuSet::new();
     cores.iter().for_each(|it| set.set(*it));
     sched_setaffinity(None, &set).doing("choose the cores of a thread")

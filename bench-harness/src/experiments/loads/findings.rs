@@ -40,7 +40,8 @@ impl<'a> Findings<'a> {
 
     pub fn at_full_speed(
         &mut self,
-        (name, load): (&str, Load),
+        name: &str,
+        load: Load,
         contender: &Contender<'_>,
         spent: &Spent,
     ) -> Result<(), Failure> {
@@ -102,7 +103,7 @@ impl<'a> Findings<'a> {
                 if self.is_checked {
                     let is_read = spent.moved.bytes / 100 * 98 <= spent.read_bytes;
                     let source = "the server read the backlog from the device";
-                    self.recorder.expect("is_cold", (is_read, true), source);
+                    self.recorder.expect("is_cold", is_read, true, source);
                 }
             }
             Load::Retention => {
@@ -113,7 +114,7 @@ impl<'a> Findings<'a> {
                 self.recorder.figure("uncached_share", share, unit::RATIO);
                 if matches!(of.engine, EngineName::Uring | EngineName::PlainDirect) {
                     let source = "direct writes leave nothing in the page cache";
-                    self.recorder.expect("is_direct", (0.5 < share, true), source);
+                    self.recorder.expect("is_direct", 0.5 < share, true, source);
                 }
             }
             Load::KeyedOnAllShards if of.engine != EngineName::Kafka => {

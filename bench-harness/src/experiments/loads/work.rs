@@ -18,7 +18,7 @@ use crate::measure::{f64_of, u64_of};
 
 pub const KEYED_RECORDS: usize = 16;
 pub const KEYED_VALUE_BYTES: usize = 240;
-/// Of a producer: the default of Kafka's Java client.
+/// The requests that a producer has in flight: the default of Kafka's Java client.
 pub const IN_FLIGHT: usize = 5;
 pub const LARGE_RECORD_BYTES: u64 = 1000;
 /// The one partition of the topic [`LARGE`].
@@ -78,7 +78,11 @@ impl Work<'_> {
         let configs = Vec::from_iter(configs.map(|it| (it.0.to_owned(), it.1.to_string())));
         contender.awake(|| {
             for name in load.topics().iter().copied() {
-                let partitions = if name == KEYED { self.small("keyed_partitions") } else { 1 };
+                let partitions = if name == KEYED {
+                    self.context.parameters.small("keyed_partitions")
+                } else {
+                    1
+                };
                 let configs = configs.clone();
                 let new =
                     NewTopic { name: name.into(), partitions, replication_factor: 1, configs };
@@ -93,7 +97,7 @@ impl Work<'_> {
                 })?;
             }
             if load == Load::Backlog {
-                self.produce(server, (2 * bytes, 0), &mut Moved::default())?;
+                self.produce(server, 2 * bytes, 0, &mut Moved::default())?;
             }
             contender.settle(self.context)
         })
@@ -140,18 +144,18 @@ impl Work<'_> {
         });
         let lead_in = |moved: &mut Moved| match load {
             Load::Keyed | Load::KeyedOnAllShards | Load::Backlog => {
-                self.flat_out(server, (time / 6, bytes), moved)
+                self.flat_out(server, time / 6, bytes, moved)
             }
             // Its schedule has one.
             Load::KeyedAt(_) => Ok(()),
-            Load::Tail(0) | Load::Retention => self.produce(server, (bytes / 4, 0), moved),
+            Load::Tail(0) | Load::Retention => self.produce(server, bytes / 4, 0, moved),
             // With consumers uringlog's write cache grows to its full size first.
-            Load::Tail(consumers) => self.produce(server, (bytes / 4 * 3, consumers), moved),
+            Load::Tail(consumers) => self.produce(server, bytes / 4 * 3, consumers, moved),
         };
         let counted = |moved: &mut Moved| match load {
-            Load::Keyed | Load::KeyedOnAllShards => self.flat_out(server, (time, bytes), moved),
-            Load::KeyedAt(rate) => self.at_rate(server, (at_rate(time), rate), moved),
-            Load::Tail(consumers) => self.produce(server, (bytes, consumers), moved),
+            Load::Keyed | Load::KeyedOnAllShards => self.flat_out(server, time, bytes, moved),
+            Load::KeyedAt(rate) => self.at_rate(server, at_rate(time), rate, moved),
+            Load::Tail(consumers) => self.produce(server, bytes, consumers, moved),
             Load::Retention => self.produce_beside_retention(server, 2 * bytes, moved),
             Load::Backlog => self.drain(server, 2 * bytes, moved),
         };
@@ -164,12 +168,13 @@ impl Work<'_> {
     fn flat_out(
         &self,
         server: &Server,
-        (time, turn_bytes): (Duration, u64),
+        time: Duration,
+        turn_bytes: u64,
         moved: &mut Moved,
     ) -> Result<(), Failure> {
         // A fast disk is not to be filled.
         let pace = Pace::Closed { requests_max: turn_bytes / 2 / keyed_batch_bytes() };
-        let measured = self.keyed(server, (pace, time), &mut |_, _| self.context.check())?;
+        let measured = self.keyed(server, pace, time, &mut |_, _| self.context.check())?;
         moved.bytes += measured.tally.bytes();
         moved.time += measured.after;
         Ok(())
@@ -178,10 +183,11 @@ impl Work<'_> {
     fn at_rate(
         &self,
         server: &Server,
-        (time, rate): (Duration, u64),
+        time: Duration,
+        rate: u64,
         moved: &mut Moved,
     ) -> Result<(), Failure> {
-        let measured = self.keyed(server, (paced(rate), time), &mut |_, _| self.context.check())?;
+        let measured = self.keyed(server, paced(rate), time, &mut |_, _| self.context.check())?;
         moved.bytes += measured.tally.bytes();
         moved.time += measured.after.saturating_sub(measured.plan.warm_up).max(time);
         add_latencies(moved, &measured.tally);
@@ -192,18 +198,19 @@ impl Work<'_> {
     fn produce(
         &self,
         server: &Server,
-        (bytes, consumers): (u64, usize),
+        bytes: u64,
+        consumers: usize,
         moved: &mut Moved,
     ) -> Result<(), Failure> {
         let (records, first) = (bytes / LARGE_RECORD_BYTES, end_offset(server)?);
-        let (client, to) = (self.client(), (server.address.as_str(), LARGE));
-        let consume = |_| client.consume(to, (first, records), "");
+        let (client, address) = (self.client(), server.address.as_str());
+        let consume = |_| client.consume(address, LARGE, first, records, "");
         let mut running = (0..consumers).map(consume).collect::<Result<Vec<_>, _>>()?;
         let options = format!(
             "-p 0 -s {LARGE_RECORD_BYTES} -X batch.size=1000000 -X linger.ms=5 \
              -X max.in.flight={IN_FLIGHT} -X queue.buffering.max.kbytes=200000"
         );
-        running.insert(0, client.produce(to, records, &options)?);
+        running.insert(0, client.produce(address, LARGE, records, &options)?);
         let mut time = Duration::ZERO;
         for one in running {
             let finished = one.finish(self.context)?;
@@ -232,7 +239,7 @@ impl Work<'_> {
         };
         let before = oldest()?;
         for _ in 0..UNDELETED_BYTES_MAX.div_ceil(bytes) {
-            self.produce(server, (bytes, 0), moved)?;
+            self.produce(server, bytes, 0, moved)?;
             let records = oldest()?.saturating_sub(before);
             if 0 < records {
                 moved.deleted_bytes += records * LARGE_RECORD_BYTES;
@@ -248,15 +255,22 @@ impl Work<'_> {
         let mut consumer: Option<Running> = None;
         let mut watch = |elapsed: Duration, tally: &mut Tally| {
             if consumer.is_none() && self.lead_in() <= elapsed {
-                let from = (server.address.as_str(), LARGE);
                 // It shares a core with the producers, whose lateness would count as latency.
-                consumer.insert(self.client().consume(from, (0, records), "")?).lower_priority()?;
+                consumer
+                    .insert(self.client().consume(
+                        server.address.as_str(),
+                        LARGE,
+                        0,
+                        records,
+                        "",
+                    )?)
+                    .lower_priority()?;
             }
             tally.is_stopped = consumer.as_ref().is_some_and(Running::is_over);
             self.context.check()
         };
         let pace = paced(self.number("backlog_rate"));
-        let measured = self.keyed(server, (pace, PATIENCE), &mut watch)?;
+        let measured = self.keyed(server, pace, PATIENCE, &mut watch)?;
         let finished = consumer.expect("the schedule outlasts its lead-in").finish(self.context)?;
         moved.bytes += records * LARGE_RECORD_BYTES;
         moved.bytes_beside += measured.tally.bytes_ever();
@@ -269,13 +283,14 @@ impl Work<'_> {
     fn keyed(
         &self,
         server: &Server,
-        (pace, counted): (Pace, Duration),
+        pace: Pace,
+        counted: Duration,
         watch: Watch<'_>,
     ) -> Result<Measured, Failure> {
         let plan = Plan {
-            partitions: self.small("keyed_partitions"),
+            partitions: self.context.parameters.small("keyed_partitions"),
             pace,
-            connections: self.small("producers"),
+            connections: self.context.parameters.small("producers"),
             reach: Reach::Keyed,
             in_flight: IN_FLIGHT,
             batch_records: KEYED_RECORDS,
@@ -298,10 +313,6 @@ impl Work<'_> {
 
     fn number(&self, name: &str) -> u64 {
         self.context.parameters.number(name)
-    }
-
-    fn small(&self, name: &str) -> i32 {
-        i32::try_from(self.number(name)).expect("bounded by the table")
     }
 }
 

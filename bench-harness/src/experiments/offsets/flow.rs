@@ -138,7 +138,7 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
 impl Flow {
     async fn open(context: &Context, engine: &Engine) -> Result<Rc<Flow>, Failure> {
         let parameters = &context.parameters;
-        let spec = library::spec(context, (TOPIC, 0), |config| {
+        let spec = library::spec(context, TOPIC, 0, |config| {
             config.segment_bytes = ByteCount(parameters.number("segment_bytes"));
             config.retention_bytes = Some(ByteCount(parameters.number("retention_bytes")));
             config.batch_bytes_max = config.segment_bytes;
@@ -291,11 +291,11 @@ impl Flow {
         }
         recorder.latency("append_to_acknowledged", &self.acknowledged.borrow());
         recorder.latency("append_to_consumed", &self.consumed.borrow());
-        recorder.expect("offsets_out_of_order", (seen.out_of_order, 0), RULE);
-        recorder.expect("all_records_are_consumed", (self.position.get(), produced), RULE);
+        recorder.expect("offsets_out_of_order", seen.out_of_order, 0, RULE);
+        recorder.expect("all_records_are_consumed", self.position.get(), produced, RULE);
         let is_early = 0 < seen.readable_before_durable;
         let may_be = context.durability() == Durability::PageCache;
-        recorder.expect("records_can_be_read_before_they_are_durable", (is_early, may_be), RULE);
+        recorder.expect("records_can_be_read_before_they_are_durable", is_early, may_be, RULE);
         self.series(&seen, recorder);
     }
 
@@ -304,10 +304,10 @@ impl Flow {
         for sample in &seen.samples {
             let at = recorder.elapsed().saturating_sub(sample.at.elapsed());
             for (name, offset) in OFFSETS {
-                recorder.sample_at(name, at, (f64_of(offset(sample)), unit::OFFSET));
+                recorder.sample_at(name, at, f64_of(offset(sample)), unit::OFFSET);
             }
             for (name, records) in DISTANCES.into_iter().zip(sample.distances()) {
-                recorder.sample_at(name, at, (f64_of(records), RECORDS));
+                recorder.sample_at(name, at, f64_of(records), RECORDS);
             }
             let start = sample.cursors.log_start;
             if log_start < start.0 {

@@ -37,14 +37,14 @@ pub fn run(context: &Context, workload: &Workload, recorder: &mut Recorder) -> R
     // An append of the device tier is to wait for a sync of its own file.
     options.journals.mode = JournalMode::Never;
     let moments = library::with_engine(context, options, async |engine| {
-        let seen = moments(context, engine, (workload, &hook)).await;
+        let seen = moments(context, engine, workload, &hook).await;
         // Whatever went wrong: a held sync would keep the engine from closing.
         hook.release_syncs();
         seen
     })?;
     for moment in &moments {
         moment.record(recorder);
-        check(moment, (workload, context.durability()), recorder);
+        check(moment, workload, context.durability(), recorder);
     }
     recorder.forget("moment");
     table(&moments, recorder);
@@ -61,9 +61,10 @@ pub fn run(context: &Context, workload: &Workload, recorder: &mut Recorder) -> R
 async fn moments(
     context: &Context,
     engine: &Engine,
-    (workload, hook): (&Workload, &FaultHook),
+    workload: &Workload,
+    hook: &FaultHook,
 ) -> Result<[Moment; 3], Failure> {
-    let spec = library::spec(context, (TOPIC, 0), |config| config.retention_ms = None);
+    let spec = library::spec(context, TOPIC, 0, |config| config.retention_ms = None);
     let partition = engine.open_or_create(spec).await?;
     let mut consumer = Consumer::new(&partition);
     let value = batches::bytes(usize_of(workload.record_size), context.seed);
@@ -87,7 +88,7 @@ async fn moments(
     for count in workload.batches(workload.unsynced) {
         due = append(&partition, &value, count)?;
     }
-    stopped(context, (&partition, hook), due).await?;
+    stopped(context, &partition, hook, due).await?;
     let second = Moment::of("held", &partition, &consumer).await?;
     hook.release_syncs();
     partition.wait_for_high_watermark(due).await?;
@@ -103,7 +104,8 @@ fn append(partition: &Partition, value: &[u8], count: u64) -> Result<Offset, Fai
 /// Until a sync stands still, or there is nothing that waits for one.
 async fn stopped(
     context: &Context,
-    (partition, hook): (&Partition, &FaultHook),
+    partition: &Partition,
+    hook: &FaultHook,
     due: Offset,
 ) -> Result<(), Failure> {
     let until = Instant::now() + HELD_MAX;
@@ -150,11 +152,7 @@ impl Moment {
     }
 }
 
-fn check(
-    moment: &Moment,
-    (workload, durability): (&Workload, Durability),
-    recorder: &mut Recorder,
-) {
+fn check(moment: &Moment, workload: &Workload, durability: Durability, recorder: &mut Recorder) {
     let cursors = moment.cursors;
     let acknowledged = workload.records - workload.unsynced;
     let is_device = durability == Durability::Device;
@@ -165,7 +163,7 @@ fn check(
     };
     let mut expect = |name: &str, measured: u64, expected: u64| {
         let name = format!("{name}_{}", moment.name);
-        recorder.expect(&name, (measured, expected), DEFINITION);
+        recorder.expect(&name, measured, expected, DEFINITION);
     };
     expect("log_start_offset", cursors.log_start.0, workload.deleted);
     expect("high_watermark", cursors.high_watermark.0, visible);

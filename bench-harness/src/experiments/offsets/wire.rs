@@ -43,12 +43,11 @@ pub fn run(context: &Context, workload: &Workload, recorder: &mut Recorder) -> R
     server.stop()?;
     let recovery_point = recovery_point(&checkpoint)?;
     let Answers { earliest, latest, committed, position, .. } = answers;
-    recorder.expect("latest_offset", (latest, workload.records), DEFINITION);
-    recorder.expect("high_watermark", (answers.high_watermark, workload.records), DEFINITION);
-    recorder.expect("position", (position, workload.consumed), DEFINITION);
-    recorder.expect("committed_offset", (committed, workload.committed()), DEFINITION);
-    let after_stop = (recovery_point, workload.records);
-    recorder.expect("recovery_point_after_stop", after_stop, DEFINITION);
+    recorder.expect("latest_offset", latest, workload.records, DEFINITION);
+    recorder.expect("high_watermark", answers.high_watermark, workload.records, DEFINITION);
+    recorder.expect("position", position, workload.consumed, DEFINITION);
+    recorder.expect("committed_offset", committed, workload.committed(), DEFINITION);
+    recorder.expect("recovery_point_after_stop", recovery_point, workload.records, DEFINITION);
     let mut table = Table::new("What a server says of offsets", &["offset", "asked by", "value"]);
     let stop = "its file, after a clean stop";
     for (figure, name, by, value) in [
@@ -72,7 +71,7 @@ async fn answers(
     server: &Server,
     workload: &Workload,
 ) -> Result<Answers, Failure> {
-    let sink = Sink::wire(server, (TOPIC, 1), &[]).await?;
+    let sink = Sink::wire(server, TOPIC, 1, &[]).await?;
     let value = batches::bytes(usize_of(workload.record_size), context.seed);
     for count in workload.batches(workload.records) {
         context.check()?;
@@ -120,7 +119,7 @@ async fn committed(client: &Client, offset: u64) -> Result<i64, Failure> {
     found.first().map(|it| it.offset).ok_or_else(nothing)
 }
 
-/// Of the topic's only partition.
+/// Reads the recovery point of the topic's only partition.
 fn recovery_point(path: &Path) -> Result<u64, Failure> {
     let bytes = std::fs::read(path).doing_to("read", path)?;
     let wrong = |what: String| Failure::Wrong(format!("{}: {what}", path.display()));

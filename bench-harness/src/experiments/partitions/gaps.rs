@@ -46,10 +46,10 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let (bytes, made) = log(&context.parameters, now());
     fs::write(&path, bytes).doing_to("write", &path)?;
     let seen = library::with_engine(context, options, async |engine| {
-        let spec = library::spec(context, (TOPIC, 0), |config| config.retention_ms = None);
+        let spec = library::spec(context, TOPIC, 0, |config| config.retention_ms = None);
         consume(context, &engine.open_or_create(spec).await?).await
     })?;
-    record((made, seen), recorder);
+    record(made, seen, recorder);
     Ok(())
 }
 
@@ -77,12 +77,12 @@ async fn consume(context: &Context, partition: &Partition) -> Result<Seen, Failu
     Ok(seen)
 }
 
-fn record((made, seen): (Made, Seen), recorder: &mut Recorder) {
+fn record(made: Made, seen: Seen, recorder: &mut Recorder) {
     let difference = seen.end - seen.start;
     let compacted = difference - seen.records - seen.control;
-    recorder.expect("log_end_offset", (seen.end, made.end), RULE);
-    recorder.expect("readable_records", (seen.records, made.records), RULE);
-    recorder.expect("control_records", (seen.control, made.markers), RULE);
+    recorder.expect("log_end_offset", seen.end, made.end, RULE);
+    recorder.expect("readable_records", seen.records, made.records, RULE);
+    recorder.expect("control_records", seen.control, made.markers, RULE);
     let over = f64_of(difference) / f64_of(seen.records.max(1));
     recorder.figure("overcount", over, unit::RATIO);
     let mut table = Table::new("Offsets are no count of records", &["what", "how many"]);
@@ -153,7 +153,7 @@ fn log(parameters: &Parameters, at: Timestamp) -> (Vec<u8>, Made) {
     (bytes, made)
 }
 
-/// Of the batch that ends a transaction.
+/// The header of the batch that ends a transaction.
 fn marker_header(base: u64, at: Timestamp) -> BatchHeader {
     BatchHeader {
         base_offset: Offset(base).to_wire(),

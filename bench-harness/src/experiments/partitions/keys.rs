@@ -65,18 +65,18 @@ pub async fn run(
         context.check()?;
         recorder.vary("grown_partitions", *after);
         let count = u32::try_from(*after).expect("at most 1,000");
-        let sink = reach.topic((&format!("keys-{after}"), count), &[]).await?;
-        send(context, &sink, (before, b"before")).await?;
-        send(context, &sink, (*after, b"after")).await?;
+        let sink = reach.topic(&format!("keys-{after}"), count, &[]).await?;
+        send(context, &sink, before, b"before").await?;
+        send(context, &sink, *after, b"after").await?;
         let found = read_back(&sink, keys)?;
-        let moved = figures(context, (before, *after), (&found, recorder));
+        let moved = figures(context, before, *after, &found, recorder);
         let share = format!("{:.1} %", 100.0 * f64_of(moved) / f64_of(keys));
         let even = format!("{:.1} %", 100.0 * even_share(before, *after));
         let used = spread(&found, count, |it| it.after).iter().filter(|it| 0 < **it).count();
         let growth = format!("{before} -> {after}");
         table.row(vec![growth, used.to_string(), moved.to_string(), share, even]);
         if grown.first() == Some(after) {
-            first_keys(context, (*after, &found), recorder);
+            first_keys(context, *after, &found, recorder);
         }
     }
     recorder.table(table);
@@ -95,7 +95,8 @@ pub async fn run(
 async fn send(
     context: &Context,
     sink: &Sink,
-    (partitions, value): (u64, &[u8]),
+    partitions: u64,
+    value: &[u8],
 ) -> Result<(), Failure> {
     let at = now();
     let empty = || BatchBuilder::new(Codec::None);
@@ -138,11 +139,13 @@ fn read_back(sink: &Sink, keys: u64) -> Result<Vec<Found>, Failure> {
 
 fn figures(
     context: &Context,
-    (before, after): (u64, u64),
-    (found, recorder): (&[Found], &mut Recorder),
+    before: u64,
+    after: u64,
+    found: &[Found],
+    recorder: &mut Recorder,
 ) -> u64 {
     let both = found.iter().filter(|it| it.before.is_some() && it.after.is_some()).count();
-    recorder.expect("keys_with_both_records", (both, found.len()), RULE);
+    recorder.expect("keys_with_both_records", both, found.len(), RULE);
     let moved = u64_of(found.iter().filter(|it| it.before != it.after).count());
     let count = |it: u64| u32::try_from(it).expect("at most 1,000");
     let spread_before = spread(found, count(before), |it| it.before);
@@ -179,7 +182,7 @@ fn even_share(before: u64, after: u64) -> f64 {
     1.0 - f64_of(before.min(after)) / f64_of(period)
 }
 
-fn first_keys(context: &Context, (after, found): (u64, &[Found]), recorder: &mut Recorder) {
+fn first_keys(context: &Context, after: u64, found: &[Found], recorder: &mut Recorder) {
     let example = context.parameters.number("example_key");
     let before = context.parameters.number("partitions");
     let title = format!("Keys and their partitions, {before} and then {after}");

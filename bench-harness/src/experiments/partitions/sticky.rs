@@ -116,13 +116,13 @@ pub async fn run(
             let kind = partitioner.name().replace(' ', "-");
             let count = u32::try_from(*partitions).expect("at most 1,000");
             let settings = [("retention.ms", NO_LIMIT), ("max.message.bytes", 64 << 20)];
-            let sink = reach.topic((&format!("{kind}-{partitions}"), count), &settings).await?;
+            let sink = reach.topic(&format!("{kind}-{partitions}"), count, &settings).await?;
             let (latency, seconds) = produce(context, &sink, partitioner).await?;
             let records = context.parameters.number("sticky_records");
             recorder.latency("append", &latency);
             let rate = (f64_of(records) / seconds).round();
             recorder.figure("throughput", rate, unit::RECORDS_PER_SECOND);
-            table.row(read_back(&sink, (partitioner, records), recorder)?);
+            table.row(read_back(&sink, partitioner, records, recorder)?);
         }
     }
     recorder.table(table);
@@ -162,7 +162,8 @@ async fn produce(
 
 fn read_back(
     sink: &Sink,
-    (partitioner, sent): (Partitioner, u64),
+    partitioner: Partitioner,
+    sent: u64,
     recorder: &mut Recorder,
 ) -> Result<Vec<String>, Failure> {
     let (mut spread, mut batches, mut bytes) = (Vec::new(), 0, 0);
@@ -176,7 +177,7 @@ fn read_back(
         spread.push(records);
     }
     let records: u64 = spread.iter().sum();
-    recorder.expect("records", (records, sent), "what was sent");
+    recorder.expect("records", records, sent, "what was sent");
     let average = f64_of(records) / f64_of(batches);
     let (most, least) = (spread.iter().max(), spread.iter().min());
     let range = most.zip(least).map_or(String::new(), |(most, least)| format!("{most}, {least}"));

@@ -93,8 +93,8 @@ pub fn run(context: &Context, workload: &Workload, recorder: &mut Recorder) -> R
         context.check()?;
         recorder.vary("case", case.name());
         let mut cells = vec![case.name().to_owned()];
-        cells.extend(opened((context, &scene), *case, (workload, &before), recorder)?);
-        cells.extend(started((context, &scene), *case, (partitions, &before), recorder)?);
+        cells.extend(opened(context, &scene, *case, workload, &before, recorder)?);
+        cells.extend(started(context, &scene, *case, partitions, &before, recorder)?);
         // What opening took comes behind what is readable.
         let open = cells.remove(9);
         cells.insert(11, open);
@@ -109,9 +109,11 @@ pub fn run(context: &Context, workload: &Workload, recorder: &mut Recorder) -> R
 
 /// In this process; empty cells for Kafka.
 fn opened(
-    (context, scene): (&Context, &Scene<'_>),
+    context: &Context,
+    scene: &Scene<'_>,
     case: Case,
-    (workload, before): (&Workload, &Before),
+    workload: &Workload,
+    before: &Before,
     recorder: &mut Recorder,
 ) -> Result<Vec<String>, Failure> {
     let partitions = workload.partition_count();
@@ -127,14 +129,14 @@ fn opened(
     for _ in 0..context.parameters.number("repeats") {
         let data = scene.prepare(case)?;
         let configure = |config: &mut uringlog::LogConfig| workload.configure(config);
-        let opened = open::open(context, (&data, partitions), configure)?;
+        let opened = open::open(context, &data, partitions, configure)?;
         latency.record(opened.took);
         last = Some(opened);
     }
     recorder.latency("open", &latency);
     let opened = last.expect("once at least");
     cells.extend(figures(&opened, recorder));
-    check(context, case, (&opened, points[0]), (before, recorder));
+    check(context, case, &opened, points[0], before, recorder);
     cells.push(format!("{:.1}", f64_of(latency.total().value_at_quantile(0.5)) / 1e6));
     Ok(cells)
 }
@@ -169,8 +171,10 @@ fn figures(opened: &Opened, recorder: &mut Recorder) -> Vec<String> {
 fn check(
     context: &Context,
     case: Case,
-    (opened, point): (&Opened, Option<u64>),
-    (before, recorder): (&Before, &mut Recorder),
+    opened: &Opened,
+    point: Option<u64>,
+    before: &Before,
+    recorder: &mut Recorder,
 ) {
     if context.tier() != Some(Tier::PageCache) || opened.reports.len() != 1 {
         return;
@@ -179,18 +183,18 @@ fn check(
         before.segments.iter().fold((0, 0), |sum, it| (sum.0 + it.1, sum.1 + it.2));
     match case {
         Case::KilledBeforeCheckpoint => {
-            recorder.expect("checked_bytes", (opened.sum(|it| it.checked.0), all), RULE);
-            recorder.expect("headers_read", (opened.sum(|it| it.batches), batches), RULE);
+            recorder.expect("checked_bytes", opened.sum(|it| it.checked.0), all, RULE);
+            recorder.expect("headers_read", opened.sum(|it| it.batches), batches, RULE);
         }
         Case::Killed if before.segments.iter().any(|it| Some(it.0) == point) => {
             let behind = before.segments.iter().filter(|it| point <= Some(it.0));
             let behind: u64 = behind.map(|it| it.1).sum();
-            recorder.expect("checked_bytes", (opened.sum(|it| it.checked.0), behind), RULE);
+            recorder.expect("checked_bytes", opened.sum(|it| it.checked.0), behind, RULE);
         }
         Case::IndexRemoved => {
             let segments = u64_of(before.segments.len());
             let by = "an index that is missing is built from the .log";
-            recorder.expect("indexes_rebuilt", (opened.rebuilt(), segments), by);
+            recorder.expect("indexes_rebuilt", opened.rebuilt(), segments, by);
         }
         _ => {}
     }
@@ -198,9 +202,11 @@ fn check(
 
 /// The server on a copy: until it is ready, and what it gives then.
 fn started(
-    (context, scene): (&Context, &Scene<'_>),
+    context: &Context,
+    scene: &Scene<'_>,
     case: Case,
-    (partitions, before): (u32, &Before),
+    partitions: u32,
+    before: &Before,
     recorder: &mut Recorder,
 ) -> Result<Vec<String>, Failure> {
     let (mut latency, mut records) = (Latency::new(), 0);
@@ -213,7 +219,7 @@ fn started(
         if repeat + 1 == repeats {
             recorder.figure("recovered_segments_said", recovered(&scene.said()), TOLD);
             records = block_on(async {
-                let sink = Sink::attach(&server, (TOPIC, partitions)).await?;
+                let sink = Sink::attach(&server, TOPIC, partitions).await?;
                 let mut records = 0;
                 for partition in 0..partitions {
                     records += scene::readable(&sink, partition).await?;
@@ -229,7 +235,7 @@ fn started(
     recorder.figure("records_readable", records, TOLD);
     recorder.figure("records_lost", lost, TOLD);
     if case != Case::TornTail {
-        recorder.expect("records_lost", (lost, 0), "SIGKILL leaves the page cache as it is");
+        recorder.expect("records_lost", lost, 0, "SIGKILL leaves the page cache as it is");
     }
     let ready = f64_of(latency.total().value_at_quantile(0.5)) / 1e6;
     Ok(vec![records.to_string(), lost.to_string(), format!("{ready:.1}")])

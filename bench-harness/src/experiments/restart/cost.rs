@@ -24,19 +24,24 @@ const FEW_CASES: &[Case] = &[Case::Clean, Case::KilledBeforeCheckpoint];
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let bytes = context.parameters.number("cost_partition_bytes");
     recorder.vary("sweep", "partitions");
-    each(context, recorder, "cost_partitions", |count, to| measure(context, (count, bytes), to))?;
+    each(context, recorder, "cost_partitions", |count, to| measure(context, count, bytes, to))?;
     recorder.vary("sweep", "data");
-    each(context, recorder, "cost_data_bytes", |bytes, to| measure(context, (1, bytes), to))?;
+    each(context, recorder, "cost_data_bytes", |bytes, to| measure(context, 1, bytes, to))?;
     recorder.forget("sweep");
     pictures(recorder);
     Ok(())
 }
 
 /// So many partitions, with about so many bytes in each.
-fn measure(context: &Context, size: (u64, u64), recorder: &mut Recorder) -> Result<(), Failure> {
+fn measure(
+    context: &Context,
+    partitions: u64,
+    bytes: u64,
+    recorder: &mut Recorder,
+) -> Result<(), Failure> {
     let segment_bytes = context.parameters.number("cost_segment_bytes");
     let settings = [("segment.bytes", segment_bytes)];
-    let (partitions, bytes) = (u32::try_from(size.0).expect("at most 10,000"), size.1);
+    let partitions = u32::try_from(partitions).expect("at most 10,000");
     let scene =
         Scene::make(context, partitions, &settings, async |sink| fill(context, sink, bytes).await)?;
     let configure = |config: &mut LogConfig| config.segment_bytes.0 = segment_bytes;
@@ -49,7 +54,7 @@ fn measure(context: &Context, size: (u64, u64), recorder: &mut Recorder) -> Resu
             context.check()?;
             if is_library {
                 let data = scene.prepare(*case)?;
-                let opened = open::open(context, (&data, partitions), configure)?;
+                let opened = open::open(context, &data, partitions, configure)?;
                 opening.record(opened.took);
                 let checked = opened.sum(|it| it.checked.0);
                 recorder.figure("cost_checked_bytes", checked, unit::BYTES.told());

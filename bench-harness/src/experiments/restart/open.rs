@@ -19,7 +19,7 @@ use crate::measure::u64_of;
 /// What opening found and did.
 pub struct Opened {
     pub journals: JournalReplay,
-    /// Of each partition.
+    /// The recovery report of each partition.
     pub reports: Vec<RecoveryReport>,
     /// Journals and partitions.
     pub took: Duration,
@@ -40,7 +40,8 @@ impl Opened {
 /// Opens every partition of a directory on the cell's engine, and closes it in order.
 pub fn open(
     context: &Context,
-    (data, partitions): (&Path, u32),
+    data: &Path,
+    partitions: u32,
     configure: impl Fn(&mut LogConfig),
 ) -> Result<Opened, Failure> {
     // One shard, as the server has it.
@@ -62,7 +63,7 @@ pub fn open(
     let (reports, took) = library::with_engine(context, options, async |engine| {
         let (started, mut reports) = (Instant::now(), Vec::new());
         for (number, point) in (0..partitions).zip(points) {
-            let mut spec = library::spec(context, (TOPIC, number), &configure);
+            let mut spec = library::spec(context, TOPIC, number, &configure);
             let name = Scene::directory(data, number).join(partition_metadata::FILE_NAME);
             let bytes = std::fs::read(&name).doing_to("read", &name)?;
             let topic_id = partition_metadata::parse(&bytes);

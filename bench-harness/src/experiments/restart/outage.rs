@@ -13,7 +13,7 @@ use crate::failure::Failure;
 use crate::measure::f64_of;
 use crate::record::{Kind, Picture, Recorder, unit};
 
-/// Of the server in the cell's folder.
+/// The name of the server's folder within the cell's.
 const SERVER: &str = "outage";
 const VALUE_BYTES: usize = 1000;
 /// Points of the series on either side.
@@ -27,8 +27,8 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let count = context.parameters.number("outage_appends");
     let server = start(context, SERVER, &[])?;
     block_on(async {
-        let sink = Sink::wire(&server, (TOPIC, 1), &[]).await?;
-        appends(context, (&sink, count), recorder).await.map(drop)
+        let sink = Sink::wire(&server, TOPIC, 1, &[]).await?;
+        appends(context, &sink, count, recorder).await.map(drop)
     })?;
     let killed = Instant::now();
     recorder.event_at("kill", recorder.elapsed(), "SIGKILL");
@@ -36,11 +36,11 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let server = start(context, SERVER, &[])?;
     recorder.event_at("ready", recorder.elapsed(), "ready");
     let (first, end) = block_on(async {
-        let sink = Sink::attach(&server, (TOPIC, 1)).await?;
+        let sink = Sink::attach(&server, TOPIC, 1).await?;
         let end = sink.end(0).await?;
-        Ok((appends(context, (&sink, count), recorder).await?, end))
+        Ok((appends(context, &sink, count, recorder).await?, end))
     })?;
-    recorder.expect("offset_after_the_kill", (end, count), "every acknowledged append is there");
+    recorder.expect("offset_after_the_kill", end, count, "every acknowledged append is there");
     let outage = (first - killed).as_secs_f64();
     recorder.figure("outage", outage, unit::SECONDS);
     recorder.picture(Picture::new(
@@ -55,7 +55,8 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
 /// One after the other; when the first one was acknowledged.
 async fn appends(
     context: &Context,
-    (sink, count): (&Sink, u64),
+    sink: &Sink,
+    count: u64,
     recorder: &mut Recorder,
 ) -> Result<Instant, Failure> {
     let batch = batches::uniform(&[&batches::bytes(VALUE_BYTES, context.seed)], now());
@@ -69,7 +70,7 @@ async fn appends(
         if number % every == 0 || number + 1 == count {
             let at: Duration = recorder.elapsed();
             let offset = f64_of(start + number);
-            recorder.sample_at("acknowledged offset", at, (offset, unit::OFFSET));
+            recorder.sample_at("acknowledged offset", at, offset, unit::OFFSET);
         }
     }
     Ok(first.expect("one append at least"))

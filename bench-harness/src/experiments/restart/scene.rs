@@ -17,7 +17,7 @@ use crate::engines::sink::Sink;
 use crate::failure::{Doing, DoingTo, Failure};
 use crate::measure::{u64_of, usize_of};
 
-/// Of every partition.
+/// The topic that all partitions belong to.
 pub const TOPIC: &str = "restarts";
 const CHECKPOINT: &str = "recovery-point-offset-checkpoint";
 /// Folder of the server in the cell's; it holds `data`.
@@ -25,7 +25,8 @@ const SERVER: &str = "server";
 /// So that the checkpoint is there soon; by default it is written once a minute.
 const SETTINGS: &[(&str, &str)] =
     &[("log.flush.offset.checkpoint.interval.ms", "100"), ("log.initial.task.delay.ms", "50")];
-/// Of the commit journal: enough for the newest appends, and little to copy for every case.
+/// The size of the commit journal: enough for the newest appends, and little to copy for every
+/// case.
 const JOURNAL_BYTES: &str = "4194304";
 /// How long a checkpoint that knows all full segments is waited for.
 const CHECKPOINT_MAX: Duration = Duration::from_secs(10);
@@ -103,7 +104,7 @@ impl<'a> Scene<'a> {
         }
         let server = scene.start()?;
         block_on(async {
-            let sink = Sink::wire(&server, (TOPIC, partitions), settings).await?;
+            let sink = Sink::wire(&server, TOPIC, partitions, settings).await?;
             fill(&sink).await?;
             scene.await_checkpoint(&sink).await
         })?;

@@ -30,7 +30,7 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let sealed = context.parameters.number("startup_segments");
     let server = fresh(context, 1, &[])?;
     let (address, folder) = (server.address.clone(), server.data.join(format!("{TOPIC}-0")));
-    let start = || timed_start(context, (&address, 0));
+    let start = || timed_start(context, &address, 0);
     server.stop()?;
     let (server, _) = start()?;
     let bare = usage(&server)?;
@@ -50,7 +50,7 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
         recorder.vary("case", case);
         recorder.vary("repeat", repeat);
         let (server, [first_ack, ready, ..]) = start()?;
-        recorder.expect("log_end", (stored(&server, 1)?, end), "each start appends one record");
+        recorder.expect("log_end", stored(&server, 1)?, end, "each start appends one record");
         let (used, began) = (usage(&server)?, Instant::now());
         server.stop()?;
         let memory = used.memory_bytes.saturating_sub(bare.memory_bytes) / sealed;

@@ -25,7 +25,7 @@ use crate::failure::{DoingTo, Failure};
 use crate::measure::{f64_of, usize_of};
 use crate::record::{Latency, Recorder, Table, unit};
 
-/// Of the server in the cell's folder.
+/// The name of the server's folder within the cell's.
 const SERVER: &str = "startup";
 const IN_FLIGHT: usize = 16;
 const AGAIN_AFTER: Duration = Duration::from_millis(2);
@@ -53,10 +53,10 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
         for bytes in &all[1].1 {
             recorder.vary("startup_partitions", *partitions);
             recorder.vary("startup_bytes", *bytes);
-            let size = (u32::try_from(*partitions).expect("at most 10,000"), *bytes);
+            let (partitions, bytes) = (u32::try_from(*partitions).expect("at most 10,000"), *bytes);
             match context.parameters.choice("part") {
-                "syncs" => super::syncs::run(context, size, recorder)?,
-                _ => starts(context, size, recorder)?,
+                "syncs" => super::syncs::run(context, partitions, bytes, recorder)?,
+                _ => starts(context, partitions, bytes, recorder)?,
             }
         }
     }
@@ -66,7 +66,8 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
 
 fn starts(
     context: &Context,
-    (partitions, bytes): (u32, u64),
+    partitions: u32,
+    bytes: u64,
     recorder: &mut Recorder,
 ) -> Result<(), Failure> {
     let mut server = fresh(context, partitions, &[])?;
@@ -81,7 +82,7 @@ fn starts(
         }
         let (address, data) = (server.address.clone(), server.data.clone());
         if is_killed {
-            acknowledged += load(context, &server, (partitions, more), (0, &|_| {}))?.total().len();
+            acknowledged += load(context, &server, partitions, more, 0, &|_| {})?.total().len();
             more = bytes / FURTHER_SHARE;
             server.kill()?;
         } else {
@@ -92,7 +93,7 @@ fn starts(
         }
         recorder.vary("case", case);
         let times;
-        (server, times) = timed_start(context, (&address, partitions - 1))?;
+        (server, times) = timed_start(context, &address, partitions - 1)?;
         let seconds = times.map(|it| it.as_secs_f64());
         for (name, took) in TIMES.into_iter().zip(seconds) {
             recorder.figure(name, took, unit::SECONDS);
@@ -101,7 +102,7 @@ fn starts(
         table.row([case.to_owned()].into_iter().chain(cells).collect());
         acknowledged += 1;
         let lost = acknowledged.saturating_sub(stored(&server, partitions)?);
-        recorder.expect("startup_records_lost", (lost, 0), "what was acknowledged is there");
+        recorder.expect("startup_records_lost", lost, 0, "what was acknowledged is there");
     }
     recorder.forget("case");
     recorder.forget("repeat");
@@ -115,8 +116,8 @@ pub(super) fn fresh(
     settings: &[(&str, &str)],
 ) -> Result<Server, Failure> {
     let address = format!("127.0.0.1:{}", free_port()?);
-    let server = Server::start_on(context, (SERVER, &address), settings)?;
-    block_on(Sink::wire(&server, (TOPIC, partitions), &[]))?;
+    let server = Server::start_on(context, SERVER, &address, settings)?;
+    block_on(Sink::wire(&server, TOPIC, partitions, &[]))?;
     Ok(server)
 }
 
@@ -129,8 +130,10 @@ fn batch(value_bytes: u64) -> RecordBatch {
 pub(super) fn load(
     context: &Context,
     server: &Server,
-    (partitions, bytes): (u32, u64),
-    (rate, sent): (u64, &dyn Fn(u64)),
+    partitions: u32,
+    bytes: u64,
+    rate: u64,
+    sent: &dyn Fn(u64),
 ) -> Result<Latency, Failure> {
     let length = context.parameters.number("cost_batch_bytes");
     let left = Rc::new(Cell::new(bytes.div_ceil(length)));
@@ -186,7 +189,7 @@ async fn start_at(due: Option<Instant>) -> Instant {
 }
 
 pub(super) fn stored(server: &Server, partitions: u32) -> Result<u64, Failure> {
-    block_on(async { Sink::attach(server, (TOPIC, partitions)).await?.appended().await })
+    block_on(async { Sink::attach(server, TOPIC, partitions).await?.appended().await })
 }
 
 pub(super) fn drop_cache(context: &Context, path: &Path) -> Result<(), Failure> {
@@ -201,13 +204,14 @@ pub(super) fn drop_cache(context: &Context, path: &Path) -> Result<(), Failure> 
 /// A producer and a bystander knock from before the process is there.
 pub(super) fn timed_start(
     context: &Context,
-    (address, partition): (&str, u32),
+    address: &str,
+    partition: u32,
 ) -> Result<(Server, [Duration; TIMES.len()]), Failure> {
     let (began, is_over) = (Instant::now(), AtomicBool::new(false));
     std::thread::scope(|scope| {
-        let producer = scope.spawn(|| block_on(first_ack((address, partition), &is_over)));
+        let producer = scope.spawn(|| block_on(first_ack(address, partition, &is_over)));
         let bystander = scope.spawn(|| longest_waits(address, &is_over));
-        let server = Server::start_on(context, (SERVER, address), &[]);
+        let server = Server::start_on(context, SERVER, address, &[]);
         let ready = began.elapsed();
         while server.is_ok() && !producer.is_finished() && began.elapsed() < ready + ACK_WAIT_MAX {
             std::thread::sleep(AGAIN_AFTER);
@@ -221,7 +225,8 @@ pub(super) fn timed_start(
 }
 
 async fn first_ack(
-    (address, partition): (&str, u32),
+    address: &str,
+    partition: u32,
     is_over: &AtomicBool,
 ) -> Result<Instant, Failure> {
     let partition = i32::try_from(partition).expect("partitions are few");

@@ -26,7 +26,7 @@ use crate::stats::median_of_sorted;
 const CASES: [&str; 3] = ["with", "without", "direct"];
 const DIRECT_BYTES: usize = 1 << 20;
 
-/// Of one load.
+/// The measurements of one load.
 #[derive(Clone, Copy)]
 struct Measured {
     bytes_per_second: f64,
@@ -38,7 +38,12 @@ struct Measured {
 }
 
 /// For so many partitions and bytes.
-pub fn run(context: &Context, size: (u32, u64), recorder: &mut Recorder) -> Result<(), Failure> {
+pub fn run(
+    context: &Context,
+    partitions: u32,
+    bytes: u64,
+    recorder: &mut Recorder,
+) -> Result<(), Failure> {
     if context.engine().is_none_or(|it| it.of_library().is_none()) {
         return Err(Failure::Skipped("only uringlog syncs in the background".to_owned()));
     }
@@ -52,18 +57,19 @@ pub fn run(context: &Context, size: (u32, u64), recorder: &mut Recorder) -> Resu
         }
         for at in order(all.len(), number) {
             recorder.vary("case", CASES[at]);
-            all[at].push(measure(context, size, CASES[at], recorder)?);
+            all[at].push(measure(context, partitions, bytes, CASES[at], recorder)?);
         }
     }
     recorder.forget("case");
     recorder.forget("repeat");
-    recorder.table(table(size, &all));
+    recorder.table(table(partitions, bytes, &all));
     Ok(())
 }
 
 fn measure(
     context: &Context,
-    (partitions, bytes): (u32, u64),
+    partitions: u32,
+    bytes: u64,
     case: &str,
     recorder: &mut Recorder,
 ) -> Result<Measured, Failure> {
@@ -82,9 +88,9 @@ fn measure(
             // Nobody listens in the other cases.
             let _ = tell.send(bytes);
         };
-        load(context, &server, (partitions, warm_up), (0, &|_| {}))?;
+        load(context, &server, partitions, warm_up, 0, &|_| {})?;
         let (began, written, stolen) = (Instant::now(), machine_written(), machine_stolen());
-        let latency = load(context, &server, (partitions, bytes), (rate, &sent))?;
+        let latency = load(context, &server, partitions, bytes, rate, &sent)?;
         let took = began.elapsed();
         let measured = Measured {
             bytes_per_second: f64_of(bytes) / took.as_secs_f64(),
@@ -119,7 +125,7 @@ fn write_directly(path: &Path, lengths: Receiver<u64>) -> Result<(), Failure> {
     fs::remove_file(path).doing_to("remove", path)
 }
 
-fn table((partitions, bytes): (u32, u64), all: &[Vec<Measured>]) -> Table {
+fn table(partitions: u32, bytes: u64, all: &[Vec<Measured>]) -> Table {
     let title = format!("background syncs: {bytes} bytes, partitions: {partitions}");
     let columns = ["case", "MB/s", "to without", "p99 µs", "to without", "written", "stolen cores"];
     let mut table = Table::new(&title, &columns);

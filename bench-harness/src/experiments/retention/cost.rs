@@ -95,7 +95,7 @@ pub fn run(
             Some(server) => block_on(measure(context, &Reach::Wire(server), &point))?,
             None => by_library(context, &point)?,
         };
-        record(&point, &measured, (recorder, &mut table));
+        record(&point, &measured, recorder, &mut table);
     }
     recorder.table(table);
     let how = match server {
@@ -155,18 +155,18 @@ async fn measure(context: &Context, reach: &Reach<'_>, point: &Point) -> Result<
     let (old, busy) = (format!("old-{}", point.segments), format!("busy-{}", point.segments));
     // These logs roll with every record of a later time, and keep all for now.
     let settings = [("retention.ms", NO_LIMIT), ("segment.ms", 1), ("file.delete.delay.ms", 0)];
-    let old = reach.topic((&old, partitions), &settings).await?;
+    let old = reach.topic(&old, partitions, &settings).await?;
     fill(context, &old, point).await?;
     if let Reach::Wire(server) = reach {
         settle(server).await;
     }
     let there = count(&old)?;
-    let mut busy = Busy::new(context, reach.topic((&busy, 1), &settings[..1]).await?).await?;
+    let mut busy = Busy::new(context, reach.topic(&busy, 1, &settings[..1]).await?).await?;
     let until = Instant::now() + Duration::from_millis(context.parameters.number("cost_before_ms"));
     let mut turns = busy.turns(context, || until <= Instant::now()).await?;
     let watch = Watch::start(&old, point);
     let progress = context.progress(point.segments, "deletion while others append and fetch");
-    let expiry = old.set(("retention.ms", RETENTION_MS));
+    let expiry = old.set("retention.ms", RETENTION_MS);
     turns.extend(tokio::try_join!(expiry, busy.turns(context, || watch.is_over()))?.1);
     let pass = watch.end()?;
     let (mut before, mut during) = (Latencies::default(), Latencies::default());
@@ -415,13 +415,13 @@ fn is_clean(directory: &Path) -> Result<bool, Failure> {
     Ok(logs == 1 && !listing.iter().any(|it| it.0.ends_with(".deleted")))
 }
 
-fn record(point: &Point, measured: &Measured, (recorder, table): (&mut Recorder, &mut Table)) {
+fn record(point: &Point, measured: &Measured, recorder: &mut Recorder, table: &mut Table) {
     let Measured { before, during, pass, .. } = measured;
     recorder.latency("append_before_pass", &before.append);
     recorder.latency("append_during_pass", &during.append);
     recorder.latency("fetch_before_pass", &before.fetch);
     recorder.latency("fetch_during_pass", &during.fetch);
-    recorder.expect("segments_deleted", (measured.segments_deleted, point.segments), RULE);
+    recorder.expect("segments_deleted", measured.segments_deleted, point.segments, RULE);
     recorder.figure("segments_deleted", measured.segments_deleted, unit::COUNT);
     // It varies by a few files from round to round, so `compare` must not take it as exact.
     recorder.figure("files_removed", measured.files_removed, unit::COUNT.told());
@@ -451,8 +451,8 @@ fn series(measured: &Measured, recorder: &mut Recorder) {
             let most = turns.iter().map(of).max().unwrap_or_default();
             most.as_secs_f64() * 1e9
         };
-        recorder.sample_at("slowest append", at, (slowest(|it| it.append), unit::NS));
-        recorder.sample_at("slowest fetch", at, (slowest(|it| it.fetch), unit::NS));
+        recorder.sample_at("slowest append", at, slowest(|it| it.append), unit::NS);
+        recorder.sample_at("slowest fetch", at, slowest(|it| it.fetch), unit::NS);
     }
     for (event, at) in [("pass begins", measured.pass.0), ("files are gone", measured.pass.1)] {
         let at = past(recorder, at);

@@ -48,7 +48,7 @@ pub async fn run(context: &Context, engine: &Engine) -> Result<Held, Failure> {
     }
     let value = b"an old record";
     let length = batches::length(1, u64::try_from(value.len()).expect("it is short"));
-    let spec = library::spec(context, (TOPIC, 0), |config| {
+    let spec = library::spec(context, TOPIC, 0, |config| {
         config.segment_bytes = ByteCount(length * RECORDS_OF_A_SEGMENT);
         config.retention_ms = None;
         config.file_delete_delay_ms = parameters.number("file_delete_delay_ms");
@@ -90,11 +90,11 @@ impl Held {
         recorder.figure("earliest_after_release", self.released_to, unit::OFFSET);
         recorder.figure("released_after", self.released_after_ms, MS);
         let segment = record / RECORDS_OF_A_SEGMENT * RECORDS_OF_A_SEGMENT;
-        recorder.expect("held_from_offset", (self.held_from, segment), RULE);
-        recorder.expect("earliest_after_release", (self.released_to, RECORDS), RULE);
+        recorder.expect("held_from_offset", self.held_from, segment, RULE);
+        recorder.expect("earliest_after_release", self.released_to, RECORDS, RULE);
         let wait_ms = parameters.number("lifetime_retention_ms");
         let is_late = u64::try_from(self.released_after_ms).is_ok_and(|it| wait_ms < it);
-        recorder.expect("the_record_lives_for_retention_ms", (is_late, true), RULE);
+        recorder.expect("the_record_lives_for_retention_ms", is_late, true, RULE);
         let columns = ["record from the future", "log starts at", "records held", "released after"];
         let mut table = Table::new("Eight old records, one of them from the future", &columns);
         table.row(vec![

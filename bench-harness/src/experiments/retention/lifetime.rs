@@ -80,7 +80,7 @@ pub async fn run(context: &Context, engine: &Engine) -> Result<Vec<Stream>, Fail
     let spans = parameters.numbers("span_ms");
     let mut streams = Vec::new();
     for (number, span_ms) in (0u32..).zip(&spans) {
-        let spec = library::spec(context, (TOPIC, number), |config| {
+        let spec = library::spec(context, TOPIC, number, |config| {
             config.segment_ms = *span_ms;
             config.retention_ms = Some(retention_ms);
             config.file_delete_delay_ms = parameters.number("file_delete_delay_ms");
@@ -171,7 +171,7 @@ pub fn record(context: &Context, streams: &[Stream], recorder: &mut Recorder) {
         recorder.figure("newest_record_lifetime", newest, MS);
         recorder.figure("oldest_record_lifetime", oldest, MS);
         let early = stream.gone.iter().filter(|it| it.newest <= retention_ms).count();
-        recorder.expect("segments_gone_before_their_time", (u64_of(early), 0), RULE);
+        recorder.expect("segments_gone_before_their_time", u64_of(early), 0, RULE);
         let cells = [span, u64_of(stream.gone.len()), newest, oldest];
         table.row(cells.iter().map(u64::to_string).collect());
         series(stream, recorder);
@@ -187,7 +187,7 @@ fn series(stream: &Stream, recorder: &mut Recorder) {
     for (number, age) in stream.ages.iter().enumerate() {
         let at = recorder.elapsed().saturating_sub(age.at.elapsed());
         if age.is_end || number % every == 0 {
-            recorder.sample_at("age of the oldest record", at, (f64_of(age.ms), MS));
+            recorder.sample_at("age of the oldest record", at, f64_of(age.ms), MS);
         }
         if age.is_end && age.ms < former {
             recorder.event_at("segment goes", at, "");

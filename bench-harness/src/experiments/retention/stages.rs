@@ -133,27 +133,29 @@ pub struct Stages {
 pub async fn run(
     context: &Context,
     reach: &Reach<'_>,
-    (topic, rule, workload): (&str, Rule, &Workload),
+    topic: &str,
+    rule: Rule,
+    workload: &Workload,
 ) -> Result<Stages, Failure> {
     let parameters = &context.parameters;
     let delay_ms = parameters.number("file_delete_delay_ms");
     let mut settings = workload.settings().to_vec();
     settings.extend([("file.delete.delay.ms", delay_ms), ("retention.ms", NO_LIMIT)]);
-    let sink = reach.topic((topic, 1), &settings).await?;
+    let sink = reach.topic(topic, 1, &settings).await?;
     let mut watch = Watch::new(&sink);
     watch.play(context, workload).await?;
     let retention_ms = parameters.number("retention_ms");
     if rule == Rule::Time {
-        sink.set(("retention.ms", retention_ms)).await?;
+        sink.set("retention.ms", retention_ms).await?;
     } else {
         // So that the picture shows the full log for a while.
         tokio::time::sleep(Duration::from_millis(delay_ms / 3).min(2 * QUIET)).await;
         let limit = parameters.number("retention_bytes");
         watch.seen.limit = Some((Instant::now(), limit));
-        sink.set(("retention.bytes", limit)).await?;
+        sink.set("retention.bytes", limit).await?;
     }
     watch.moved = Instant::now();
-    watch.follow(context, (rule, retention_ms)).await
+    watch.follow(context, rule, retention_ms).await
 }
 
 /// Looks at a directory again and again.
@@ -231,7 +233,8 @@ impl<'a> Watch<'a> {
     async fn follow(
         mut self,
         context: &Context,
-        (rule, retention_ms): (Rule, u64),
+        rule: Rule,
+        retention_ms: u64,
     ) -> Result<Stages, Failure> {
         let delay_ms = context.parameters.number("file_delete_delay_ms");
         let until = Instant::now() + Duration::from_millis(retention_ms + delay_ms) + GRACE;
@@ -243,7 +246,7 @@ impl<'a> Watch<'a> {
         loop {
             context.check()?;
             self.look().await?;
-            let is_due = self.is_due(context, (rule, latest));
+            let is_due = self.is_due(context, rule, latest);
             let is_quiet = QUIET < self.moved.elapsed();
             if is_due && is_quiet && self.now.is_over(self.seen.earliest) {
                 break;
@@ -263,7 +266,7 @@ impl<'a> Watch<'a> {
     }
 
     /// Whether everything has gone that is to go; if more does, it is seen afterwards.
-    fn is_due(&self, context: &Context, (rule, latest): (Rule, u64)) -> bool {
+    fn is_due(&self, context: &Context, rule: Rule, latest: u64) -> bool {
         let all: Vec<_> = self.seen.all.iter().filter(|it| *it.0 < latest).collect();
         let sizes: Vec<u64> = all.iter().map(|it| *it.1).collect();
         let left = match rule {
@@ -303,7 +306,8 @@ impl Stages {
     pub fn record(
         &self,
         context: &Context,
-        (rule, workload): (Rule, &Workload),
+        rule: Rule,
+        workload: &Workload,
         recorder: &mut Recorder,
     ) {
         workload.declare(recorder);
@@ -313,7 +317,7 @@ impl Stages {
         if let Some(expected) = Expected::of(context, rule, workload) {
             self.check_kafka(&expected, recorder);
         }
-        self.tables((rule, workload), recorder);
+        self.tables(rule, workload, recorder);
         self.series(recorder);
         recorder.forget("rule");
     }
@@ -357,7 +361,7 @@ impl Stages {
     /// What holds whatever is set.
     fn check_rule(&self, context: &Context, rule: Rule, recorder: &mut Recorder) {
         let parameters = &context.parameters;
-        let mut expect = |name: &str, holds: bool| recorder.expect(name, (holds, true), RULE);
+        let mut expect = |name: &str, holds: bool| recorder.expect(name, holds, true, RULE);
         let first_kept = self.kept.keys().next().copied();
         expect("the_log_starts_with_a_segment", first_kept == Some(self.earliest));
         expect("offsets_go_on", self.latest_after_one_more == self.latest + 1);
@@ -387,20 +391,20 @@ impl Stages {
             ("earliest_and_latest", vec![self.earliest, self.latest], &expected.ends[..]),
         ];
         for (name, measured, expected) in lists {
-            recorder.expect(name, (measured, Value::from(expected.to_vec())), KAFKA);
+            recorder.expect(name, measured, Value::from(expected.to_vec()), KAFKA);
         }
         if let Some(expected) = expected.time_indexes {
             // There is no `.index`: retention asks for the newest time only.
             let indexes = self.left_of(FileKind::Index).len();
-            recorder.expect("kept_indexes", (u64_of(indexes), 0), KAFKA);
+            recorder.expect("kept_indexes", u64_of(indexes), 0, KAFKA);
             let measured = self.left_of(FileKind::TimeIndex);
             let expected = Value::from(expected.to_vec());
-            recorder.expect("kept_time_index_bytes", (measured, expected), KAFKA);
+            recorder.expect("kept_time_index_bytes", measured, expected, KAFKA);
         }
     }
 
     /// The directory at each stage.
-    fn tables(&self, (rule, workload): (Rule, &Workload), recorder: &mut Recorder) {
+    fn tables(&self, rule: Rule, workload: &Workload, recorder: &mut Recorder) {
         let stages = self.listings.iter().zip(STAGES).filter(|it| !it.0.is_empty());
         for (listing, stage) in stages {
             let title = format!("{}, by {}: {stage}", workload.title, rule.name());
@@ -419,14 +423,13 @@ impl Stages {
         let renamed = points.iter().find(|it| 0 < it.1.1).map(|it| it.0);
         let gone = points.iter().rfind(|it| 0 < it.1.1).map(|it| it.0);
         for (at, (readable, deleted)) in points {
-            let value = |bytes| (f64_of(bytes), unit::BYTES);
-            recorder.sample_at("readable", at, value(readable));
-            recorder.sample_at("renamed to .deleted", at, value(deleted));
+            recorder.sample_at("readable", at, f64_of(readable), unit::BYTES);
+            recorder.sample_at("renamed to .deleted", at, f64_of(deleted), unit::BYTES);
         }
         if let (Some((set, limit)), Some((end, _))) = (self.limit, self.bytes.last()) {
             for at in [set, *end] {
                 let at = recorder.elapsed().saturating_sub(at.elapsed());
-                recorder.sample_at("retention.bytes", at, (f64_of(limit), unit::BYTES));
+                recorder.sample_at("retention.bytes", at, f64_of(limit), unit::BYTES);
             }
         }
         for (event, at) in [("renamed", renamed), ("gone", gone)] {

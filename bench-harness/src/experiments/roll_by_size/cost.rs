@@ -87,7 +87,7 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
         options.directory = context.folder.join(format!("cost-{partitions}"));
         recorder.vary("cost_partitions", *partitions);
         library::with_engine(context, options.clone(), async |engine| {
-            measure_point(context, engine, (&point, recorder)).await
+            measure_point(context, engine, &point, recorder).await
         })?;
         // The next point is to find the disk as this one did.
         std::fs::remove_dir_all(&options.directory)
@@ -101,17 +101,24 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
 async fn measure_point(
     context: &Context,
     engine: &Engine,
-    (point, recorder): (&Point, &mut Recorder),
+    point: &Point,
+    recorder: &mut Recorder,
 ) -> Result<(), Failure> {
-    let topic = (TOPIC, u32::try_from(point.partitions).expect("at most 1,000"));
     let change = |config: &mut LogConfig| {
         config.segment_bytes.0 = SEGMENT_BYTES;
         config.batch_bytes_max.0 = SEGMENT_BYTES;
         config.preallocate = context.parameters.flag("preallocate");
     };
-    let sink = Sink::library(context, engine, topic, change).await?;
+    let sink = Sink::library(
+        context,
+        engine,
+        TOPIC,
+        u32::try_from(point.partitions).expect("at most 1,000"),
+        change,
+    )
+    .await?;
     let started = (Instant::now(), measure::process_cpu());
-    let latencies = turns(context, sink.of_library(), (point, recorder)).await?;
+    let latencies = turns(context, sink.of_library(), point, recorder).await?;
     let (wall, cpu) = (started.0.elapsed(), measure::process_cpu() - started.1);
     for partition in sink.of_library() {
         verify(partition.directory(), point)?;
@@ -135,7 +142,8 @@ async fn measure_point(
 async fn turns(
     context: &Context,
     partitions: &[Partition],
-    (point, recorder): (&Point, &mut Recorder),
+    point: &Point,
+    recorder: &mut Recorder,
 ) -> Result<Latencies, Failure> {
     let what = format!("{} partitions roll together", point.partitions);
     let progress = context.progress(point.turns(), &what);
@@ -163,7 +171,7 @@ async fn turns(
         }
         if turn % every == every - 1 {
             let value = slowest.as_secs_f64() * 1e9;
-            recorder.sample_at("slowest append", at, (value, unit::NS));
+            recorder.sample_at("slowest append", at, value, unit::NS);
             slowest = Duration::ZERO;
         }
         progress.advance(1);
@@ -171,8 +179,8 @@ async fn turns(
     Ok(latencies)
 }
 
-/// The same for one partition of a server with its default settings: one connection, one request
-/// under way. The first quarter of the turns only warms the server up.
+/// Measures the cost of rolls in one partition of a server with its default settings: one
+/// connection, one request under way. The first quarter of the turns only warms the server up.
 pub fn through_the_wire(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     recorder.vary("cost_partitions", 1);
     let point = Point::new(context, 1);
@@ -181,7 +189,7 @@ pub fn through_the_wire(context: &Context, recorder: &mut Recorder) -> Result<()
     let (mut roll, mut other) = (Latency::new(), Latency::new());
     let directory = block_on(async {
         let settings = [("segment.bytes", SEGMENT_BYTES), ("max.message.bytes", SEGMENT_BYTES)];
-        let sink = Sink::wire(&server, (TOPIC, 1), &settings).await?;
+        let sink = Sink::wire(&server, TOPIC, 1, &settings).await?;
         for turn in 0..point.turns() {
             context.check()?;
             let batch = batches::copy(&point.batch);

@@ -76,7 +76,8 @@ fn expected(workload: &Workload, partition: u32) -> Option<Expected> {
 /// Appends the workload, and records how the first partition's active segment grows meanwhile.
 pub async fn growth(
     context: &Context,
-    (sink, workload): (&Sink, &Workload),
+    sink: &Sink,
+    workload: &Workload,
     recorder: &mut Recorder,
 ) -> Result<(), Failure> {
     let every = workload.records.div_ceil(workload.batch_records * SAMPLES_MAX);
@@ -118,7 +119,7 @@ pub async fn record(
         }
         let (segments, end) = figures(sink, partition, recorder).await?;
         if let Some(expected) = expected(workload, partition) {
-            check((&segments, end), &expected, recorder);
+            check(&segments, end, &expected, recorder);
         }
         if partition == 0 {
             listing(&files::listing(&sink.directory(0))?, workload.title, recorder);
@@ -177,22 +178,22 @@ pub async fn figures(
     Ok((found, end))
 }
 
-fn check((segments, end): (&[Segment], u64), expected: &Expected, recorder: &mut Recorder) {
+fn check(segments: &[Segment], end: u64, expected: &Expected, recorder: &mut Recorder) {
     let (active, closed) = segments.split_last().expect("a log has a segment");
     let source = expected.source;
     let mut lists = |name: &str, measured: Vec<u64>, expected: &[u64], by: &str| {
         if !expected.is_empty() {
-            recorder.expect(name, (measured, Value::from(expected.to_vec())), by);
+            recorder.expect(name, measured, Value::from(expected.to_vec()), by);
         }
     };
     lists("base_offsets", list(segments, |it| it.base), expected.base_offsets, source);
     lists("log_bytes", list(segments, |it| bytes(it.log)), expected.log_bytes, source);
     let indexes = list(closed, |it| bytes(it.index));
     lists("closed_index_bytes", indexes, expected.closed_index_bytes, source);
-    recorder.expect("log_end_offset", (end, expected.end), source);
-    recorder.expect("active_index_bytes", (bytes(active.index), INDEX_BYTES), KAFKA);
+    recorder.expect("log_end_offset", end, expected.end, source);
+    recorder.expect("active_index_bytes", bytes(active.index), INDEX_BYTES, KAFKA);
     let time_index = bytes(active.time_index);
-    recorder.expect("active_time_index_bytes", (time_index, TIME_INDEX_BYTES), KAFKA);
+    recorder.expect("active_time_index_bytes", time_index, TIME_INDEX_BYTES, KAFKA);
 }
 
 /// A directory as a table.

@@ -84,7 +84,7 @@ fn measure(context: &Context, root: &Path, point: &Point) -> Result<Latencies, F
     let mut disk = disk(context, 2 * point.partitions * FILES_OF_A_LOG)?;
     let mut sets = Vec::new();
     for is_prepared in [false, true] {
-        sets.push(Set::create(disk.as_mut(), context, (root, point, is_prepared))?);
+        sets.push(Set::create(disk.as_mut(), context, root, point, is_prepared)?);
     }
     let what = format!("{} partitions roll, prepared or not", point.partitions);
     let progress = context.progress(point.rolls * FIT, &what);
@@ -95,7 +95,7 @@ fn measure(context: &Context, root: &Path, point: &Point) -> Result<Latencies, F
         // The one that goes first finds another disk than the one that goes second.
         sets.reverse();
         for set in &mut sets {
-            set.turn(disk.as_mut(), (batch, turn), &mut latencies)?;
+            set.turn(disk.as_mut(), batch, turn, &mut latencies)?;
         }
         progress.advance(1);
     }
@@ -129,7 +129,9 @@ impl Set {
     fn create(
         disk: &mut dyn Disk,
         context: &Context,
-        (root, point, is_prepared): (&Path, &Point, bool),
+        root: &Path,
+        point: &Point,
+        is_prepared: bool,
     ) -> Result<Set, Failure> {
         std::fs::create_dir_all(root).doing_to("make", root)?;
         let partitions = u32::try_from(point.partitions).expect("at most 1,000");
@@ -157,7 +159,8 @@ impl Set {
     fn turn(
         &mut self,
         disk: &mut dyn Disk,
-        (batch, turn): (&RecordBatch, u64),
+        batch: &RecordBatch,
+        turn: u64,
         latencies: &mut Latencies,
     ) -> Result<(), Failure> {
         let mut plans = Vec::new();

@@ -50,7 +50,7 @@ pub const KIB_RECORDS: Workload = Workload {
     partitions: 1,
 };
 
-/// The same records without the small ones, as in the retention run.
+/// [`KIB_RECORDS`] without the small records, as the retention experiment uses it.
 pub const KIB_RECORDS_ONLY: Workload =
     Workload { title: "4,000 x 1,024 B", small_records: false, ..KIB_RECORDS };
 
@@ -130,7 +130,7 @@ impl Workload {
         batches::uniform(&Vec::from_iter(values.iter().map(Vec::as_slice)), at)
     }
 
-    /// Of a record: `filling` as far as it goes, zeros behind it.
+    /// Makes a record's value from `filling`, cut or padded with zeros to the record's size.
     fn value(&self, number: u64, filling: &[u8]) -> Vec<u8> {
         let mut value = filling.to_vec();
         value.resize(usize_of(self.record_size), 0);
@@ -140,7 +140,7 @@ impl Workload {
         value
     }
 
-    /// Of a topic through the wire, by Kafka's names.
+    /// The workload's topic settings for a server, by Kafka's names.
     pub fn settings(&self) -> [(&'static str, u64); 3] {
         [
             ("segment.bytes", self.segment_bytes),
@@ -149,7 +149,7 @@ impl Workload {
         ]
     }
 
-    /// The same for the library.
+    /// Applies the workload's topic settings to a log of the library.
     pub fn configure(&self, config: &mut LogConfig) {
         config.segment_bytes.0 = self.segment_bytes;
         config.index_interval_bytes.0 = self.index_interval_bytes;
@@ -166,7 +166,7 @@ impl Workload {
         self.play_watched(context, sink, || Ok(())).await
     }
 
-    /// The same, with a call of `look` after each batch but the small ones.
+    /// Appends the whole workload, and calls `look` after each batch except the small ones.
     pub async fn play_watched(
         &self,
         context: &Context,
@@ -211,7 +211,7 @@ impl Workload {
     }
 }
 
-/// Of every workload.
+/// The topic of every workload.
 pub const TOPIC: &str = "segments";
 
 #[cfg(test)]

@@ -31,7 +31,7 @@ pub async fn run(
             ("index.interval.bytes", 0),
             ("retention.ms", NO_LIMIT),
         ];
-        let sink = reach.topic((&format!("full-index-{times}"), 1), &settings).await?;
+        let sink = reach.topic(&format!("full-index-{times}"), 1, &settings).await?;
         let last = now();
         for record in 0..records {
             let before = if times == "rising" { records - record } else { 0 };
@@ -51,7 +51,8 @@ pub async fn run(
         let time_indexes: Vec<u64> = closed.iter().map(|it| size(it.time_index)).collect();
         recorder.expect(
             "full_index_base_offsets",
-            (bases.clone(), base_offsets((times, bytes), records)),
+            bases.clone(),
+            base_offsets(times, bytes, records),
             RULE,
         );
         recorder.figure("full_index_base_offsets", bases, unit::OFFSET);
@@ -68,7 +69,7 @@ pub async fn run(
     Ok(())
 }
 
-fn base_offsets((times, bytes): (&str, u64), records: u64) -> Vec<u64> {
+fn base_offsets(times: &str, bytes: u64, records: u64) -> Vec<u64> {
     let entries = if times == "rising" { (bytes / 12 - 1).min(bytes / 8) } else { bytes / 8 };
     let fit = usize_of(entries + 1);
     (0..records).step_by(fit).collect()
@@ -80,8 +81,8 @@ mod tests {
 
     #[test]
     fn the_index_that_fills_first_decides() {
-        assert_eq!(base_offsets(("rising", 120), 30), [0, 10, 20]);
-        assert_eq!(base_offsets(("equal", 120), 33), [0, 16, 32]);
-        assert_eq!(base_offsets(("rising", 48), 9), [0, 4, 8]);
+        assert_eq!(base_offsets("rising", 120, 30), [0, 10, 20]);
+        assert_eq!(base_offsets("equal", 120, 33), [0, 16, 32]);
+        assert_eq!(base_offsets("rising", 48, 9), [0, 4, 8]);
     }
 }

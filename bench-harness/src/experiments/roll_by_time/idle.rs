@@ -31,7 +31,7 @@ pub async fn run(
     let whole = segment * u32::try_from(context.parameters.number("idle_spans")).expect("few");
     let settings =
         [("segment.ms", context.parameters.number("idle_segment_ms")), ("retention.ms", NO_LIMIT)];
-    let sink = reach.topic(("busy-and-idle", 2), &settings).await?;
+    let sink = reach.topic("busy-and-idle", 2, &settings).await?;
     let count = |partition: u32| -> Result<u64, Failure> {
         Ok(u64_of(files::segments(&sink.directory(partition))?.len()))
     };
@@ -67,14 +67,14 @@ pub async fn run(
         recorder.sample("segments, idle log", f64_of(after), SEGMENTS);
         recorder.event_at("next record of the idle log", recorder.elapsed(), "");
     }
-    record((busy, idle, after, age), recorder);
+    record(busy, idle, after, age, recorder);
     Ok(())
 }
 
-fn record((busy, idle, after, age): (u64, u64, u64, u64), recorder: &mut Recorder) {
-    recorder.expect("idle_segments", (idle, 1), RULE);
-    recorder.expect("idle_segments_after_append", (after, 2), RULE);
-    recorder.expect("the_busy_log_rolled", (1 < busy, true), RULE);
+fn record(busy: u64, idle: u64, after: u64, age: u64, recorder: &mut Recorder) {
+    recorder.expect("idle_segments", idle, 1, RULE);
+    recorder.expect("idle_segments_after_append", after, 2, RULE);
+    recorder.expect("the_busy_log_rolled", 1 < busy, true, RULE);
     recorder.figure("busy_segments", busy, unit::COUNT.told());
     recorder.figure("idle_segments", idle, unit::COUNT);
     recorder.figure("idle_segments_after_append", after, unit::COUNT);

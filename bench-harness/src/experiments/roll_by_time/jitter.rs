@@ -26,7 +26,7 @@ const PARTITIONS: Unit = Unit { name: "partitions", better: Better::None };
 struct Turn {
     /// When it began.
     at: Duration,
-    /// Of each partition, until its acknowledgement.
+    /// The time until each partition acknowledged its batch.
     took: Vec<Duration>,
 }
 
@@ -38,7 +38,7 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
         let mut options = library::options(context)?;
         options.directory = context.folder.join(format!("jitter-{jitter}"));
         table.row(library::with_engine(context, options.clone(), async |engine| {
-            point(context, engine, (jitter, recorder)).await
+            point(context, engine, jitter, recorder).await
         })?);
         std::fs::remove_dir_all(&options.directory).doing_to("remove", &options.directory)
     })?;
@@ -50,13 +50,14 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
 async fn point(
     context: &Context,
     engine: &Engine,
-    (jitter, recorder): (u64, &mut Recorder),
+    jitter: u64,
+    recorder: &mut Recorder,
 ) -> Result<Vec<String>, Failure> {
     let count = u32::try_from(context.parameters.number("jitter_partitions")).expect("bounded");
     let segment = context.parameters.number("jitter_segment_ms");
     let settings =
         [("segment.ms", segment), ("segment.jitter.ms", jitter), ("retention.ms", NO_LIMIT)];
-    let sink = Reach::Library(context, engine).topic(("jitter", count), &settings).await?;
+    let sink = Reach::Library(context, engine).topic("jitter", count, &settings).await?;
     let begun = recorder.elapsed();
     let turns = turns(context, sink.of_library()).await?;
     // Of each partition, the turns in which it rolled.
@@ -65,12 +66,12 @@ async fn point(
         let segments = files::segments(partition.directory())?;
         rolled.push(segments.iter().skip(1).map(|it| it.base).collect::<Vec<u64>>());
     }
-    let row = figures(context, (jitter, &rolled), recorder);
+    let row = figures(context, jitter, &rolled, recorder);
     let together = together(&rolled, turns.len());
-    latencies((&turns, &rolled), recorder);
+    latencies(&turns, &rolled, recorder);
     for (turn, rolling) in turns.iter().zip(&together) {
         let at = begun + turn.at;
-        recorder.sample_at("partitions that roll", at, (f64_of(*rolling), PARTITIONS));
+        recorder.sample_at("partitions that roll", at, f64_of(*rolling), PARTITIONS);
     }
     Ok(row)
 }
@@ -79,7 +80,7 @@ async fn turns(context: &Context, partitions: &[Partition]) -> Result<Vec<Turn>,
     let parameters = &context.parameters;
     let (count, gap) = (parameters.number("jitter_turns"), parameters.number("jitter_gap_ms"));
     let value = batches::bytes(parameters.length("jitter_record_size"), context.seed);
-    let first = batches::first_time(now(), (count, gap), "jitter_gap_ms")?;
+    let first = batches::first_time(now(), count, gap, "jitter_gap_ms")?;
     let progress = context.progress(count, "partitions that began together");
     let mut turns = Vec::new();
     let began = Instant::now();
@@ -105,7 +106,8 @@ fn together(rolled: &[Vec<u64>], turns: usize) -> Vec<u64> {
 
 fn figures(
     context: &Context,
-    (jitter, rolled): (u64, &[Vec<u64>]),
+    jitter: u64,
+    rolled: &[Vec<u64>],
     recorder: &mut Recorder,
 ) -> Vec<String> {
     let parameters = &context.parameters;
@@ -118,10 +120,10 @@ fn figures(
     let range = first.iter().min().zip(first.iter().max());
     let (earliest, limit) = (segment - jitter.min(segment), segment + gap);
     let is_kept = range.is_none_or(|(least, greatest)| earliest < *least && *greatest <= limit);
-    recorder.expect("every_first_roll_is_due", (is_kept, true), RULE);
+    recorder.expect("every_first_roll_is_due", is_kept, true, RULE);
     if jitter == 0 && range.is_some() {
         let all = parameters.number("jitter_partitions");
-        recorder.expect("most_that_roll_together", (most, all), RULE);
+        recorder.expect("most_that_roll_together", most, all, RULE);
     }
     let shown = range.map_or("none".to_owned(), |(least, most)| format!("{least} to {most}"));
     recorder.figure("first_roll_ms", first, MS);
@@ -131,7 +133,7 @@ fn figures(
     vec![jitter.to_string(), shown, rolls.to_string(), most.to_string()]
 }
 
-fn latencies((turns, rolled): (&[Turn], &[Vec<u64>]), recorder: &mut Recorder) {
+fn latencies(turns: &[Turn], rolled: &[Vec<u64>], recorder: &mut Recorder) {
     let (mut rolling, mut other) = (Latency::new(), Latency::new());
     let (mut turn_rolling, mut turn_other) = (Latency::new(), Latency::new());
     for (number, turn) in turns.iter().enumerate() {

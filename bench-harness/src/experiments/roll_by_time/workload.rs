@@ -66,20 +66,20 @@ impl Workload {
         recorder.vary("timestamps", self.timestamps.as_str());
         let (topic, began) = (format!("segments-in-time-{number}"), Instant::now());
         let settings = [("segment.ms", self.segment_ms), ("retention.ms", NO_LIMIT)];
-        let sink = reach.topic((&topic, 1), &settings).await?;
+        let sink = reach.topic(&topic, 1, &settings).await?;
         let last = now();
         let first = self.first_time(last)?;
         for record in 0..self.records {
             let size = if record == 0 { self.first_record_size } else { self.record_size };
             let value = vec![b'v'; usize_of(size)];
-            let at = self.timestamp(record, (first, last));
+            let at = self.timestamp(record, first, last);
             sink.append(0, batches::uniform(&[&value], at)).await?;
         }
         let took_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
         let (segments, _) = figures(&sink, 0, recorder).await?;
         let bases: Vec<u64> = segments.iter().map(|it| it.base).collect();
         match self.base_offsets(took_ms) {
-            Some(expected) => recorder.expect("base_offsets", (bases, expected), RULE),
+            Some(expected) => recorder.expect("base_offsets", bases, expected, RULE),
             None => recorder.note(
                 "Records without a time were appended for longer than segment.ms, so that the \
                  wall clock decided where the log was cut.",
@@ -92,7 +92,7 @@ impl Workload {
                 .map(|it| it.map(Option::unwrap_or_default).to_vec())
                 .collect();
             let expected = vec![vec![147, 0, 12], vec![74, 10_485_760, 10_485_756]];
-            recorder.expect("bytes_of_log_index_time_index", (sizes, expected), KAFKA);
+            recorder.expect("bytes_of_log_index_time_index", sizes, expected, KAFKA);
         }
         listing(&files::listing(&sink.directory(0))?, &self.title(), recorder);
         Ok(())
@@ -107,14 +107,14 @@ impl Workload {
         format!("segment.ms={segment_ms}, {records} records, {times}")
     }
 
-    /// Of the oldest record, when the newest one's is `last`.
+    /// The timestamp of the oldest record, when the newest one's is `last`.
     fn first_time(&self, last: Timestamp) -> Result<Timestamp, Failure> {
         let gap_ms = if self.timestamps == "none" { 0 } else { self.record_gap_ms };
-        batches::first_time(last, (self.records, gap_ms), "record_gap_ms")
+        batches::first_time(last, self.records, gap_ms, "record_gap_ms")
     }
 
     /// The newest one's is `last`: none lies in the future.
-    fn timestamp(&self, record: u64, (first, last): (Timestamp, Timestamp)) -> Timestamp {
+    fn timestamp(&self, record: u64, first: Timestamp, last: Timestamp) -> Timestamp {
         let since = (record * self.record_gap_ms).cast_signed();
         match self.timestamps.as_str() {
             "rising" => Timestamp(first.0 + since),
@@ -175,7 +175,7 @@ mod tests {
         let times = |timestamps: &str| {
             let workload = three_records(timestamps);
             let first = workload.first_time(last).expect("long after 1970");
-            [0, 1, 2].map(|it| workload.timestamp(it, (first, last)).0)
+            [0, 1, 2].map(|it| workload.timestamp(it, first, last).0)
         };
         assert_eq!(times("rising"), [80_000, 90_000, 100_000]);
         assert_eq!(times("falling"), [100_000, 90_000, 80_000]);

@@ -73,18 +73,19 @@ impl Findings {
     pub fn look(
         &mut self,
         elapsed: Duration,
-        (samples, kept): (&[Usage], &[Kept]),
+        samples: &[Usage],
+        kept: &[Kept],
         recorder: &mut Recorder,
     ) {
         let at = self.begun + elapsed;
         for usage in samples {
-            recorder.sample_at(MEMORY, at, (f64_of(usage.memory_bytes), unit::BYTES));
-            recorder.sample_at(DESCRIPTORS, at, (f64_of(usage.descriptors), OPEN));
-            recorder.sample_at(THREADS, at, (f64_of(usage.threads), OPEN));
+            recorder.sample_at(MEMORY, at, f64_of(usage.memory_bytes), unit::BYTES);
+            recorder.sample_at(DESCRIPTORS, at, f64_of(usage.descriptors), OPEN);
+            recorder.sample_at(THREADS, at, f64_of(usage.threads), OPEN);
             self.usage = Some(*usage);
         }
         for kept in kept {
-            recorder.sample_at(KEPT, at, (f64_of(kept.bytes), unit::BYTES));
+            recorder.sample_at(KEPT, at, f64_of(kept.bytes), unit::BYTES);
             if kept.bytes < self.kept.bytes && self.events < EVENTS_MAX {
                 self.events += 1;
                 recorder.event_at(DELETED, at, "");
@@ -106,7 +107,7 @@ impl Findings {
         let at = self.begun + elapsed;
         let [p50, p99] = [0.5, 0.99].map(|it| window.value_at_quantile(it));
         for (series, value) in [(P50, p50), (P99, p99), (MAX, window.max())] {
-            recorder.sample_at(series, at, (f64_of(value), unit::NS));
+            recorder.sample_at(series, at, f64_of(value), unit::NS);
         }
         self.slices.push(Slice { at: elapsed.as_secs_f64(), usage, p50, p99 });
     }
@@ -158,18 +159,21 @@ impl Findings {
 /// What retention has left of all bytes, and whether that is as much as its rule says.
 pub fn retention(
     recorder: &mut Recorder,
-    (kept, most, written): (Kept, u64, u64),
-    (starts, ends): (&[i64], &[i64]),
+    kept: Kept,
+    most: u64,
+    written: u64,
+    starts: &[i64],
+    ends: &[i64],
 ) {
     recorder.figure("kept_bytes_at_end", kept.bytes, unit::BYTES.told());
     let offset = unit::OFFSET.told();
     recorder.figure("log_starts", starts.to_vec(), offset);
     recorder.figure("log_ends", ends.to_vec(), offset);
     let source = "retention.bytes: a log keeps less than that and one segment";
-    recorder.expect("kept_is_within_retention", (kept.bytes <= most, true), source);
+    recorder.expect("kept_is_within_retention", kept.bytes <= most, true, source);
     if most < written {
         let has = starts.iter().any(|it| 0 < *it);
-        recorder.expect("retention_has_deleted", (has, true), source);
+        recorder.expect("retention_has_deleted", has, true, source);
     }
     let columns = ["partition", "log start offset", "log end offset"];
     let mut table = Table::new("What retention has left", &columns);
@@ -215,7 +219,7 @@ struct Change {
 }
 
 impl Change {
-    /// Of values at times in seconds; at least one.
+    /// Finds the trend in pairs of a time in seconds and a value. There must be at least one.
     fn of(points: &[(f64, f64)]) -> Change {
         let fifth = points.len().div_ceil(5);
         let median = |points: &[(f64, f64)]| {
@@ -243,7 +247,7 @@ impl Change {
     }
 }
 
-/// Of the line with the least squares; 0 for a single point.
+/// The slope of the least-squares line, or 0 for a single point.
 fn slope(points: &[(f64, f64)]) -> f64 {
     let count = f64_of(u64_of(points.len()));
     let mean = |of: fn(&(f64, f64)) -> f64| points.iter().map(of).sum::<f64>() / count;

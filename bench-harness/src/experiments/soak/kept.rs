@@ -7,7 +7,7 @@ use std::path::Path;
 /// Logs of a topic, those not counted that are about to be deleted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Kept {
-    /// Of all `.log` files.
+    /// The total size of all `.log` files.
     pub bytes: u64,
     /// How many there are.
     pub segments: u64,

@@ -41,7 +41,8 @@ pub struct Filled {
 pub async fn fill(
     context: &Context,
     engine: &Engine,
-    (topic, shape): (&str, Shape),
+    topic: &str,
+    shape: Shape,
 ) -> Result<Filled, Failure> {
     let batch = single(shape.batch_bytes, context.seed);
     let batch_bytes = u64_of(batch.as_bytes().len());
@@ -53,7 +54,7 @@ pub async fn fill(
             shape.segment_bytes
         )));
     }
-    let spec = library::spec(context, (topic, 0), |config| {
+    let spec = library::spec(context, topic, 0, |config| {
         config.segment_bytes.0 = shape.segment_bytes;
         config.index_interval_bytes.0 = shape.interval;
         config.batch_bytes_max.0 = shape.segment_bytes;

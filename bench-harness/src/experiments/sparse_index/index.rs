@@ -16,7 +16,7 @@ use crate::measure::{u64_of, usize_of};
 
 /// What Kafka keeps warm at an index's end: 8,192 bytes, whatever an entry has (`AbstractIndex`).
 pub const WARM_BYTES: usize = 8192;
-/// Of the page cache.
+/// The size of a page in the page cache.
 pub const PAGE_BYTES: usize = 4096;
 /// How much of a `.log` is read at a time while only headers matter; the log's own number.
 const WINDOW_BYTES: u64 = 8 << 10;

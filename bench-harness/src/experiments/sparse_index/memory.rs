@@ -83,7 +83,7 @@ fn index(context: &Context, interval: u64) -> Result<Vec<u8>, Failure> {
     options.directory = context.folder.join(format!("memory-{interval}"));
     options.journals.mode = JournalMode::Never;
     library::with_engine(context, options, async |engine| {
-        let filled = fill(context, engine, ("memory", shape)).await?;
+        let filled = fill(context, engine, "memory", shape).await?;
         Ok(filled.sealed.into_iter().next().expect("one was asked for").index)
     })
 }

@@ -26,9 +26,9 @@ pub struct Contents {
     pub base: u64,
     pub log: PathBuf,
     pub log_bytes: u64,
-    /// Of the `.index`, without the zero tail of an active one.
+    /// The bytes of the `.index`, without the zero tail of an active one.
     pub index: Vec<u8>,
-    /// Of the `.timeindex`, likewise.
+    /// The bytes of the `.timeindex`, without the zero tail of an active one.
     pub times: Vec<u8>,
 }
 
@@ -63,7 +63,8 @@ impl Contents {
 /// An offset that isn't there, and what can't be read.
 pub async fn record(
     sink: &Sink,
-    (workload, offset): (&Workload, u64),
+    workload: &Workload,
+    offset: u64,
     recorder: &mut Recorder,
 ) -> Result<(), Failure> {
     let (folder, end) = (sink.directory(0), sink.end(0).await?);
@@ -82,7 +83,7 @@ pub async fn record(
     let header = BatchHeader::decode(&read).map_err(|it| Failure::Wrong(it.to_string()))?;
     let given = header.base().map_or(0, |it| it.0);
     recorder.figure("read_begins_at_offset", given, unit::OFFSET);
-    recorder.expect("read_begins_at_offset", (given, lookup.batch.base), "the batch that has it");
+    recorder.expect("read_begins_at_offset", given, lookup.batch.base, "the batch that has it");
     if *workload == KIB_RECORDS && offset == 60 {
         lookup.check(recorder);
     }
@@ -106,20 +107,22 @@ fn entries(
     let pairs = |entries: &[(u64, u64)]| -> Vec<u64> {
         entries.iter().flat_map(|(offset, position)| [*offset, *position]).collect()
     };
-    recorder.expect("entries_by_the_rule", (pairs(&entries), pairs(&by_the_rule)), RULE);
+    recorder.expect("entries_by_the_rule", pairs(&entries), pairs(&by_the_rule), RULE);
     if *workload == KIB_RECORDS {
         let five = |list: &[u64]| list.iter().take(SHOWN).copied().collect::<Vec<u64>>();
         recorder.expect(
             "first_entry_offsets",
-            (five(&offsets), vec![52_u64, 67, 82, 97, 112]),
+            five(&offsets),
+            vec![52_u64, 67, 82, 97, 112],
             KAFKA,
         );
         recorder.expect(
             "first_entry_positions",
-            (five(&positions), vec![18_004_u64, 33_560, 49_116, 64_672, 80_228]),
+            five(&positions),
+            vec![18_004_u64, 33_560, 49_116, 64_672, 80_228],
             KAFKA,
         );
-        recorder.expect("index_bytes", (u64_of(contents.index.len()), 528), KAFKA);
+        recorder.expect("index_bytes", u64_of(contents.index.len()), 528, KAFKA);
     }
     let mut table = Table::new(
         "The index, as its file has it",
@@ -232,9 +235,9 @@ impl Lookup {
     }
 
     fn check(&self, recorder: &mut Recorder) {
-        recorder.expect("lookup_floor_offset", (self.floor.0, 52), KAFKA);
-        recorder.expect("lookup_floor_position", (self.floor.1, 18_004), KAFKA);
-        recorder.expect("lookup_batch_position", (self.batch.at, 33_560), KAFKA);
+        recorder.expect("lookup_floor_offset", self.floor.0, 52, KAFKA);
+        recorder.expect("lookup_floor_position", self.floor.1, 18_004, KAFKA);
+        recorder.expect("lookup_batch_position", self.batch.at, 33_560, KAFKA);
     }
 }
 

@@ -76,25 +76,22 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     options.journals.mode = JournalMode::Never;
     let directory = options.directory.clone();
     let path = library::with_engine(context, options, async |engine| {
-        let filled = fill(context, engine, ("search", shape)).await?;
+        let filled = fill(context, engine, "search", shape).await?;
         let contents = &filled.sealed[0];
         let found = u64_of(contents.index.len() / OFFSET_ENTRY_BYTES);
-        recorder.expect(
-            "search_index_entries",
-            (found, entries),
-            "an entry a batch, but the first",
-        );
+        recorder.expect("search_index_entries", found, entries, "an entry a batch, but the first");
         recorder.figure("search_index_bytes", u64_of(contents.index.len()), unit::BYTES);
         Ok(contents.log.with_extension("index"))
     })?;
-    every_way(context, (&path, entries), recorder)?;
+    every_way(context, &path, entries, recorder)?;
     pictures(recorder);
     std::fs::remove_dir_all(&directory).doing_to("remove", &directory)
 }
 
 fn every_way(
     context: &Context,
-    (path, entries): (&Path, u64),
+    path: &Path,
+    entries: u64,
     recorder: &mut Recorder,
 ) -> Result<(), Failure> {
     let index = std::fs::read(path).doing_to("read", path)?;
@@ -109,12 +106,12 @@ fn every_way(
         recorder.vary("targets", *name);
         for search in Search::ALL {
             recorder.vary("search", search.name());
-            let pages = pages(context, (&index, search), range, recorder);
+            let pages = pages(context, &index, search, range, recorder);
             for held in Held::ALL {
                 context.check()?;
                 recorder.vary("held", held.name());
-                let hot = hot(context, (path, search, held), range, recorder)?;
-                let cold = cold(context, (path, search, held), range, recorder)?;
+                let hot = hot(context, path, search, held, range, recorder)?;
+                let cold = cold(context, path, search, held, range, recorder)?;
                 let cold = f64_of(cold.total().value_at_quantile(0.5)) / 1e3;
                 let cells = [format!("{hot:.0}"), format!("{cold:.1}")];
                 let named = [(*name).to_owned(), search.name().to_owned()];
@@ -135,7 +132,8 @@ fn every_way(
 /// Pages of the index that a search looks at, and all of them together.
 fn pages(
     context: &Context,
-    (index, search): (&[u8], Search),
+    index: &[u8],
+    search: Search,
     range: &Range<u64>,
     recorder: &mut Recorder,
 ) -> [String; 2] {
@@ -162,7 +160,9 @@ fn relative(count: u64, range: &Range<u64>, seed: u64) -> Vec<u32> {
 /// Nanoseconds of a search in a loop; and latencies one by one, which include the clock's.
 fn hot(
     context: &Context,
-    (path, search, held): (&Path, Search, Held),
+    path: &Path,
+    search: Search,
+    held: Held,
     range: &Range<u64>,
     recorder: &mut Recorder,
 ) -> Result<f64, Failure> {
@@ -197,7 +197,9 @@ fn hot(
 /// meeting pages that are not there.
 fn cold(
     context: &Context,
-    (path, search, held): (&Path, Search, Held),
+    path: &Path,
+    search: Search,
+    held: Held,
     range: &Range<u64>,
     recorder: &mut Recorder,
 ) -> Result<Latency, Failure> {

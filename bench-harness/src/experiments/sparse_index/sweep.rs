@@ -57,20 +57,21 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
             context.check()?;
             recorder.vary("sweep_batches", *batch);
             recorder.vary("sweep_intervals", *interval);
-            table.row(point(context, (*batch, *interval), recorder)?);
+            table.row(point(context, *batch, *interval, recorder)?);
         }
     }
     recorder.table(table);
     recorder.vary("sweep_batches", Value::from(batches.clone()));
     recorder.vary("sweep_intervals", Value::from(intervals.clone()));
-    pictures(recorder, (&batches, &intervals), parameters.number("sweep_segment_bytes") >> 20);
+    pictures(recorder, &batches, &intervals, parameters.number("sweep_segment_bytes") >> 20);
     notes(recorder);
     Ok(())
 }
 
 fn point(
     context: &Context,
-    (batch_bytes, interval): (u64, u64),
+    batch_bytes: u64,
+    interval: u64,
     recorder: &mut Recorder,
 ) -> Result<Vec<String>, Failure> {
     let segment_bytes = context.parameters.number("sweep_segment_bytes");
@@ -82,7 +83,7 @@ fn point(
     options.sealed_files_max = 1;
     let directory = options.directory.clone();
     let row = library::with_engine(context, options, async |engine| {
-        let filled = fill(context, engine, ("sweep", shape)).await?;
+        let filled = fill(context, engine, "sweep", shape).await?;
         let mut row = vec![filled.batch_bytes.to_string(), interval.to_string()];
         row.extend(sizes(&filled, interval, recorder));
         row.extend(scans(context, &filled, recorder)?);
@@ -104,7 +105,7 @@ fn sizes(filled: &Filled, interval: u64, recorder: &mut Recorder) -> Vec<String>
     let bytes = u64_of(contents.index.len());
     let batches = contents.log_bytes / filled.batch_bytes;
     let expected = (batches - 1) / (interval / filled.batch_bytes + 1);
-    recorder.expect("sweep_index_entries", (bytes / 8, expected), RULE);
+    recorder.expect("sweep_index_entries", bytes / 8, expected, RULE);
     recorder.figure("sweep_batch_bytes", filled.batch_bytes, unit::BYTES);
     recorder.figure("sweep_log_bytes", contents.log_bytes, unit::BYTES);
     recorder.figure("sweep_index_bytes", bytes, unit::BYTES);
@@ -117,7 +118,7 @@ fn range(contents: &Contents, filled: &Filled) -> std::ops::Range<u64> {
     contents.base..contents.base + contents.log_bytes / filled.batch_bytes
 }
 
-/// The same lookups as the engine's, on the files, with everything counted.
+/// Repeats the engine's lookups on the files, and counts their work.
 fn scans(
     context: &Context,
     filled: &Filled,
@@ -198,7 +199,7 @@ fn nearest(list: &[u64], wanted: u64) -> Option<u64> {
     list.iter().copied().min_by_key(|it| it.abs_diff(wanted))
 }
 
-fn pictures(recorder: &mut Recorder, (batches, intervals): (&[u64], &[u64]), mib: u64) {
+fn pictures(recorder: &mut Recorder, batches: &[u64], intervals: &[u64], mib: u64) {
     if let Some(batch) = nearest(batches, SHOWN_BATCH_BYTES) {
         recorder.picture(
             Picture::new(

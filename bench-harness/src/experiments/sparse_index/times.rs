@@ -19,7 +19,7 @@ use crate::failure::{DoingTo, Failure};
 use crate::measure::u64_of;
 use crate::record::{Kind, Latency, Picture, Recorder, Table, Unit, unit};
 
-/// Of the topic that [`fill`] fills.
+/// The name of the topic that [`fill`] fills.
 pub const TOPIC: &str = "times";
 /// Records of a batch, one each millisecond.
 const BATCH_RECORDS: u64 = 10;
@@ -37,14 +37,14 @@ async fn fill(context: &Context, sink: &Sink) -> Result<Timestamp, Failure> {
     while at < count {
         context.check()?;
         let records = BATCH_RECORDS.min(count - at);
-        sink.append(0, batch((at, records), first, &value)).await?;
+        sink.append(0, batch(at, records, first, &value)).await?;
         at += records;
         progress.advance(records);
     }
     Ok(Timestamp(first))
 }
 
-fn batch((at, records): (u64, u64), first: i64, value: &[u8]) -> RecordBatch {
+fn batch(at: u64, records: u64, first: i64, value: &[u8]) -> RecordBatch {
     let mut batch = BatchBuilder::new(Codec::None);
     for number in at..at + records {
         let number = i64::try_from(number).expect("records of a run are few");
@@ -83,7 +83,7 @@ pub async fn run(
     recorder.figure("time_index_file_bytes", u64_of(contents.times.len()), unit::BYTES);
     recorder.figure("time_offset_index_bytes", u64_of(contents.index.len()), unit::BYTES);
     let found = sink.offset_for_timestamp(0, at(first, wanted)).await?;
-    recorder.expect("time_found_offset", (found.unwrap_or(u64::MAX), wanted), RULE);
+    recorder.expect("time_found_offset", found.unwrap_or(u64::MAX), wanted, RULE);
     recorder.figure("time_found_offset", found.unwrap_or(u64::MAX), unit::OFFSET);
     Ok(first)
 }
@@ -98,7 +98,8 @@ fn at(first: Timestamp, ms: u64) -> Timestamp {
 /// A wrong answer, and whatever is refused.
 pub async fn latencies(
     context: &Context,
-    (sink, first): (&Sink, Timestamp),
+    sink: &Sink,
+    first: Timestamp,
     reader: Pid,
     recorder: &mut Recorder,
 ) -> Result<(), Failure> {
@@ -252,7 +253,7 @@ mod tests {
 
     #[test]
     fn every_record_has_its_own_millisecond() {
-        let batch = batch((20, 10), 1000, &[1; 50]);
+        let batch = batch(20, 10, 1000, &[1; 50]);
         let header = batch.header();
         assert_eq!(
             (header.base_timestamp, header.max_timestamp),

@@ -16,14 +16,22 @@ const PER_OPERATION: Unit = Unit { name: "per operation", better: Better::None }
 pub enum Side {
     /// It uses the ring where that is the point.
     Ring,
-    /// The same with a commit journal.
+    /// The way uses the ring and a commit journal.
     RingWithJournal,
-    /// The same promise without the ring.
+    /// The way gives the ring's guarantee without the ring.
     Other,
-    /// The same with a commit journal.
+    /// The way uses a commit journal without the ring.
     OtherWithJournal,
     /// It promises less than the rest, and is shown beside them.
     Aside,
+}
+
+/// An entry in a part's table of ways.
+#[derive(Clone, Copy)]
+pub struct Named<W> {
+    pub way: W,
+    pub name: &'static str,
+    pub side: Side,
 }
 
 /// What was measured of a way at a point.
@@ -60,7 +68,7 @@ impl Outcome {
 }
 
 impl Cost {
-    /// Of work that returns a latency for each of its operations, which move so many bytes each.
+    /// Measures `work`, which returns a latency for each operation. An operation moves `bytes`.
     pub fn of(
         traces: &Traces,
         bytes: u64,
@@ -78,9 +86,10 @@ impl Cost {
         Ok(Cost { operations, bytes: operations * bytes, wall, cpu, traced, workers, latency })
     }
 
-    /// Of one operation after the other, until the time is over or `count_max` are done.
+    /// Measures one operation after the other, until the time is over or `count_max` are done.
     pub fn of_repeated(
-        (time, count_max): (Duration, u64),
+        time: Duration,
+        count_max: u64,
         bytes: u64,
         mut operation: impl FnMut() -> Result<(), Failure>,
     ) -> Result<Cost, Failure> {
@@ -98,7 +107,8 @@ impl Cost {
     /// Records it as the way's, under the operation's name.
     pub fn record(
         &self,
-        (way, side): (&str, Side),
+        way: &str,
+        side: Side,
         operation: &str,
         recorder: &mut Recorder,
     ) -> Outcome {
@@ -248,19 +258,19 @@ pub fn notes(recorder: &mut Recorder) {
 mod tests {
     use super::*;
 
-    fn outcome(way: &str, side: Side, (throughput, p99, cpu): (f64, f64, f64)) -> Outcome {
+    fn outcome(way: &str, side: Side, throughput: f64, p99: f64, cpu: f64) -> Outcome {
         Outcome { way: way.to_owned(), side, throughput, p99, cpu }
     }
 
     #[test]
     fn the_best_other_is_found_for_each_measure() {
         let outcomes = [
-            outcome("linked", Side::Ring, (100.0, 30.0, 2.0)),
-            outcome("journal", Side::RingWithJournal, (300.0, 10.0, 1.0)),
-            outcome("serial", Side::Other, (50.0, 20.0, 4.0)),
-            outcome("pool", Side::Other, (80.0, 60.0, 8.0)),
-            outcome("plain-journal", Side::OtherWithJournal, (400.0, 5.0, 0.5)),
-            outcome("none", Side::Aside, (9000.0, 0.1, 0.1)),
+            outcome("linked", Side::Ring, 100.0, 30.0, 2.0),
+            outcome("journal", Side::RingWithJournal, 300.0, 10.0, 1.0),
+            outcome("serial", Side::Other, 50.0, 20.0, 4.0),
+            outcome("pool", Side::Other, 80.0, 60.0, 8.0),
+            outcome("plain-journal", Side::OtherWithJournal, 400.0, 5.0, 0.5),
+            outcome("none", Side::Aside, 9000.0, 0.1, 0.1),
         ];
         let linked = ratio(&outcomes[0], &outcomes).expect("there are others");
         assert_eq!(linked, Ratio { throughput: 1.25, p99: 1.5, cpu: 0.5, best: "pool".to_owned() });
@@ -276,10 +286,10 @@ mod tests {
 
     #[test]
     fn a_way_that_got_nothing_done_is_the_best_in_nothing() {
-        let stalled = outcome("pool", Side::Other, (0.0, 0.0, 1e9));
+        let stalled = outcome("pool", Side::Other, 0.0, 0.0, 1e9);
         let outcomes = [
-            outcome("linked", Side::Ring, (100.0, 30.0, 2.0)),
-            outcome("serial", Side::Other, (50.0, 20.0, 4.0)),
+            outcome("linked", Side::Ring, 100.0, 30.0, 2.0),
+            outcome("serial", Side::Other, 50.0, 20.0, 4.0),
             stalled.clone(),
         ];
         let linked = ratio(&outcomes[0], &outcomes).expect("there is another");

@@ -47,16 +47,16 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
             return Err(Failure::Usage(text.to_owned()));
         }
         recorder.vary("block_bytes", block);
-        for way in super::in_turn(context, &WAYS) {
-            let rates = patterns(context, (&path, way, bytes / block), (block, recorder))?;
+        for (way, name) in super::in_turn(context, &WAYS) {
+            let rates = patterns(context, &path, way, name, bytes / block, block, recorder)?;
             let [sequential, random] = rates;
             recorder.forget("pattern");
-            recorder.as_engine(way.1);
+            recorder.as_engine(name);
             recorder.figure("sequential_to_random", sequential / random, unit::RATIO);
             let shown = [sequential / 1e6, random / 1e6].map(|it| format!("{it:.1}"));
             let ratio = format!("{:.2}", sequential / random);
             let [sequential, random] = shown;
-            table.row(vec![block.to_string(), way.1.to_owned(), sequential, random, ratio]);
+            table.row(vec![block.to_string(), name.to_owned(), sequential, random, ratio]);
             progress.advance(1);
         }
     }
@@ -83,8 +83,12 @@ fn prepare(file: &File, bytes: u64) -> std::io::Result<()> {
 /// Bytes/s in order and in disorder.
 fn patterns(
     context: &Context,
-    (path, (way, name), blocks): (&Path, (Way, &str), u64),
-    (block, recorder): (u64, &mut Recorder),
+    path: &Path,
+    way: Way,
+    name: &str,
+    blocks: u64,
+    block: u64,
+    recorder: &mut Recorder,
 ) -> Result<[f64; 2], Failure> {
     let mut rates = [0.0; 2];
     for (rate, pattern) in rates.iter_mut().zip(PATTERNS) {
@@ -95,16 +99,18 @@ fn patterns(
         };
         recorder.vary("pattern", pattern);
         // Workers that an earlier ring has left are not this way's.
-        let cost = Cost { workers: 0, ..write(context, (path, way), (&order, block))? };
-        *rate = cost.record((name, Side::Aside), "write", recorder).throughput;
+        let cost = Cost { workers: 0, ..write(context, path, way, &order, block)? };
+        *rate = cost.record(name, Side::Aside, "write", recorder).throughput;
     }
     Ok(rates)
 }
 
 fn write(
     context: &Context,
-    (path, way): (&Path, Way),
-    (order, block): (&[u64], u64),
+    path: &Path,
+    way: Way,
+    order: &[u64],
+    block: u64,
 ) -> Result<Cost, Failure> {
     let mut options = File::options();
     options.read(true).write(true);

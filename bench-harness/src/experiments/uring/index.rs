@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
-use super::cost::{Cost, Outcome, Ratios, Side};
+use super::cost::{Cost, Named, Outcome, Ratios, Side};
 use super::{new_file, point_time};
 use crate::cell::Context;
 use crate::failure::{Doing, DoingTo, Failure};
@@ -38,11 +38,11 @@ enum Way {
     LogOnly,
 }
 
-const WAYS: [(Way, &str, Side); 4] = [
-    (Way::Chain, "chain", Side::Ring),
-    (Way::Calls, "calls", Side::Other),
-    (Way::Mapped, "mapped-index", Side::Other),
-    (Way::LogOnly, "log-only", Side::Aside),
+const WAYS: [Named<Way>; 4] = [
+    Named { way: Way::Chain, name: "chain", side: Side::Ring },
+    Named { way: Way::Calls, name: "calls", side: Side::Other },
+    Named { way: Way::Mapped, name: "mapped-index", side: Side::Other },
+    Named { way: Way::LogOnly, name: "log-only", side: Side::Aside },
 ];
 
 /// With and without syncs.
@@ -54,7 +54,7 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
         let mut outcomes = Vec::new();
         for way in super::in_turn(context, &WAYS) {
             context.check()?;
-            outcomes.push(measure_way(context, (is_synced, way), recorder)?);
+            outcomes.push(measure_way(context, is_synced, way, recorder)?);
         }
         ratios.point(recorder, &format!("sync {sync}"), &outcomes);
     }
@@ -88,7 +88,7 @@ impl Files {
     }
 
     /// What was appended is there, and every entry.
-    fn check(&self, appends: u64, (bytes, has_index): (u64, bool)) -> Result<(), Failure> {
+    fn check(&self, appends: u64, bytes: u64, has_index: bool) -> Result<(), Failure> {
         let length = self.log.metadata().doing_to("look at", &self.paths[0])?.len();
         let count = usize_of(if has_index { appends } else { 0 });
         let is_whole = length == appends * bytes
@@ -113,22 +113,23 @@ fn holds(index: &File, entry: &[u8], count: usize) -> Result<bool, Failure> {
 
 fn measure_way(
     context: &Context,
-    (is_synced, (way, name, side)): (bool, (Way, &str, Side)),
+    is_synced: bool,
+    Named { way, name, side }: Named<Way>,
     recorder: &mut Recorder,
 ) -> Result<Outcome, Failure> {
     let bytes = context.parameters.number("indexed_bytes");
     let files = Files::create(&context.folder)?;
-    let mut appender = Appender::new(&files, (way, is_synced), bytes)?;
+    let mut appender = Appender::new(&files, way, is_synced, bytes)?;
     // One entry less than fits, so that zeros follow.
     let appends_max = (LOG_BYTES_MAX / bytes).min(INDEX_BYTES / u64_of(TIME_ENTRY.len()) - 1);
     // The first one finds nothing ready.
     appender.append()?;
-    let limits = (point_time(context), appends_max - 1);
-    let cost = Cost::of_repeated(limits, bytes, || appender.append())?;
+    let cost =
+        Cost::of_repeated(point_time(context), appends_max - 1, bytes, || appender.append())?;
     drop(appender);
-    files.check(1 + cost.operations, (bytes, way != Way::LogOnly))?;
+    files.check(1 + cost.operations, bytes, way != Way::LogOnly)?;
     files.paths.iter().try_for_each(|path| super::remove(path))?;
-    Ok(cost.record((name, side), "indexed_append", recorder))
+    Ok(cost.record(name, side, "indexed_append", recorder))
 }
 
 struct Appender<'a> {
@@ -142,11 +143,7 @@ struct Appender<'a> {
 }
 
 impl Appender<'_> {
-    fn new(
-        files: &Files,
-        (way, is_synced): (Way, bool),
-        bytes: u64,
-    ) -> Result<Appender<'_>, Failure> {
+    fn new(files: &Files, way: Way, is_synced: bool, bytes: u64) -> Result<Appender<'_>, Failure> {
         let ring = match way {
             Way::Chain => Some(Ring::new(8).doing("make a ring")?),
             _ => None,
@@ -167,7 +164,7 @@ impl Appender<'_> {
         let index_at = self.appends * u64_of(ENTRY.len());
         let time_index_at = self.appends * u64_of(TIME_ENTRY.len());
         if let Some(ring) = &mut self.ring {
-            chain(ring, self.files, (&self.batch, self.is_synced), [at, index_at, time_index_at])?;
+            chain(ring, self.files, &self.batch, self.is_synced, [at, index_at, time_index_at])?;
         } else {
             self.files.log.write_all_at(&self.batch, at).doing("write")?;
         }
@@ -190,7 +187,8 @@ impl Appender<'_> {
 fn chain(
     ring: &mut Ring,
     files: &Files,
-    (batch, is_synced): (&Bytes, bool),
+    batch: &Bytes,
+    is_synced: bool,
     [at, index_at, time_index_at]: [u64; 3],
 ) -> Result<(), Failure> {
     let write = |file: &File, bytes: Bytes, at| Op::Write {
@@ -232,17 +230,17 @@ mod tests {
 
     #[test]
     fn every_way_leaves_the_same_files() {
-        for (way, name, _) in WAYS {
+        for Named { way, name, .. } in WAYS {
             let folder = tempfile::tempdir().expect("a folder");
             let files = Files::create(folder.path()).expect("files");
-            let mut appender = Appender::new(&files, (way, true), 100).expect("an appender");
+            let mut appender = Appender::new(&files, way, true, 100).expect("an appender");
             for _ in 0..5 {
                 appender.append().expect("room");
             }
             drop(appender);
             let has_index = way != Way::LogOnly;
-            files.check(5, (100, has_index)).unwrap_or_else(|failure| panic!("{name}: {failure}"));
-            assert!(files.check(4, (125, has_index)).is_err() == has_index, "{name}");
+            files.check(5, 100, has_index).unwrap_or_else(|failure| panic!("{name}: {failure}"));
+            assert!(files.check(4, 125, has_index).is_err() == has_index, "{name}");
         }
     }
 }

@@ -13,8 +13,7 @@ fn bars(figure: &str, by: &str) -> Kind {
 type Draw = fn(&str, &str) -> Kind;
 
 /// A figure against the parameter that is swept, from the points of that sweep only.
-fn of_sweep(name: &str, title: &str, see: &str, what: (Draw, &str, &str)) -> Picture {
-    let (draw, figure, sweep) = what;
+fn of_sweep(name: &str, title: &str, see: &str, draw: Draw, figure: &str, sweep: &str) -> Picture {
     Picture::new(name, title, see, draw(figure, sweep)).only("sweep", sweep)
 }
 
@@ -55,43 +54,57 @@ fn sweeps_of_plans() -> Vec<Picture> {
             "Durable appends against partitions",
             "`serial` has one sync under way at a time, `linked` and `pool` have several, and the \
              journals make one write for all partitions.",
-            (scaling, "append_throughput", "partitions"),
+            scaling,
+            "append_throughput",
+            "partitions",
         ),
         of_sweep(
             "appends-by-batch",
             "Durable appends against bytes of a batch",
             "Throughput of each way. Higher is better.",
-            (scaling, "append_throughput", "batch_bytes"),
+            scaling,
+            "append_throughput",
+            "batch_bytes",
         ),
         of_sweep(
             "append-cpu-by-batch",
             "CPU of durable appends against bytes of a batch",
             "CPU time of each way. Lower is better.",
-            (scaling, "append_cpu", "batch_bytes"),
+            scaling,
+            "append_cpu",
+            "batch_bytes",
         ),
         of_sweep(
             "ring-to-best-other",
             "Throughput of the ring over the best other way",
             "Above 1 the ring wins, below 1 it loses.",
-            (scaling, "throughput_to_best_other", "partitions"),
+            scaling,
+            "throughput_to_best_other",
+            "partitions",
         ),
         of_sweep(
             "system-calls",
             "System calls for one batch, by partitions",
             "Counted by the kernel's tracepoints, and divided by the batches.",
-            (bars, "append_system_calls", "partitions"),
+            bars,
+            "append_system_calls",
+            "partitions",
         ),
         of_sweep(
             "group-commit",
             "Batches that come together: a plan for each, or one for all",
             "With group commit (true) the batches of a partition share a write and a sync.",
-            (bars, "append_throughput", "group_commit"),
+            bars,
+            "append_throughput",
+            "group_commit",
         ),
         of_sweep(
             "with-and-without-sync",
             "Appends that wait for a sync, and those that don't",
             "Without syncs (none) an append ends in the page cache.",
-            (bars, "append_throughput", "sync"),
+            bars,
+            "append_throughput",
+            "sync",
         ),
     ]
 }
@@ -100,10 +113,9 @@ fn sweeps_of_plans() -> Vec<Picture> {
 pub fn socket() -> Vec<Picture> {
     vec![Picture::new(
         "frame-cpu",
-        "CPU for one frame from socket to file",
-        "What stands above the bar of `network` is the price of writing: chains against system \
-         calls.",
-        bars("frame_cpu", "in_flight"),
+        "CPU of the server from socket to file",
+        "The difference between `chains` and `inline` is that of chains against system calls.",
+        bars("server_cpu_per_gb", "in_flight"),
     )]
 }
 

@@ -5,17 +5,21 @@
 //! is varied at a time: partitions, bytes of a batch, whether acknowledgements wait for a sync, and
 //! whether batches of a partition that come together share a plan and its sync.
 
+pub mod run;
+pub mod shard;
+mod steps;
+
 use uringlog::Durability;
 use uringlog::shard::JournalOptions;
 
 use super::cost::{Cost, Outcome, Ratios, Side};
 use super::point_time;
 use crate::cell::Context;
-use crate::experiments::journal::run::{self, Cell, Limits, Measured, Variant, journal_options};
 use crate::failure::Failure;
 use crate::measure::{u64_of, usize_of};
 use crate::parameters::Scale;
 use crate::record::{Recorder, unit};
+use run::{Cell, Limits, Measured, Variant, journal_options};
 
 /// Points with more bytes in a turn are left out.
 const TURN_BYTES_MAX: u64 = 64 << 20;
@@ -33,11 +37,11 @@ struct Point {
     is_grouped: bool,
 }
 
-/// What a way has done at a point.
-struct Appends {
-    variant: Variant,
-    cost: Cost,
-    /// Of all batches, by the name of their figure.
+/// The result of one way at one point.
+pub struct Appends {
+    pub variant: Variant,
+    pub cost: Cost,
+    /// Counts over all batches, each with the name of its figure.
     counts: Vec<(&'static str, u64)>,
 }
 
@@ -55,7 +59,7 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
             progress.advance(1);
             // Without syncs a journal has nothing to take over.
             if point.is_synced || !variant.has_journal() {
-                measured.push(measure(context, (point, variant), recorder)?);
+                measured.push(measure(context, point, variant, recorder)?);
             }
         }
         for (number, sweep) in sweeps.into_iter().enumerate() {
@@ -167,17 +171,23 @@ impl Point {
 
 fn measure(
     context: &Context,
-    (point, variant): (Point, Variant),
+    point: Point,
+    variant: Variant,
     recorder: &mut Recorder,
 ) -> Result<Appends, Failure> {
     let plan_bytes_max = JournalOptions::default().plan_bytes_max.0;
     let journal = journal_options(context.parameters.number("journal_bytes"), plan_bytes_max);
-    let work = (variant, point.cell());
-    let measured = run::run(&context.folder, work, point.limits(context), journal)?;
+    let measured =
+        run::run(&context.folder, variant, point.cell(), point.limits(context), journal)?;
     // How disturbed the points are, in the order in which they were taken.
     recorder.as_engine("none");
     recorder.sample("cpu_of_others", measured.others, unit::RATIO);
     recorder.counter("bytes_appended", measured.bytes);
+    Ok(appends(variant, measured))
+}
+
+/// Reduces a run to the costs and counts by which ways are compared.
+pub fn appends(variant: Variant, measured: Measured) -> Appends {
     let Measured { batches, bytes, wall, cpu, traced, workers, latency, handed, ring, .. } =
         measured;
     let mut counts = vec![("append_syncs", handed.syncs + handed.durable_writes)];
@@ -185,24 +195,24 @@ fn measure(
         counts.extend(["append_chains", "append_entries", "append_enters"].into_iter().zip(ring));
     }
     let cost = Cost { operations: batches, bytes, wall, cpu, traced, workers, latency };
-    Ok(Appends { variant, cost, counts })
+    Appends { variant, cost, counts }
 }
 
-fn record(Appends { variant, cost, counts }: &Appends, recorder: &mut Recorder) -> Outcome {
+pub fn record(Appends { variant, cost, counts }: &Appends, recorder: &mut Recorder) -> Outcome {
     let side = match (variant.is_ring(), variant.has_journal()) {
         (true, false) => Side::Ring,
         (true, true) => Side::RingWithJournal,
         (false, false) => Side::Other,
         (false, true) => Side::OtherWithJournal,
     };
-    let outcome = cost.record((variant.name(), side), "append", recorder);
+    let outcome = cost.record(variant.name(), side, "append", recorder);
     for (name, count) in counts {
         cost.per_operation(recorder, name, *count);
     }
     outcome
 }
 
-fn notes(recorder: &mut Recorder) {
+pub fn notes(recorder: &mut Recorder) {
     recorder.note(
         "uring, plans: `linked` is the ring engine, `journal` the same with its commit journal; \
          `unlinked` hands each step over when the one before it is over. `serial` is the \

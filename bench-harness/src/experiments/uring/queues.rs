@@ -12,7 +12,7 @@ use std::sync::Mutex;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::cost::{Cost, Outcome, Ratios, Side};
+use super::cost::{Cost, Named, Outcome, Ratios, Side};
 use super::{new_file, point_time};
 use crate::cell::Context;
 use crate::failure::{Doing, Failure};
@@ -30,18 +30,18 @@ enum Way {
     Ring(RingSetup),
     /// `pwrite`, and fdatasync, of one file after the other.
     Calls,
-    /// The same on threads, each with its share of the files.
+    /// `pwrite` and fdatasync on threads, each with its share of the files.
     Threads,
 }
 
-const WAYS: [(Way, &str, Side); 7] = [
-    (Way::Calls, "calls", Side::Other),
-    (Way::Threads, "threads", Side::Other),
-    (Way::Ring(RingSetup::Bare), "bare", Side::Ring),
-    (Way::Ring(RingSetup::Cooperative), "coop-taskrun", Side::Ring),
-    (Way::Ring(RingSetup::Deferred), "defer-taskrun", Side::Ring),
-    (Way::Ring(RingSetup::Polled), "sqpoll", Side::Ring),
-    (Way::Ring(RingSetup::Registered), "registered", Side::Ring),
+const WAYS: [Named<Way>; 7] = [
+    Named { way: Way::Calls, name: "calls", side: Side::Other },
+    Named { way: Way::Threads, name: "threads", side: Side::Other },
+    Named { way: Way::Ring(RingSetup::Bare), name: "bare", side: Side::Ring },
+    Named { way: Way::Ring(RingSetup::Cooperative), name: "coop-taskrun", side: Side::Ring },
+    Named { way: Way::Ring(RingSetup::Deferred), name: "defer-taskrun", side: Side::Ring },
+    Named { way: Way::Ring(RingSetup::Polled), name: "sqpoll", side: Side::Ring },
+    Named { way: Way::Ring(RingSetup::Registered), name: "registered", side: Side::Ring },
 ];
 
 #[derive(Clone, Copy)]
@@ -68,7 +68,7 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
             let mut outcomes = Vec::new();
             for way in super::in_turn(context, &WAYS) {
                 context.check()?;
-                outcomes.extend(measure_way(context, (load, way), recorder)?);
+                outcomes.extend(measure_way(context, load, way, recorder)?);
                 progress.advance(1);
             }
             ratios.point(recorder, &format!("depth {depth}, sync {sync}"), &outcomes);
@@ -89,7 +89,8 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
 /// `None` where the kernel refuses the set-up.
 fn measure_way(
     context: &Context,
-    (load, (way, name, side)): (Load, (Way, &str, Side)),
+    load: Load,
+    Named { way, name, side }: Named<Way>,
     recorder: &mut Recorder,
 ) -> Result<Option<Outcome>, Failure> {
     let paths: Vec<PathBuf> =
@@ -119,19 +120,19 @@ fn measure_way(
         }
     })?;
     drop(ring);
-    check_files(&files, (cost.operations, load.bytes))?;
+    check_files(&files, cost.operations, load.bytes)?;
     paths.iter().try_for_each(|path| super::remove(path))?;
-    Ok(Some(cost.record((name, side), "queued_write", recorder)))
+    Ok(Some(cost.record(name, side, "queued_write", recorder)))
 }
 
 fn ring(setup: RingSetup, files: &[File], load: Load) -> std::io::Result<WriteRing> {
     let files: std::io::Result<Vec<File>> = files.iter().map(File::try_clone).collect();
     let depth = u32::try_from(load.depth).expect("at most 1,024");
-    WriteRing::new(setup, files?, (depth, usize_of(load.bytes)))
+    WriteRing::new(setup, files?, depth, usize_of(load.bytes))
 }
 
 /// The files hold what was written.
-fn check_files(files: &[File], (writes, bytes): (u64, u64)) -> Result<(), Failure> {
+fn check_files(files: &[File], writes: u64, bytes: u64) -> Result<(), Failure> {
     let mut total = 0;
     for file in files {
         total += file.metadata().doing("look at a file")?.len();

@@ -11,7 +11,7 @@ use std::fs::File;
 
 use rustix::fs::{Advice, fadvise};
 
-use super::cost::{Outcome, Ratios, Side};
+use super::cost::{Named, Outcome, Ratios, Side};
 use super::point_time;
 use crate::cell::Context;
 use crate::failure::{Doing, Failure};
@@ -20,12 +20,12 @@ use crate::record::{Better, Recorder, Unit};
 use many::{Many, fill, measure_many};
 use server::Mode;
 
-const WAYS: [(Mode, &str, Side); 5] = [
-    (Mode::ReadSend, "read-send", Side::Other),
-    (Mode::Sendfile, "sendfile", Side::Other),
-    (Mode::Splice, "splice", Side::Ring),
-    (Mode::ReadSendZeroCopy, "send-zc", Side::Ring),
-    (Mode::Mapped, "mmap-send", Side::Other),
+const WAYS: [Named<Mode>; 5] = [
+    Named { way: Mode::ReadSend, name: "read-send", side: Side::Other },
+    Named { way: Mode::Sendfile, name: "sendfile", side: Side::Other },
+    Named { way: Mode::Splice, name: "splice", side: Side::Ring },
+    Named { way: Mode::ReadSendZeroCopy, name: "send-zc", side: Side::Ring },
+    Named { way: Mode::Mapped, name: "mmap-send", side: Side::Other },
 ];
 /// What the device gave; caches decide.
 const DEVICE_BYTES: Unit = Unit { name: "bytes", better: Better::None };
@@ -61,7 +61,7 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
         let mut outcomes = Vec::new();
         for way in super::in_turn(context, &WAYS) {
             context.check()?;
-            outcomes.push(measure_way(context, (&file, point, way), recorder)?);
+            outcomes.push(measure_way(context, &file, point, way, recorder)?);
             progress.advance(1);
         }
         let Point { answer_bytes, connections, .. } = point;
@@ -104,7 +104,9 @@ impl Point {
 
 fn measure_way(
     context: &Context,
-    (file, point, (mode, way, side)): (&File, Point, (Mode, &str, Side)),
+    file: &File,
+    point: Point,
+    Named { way: mode, name: way, side }: Named<Mode>,
     recorder: &mut Recorder,
 ) -> Result<Outcome, Failure> {
     if point.is_cold {
@@ -123,7 +125,7 @@ fn measure_way(
     let before = device_bytes();
     let (cost, enters) = measure_many(file, many)?;
     let read = device_bytes().zip(before).map(|(after, before)| after - before);
-    let outcome = cost.record((way, side), "read", recorder);
+    let outcome = cost.record(way, side, "read", recorder);
     cost.per_operation(recorder, "read_enters", enters);
     if let Some(read) = read {
         recorder.figure("device_bytes_read", read, DEVICE_BYTES);

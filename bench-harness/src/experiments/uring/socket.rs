@@ -1,68 +1,47 @@
-//! From socket to file: frames as long as Produce requests, written by linked chains, by calls, and
-//! not at all.
-
-mod client;
-mod point;
-mod server;
-mod storage;
+//! From socket to file: the server writes batches of 10 KB by linked chains, and by system calls.
 
 use std::time::Duration;
 
 use super::point_time;
-use crate::cell::Context;
+use crate::cell::{Context, EngineName, Tier};
+use crate::experiments::load::{Kind, Pace, Plan};
+use crate::experiments::loads::turns::{self, Setup};
 use crate::failure::Failure;
-use crate::measure;
-use crate::record::{Better, Recorder, Table, Unit, unit};
-use storage::WAYS;
+use crate::measure::usize_of;
+use crate::record::Recorder;
 
-const FRAME_BYTES: usize = 10_240;
-const CPU_PER_FRAME: Unit = Unit { name: "CPU us/frame", better: Better::Lower };
-const MB_PER_SECOND: Unit = Unit { name: "MB/s", better: Better::Higher };
-
-/// A point's figures as they are recorded.
-const FIGURES: [(&str, Unit); 5] = [
-    ("frame_rate", MB_PER_SECOND),
-    ("frame_cpu", CPU_PER_FRAME),
-    ("frame_enters", unit::RATIO),
-    ("frame_punted", unit::RATIO),
-    ("frames_in_a_plan", unit::RATIO),
+const WRITES: &str = "uringlog.ring.writes";
+const SETUPS: [Setup; 3] = [
+    Setup { name: "chains", engine: EngineName::Uring, settings: &[(WRITES, "chains")] },
+    Setup { name: "inline", engine: EngineName::Uring, settings: &[(WRITES, "inline")] },
+    Setup { name: "plain-file", engine: EngineName::PlainFile, settings: &[] },
 ];
+const TURNS: u8 = 4;
+/// A shorter turn measures only its own start.
+const TURN_MIN: Duration = Duration::from_millis(15);
+/// A turn ends early after about 50 MB, which bounds the disk space.
+const TURN_REQUESTS_MAX: u64 = 5000;
 
-/// Every number of frames under way.
+/// Compares the servers at every number of requests in flight.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
-    if measure::cores() < 2 {
-        recorder.note("uring, socket: left out, as server and client need a core each.");
-        return Ok(());
-    }
-    let heads: Vec<&str> =
-        ["in flight", "way"].into_iter().chain(FIGURES.iter().map(|it| it.0)).collect();
-    let mut table = Table::new("From socket to file", &heads);
-    // Shorter runs are all beginning.
-    let time = point_time(context).max(Duration::from_millis(60));
+    let context = &context.in_tier(Tier::PageCache);
     for in_flight in context.parameters.numbers("in_flight") {
         recorder.vary("in_flight", in_flight);
-        for (variant, way) in super::in_turn(context, &WAYS) {
-            context.check()?;
-            let load = (variant, measure::usize_of(in_flight));
-            let values = point::measured(&context.folder, load, time)?;
-            recorder.as_engine(way);
-            let mut row = vec![in_flight.to_string(), way.to_owned()];
-            for ((name, unit), value) in FIGURES.into_iter().zip(values) {
-                if let Some(value) = value {
-                    recorder.figure(name, value, unit);
-                }
-                row.push(value.map_or("-".to_owned(), |it| format!("{it:.2}")));
-            }
-            table.row(row);
-        }
+        let plan = Plan {
+            pace: Pace::Closed { requests_max: TURN_REQUESTS_MAX },
+            in_flight: usize_of(in_flight),
+            batch_records: 10,
+            record_bytes: 1000,
+            counted: (point_time(context) / u32::from(TURNS)).max(TURN_MIN),
+            ..Plan::new(Kind::Produce, "", "load")
+        };
+        let title = format!("From socket to file, {in_flight} in flight");
+        turns::compare(context, recorder, &title, &SETUPS, &plan, TURNS.into())?;
     }
-    recorder.as_engine("none");
-    recorder.table(table);
     recorder.note(
-        "uring, socket: frames of 10,240 bytes on one connection, nothing synced. `network` \
-         writes nothing: what remains above it is the price of writing. `chain` writes log and \
-         two index entries for each plan, `due` the entries only when they are due, `late` in \
-         pages; `pwrite` is `due` by system calls.",
+        "uring, socket: batches of 10 KB on one connection to a server in page-cache mode. With \
+         `chains` the ring engine hands its writes to io_uring, and with `inline` it makes system \
+         calls for them. `plain-file` is the plain-file engine.",
     );
     Ok(())
 }

@@ -13,7 +13,7 @@ use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::ReadWriteFlags;
 use uringlog::disk::{Aligned, BLOCK_BYTES};
 
-use super::cost::{Cost, Outcome, Ratios, Side};
+use super::cost::{Cost, Named, Outcome, Ratios, Side};
 use super::point_time;
 use crate::cell::Context;
 use crate::failure::{Doing, DoingTo, Failure};
@@ -45,16 +45,16 @@ enum Way {
     None,
 }
 
-const WAYS: [(Way, &str, Side); 9] = [
-    (Way::RingLinked, "ring-linked", Side::Ring),
-    (Way::Fdatasync, "fdatasync", Side::Other),
-    (Way::Preallocated, "preallocated", Side::Other),
-    (Way::OpenDsync, "o_dsync", Side::Other),
-    (Way::WriteDsync, "rwf_dsync", Side::Other),
-    (Way::Direct, "o_direct", Side::Other),
-    (Way::DirectDsync, "o_direct-dsync", Side::Other),
-    (Way::SyncFileRange, "sync_file_range", Side::Aside),
-    (Way::None, "not-synced", Side::Aside),
+const WAYS: [Named<Way>; 9] = [
+    Named { way: Way::RingLinked, name: "ring-linked", side: Side::Ring },
+    Named { way: Way::Fdatasync, name: "fdatasync", side: Side::Other },
+    Named { way: Way::Preallocated, name: "preallocated", side: Side::Other },
+    Named { way: Way::OpenDsync, name: "o_dsync", side: Side::Other },
+    Named { way: Way::WriteDsync, name: "rwf_dsync", side: Side::Other },
+    Named { way: Way::Direct, name: "o_direct", side: Side::Other },
+    Named { way: Way::DirectDsync, name: "o_direct-dsync", side: Side::Other },
+    Named { way: Way::SyncFileRange, name: "sync_file_range", side: Side::Aside },
+    Named { way: Way::None, name: "not-synced", side: Side::Aside },
 ];
 
 impl Way {
@@ -95,7 +95,7 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
         let mut outcomes = Vec::new();
         for way in super::in_turn(context, &WAYS) {
             context.check()?;
-            outcomes.extend(measure_way(context, (bytes, way), recorder)?);
+            outcomes.extend(measure_way(context, bytes, way, recorder)?);
             progress.advance(1);
         }
         ratios.point(recorder, &format!("{bytes} B"), &outcomes);
@@ -128,7 +128,8 @@ struct Appender {
 /// `None` where the file system refuses.
 fn measure_way(
     context: &Context,
-    (bytes, (way, name, side)): (u64, (Way, &str, Side)),
+    bytes: u64,
+    Named { way, name, side }: Named<Way>,
     recorder: &mut Recorder,
 ) -> Result<Option<Outcome>, Failure> {
     let path = context.folder.join("synced");
@@ -141,26 +142,27 @@ fn measure_way(
             return Ok(None);
         }
     };
-    let mut appender = Appender::new((way, file), bytes)?;
+    let mut appender = Appender::new(way, file, bytes)?;
     // The first one finds nothing ready.
     appender.append()?;
     appender.rewritten = 0;
-    let limits = (point_time(context), FILE_BYTES_MAX / bytes - 1);
-    let cost = Cost::of_repeated(limits, bytes, || appender.append())?;
+    let cost = Cost::of_repeated(point_time(context), FILE_BYTES_MAX / bytes - 1, bytes, || {
+        appender.append()
+    })?;
     let rewritten = appender.rewritten;
     appender.check(&path, 1 + cost.operations)?;
     super::remove(&path)?;
-    let outcome = cost.record((name, side), "synced_write", recorder);
+    let outcome = cost.record(name, side, "synced_write", recorder);
     cost.per_operation(recorder, "rewritten_bytes", rewritten);
     Ok(Some(outcome))
 }
 
 impl Appender {
-    fn new((way, file): (Way, File), bytes: u64) -> Result<Appender, Failure> {
+    fn new(way: Way, file: File, bytes: u64) -> Result<Appender, Failure> {
         let ring = match way {
             Way::RingLinked => {
                 let files = vec![file.try_clone().doing("share the file")?];
-                let ring = WriteRing::new(RingSetup::Cooperative, files, (1, usize_of(bytes)));
+                let ring = WriteRing::new(RingSetup::Cooperative, files, 1, usize_of(bytes));
                 Some(ring.doing("make a ring")?)
             }
             _ => None,
@@ -282,11 +284,11 @@ mod tests {
     #[test]
     fn every_way_leaves_all_bytes_and_direct_writes_repeat_the_tail() {
         let folder = tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR")).expect("a folder");
-        for (way, name, _) in WAYS {
+        for Named { way, name, .. } in WAYS {
             let path = folder.path().join(name);
             // Where there is no direct I/O there is nothing to check.
             let Ok(file) = way.open(&path) else { continue };
-            let mut appender = Appender::new((way, file), 3000).expect("an appender");
+            let mut appender = Appender::new(way, file, 3000).expect("an appender");
             for _ in 0..4 {
                 appender.append().expect("room");
             }

@@ -3,7 +3,7 @@
 use itertools::Itertools;
 
 use super::loads::Loads;
-use super::ratio::{Verdict, listed, range, tally};
+use super::ratio::{Direction, listed, range, tally};
 use super::row::{CONTENDERS, DIRECT, KAFKA, PLAIN, RING, Row};
 use crate::cell::EngineName;
 use crate::report::chart::unique;
@@ -49,7 +49,7 @@ pub fn summed(rows: &[Row], rival: usize) -> Option<String> {
 }
 
 /// "more throughput (1.2× to 1.5×: 1 MB batches; …)", if the one loses to the other in any row.
-fn difference(words: &str, rows: &[&Row], (loser, winner): (usize, usize)) -> Option<String> {
+fn difference(words: &str, rows: &[&Row], loser: usize, winner: usize) -> Option<String> {
     let found = rows.iter().filter(|it| it.loses(loser, winner)).collect_vec();
     let ratios = found.iter().filter_map(|it| it.ratio(RING, PLAIN));
     let size = range(&ratios.collect_vec())?;
@@ -61,9 +61,14 @@ fn difference(words: &str, rows: &[&Row], (loser, winner): (usize, usize)) -> Op
     Some(format!("{words} ({size}{place})"))
 }
 
-/// Of CPU time, throughput, latency and memory, in these words.
-fn differences(all: &[Vec<&Row>; 4], words: &[&str], pair: (usize, usize)) -> Option<String> {
-    listed(words.iter().zip(all).filter_map(|it| difference(it.0, it.1, pair)).collect())
+/// Lists two contenders' differences in CPU time, throughput, latency and memory, using `words`.
+fn differences(
+    all: &[Vec<&Row>; 4],
+    words: &[&str],
+    loser: usize,
+    winner: usize,
+) -> Option<String> {
+    listed(words.iter().zip(all).filter_map(|it| difference(it.0, it.1, loser, winner)).collect())
 }
 
 fn gain(all: &[Vec<&Row>; 4]) -> String {
@@ -71,7 +76,7 @@ fn gain(all: &[Vec<&Row>; 4]) -> String {
     format!(
         "**What it buys:** against plain files through the page cache, with every batch synced \
          before its acknowledgement, io_uring has {}.",
-        differences(all, &words, (PLAIN, RING))
+        differences(all, &words, PLAIN, RING)
             .map_or_else(|| format!("no gain {SHOWN}"), |it| it + ", and shows no gain elsewhere")
     )
 }
@@ -112,7 +117,7 @@ fn cost(all: &[Vec<&Row>; 4], loads: &Loads) -> String {
     format!(
         "**What it costs:** it needs Linux 5.19 and a sandbox that allows it, and against plain \
          files through the page cache it has {}{total}.",
-        differences(all, &words, (RING, PLAIN)).unwrap_or_else(|| format!("no loss {SHOWN}"))
+        differences(all, &words, RING, PLAIN).unwrap_or_else(|| format!("no loss {SHOWN}"))
     )
 }
 
@@ -131,7 +136,7 @@ fn best(among: &[usize], [throughput, cpu]: [&Row; 2]) -> String {
 fn choice(loads: &Loads) -> String {
     let is_judged = |row: &Row| {
         let ratios = [PLAIN, DIRECT].map(|it| row.ratio(RING, it));
-        ratios.iter().flatten().any(|it| it.verdict != Verdict::Open)
+        ratios.iter().flatten().any(|it| it.direction != Direction::Open)
     };
     let judged = loads.throughput.iter().zip(&loads.cpu).filter(|it| is_judged(it.0));
     let among: [&[usize]; 2] = [&[RING, PLAIN, DIRECT], &[PLAIN, DIRECT]];

@@ -4,7 +4,7 @@ use hdrhistogram::Histogram;
 use itertools::Itertools;
 
 use super::Page;
-use super::ratio::{Ratio, Verdict};
+use super::ratio::{Direction, Ratio};
 use super::row::{CONTENDERS, Only, PLAIN, RING, Row, Source, amount, compared};
 use crate::measure::f64_of;
 use crate::record::Picture;
@@ -67,10 +67,10 @@ fn rolling(source: &Source, _: &Only) -> Option<String> {
     let at = rolls.cells.iter().position(Option::is_some)?;
     let ratio = Ratio::paired(&rolls.get(at)?.values, &others.get(at)?.values)?;
     let (name, times) = (CONTENDERS[at].name, factor(ratio.of.median));
-    let found = match ratio.verdict {
-        Verdict::Level => format!("are {}", ratio.against("the others")),
-        Verdict::Open => format!("took {times}× as long as the others in this run"),
-        Verdict::Higher | Verdict::Lower => format!("take {times}× as long as the others"),
+    let found = match ratio.direction {
+        Direction::Level => format!("are {}", ratio.against("the others")),
+        Direction::Open => format!("took {times}× as long as the others in this run"),
+        Direction::Higher | Direction::Lower => format!("take {times}× as long as the others"),
     };
     Some(format!("with {name}, appends that roll {found}"))
 }

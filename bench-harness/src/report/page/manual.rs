@@ -43,7 +43,7 @@ fn with_range(of: Spread, shown: impl Fn(f64) -> String) -> String {
     if min == max { median } else { format!("{median} ({min} to {max})") }
 }
 
-fn start(source: &Source, (case, what): (&str, &str), (figure, until): (&str, &str)) -> Row {
+fn start(source: &Source, case: &str, what: &str, figure: &str, until: &str) -> Row {
     source.row(&format!("start {what}, to {until}"), figure, &[("case".to_owned(), case.into())])
 }
 
@@ -52,7 +52,7 @@ fn headline(page: &mut Page, loads: &Loads, runs: &[Run]) {
     let only = [("part".to_owned(), "footprint".into())];
     let idle = Source::of(runs, "costs").map(|it| it.row("memory when idle", "memory", &only));
     let start = Source::of(runs, "restart")
-        .map(|it| start(&it, STARTS[0], ("first_ack", "the first acknowledgement")));
+        .map(|it| start(&it, STARTS[0].0, STARTS[0].1, "first_ack", "the first acknowledgement"));
     let p99 = loads.p99(KAFKA).or_else(|| loads.p99(RING)).map(|it| &it.1);
     let rows = [
         Some(("throughput, ", &loads.throughput[0])),
@@ -75,7 +75,9 @@ fn headline(page: &mut Page, loads: &Loads, runs: &[Run]) {
 
 fn start_up(page: &mut Page, source: &Source) {
     let ends = [("first_ack", "the first acknowledgement"), ("all_ready", "ready")];
-    let rows = Vec::from_iter(STARTS.iter().flat_map(|it| ends.map(|end| start(source, *it, end))));
+    let rows = Vec::from_iter(
+        STARTS.iter().flat_map(|it| ends.map(|end| start(source, it.0, it.1, end.0, end.1))),
+    );
     let Some(first) = source.figures("first_ack", &[]).first().copied() else { return };
     let set = |name: &str| first.parameters.get(name).and_then(|it| it.as_f64()).unwrap_or(0.0);
     page.text += &format!(

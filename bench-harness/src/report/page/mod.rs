@@ -35,7 +35,8 @@ pub struct Page<'a> {
     left_out: Vec<(&'static str, String)>,
 }
 
-/// Of runs that hold finished cells only. `of_cluster` may have been measured apart from `runs`.
+/// Builds the page from runs that hold finished cells only. `of_cluster` may have been measured
+/// apart from `runs`.
 pub(super) fn of<'a>(runs: &[Run], of_cluster: &[Run], layout: &'a Layout, note: &str) -> Page<'a> {
     let mut page = Page::new(TITLE, layout);
     page.warn(runs, note);
@@ -100,7 +101,7 @@ impl<'a> Page<'a> {
     fn losses(&mut self) {
         let pairs = self.rows.iter().flat_map(|row| (PLAIN..=KAFKA).map(move |at| (row, at)));
         let ratios = pairs.filter_map(|(row, at)| Some((row, at, row.ratio(RING, at)?)));
-        let judged: Vec<_> = ratios.filter(|it| it.2.verdict != ratio::Verdict::Open).collect();
+        let judged: Vec<_> = ratios.filter(|it| it.2.direction != ratio::Direction::Open).collect();
         if judged.is_empty() {
             return;
         }

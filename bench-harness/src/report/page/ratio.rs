@@ -12,9 +12,9 @@ const DIFFERENCE_MIN: f64 = 1.1;
 /// "Level, within" more than this says nothing.
 const PERCENT_MAX: f64 = 100.0;
 
-/// Where a ratio lies.
+/// The side of 1 on which a ratio lies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Verdict {
+pub enum Direction {
     Higher,
     Level,
     Lower,
@@ -26,23 +26,24 @@ pub enum Verdict {
 #[derive(Clone, Copy, Debug)]
 pub struct Ratio {
     pub of: Spread,
-    pub verdict: Verdict,
+    pub direction: Direction,
 }
 
 impl Ratio {
-    /// Of the rounds that both have; `None` if there are none, or if they scatter beyond use.
+    /// Takes the ratio in each round that both sides have. Returns `None` if there is no such
+    /// round, or if the ratios scatter beyond use.
     pub fn paired(one: &BTreeMap<u32, f64>, other: &BTreeMap<u32, f64>) -> Option<Ratio> {
         let ratios = one.iter().filter_map(|(round, it)| Some(it / other.get(round)?));
         let ratios: Vec<f64> = ratios.filter(|it| it.is_normal()).collect();
         let of = median_interval(&ratios)?;
-        let verdict = match of {
-            _ if ratios.len() < ROUNDS_MIN => Verdict::Open,
-            _ if 1.0 < of.min && DIFFERENCE_MIN <= of.median => Verdict::Higher,
-            _ if of.max < 1.0 && of.median <= 1.0 / DIFFERENCE_MIN => Verdict::Lower,
-            _ => Verdict::Level,
+        let direction = match of {
+            _ if ratios.len() < ROUNDS_MIN => Direction::Open,
+            _ if 1.0 < of.min && DIFFERENCE_MIN <= of.median => Direction::Higher,
+            _ if of.max < 1.0 && of.median <= 1.0 / DIFFERENCE_MIN => Direction::Lower,
+            _ => Direction::Level,
         };
-        let ratio = Ratio { of, verdict };
-        (verdict != Verdict::Level || ratio.within() <= PERCENT_MAX).then_some(ratio)
+        let ratio = Ratio { of, direction };
+        (direction != Direction::Level || ratio.within() <= PERCENT_MAX).then_some(ratio)
     }
 
     /// By how many percent either figure may exceed the other: the far end of the interval.
@@ -53,38 +54,38 @@ impl Ratio {
     /// For a table.
     pub fn shown(&self) -> String {
         let [median, min, max] = [self.of.median, self.of.min, self.of.max].map(factor);
-        match self.verdict {
-            Verdict::Level => format!("level, within {} %", self.within()),
-            Verdict::Open => format!("{median}×, may be noise"),
-            Verdict::Higher | Verdict::Lower => format!("**{median}×** ({min} to {max})"),
+        match self.direction {
+            Direction::Level => format!("level, within {} %", self.within()),
+            Direction::Open => format!("{median}×, may be noise"),
+            Direction::Higher | Direction::Lower => format!("**{median}×** ({min} to {max})"),
         }
     }
 
     /// What follows "is" in a sentence.
     pub fn against(&self, other: &str) -> String {
         let median = factor(self.of.median);
-        match self.verdict {
-            Verdict::Level => format!("level with {other}, within {} %", self.within()),
-            Verdict::Open => format!("{median}× {other} (in too few rounds to be sure)"),
-            Verdict::Higher | Verdict::Lower => format!("{median}× {other}"),
+        match self.direction {
+            Direction::Level => format!("level with {other}, within {} %", self.within()),
+            Direction::Open => format!("{median}× {other} (in too few rounds to be sure)"),
+            Direction::Higher | Direction::Lower => format!("{median}× {other}"),
         }
     }
 }
 
-/// Of each load's ratio, if its rounds give one: "higher in 2 of 7 loads (1.2× to 1.5×) and …".
+/// Sums up the loads' ratios, as in "higher in 2 of 7 loads (1.2× to 1.5×) and …".
 pub fn tally(ratios: &[Option<Ratio>]) -> Option<String> {
     let kinds = [
-        (Verdict::Higher, "higher"),
-        (Verdict::Lower, "lower"),
-        (Verdict::Level, "level"),
-        (Verdict::Open, "undecided"),
+        (Direction::Higher, "higher"),
+        (Direction::Lower, "lower"),
+        (Direction::Level, "level"),
+        (Direction::Open, "undecided"),
     ];
     let mut parts = Vec::new();
-    for (verdict, word) in kinds {
+    for (direction, word) in kinds {
         let all: Vec<Ratio> =
-            ratios.iter().flatten().copied().filter(|it| it.verdict == verdict).collect();
+            ratios.iter().flatten().copied().filter(|it| it.direction == direction).collect();
         let Some(mut size) = range(&all) else { continue };
-        if verdict == Verdict::Level {
+        if direction == Direction::Level {
             size = format!("within {} %", all.iter().map(Ratio::within).fold(0.0, f64::max));
         }
         let loads = if ratios.len() == 1 { "load" } else { "loads" };

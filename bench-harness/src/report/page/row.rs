@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::ratio::{Ratio, Verdict};
+use super::ratio::{Direction, Ratio};
 use crate::record::{Better, Figure, Place};
 use crate::report::chart::{Scale, digits};
 use crate::report::load::Run;
@@ -82,7 +82,7 @@ impl<'a> Source<'a> {
         all.filter(|it| self.has(&it.place, &it.parameters, only)).collect()
     }
 
-    /// Of the engines that may stand for a contender, the one with the best median does.
+    /// Builds a figure's row. If several engines may stand for a contender, the best median counts.
     pub fn row(&self, what: &str, name: &str, only: &Only) -> Row {
         let figures = self.figures(name, only);
         let unit = figures.first().map_or_else(String::new, |it| it.unit.clone());
@@ -157,8 +157,8 @@ impl Row {
 
     /// Whether the rounds show the one contender to be worse than the other.
     pub fn loses(&self, one: usize, other: usize) -> bool {
-        let worse = if is_rate(&self.unit) { Verdict::Lower } else { Verdict::Higher };
-        self.ratio(one, other).is_some_and(|it| it.verdict == worse)
+        let worse = if is_rate(&self.unit) { Direction::Lower } else { Direction::Higher };
+        self.ratio(one, other).is_some_and(|it| it.direction == worse)
     }
 
     /// What was measured and is not shown: why, and of whom.

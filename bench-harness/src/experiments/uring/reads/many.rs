@@ -92,7 +92,7 @@ pub fn measure_many(file: &File, many: Many) -> Result<(Cost, u64), Failure> {
     // One more than there are readers keeps the server until the clocks are read.
     let idle = streams.pop();
     let (ready, told) = mpsc::channel();
-    let server = thread::spawn(move || server::serve((file, many.mode), sockets, &ready));
+    let server = thread::spawn(move || server::serve(file, many.mode, sockets, &ready));
     let (server, ()) = when_ready(server, &told)?;
     let (process, own) = (measure::process_cpu(), measure::thread_cpu());
     let readers = thread::spawn(move || read(streams, many));

@@ -48,7 +48,7 @@ pub enum Mode {
 /// What the server counted.
 pub struct Served {
     pub enters: u64,
-    /// Of the server's thread since its first request.
+    /// The tracepoint counts of the server's thread since its first request.
     pub traced: Traced,
 }
 
@@ -101,7 +101,7 @@ struct Server {
     /// Buffers that nobody sends from.
     spare: Vec<Vec<u8>>,
     file: File,
-    /// The same file, where it is sent from memory.
+    /// The mapping of the served file, if it is sent from memory.
     mapped: Option<Arc<Mapping>>,
     mode: Mode,
     traces: Traces,
@@ -113,7 +113,8 @@ struct Server {
 
 /// Serves until all readers have closed. Tells when it is ready.
 pub fn serve(
-    (file, mode): (File, Mode),
+    file: File,
+    mode: Mode,
     sockets: Vec<TcpStream>,
     ready: &Sender<()>,
 ) -> Result<Served, Failure> {
@@ -331,7 +332,7 @@ impl Server {
             Phase::Idle | Phase::Waiting => unreachable!("nothing was in flight"),
             Phase::Header if chain.results[0] == 8 => self.go_on(index),
             Phase::Header => self.fail(index, None),
-            Phase::BothHops { pipe, bytes } => self.after_both_hops(index, pipe, (bytes, &chain)),
+            Phase::BothHops { pipe, bytes } => self.after_both_hops(index, pipe, bytes, &chain),
             Phase::SecondHop { pipe } => self.after_second_hop(index, pipe, chain.results[0]),
             Phase::Full { pipe: Some(pipe) } => self.second_hop(index, pipe),
             Phase::Full { pipe: None } => self.go_on(index),
@@ -343,7 +344,8 @@ impl Server {
         &mut self,
         index: usize,
         mut pipe: Pipe,
-        (bytes, chain): (u64, &Finished),
+        bytes: u64,
+        chain: &Finished,
     ) -> Result<(), Failure> {
         let Ok(loaded) = u64::try_from(chain.results[0]) else {
             return self.fail(index, Some(pipe));

@@ -1,22 +1,27 @@
 //! What the report draws.
 
-use super::record::{CPU, MEMORY};
-use super::sweep::{self, figure_name, name};
+use super::KINDS;
 use crate::cell::Context;
 use crate::experiments::load::Kind as Load;
+use crate::experiments::loads::point::{CPU, MEMORY, figure_name, name};
 use crate::record::{Kind, Picture, Recorder};
 
 /// Declares all pictures. First of all, so that a run that breaks off has them, too.
 pub fn declare(context: &Context, recorder: &mut Recorder) {
     let percents = context.parameters.numbers("percents");
-    let middle = sweep::nearest(&percents, 50).unwrap_or(50);
-    let most = sweep::nearest(&percents, 100).unwrap_or(100);
-    for load in [Load::Produce, Load::Fetch, Load::EndToEnd] {
+    let middle = nearest(&percents, 50).unwrap_or(50);
+    let most = nearest(&percents, 100).unwrap_or(100);
+    for load in KINDS {
         at_fixed_rates(recorder, load);
-        of_load(recorder, load, (middle, most));
+        of_load(recorder, load, middle, most);
     }
     of_factors(recorder);
     of_both_sides(recorder);
+}
+
+/// The percentage that is nearest to `to`.
+pub fn nearest(percents: &[u64], to: u64) -> Option<u64> {
+    percents.iter().copied().min_by_key(|it| it.abs_diff(to))
 }
 
 fn at_fixed_rates(recorder: &mut Recorder, load: Load) {
@@ -30,7 +35,7 @@ fn at_fixed_rates(recorder: &mut Recorder, load: Load) {
     recorder.picture(picture.only("load", name(load)));
 }
 
-fn of_load(recorder: &mut Recorder, load: Load, (middle, most): (u64, u64)) {
+fn of_load(recorder: &mut Recorder, load: Load, middle: u64, most: u64) {
     let (name, figure) = (name(load), figure_name(load));
     let base = |picture: Picture| picture.only("load", name).only("varied", "nothing");
     let latency = format!("{figure}_latency");
@@ -83,7 +88,7 @@ fn of_load(recorder: &mut Recorder, load: Load, (middle, most): (u64, u64)) {
 
 fn of_factors(recorder: &mut Recorder) {
     let numeric = [("batch_records", "records in a batch"), ("partitions", "partitions")];
-    for load in [Load::Produce, Load::Fetch, Load::EndToEnd] {
+    for load in KINDS {
         for (factor, what) in numeric {
             recorder.picture(
                 Picture::new(

@@ -1,4 +1,4 @@
-//! The same plans in other ways: a step at a time, a piece of a write at a time; and a ring whose
+//! Disks that run a plan one step at a time, or a write one piece at a time, and a ring whose
 //! counters can be read from outside.
 
 use std::cell::Cell;
@@ -68,7 +68,7 @@ pub struct StepDisk<D> {
 struct Parted {
     plan: Plan,
     step: usize,
-    /// Of a write that goes piece by piece: the pieces that were handed over, and their bytes.
+    /// The pieces of the current write that were submitted one by one. `bytes` is their size.
     pieces: usize,
     bytes: ByteCount,
 }
@@ -131,7 +131,7 @@ impl<D: Disk> StepDisk<D> {
 }
 
 /// Takes a step out of its plan, which holds a placeholder until it is put back.
-pub fn lend(step: &mut Step) -> Step {
+fn lend(step: &mut Step) -> Step {
     std::mem::replace(step, Step::Close { file: FileId { owner: u32::MAX, number: u32::MAX } })
 }
 

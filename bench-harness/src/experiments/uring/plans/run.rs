@@ -8,22 +8,22 @@ use std::str::FromStr;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use hdrhistogram::Histogram;
 use uringlog::disk::Disk;
 use uringlog::disk::plain::PlainDisk;
 use uringlog::format::properties::DirectoryId;
 use uringlog::log::journal::JournalCounters;
-use uringlog::ring::{RingCounters, RingDisk, RingOptions};
+use uringlog::ring::{RingCounters, RingDisk, RingOptions, sync_range};
 use uringlog::shard::journals::prepare_journals;
 use uringlog::shard::{JournalFile, JournalMode, JournalOptions};
 use uringlog::{ByteCount, Durability, RecordBatch, now};
 
-use super::pool::PoolDisk;
-use super::shard::{Handed, Shard, Turned, remove_logs, sync_file_system};
+use super::shard::{Handed, Shard, Turned, remove_logs};
 use super::steps::{CountedRing, StepDisk};
 use crate::engines::batches;
+use crate::experiments::page_cache::sync_file_system;
+use crate::experiments::uring::sizes;
 use crate::experiments::warm::Warm;
-use crate::failure::Failure;
+use crate::failure::{Doing, Failure};
 use crate::measure::{self, Traced, Traces};
 use crate::record::Latency;
 
@@ -31,8 +31,6 @@ use crate::record::Latency;
 const FIRST_TURNS: u32 = 3;
 /// Files that a disk may have open: three for each partition, and the journal.
 const FILES_MAX: u16 = 8192;
-/// Longest turn that is told apart.
-const TURN_NS_MAX: u64 = 600_000_000_000;
 /// Bytes of a batch around the value of its only record: header, lengths, attributes, deltas.
 const BATCH_BYTES_AROUND_MAX: usize = 61 + 15;
 
@@ -41,7 +39,7 @@ const BATCH_BYTES_AROUND_MAX: usize = 61 + 15;
 pub enum Variant {
     /// Chains on the ring, each ending in an fdatasync.
     Linked,
-    /// The same steps on the ring without links: each goes when the one before it is over.
+    /// Steps on the ring without links: each is submitted when the one before it has finished.
     Unlinked,
     /// The ring and the commit journal.
     Journal,
@@ -54,7 +52,7 @@ pub enum Variant {
     Pool,
     /// System calls and the commit journal.
     PlainJournal,
-    /// System calls and the commit journal, its space given back by threads.
+    /// System calls and the commit journal, with its writes and all syncs on threads.
     PoolJournal,
 }
 
@@ -69,22 +67,17 @@ const NAMES: [(Variant, &str); 8] = [
     (Variant::PoolJournal, "pool-journal"),
 ];
 
-impl FromStr for Variant {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let found = NAMES.iter().find(|(_, name)| *name == text);
-        found.map(|(variant, _)| *variant).ok_or(format!("unknown variant: {text}"))
-    }
-}
-
-impl fmt::Display for Variant {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(self.name())
-    }
-}
-
 impl Variant {
+    /// The names of all variants.
+    pub const NAMES: &[&str] = &{
+        let (mut names, mut at) = ([""; NAMES.len()], 0);
+        while at < NAMES.len() {
+            names[at] = NAMES[at].1;
+            at += 1;
+        }
+        names
+    };
+
     /// Every one.
     pub fn all() -> impl Iterator<Item = Variant> {
         NAMES.iter().map(|pair| pair.0)
@@ -121,7 +114,10 @@ impl Variant {
             Variant::Pwrite => Box::new(StepDisk::new(plain()).piece_by_piece()),
             Variant::Serial | Variant::PlainJournal => Box::new(plain()),
             Variant::Pool | Variant::PoolJournal => {
-                Box::new(PoolDisk::new(usize::from(FILES_MAX))?)
+                let mut disk = plain();
+                disk.work_in_background(sync_range).doing("make the pool of threads")?;
+                disk.sync_appends_in_background();
+                Box::new(disk)
             }
         })
     }
@@ -140,9 +136,26 @@ impl Cell {
     }
 }
 
+impl FromStr for Cell {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (partitions, bytes) = text.split_once('x').ok_or("want PARTITIONSxBYTES")?;
+        let partitions = partitions.trim().parse().map_err(|_| "PARTITIONS is a number")?;
+        let batch_bytes = measure::usize_of(sizes::bytes(bytes)?);
+        if !(1..=2000).contains(&partitions) {
+            return Err("1 to 2000 partitions".to_owned());
+        }
+        if !(128..=1 << 20).contains(&batch_bytes) {
+            return Err("a batch has 128 bytes to 1 MB".to_owned());
+        }
+        Ok(Cell { partitions, batch_bytes })
+    }
+}
+
 impl fmt::Display for Cell {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{} x {}", self.partitions, super::sizes::shown(self.batch_bytes))
+        write!(formatter, "{} x {}", self.partitions, sizes::shown(self.batch_bytes))
     }
 }
 
@@ -196,12 +209,11 @@ pub struct Measured {
     pub cpu: Duration,
     /// Share of all cores' time that everybody else took, the kernel's own threads included.
     pub others: f64,
-    pub turn: Histogram<u64>,
-    /// The same over time.
+    /// The time of each turn.
     pub latency: Latency,
     /// Turns during which files were synced for the journal's sake, and the others.
-    pub settling: Histogram<u64>,
-    pub quiet: Histogram<u64>,
+    pub settling: Latency,
+    pub quiet: Latency,
     pub handed: Handed,
     pub journal: JournalCounters,
     /// The ring's chains, entries and enters; zeros without one.
@@ -217,7 +229,7 @@ pub struct Measured {
 /// Makes the journal ready, or starts it anew.
 pub fn prepare(root: &Path, options: JournalOptions) -> Result<JournalFile, Failure> {
     let options = JournalOptions { mode: JournalMode::Always, ..options };
-    let prepared = prepare_journals(root, (DirectoryId([0; 16]), 1), options);
+    let prepared = prepare_journals(root, DirectoryId([0; 16]), 1, options);
     let (files, _) = prepared.map_err(|reason| Failure::Wrong(reason.to_string()))?;
     Ok(files.into_iter().next().expect("one for the one shard"))
 }
@@ -225,7 +237,8 @@ pub fn prepare(root: &Path, options: JournalOptions) -> Result<JournalFile, Fail
 /// Runs a variant on a thread of its own.
 pub fn run(
     root: &Path,
-    (variant, cell): (Variant, Cell),
+    variant: Variant,
+    cell: Cell,
     limits: Limits,
     options: JournalOptions,
 ) -> Result<Measured, Failure> {
@@ -235,8 +248,7 @@ pub fn run(
     };
     let warm = limits.is_warmed.then(|| Warm::touch(limits.bytes));
     let measured = thread::scope(|scope| {
-        let shard =
-            scope.spawn(|| measure(root, (variant, cell), limits, (journal, warm.as_ref())));
+        let shard = scope.spawn(|| measure(root, variant, cell, limits, journal, warm.as_ref()));
         shard.join().unwrap_or_else(|_| Err(Failure::Wrong("the shard panicked".to_owned())))
     });
     drop(warm);
@@ -247,22 +259,20 @@ pub fn run(
 
 fn measure(
     root: &Path,
-    (variant, cell): (Variant, Cell),
+    variant: Variant,
+    cell: Cell,
     limits: Limits,
-    (journal, warm): (Option<JournalFile>, Option<&Warm>),
+    journal: Option<JournalFile>,
+    warm: Option<&Warm>,
 ) -> Result<Measured, Failure> {
     let traces = Traces::of_this_thread();
     let counters: Rc<Shared<RingCounters>> = Rc::default();
-    // The pool's threads may run anywhere, so they come before the pin; the ring's workers stay
-    // with the shard, as in the server.
-    let early =
-        matches!(variant, Variant::Pool | Variant::PoolJournal).then(|| variant.disk(&counters));
     if let Some(core) = limits.core {
         measure::pin(core)?;
     }
-    let disk = early.unwrap_or_else(|| variant.disk(&counters))?;
-    let logs = (cell.partitions, limits.durability);
-    let mut shard = Shard::create(disk, root, logs, journal)?;
+    // As in the server, the ring's workers stay with the shard, and the pool runs on any core.
+    let disk = variant.disk(&counters)?;
+    let mut shard = Shard::create(disk, root, cell.partitions, limits.durability, journal)?;
     let mut maker = Maker::new(cell);
     for _ in 0..limits.first_turns {
         maker.make();
@@ -291,16 +301,14 @@ fn drive(
     let (cpu, warm_cpu) = (measure::process_cpu(), warm_so_far());
     let machine_cpu = measure::machine_cpu();
     (maker.wall, maker.cpu) = (Duration::ZERO, Duration::ZERO);
-    let (mut turn, mut settling, mut quiet) = (histogram(), histogram(), histogram());
-    let mut latency = Latency::new();
+    let [mut latency, mut settling, mut quiet] = [(); 3].map(|()| Latency::new());
     let started = Instant::now();
     let (mut bytes, mut is_cut) = (0, false);
     while bytes < limits.bytes && !is_cut {
         let turned = one_turn(shard, maker, limits)?;
-        turn.saturating_record(nanoseconds(turned.took));
         latency.record(turned.took);
         let which = if turned.is_syncing_segments { &mut settling } else { &mut quiet };
-        which.saturating_record(nanoseconds(turned.took));
+        which.record(turned.took);
         bytes += maker.cell.turn_bytes() * u64::from(limits.batches);
         if let Some(warm) = warm {
             warm.used(bytes);
@@ -311,14 +319,14 @@ fn drive(
     let own = measure::process_cpu().saturating_sub(cpu);
     let others = measure::machine_cpu().saturating_sub(machine_cpu).saturating_sub(own);
     let cores = measure::f64_of(measure::u64_of(measure::cores()));
+    let turns = latency.total().len();
     Ok(Measured {
-        turns: turn.len(),
-        batches: turn.len() * u64::from(maker.cell.partitions) * u64::from(limits.batches),
+        turns,
+        batches: turns * u64::from(maker.cell.partitions) * u64::from(limits.batches),
         bytes,
         wall: elapsed.saturating_sub(maker.wall),
         cpu: own.saturating_sub(maker.cpu + warm_so_far().saturating_sub(warm_cpu)),
         others: others.as_secs_f64() / elapsed.as_secs_f64() / cores,
-        turn,
         latency,
         settling,
         quiet,
@@ -389,15 +397,6 @@ impl Maker {
     }
 }
 
-/// Of turns.
-pub fn histogram() -> Histogram<u64> {
-    Histogram::new_with_bounds(1_000, TURN_NS_MAX, 3).expect("the bounds are fine")
-}
-
-fn nanoseconds(duration: Duration) -> u64 {
-    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
-}
-
 /// Journal settings as the command line says them.
 pub fn journal_options(bytes: u64, plan_bytes_max: u64) -> JournalOptions {
     JournalOptions {
@@ -420,11 +419,11 @@ mod tests {
         let limits = Limits { bytes: 3_000_000, time, ..Limits::default() };
         for (variant, name) in NAMES {
             let options = journal_options(1 << 20, 64 << 10);
-            let measured = run(folder.path(), (variant, cell), limits, options);
+            let measured = run(folder.path(), variant, cell, limits, options);
             let measured = measured.unwrap_or_else(|failure| panic!("{name}: {failure}"));
             assert_eq!(measured.turns, 50, "{name}");
             assert_eq!(measured.batches, 150, "{name}");
-            let settled = measured.settling.len() + measured.quiet.len();
+            let settled = measured.settling.total().len() + measured.quiet.total().len();
             assert_eq!(settled, measured.turns, "{name}");
             match variant.has_journal() {
                 // The journal wraps several times, so files are synced on its behalf.

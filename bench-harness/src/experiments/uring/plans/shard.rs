@@ -25,7 +25,7 @@ pub struct Handed {
     pub plans: u64,
     /// Steps that sync a file or a directory.
     pub syncs: u64,
-    /// Of these, those that no append waits for.
+    /// The syncs that no append waits for.
     pub settling_syncs: u64,
     pub durable_writes: u64,
 }
@@ -57,7 +57,8 @@ impl Shard {
     pub fn create(
         mut disk: Box<dyn Disk>,
         root: &Path,
-        (partitions, durability): (u32, Durability),
+        partitions: u32,
+        durability: Durability,
         journal: Option<JournalFile>,
     ) -> Result<Shard, Failure> {
         let journal = journal.map(|file| file.open(&mut *disk, partitions)).transpose();
@@ -201,12 +202,6 @@ impl Shard {
 
 fn is_sync(step: &Step) -> bool {
     matches!(step, Step::Sync { .. } | Step::SyncDirectory { .. })
-}
-
-/// What every file of the file system holds is on the device.
-pub fn sync_file_system(root: &Path) -> Result<(), Failure> {
-    let root = std::fs::File::open(root).doing("open the folder")?;
-    rustix::fs::syncfs(root).doing("sync the file system")
 }
 
 /// Removes what [`Shard::create`] has made; journals stay.

@@ -19,13 +19,12 @@ use uringlog::log::JournalReplay;
 use uringlog::shard::JournalOptions;
 use uringlog::shard::journals::replay_journals;
 
-use super::report::{heading, spread};
-use super::run::{self, Cell, Maker};
-use super::shard::{Shard, remove_logs, sync_file_system};
-use super::{Place, sizes};
+use super::plans::run::{self, Cell, Maker};
+use super::plans::shard::{Shard, remove_logs};
+use super::sizes;
 use crate::experiments::page_cache;
 use crate::failure::{Doing, Failure};
-use crate::machine::{self, FileSystem};
+use crate::machine::{self, FileSystem, Where};
 use crate::measure::usize_of;
 
 const FILES_MAX: usize = 8192;
@@ -35,7 +34,7 @@ const FILES_MAX: usize = 8192;
 pub struct Options {
     /// `PATH=LABEL`: a folder on the file system under test, and what to call it; may be repeated.
     #[arg(long = "dir", required = true)]
-    dirs: Vec<Place>,
+    dirs: Vec<Where>,
     /// `PARTITIONSxBYTES`: what the journal is filled with.
     #[arg(long, value_delimiter = ',', default_value = "16x16k,1000x1k")]
     cells: Vec<Cell>,
@@ -96,7 +95,7 @@ pub fn run(options: &Options) -> Result<(), Failure> {
                     seconds.push(took.as_secs_f64());
                     last = replayed;
                 }
-                let row = row((&place.label, *cell), (crash, is_cold), &last, &seconds);
+                let row = row(&place.label, *cell, crash, is_cold, &last, &seconds);
                 eprintln!("{row}");
                 rows.push(row);
             }
@@ -118,7 +117,7 @@ fn fill<'a>(root: &'a Path, cell: Cell, options: &Options) -> Result<Filled<'a>,
     let settings = run::journal_options(journal_bytes(options), u64::MAX);
     let file = run::prepare(root, settings)?;
     let disk = Box::new(PlainDisk::new(FILES_MAX, None));
-    let mut shard = Shard::create(disk, root, (cell.partitions, Durability::Device), Some(file))?;
+    let mut shard = Shard::create(disk, root, cell.partitions, Durability::Device, Some(file))?;
     shard.keep_records();
     let mut maker = Maker::new(cell);
     while shard.journal_counters().full == 0 {
@@ -151,7 +150,7 @@ impl Filled<'_> {
             }
             .doing("write a log")?;
         }
-        sync_file_system(self.root)?;
+        page_cache::sync_file_system(self.root)?;
         for path in self.logs.iter().map(|(path, _)| path).chain([&self.journal]) {
             if is_cold {
                 page_cache::drop_file(path)?;
@@ -184,8 +183,10 @@ impl Filled<'_> {
 }
 
 fn row(
-    (label, cell): (&str, Cell),
-    (crash, is_cold): (Crash, bool),
+    label: &str,
+    cell: Cell,
+    crash: Crash,
+    is_cold: bool,
     last: &JournalReplay,
     seconds: &[f64],
 ) -> String {
@@ -201,11 +202,30 @@ fn row(
 }
 
 fn markdown(machines: &[FileSystem], rows: &[String], bytes: u64) -> String {
-    let mut text = heading("Replaying a full journal", machines);
+    let (host, revision) = (machine::host(), machine::revision());
+    let mut text = format!("# Replaying a full journal\n\n- {host}, revision {revision}\n");
+    text.extend(machines.iter().map(|it| it.line() + "\n"));
     text += &format!("- journal of {bytes} bytes, filled\n- `{}`\n\n", machine::command());
     text += "| file system | filled with | crash of | pages | records | bytes written | \
              bytes in place | seconds |\n|---|---|---|---|---|---|---|---|\n";
     rows.iter().fold(text, |text, row| text + row + "\n")
+}
+
+/// The median, with the range if there is one.
+fn spread(values: &[f64]) -> String {
+    let Some(of) = crate::stats::spread(values) else { return "-".to_owned() };
+    let [median, least, most] = [of.median, of.min, of.max].map(short);
+    if least == most { median } else { format!("{median} ({least}..{most})") }
+}
+
+fn short(value: f64) -> String {
+    match value.abs() {
+        0.0 => "0".to_owned(),
+        ..0.1 => format!("{value:.3}"),
+        ..10.0 => format!("{value:.2}"),
+        ..100.0 => format!("{value:.1}"),
+        _ => format!("{value:.0}"),
+    }
 }
 
 #[cfg(test)]
@@ -213,9 +233,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn figures_show_median_and_range() {
+        assert_eq!(spread(&[3.0, 1.0, 200.0]), "3.00 (1.00..200)");
+        assert_eq!((spread(&[]), spread(&[2.0])), ("-".to_owned(), "2.00".to_owned()));
+    }
+
+    #[test]
     fn a_filled_journal_brings_back_what_the_logs_have_lost() {
         let folder = tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR")).expect("a folder");
-        let place = Place { path: folder.path().into(), label: "here".to_owned() };
+        let place = Where { path: folder.path().into(), label: "here".to_owned() };
         let cell = Cell { partitions: 3, batch_bytes: 10_000 };
         let (journal_bytes, out) = (Some(1 << 20), None);
         let options =

@@ -1,0 +1,254 @@
+//! Measures one load on one server, and records it: a point of a preset.
+//!
+//! # Figures
+//!
+//! `LOAD` is the load's name with underscores. A closed loop has `maximum_rate`, and also
+//! `maximum_throughput`, `maximum_server_cpu`, `maximum_generator_busy` and
+//! `maximum_generator_is_bottleneck`. An open loop has:
+//!
+//! | figure | holds |
+//! |---|---|
+//! | `LOAD_latency_p50` ... `_max` | from the intended send time; `LOAD` with underscores |
+//! | `produce_to_consume_acknowledged_p50` ... | the same to the acknowledgement |
+//! | `offered_rate`, `answered_rate` | requests/s by the schedule, and until the last answer |
+//! | `throughput` | bytes/s of records that were answered |
+//! | `scheduled_requests` | warm-up included; checked to be what the rate says |
+//! | `unanswered_requests` | 10 s after the last one was due |
+//! | `server_cpu_seconds`, `server_cpu_cores` | of its process, while requests counted |
+//! | `server_cpu_per_gb` | the same for each 10^9 bytes of records |
+//! | `server_memory` | the most that was resident |
+//! | `generator_cpu_seconds`, `generator_busy` | without waiting for due times; share of its core |
+//! | `generator_late_p99` | how late one request in a hundred was sent |
+//! | `generator_is_bottleneck` | 1 when it was late by 1 ms, or busy above 0.95; else 0 |
+//!
+//! `LOAD_latency_p99_of_a_late_generator` repeats the p99 where the generator was the bottleneck.
+//! A point that broke off has only `broken_off_after` and `LOAD_latency_until_broken_off`.
+
+use std::time::Duration;
+
+use crate::cell::Context;
+use crate::engines::server::Server;
+use crate::engines::usage::Usage;
+use crate::experiments::load::drive::scheduled;
+use crate::experiments::load::served::{CORES, Observed, REQUESTS_PER_SECOND, observe};
+use crate::experiments::load::{Kind, Pace, Plan, Tally};
+use crate::experiments::warm::Warm;
+use crate::failure::Failure;
+use crate::measure::f64_of;
+use crate::record::{Recorder, Table, unit};
+
+/// The series of the server's resident memory.
+pub const MEMORY: &str = "server memory";
+/// The series of the cores that the server keeps busy.
+pub const CPU: &str = "server CPU";
+/// How often the server's process is sampled during a point.
+const SAMPLES: u32 = 10;
+/// More than one shard can write.
+const BYTES_PER_MS_MAX: u64 = 1_500_000;
+
+/// Measures the points that share a table.
+pub struct Points<'a> {
+    pub context: &'a Context,
+    pub recorder: &'a mut Recorder,
+    table: Table,
+}
+
+impl<'a> Points<'a> {
+    /// Runs `work`, and records the table even if a point breaks off.
+    pub fn in_table<T>(
+        context: &'a Context,
+        recorder: &'a mut Recorder,
+        title: &str,
+        work: impl FnOnce(&mut Points<'a>) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let columns = [
+            "point",
+            "requests/s",
+            "answered/s",
+            "MB/s",
+            "p50 ms",
+            "p99 ms",
+            "p99.9 ms",
+            "max ms",
+            "server cores",
+            "CPU s/GB",
+            "memory MB",
+            "generator busy",
+            "mark",
+        ];
+
+        let mut points = Points { context, recorder, table: Table::new(title, &columns) };
+        let outcome = work(&mut points);
+        points.recorder.table(points.table);
+        outcome
+    }
+
+    /// Runs the load and records its figures. A load that breaks off is recorded, and then fails.
+    pub fn measure(
+        &mut self,
+        server: &mut Server,
+        plan: Plan,
+        label: &str,
+    ) -> Result<Observed, Failure> {
+        let load = name(plan.kind);
+        let mut observed = self.sampled(server, plan, &format!("{load} {label}"))?;
+        self.table.row(row(label, &observed));
+        let (recorder, measured) = (&mut *self.recorder, &mut observed.measured);
+        if let Some(failure) = measured.broken_off.take() {
+            let (after, tally) = (measured.after.as_secs_f64(), &measured.tally);
+            recorder.figure("broken_off_after", after, unit::SECONDS.told());
+            let latency = format!("{}_latency_until_broken_off", figure_name(measured.plan.kind));
+            recorder.latency(&latency, &tally.latencies);
+            recorder.note(&format!(
+                "Partial: {load} at {label} broke off after {after:.1} s, with {} requests \
+                 answered and {} not: {failure}. Points before it are whole; those after it are \
+                 missing.",
+                tally.answers() - tally.failed_count(),
+                tally.open() + tally.failed_count(),
+            ));
+            return Err(failure);
+        }
+        if let Some(why) = measured.bottleneck() {
+            recorder.note(&format!(
+                "Mark: at {label} of {load} the load generator itself was the bottleneck ({why}); \
+                 a server may be faster than such a point says. It has one thread; servers have \
+                 the other cores."
+            ));
+        }
+        match observed.measured.plan.pace {
+            Pace::Rate(rate) => record_open_loop(recorder, &observed, rate),
+            Pace::Closed { .. } => record_closed_loop(recorder, &observed),
+        }
+        recorder.flush();
+        Ok(observed)
+    }
+
+    /// Runs the load on memory that was touched before, and records the server's series.
+    fn sampled(
+        &mut self,
+        server: &mut Server,
+        plan: Plan,
+        event: &str,
+    ) -> Result<Observed, Failure> {
+        let every =
+            (plan.length() / SAMPLES).clamp(Duration::from_millis(20), Duration::from_secs(1));
+        let warm = (plan.kind != Kind::Fetch).then(|| Warm::touch(bytes_expected(&plan)));
+        let begun = self.recorder.elapsed();
+        self.recorder.event_at("load", begun, event);
+        self.recorder.flush();
+        let mut last: Option<Usage> = None;
+        observe(self.context, server, plan, every, &mut |elapsed, tally: &mut Tally, samples| {
+            if let Some(warm) = &warm {
+                warm.used(tally.bytes_ever());
+            }
+            for usage in samples {
+                let at = begun + elapsed;
+                self.recorder.sample_at(MEMORY, at, f64_of(usage.memory_bytes), unit::BYTES);
+                if let Some(before) = last.replace(*usage) {
+                    let wall = (usage.at - before.at).as_secs_f64().max(1e-3);
+                    let cores = usage.cpu.saturating_sub(before.cpu).as_secs_f64() / wall;
+                    self.recorder.sample_at(CPU, at, cores, CORES);
+                }
+            }
+        })
+    }
+}
+
+/// Runs a load that is not recorded: a warm-up, or the data for fetches.
+pub fn prepare(context: &Context, server: &mut Server, plan: Plan) -> Result<(), Failure> {
+    let observed = observe(context, server, plan, Duration::from_secs(1), &mut |_, _, _| ())?;
+    observed.measured.broken_off.map_or(Ok(()), Err)
+}
+
+/// The load's name in parameters and tables.
+pub fn name(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Produce => "produce",
+        Kind::Fetch => "fetch",
+        Kind::EndToEnd => "produce-to-consume",
+    }
+}
+
+/// The load's name as part of a figure's name.
+pub fn figure_name(kind: Kind) -> String {
+    name(kind).replace('-', "_")
+}
+
+fn bytes_expected(plan: &Plan) -> u64 {
+    match plan.pace {
+        Pace::Rate(rate) => scheduled(rate, plan.length()) * plan.batch_bytes(),
+        Pace::Closed { requests_max } => {
+            let ms = u64::try_from(plan.length().as_millis()).expect("bounded by the table");
+            (ms * BYTES_PER_MS_MAX).min(requests_max.saturating_mul(plan.batch_bytes()))
+        }
+    }
+}
+
+fn record_closed_loop(recorder: &mut Recorder, observed: &Observed) {
+    let measured = &observed.measured;
+    recorder.figure("maximum_rate", measured.answered_rate(), REQUESTS_PER_SECOND);
+    recorder.figure("maximum_throughput", measured.bytes_rate().round(), unit::BYTES_PER_SECOND);
+    if let Some(cost) = observed.cost() {
+        recorder.figure("maximum_server_cpu", cost.cores(), CORES);
+    }
+    recorder.figure("maximum_generator_busy", measured.busy(), unit::RATIO);
+    let is_bottleneck = u64::from(measured.bottleneck().is_some());
+    recorder.figure("maximum_generator_is_bottleneck", is_bottleneck, unit::COUNT.told());
+}
+
+fn record_open_loop(recorder: &mut Recorder, observed: &Observed, offered: f64) {
+    let (measured, of) = (&observed.measured, figure_name(observed.measured.plan.kind));
+    observed.record(&of, recorder);
+    recorder.figure("offered_rate", offered, REQUESTS_PER_SECOND.told());
+    recorder.figure("throughput", measured.bytes_rate().round(), unit::BYTES_PER_SECOND.told());
+    if let Some(cost) = observed.cost() {
+        recorder.figure("server_cpu_seconds", cost.cpu.as_secs_f64(), unit::SECONDS.told());
+    }
+    if let Some(memory) = observed.memory() {
+        recorder.figure("server_memory", memory, unit::BYTES.told());
+    }
+    let generator = measured.busy() * measured.wall.as_secs_f64();
+    recorder.figure("generator_cpu_seconds", generator, unit::SECONDS.told());
+    let p99 = measured.tally.latencies.total().value_at_quantile(0.99);
+    if measured.bottleneck().is_some() {
+        recorder.figure(&format!("{of}_latency_p99_of_a_late_generator"), p99, unit::NS.told());
+    }
+
+    // A difference, so that all points are one line of the report.
+    let beside =
+        measured.tally.scheduled_count().abs_diff(scheduled(offered, measured.plan.length()));
+    let source = "an open loop offers what its rate says, whatever becomes of it";
+    recorder.expect("requests_beside_the_schedule", beside, 0, source);
+}
+
+fn row(label: &str, observed: &Observed) -> Vec<String> {
+    let measured = &observed.measured;
+    let latencies = measured.tally.latencies.total();
+    let ms = |quantile| format!("{:.3}", f64_of(latencies.value_at_quantile(quantile)) / 1e6);
+    let cost = observed.cost();
+    let or_none = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
+    let mark = match (&measured.broken_off, measured.bottleneck(), measured.tally.open()) {
+        (Some(_), _, _) => "broke off".to_owned(),
+        (None, Some(why), _) => format!("generator: {why}"),
+        (None, None, 0) => String::new(),
+        (None, None, open) => format!("{open} unanswered"),
+    };
+    vec![
+        label.to_owned(),
+        match measured.plan.pace {
+            Pace::Rate(rate) => format!("{rate:.0}"),
+            Pace::Closed { .. } => "closed loop".to_owned(),
+        },
+        format!("{:.0}", measured.answered_rate()),
+        format!("{:.1}", measured.bytes_rate() / 1e6),
+        ms(0.5),
+        ms(0.99),
+        ms(0.999),
+        ms(1.0),
+        or_none(cost.map(|it| format!("{:.2}", it.cores()))),
+        or_none(cost.filter(|it| 0 < it.bytes).map(|it| format!("{:.2}", it.per_gigabyte()))),
+        or_none(observed.memory().map(|it| format!("{:.1}", f64_of(it) / 1e6))),
+        format!("{:.0} %", 100.0 * measured.busy()),
+        mark,
+    ]
+}

@@ -1,0 +1,83 @@
+//! Commands that stand for a `run` of one experiment: `journal`, `chains` and `splice`.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::path::Path;
+
+use clap::Parser;
+
+use super::Options;
+use crate::failure::{Doing, DoingTo, Failure};
+use crate::machine::Where;
+use crate::measure::file_system;
+use crate::record::output::json_line;
+use crate::registry::journal;
+use crate::report::load::Run;
+
+/// Runs the experiment `journal`, prints its report, and writes the files that `--out` names.
+pub fn journal(given: &journal::Options) -> Result<(), Failure> {
+    let settings = given.settings().into_iter().map(|it| format!("--set={it}"));
+    let words = ["journal".to_owned(), format!("--rounds={}", given.rounds)];
+    temporary(words.into_iter().chain(settings), given.dirs.clone(), |folder, figures| {
+        let page = |name| fs::read_to_string(folder.join("appendix").join(name));
+        let pages = ["journal.md", "runs.md"].map(|it| page(it).unwrap_or_default());
+        let report = pages.concat().replace("(runs.md)", "(#runs)");
+        println!("{report}");
+        let Some(path) = &given.out else { return Ok(()) };
+        fs::write(path, report).doing("write the report")?;
+        fs::write(path.with_extension("jsonl"), figures).doing("write the raw figures")
+    })
+}
+
+/// Runs the part of `uring` that replaces `command`, with those arguments that have an equivalent.
+pub fn replaced(command: &str, part: &str, arguments: &[String]) -> Result<(), Failure> {
+    eprintln!("`{command}` is replaced by `bench-harness run uring --set part={part}`");
+    let mut words = vec!["uring".to_owned(), format!("--set=part={part}")];
+    let (mut dir, mut label, mut out, mut in_flight) = (".", None, None, Vec::new());
+    let pieces = |it: &str| if it.starts_with("--") { 2 } else { 1 };
+    let mut rest = arguments.iter().flat_map(|it| it.splitn(pieces(it), '=')).peekable();
+    while let Some(option) = rest.next() {
+        match (option, rest.next_if(|it| !it.starts_with('-'))) {
+            ("--help" | "-h", _) => return Ok(()),
+            ("--quick", None) => words.push(option.to_owned()),
+            ("--rounds", Some(it)) => words.push(format!("--rounds={it}")),
+            ("--run-ms", Some(it)) => words.push(format!("--set=point_ms={it}")),
+            ("--answer-bytes", Some(it)) => words.push(format!("--set=answer_bytes={it}")),
+            ("--dir", Some(it)) => dir = it,
+            ("--name", Some(it)) => label = Some(it.to_owned()),
+            ("--out", Some(it)) => out = Some(Path::new(it)),
+            ("--load", Some(it)) => {
+                eprintln!("--load {it}: only the third number, the requests in flight, is used");
+                in_flight.extend(it.split(':').nth(2));
+                words.push(format!("--set=in_flight={}", in_flight.join(",")));
+            }
+            _ => eprintln!("{option} has no equivalent there, and is ignored"),
+        }
+    }
+    let label = label.map_or_else(|| file_system(Path::new(dir)), Ok)?;
+    temporary(words.into_iter(), vec![Where { path: dir.into(), label }], |_, figures| {
+        let Some(path) = out else { return Ok(()) };
+        let file = File::options().create(true).append(true).open(path);
+        file.and_then(|mut it| it.write_all(figures.as_bytes())).doing_to("write to", path)
+    })
+}
+
+/// Makes a run with these arguments in a temporary folder. `keep` gets the folder and the figures
+/// as JSON lines, even if the run was interrupted or a cell failed.
+fn temporary(
+    words: impl Iterator<Item = String>,
+    fs: Vec<Where>,
+    keep: impl FnOnce(&Path, &str) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let options = Options::parse_from(["bench-harness run".to_owned()].into_iter().chain(words));
+    let top = tempfile::tempdir().doing("make a folder for the run")?;
+    let folder = top.path().join(&options.names[0]);
+    let outcome =
+        super::run(Options { fs, out: Some(folder.clone()), is_temporary: true, ..options });
+    let kept = Run::load(&folder).and_then(|run| {
+        keep(&folder, &run.figures.iter().map(json_line).collect::<String>())?;
+        let skipped = run.state.cells.into_iter().find(|it| it.state == "skipped");
+        skipped.map_or(Ok(()), |it| Err(Failure::Skipped(it.reason.unwrap_or_default())))
+    });
+    outcome.and(kept)
+}

@@ -1,7 +1,9 @@
 //! The page, its publication, and `pairs`. The page is tried on made-up figures.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::process::Command;
 
 use serde_json::{Value, json};
 
@@ -40,7 +42,7 @@ fn figures(rounds: u32, engines: &[(&str, f64)]) -> Vec<Value> {
     all
 }
 
-fn record(run: &Path, figures: &[Value], (command, cells): (&str, Value)) {
+fn record(run: &Path, figures: &[Value], command: &str, cells: Value) {
     let rounds = figures.iter().filter_map(|it| it["round"].as_u64()).max().map_or(1, |it| it + 1);
     let disk =
         json!({"label": "xfs", "kind": "xfs with a journal (rw)", "device": "", "free_bytes": 1});
@@ -73,7 +75,7 @@ fn page(run: &Path) -> String {
 #[track_caller]
 fn check(figures: &[Value], parts: &[&str]) -> String {
     let run = folder();
-    record(run.path(), figures, ("", json!([])));
+    record(run.path(), figures, "", json!([]));
     let page = page(run.path());
     for part in parts {
         assert!(page.contains(part), "{part} is not in {page}");
@@ -152,7 +154,7 @@ fn a_failed_round_does_not_count() {
     let run = folder();
     let failed = json!([{"experiment": "loads", "engine": "uring", "tier": "device", "round": 0,
         "file_system": "xfs", "state": "failed", "reason": "records were lost", "seconds": 1}]);
-    record(run.path(), &of(4.0, 2.0), ("", failed));
+    record(run.path(), &of(4.0, 2.0), "", failed);
     let page = page(run.path());
     assert!(page.contains("| 1 MB batches | 420 MB/s |"), "{page}");
     assert!(page.contains("Rounds that failed: loads on uring (records were lost)"), "{page}");
@@ -161,7 +163,7 @@ fn a_failed_round_does_not_count() {
 #[test]
 fn the_page_of_many_runs_is_short_and_its_html_stands_alone() {
     let (run, out) = (folder(), folder());
-    record(run.path(), &of(4.0, 2.0), ("", json!([])));
+    record(run.path(), &of(4.0, 2.0), "", json!([]));
     let path = out.path().join("all.md");
     let options = ["report", "--note", "<script>", "--out", text(&path)];
     let output = harness(&[&options[..], &[text(run.path()); 40]].concat());
@@ -184,7 +186,7 @@ fn the_page_of_many_runs_is_short_and_its_html_stands_alone() {
 fn publish(out: &Path, figures: &[Value]) -> String {
     let name = out.file_name().expect("it has one").to_string_lossy();
     let command = format!("bench-harness figures --quick --without-kafka --out {name}");
-    record(&out.join("run-figures"), figures, (&command, json!([])));
+    record(&out.join("run-figures"), figures, &command, json!([]));
     let lines = [2, 3, 4].map(|it| {
         let place = json!({"experiment": "costs", "engine": "uring", "tier": "device", "round": it,
             "file_system": "xfs", "title": "TLS", "columns": ["case", "MB/s"], "text": "TLS: So.",
@@ -237,7 +239,7 @@ fn three_brokers_are_published_beside_the_other_figures() {
     }
     let name = out.file_name().expect("it has one").to_string_lossy();
     let command = format!("bench-harness figures --cluster --quick --out {name}");
-    record(&out.join("run-figures"), &figures, (&command, json!([])));
+    record(&out.join("run-figures"), &figures, &command, json!([]));
     let output = harness(&["figures", "--cluster", "--quick", "--out", text(out), "--resume"]);
     assert!(output.status.success(), "{}", said(&output));
     let after = read();
@@ -283,6 +285,45 @@ fn figures_refuses_what_would_spoil_a_folder_before_it_measures() {
     assert_eq!(files(out.path(), "").len(), 1);
     put(&out.path().join("run-figures/run.json"), "{}");
     assert!(figures(&["--quick"]).contains("holds an unpublished run; add --resume"));
+}
+
+#[test]
+fn the_figures_script_takes_its_former_options_and_names_their_replacements() {
+    let home = folder();
+    // The script prefers this cargo, which prints the arguments for the harness.
+    let cargo = home.path().join(".cargo/bin/cargo");
+    put(&cargo, "#!/bin/sh\n[ $1 = run ] || exec echo cargo 99.0\nshift 5\necho \"$@\"\n");
+    fs::set_permissions(&cargo, fs::Permissions::from_mode(0o755)).expect("it is ours");
+    put(&home.path().join("report.md"), "mine");
+    let script = |arguments: &str| {
+        let mut script =
+            Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../scripts/figures"));
+        script.args(arguments.split(' ')).env("HOME", home.path()).current_dir("/");
+        script.output().expect("it starts")
+    };
+    for (given, passed, hint) in [
+        ("--with-kafka", "", "--without-kafka"),
+        ("--with-variants", "", "part=socket"),
+        ("--with-nats", "", "NATS"),
+        ("--records 20000", " --set loads.turn_bytes=20000000", "turn_bytes"),
+        ("--records=1", " --set loads.turn_bytes=8000000", "turn_bytes"),
+        ("--binary old", "", "bench-harness load"),
+        ("--beside=old", "", "bench-harness pairs"),
+        ("--serve=--engine=plain-file", "", "--engines"),
+        ("--dir data --rounds 2", " --dir /data --rounds 2", ""),
+    ] {
+        let output = script(&format!("{given} --quick"));
+        let words = String::from_utf8_lossy(&output.stdout);
+        assert_eq!(words, format!("figures{passed} --quick\n"), "{}", said(&output));
+        assert!(String::from_utf8_lossy(&output.stderr).contains(hint), "{}", said(&output));
+        // The harness accepts these arguments, and gets as far as to refuse the folder.
+        let all = words.split_whitespace().chain(["--without-kafka", "--out", text(home.path())]);
+        let refused = said(&harness(&Vec::from_iter(all)));
+        assert!(refused.contains("is no part of a published set"), "{given}: {refused}");
+    }
+    for wrong in ["--records", "--records many", "--binary"] {
+        assert_eq!(script(wrong).status.code(), Some(2), "{wrong}");
+    }
 }
 
 #[test]

@@ -22,7 +22,7 @@ use crate::units::{Position, TopicId, u64_of, usize_of};
 /// A piece is synced after so many bytes, so that it doesn't fill the memory with dirty pages.
 const UNSYNCED_BYTES_MAX: u64 = 16 << 20;
 
-/// The same on the disk of a running server, whose acknowledgements wait behind these writes.
+/// The bytes between syncs on a running server's disk, where they delay its acknowledgements.
 const SHARED_UNSYNCED_BYTES_MAX: u64 = 1 << 20;
 
 /// A partition whose records are all in pieces.
@@ -50,7 +50,7 @@ pub fn partition(job: &Job<'_>, pool: &Pool, plan: Plan) -> Result<Copied, Backu
     let (mut pieces, mut damaged) = (Vec::<Stored>::new(), Vec::new());
     for (segment, kept) in std::mem::take(&mut partition.segments).into_iter().zip(kept) {
         if let Some(before) = pieces.last().filter(|_| damaged.is_empty()) {
-            warn_of_gap(job, &partition, (before.piece.next, segment.base.0));
+            warn_of_gap(job, &partition, before.piece.next, segment.base.0);
         }
         let start = kept.last().map(|it| (it.piece.from + it.piece.bytes, it.piece.next));
         pieces.extend(kept);
@@ -59,8 +59,9 @@ pub fn partition(job: &Job<'_>, pool: &Pool, plan: Plan) -> Result<Copied, Backu
         }
         let file = u128::from_be_bytes(TopicId::random().0);
         let (path, topic_id) = (pool.path_of(file), partition.topic_id_text());
-        let mut check = Check::new(&segment, start.unwrap_or((0, segment.base.0)));
-        write_piece(job, (&partition, &segment), &mut check, &path)?;
+        let (from, base) = start.unwrap_or((0, segment.base.0));
+        let mut check = Check::new(&segment, from, base);
+        write_piece(job, &partition, &segment, &mut check, &path)?;
         let stored = Stored { piece: check.piece, topic_id, path, is_previous: false };
         match check.fault {
             None => pool.add(partition.name(), file, &stored)?,
@@ -77,7 +78,7 @@ pub fn partition(job: &Job<'_>, pool: &Pool, plan: Plan) -> Result<Copied, Backu
 }
 
 /// Only a warning, since the topic may have been compacted once.
-fn warn_of_gap(job: &Job<'_>, partition: &Partition, (from, to): (u64, u64)) {
+fn warn_of_gap(job: &Job<'_>, partition: &Partition, from: u64, to: u64) {
     let is_it = |it: &Loss| it.to.is_some_and(|it| it.0 == to);
     if from < to
         && !partition.is_compacted
@@ -89,7 +90,8 @@ fn warn_of_gap(job: &Job<'_>, partition: &Partition, (from, to): (u64, u64)) {
 
 fn write_piece(
     job: &Job<'_>,
-    (partition, segment): (&Partition, &Segment),
+    partition: &Partition,
+    segment: &Segment,
     check: &mut Check,
     path: &Path,
 ) -> Result<(), BackupError> {
@@ -176,7 +178,7 @@ fn report(
 
 impl Check {
     /// For the rest of a segment, from a position and its offset on.
-    fn new(segment: &Segment, (from, base): (u64, u64)) -> Check {
+    fn new(segment: &Segment, from: u64, base: u64) -> Check {
         let piece = Piece {
             base,
             next: base,

@@ -21,47 +21,23 @@ use super::error::{BackupError, failed};
 use super::manifest::{self, Manifest};
 use super::source::ROOT_NAMES;
 use super::{files, served};
-use crate::broker::files::{member, settings_record, unclean_shutdown};
-use crate::disk::lock::{DirectoryLock, LOCK_FILE, LockError};
+use crate::disk::lock::{DirectoryLock, LockError};
 use crate::format::checksums::COPY_NAME;
-use crate::format::journal_count::{self, KAFKA_GUARD_NAME};
 use crate::format::names::{DirectoryState, PartitionDirectory, SegmentFile};
 use crate::format::properties::{self, MetaProperties};
-use crate::format::{clean_shutdown, durable_points, journal, partition_metadata};
+use crate::format::{clean_shutdown, partition_metadata, root_files};
 use crate::units::BrokerId;
 
 const WORK_SUFFIX: &str = ".uringlog-partial";
 
 const ASIDE_NAME: &str = "previous";
 
-/// What a server or a backup makes at the root, beside [`ROOT_NAMES`] and the journals.
-const OWN_NAMES: [&str; 18] = [
-    LOCK_FILE,
-    member::FILE_NAME,
-    unclean_shutdown::FILE_NAME,
-    settings_record::FILE_NAME,
-    KAFKA_GUARD_NAME,
-    manifest::FILE_NAME,
-    clean_shutdown::FILE_NAME,
-    durable_points::FILE_NAME,
-    journal_count::FILE_NAME,
-    "checkpoint-checksums",
-    "cleaner-offset-checkpoint",
-    "log-start-offset-checkpoint",
-    "recovery-point-offset-checkpoint",
-    "replication-offset-checkpoint",
-    "remote-log-index-cache",
-    "repair-report.txt",
-    "scrub-position",
-    "uringlog-reserve",
-];
-
 pub struct Destination {
     /// Without links.
     pub path: PathBuf,
     work: PathBuf,
     _work_lock: File,
-    /// Of the previous backup, whose files the new one shares: no server may write them meanwhile.
+    /// The previous backup's lock. The new one shares its files, so no server may write them.
     lock: Option<DirectoryLock>,
     pub previous: Option<Manifest>,
     /// The outermost folder above it that this run has made.
@@ -242,7 +218,7 @@ impl Destination {
     /// Files that somebody keeps with the backup, such as the server's configuration. They stay.
     fn operators_files(&self) -> Result<Vec<String>, BackupError> {
         let mut names = files::names(&self.path)?;
-        names.retain(|name| !(is_own(name) || self.is_partition(name)));
+        names.retain(|name| !(root_files::is_own(name) || self.is_partition(name)));
         match names.iter().map(|it| self.path.join(it)).find(|it| it.is_dir() && !it.is_symlink()) {
             Some(folder) => Err(BackupError::Stranger(folder)),
             None => Ok(names),
@@ -273,16 +249,6 @@ fn work_folder(path: &Path) -> PathBuf {
     let mut work = path.as_os_str().to_owned();
     work.push(WORK_SUFFIX);
     work.into()
-}
-
-/// Whether a server or a backup gives this name to something at the root.
-pub fn is_own(name: &str) -> bool {
-    if name.starts_with(journal_count::SETTINGS_MARKER_NAME) {
-        return true;
-    }
-    let name = [".tmp", ".new"].iter().find_map(|it| name.strip_suffix(it)).unwrap_or(name);
-    let journal = name.split_once(".damaged-").map_or(name, |(journal, _)| journal);
-    OWN_NAMES.contains(&name) || ROOT_NAMES.contains(&name) || journal::shard_of(journal).is_some()
 }
 
 /// The path without links, also if its last parts don't exist yet.

@@ -15,27 +15,32 @@ use super::comparison::Observed;
 use super::copy::Copied;
 use super::error::{BackupError, failed};
 use super::manifest::{self, Entry, Piece};
-use super::source::{EPOCHS_NAME, Partition};
+use super::source::Partition;
 use super::{Job, files, inventory};
 use crate::broker::files::checkpoints::{Folder, PartitionReport};
+use crate::broker::files::coordinator_log;
 use crate::broker::metadata::image::Overrides;
 use crate::config::{ServerConfig, TopicConfigs};
 use crate::disk::Disk;
 use crate::disk::plain::PlainDisk;
+use crate::format::checkpoint::EPOCHS_NAME;
 use crate::format::checksums::OffsetCopy;
 use crate::format::id::CLUSTER_METADATA_ID;
 use crate::format::names::{CLUSTER_METADATA, FileKind, SegmentFile};
 use crate::format::partition_metadata;
-use crate::log::recovery::{CoordinatorLog, Evidence, ReportDoubts};
-use crate::log::{LogConfig, LogSpec, OpenError, Opening, PartitionLog, RecoveryReport};
+use crate::log::recovery::{CoordinatorLog, Evidence, MarkerSource};
+use crate::log::{
+    LogConfig, LogSpec, OpenError, OpenOptions, Opening, PartitionLog, RecoveryReport,
+};
 use crate::shard::losses::LossReport;
-use crate::shard::{coordinator_log, now};
+use crate::shard::now;
 use crate::units::{ByteCount, LeaderEpoch, Offset, TopicId};
 
 /// Files that the recovery of one partition has open, at most.
 const FILES_MAX: usize = 64;
 
-/// Of a topic's configs recovery takes only the density of the index, which no reader depends on.
+/// The config for recovering a copy. From a topic's own configs, recovery would take only the
+/// density of the index, which no reader depends on.
 static CONFIG: LazyLock<LogConfig> = LazyLock::new(|| {
     let mut config = TopicConfigs::new(&ServerConfig::defaults()).resolve(&Overrides::new());
     // The copy has judged the gaps between segments.
@@ -80,7 +85,7 @@ pub fn assemble(job: &Job<'_>, mut copied: Copied) -> Result<Assembled, BackupEr
             && copied.pieces.iter().all(|it| it.is_previous)
     });
     if previous.is_some() {
-        reuse_others(&copied, (&before, &path), is_complete)?;
+        reuse_others(&copied, &before, &path, is_complete)?;
     }
     if !is_complete {
         partition.epochs.iter().try_for_each(|it| it.write_to(&path))?;
@@ -117,7 +122,8 @@ pub fn of_metadata(job: &Job<'_>, name: &str, snapshot: &[u8]) -> Result<(), Bac
 /// Takes over what the previous backup has for the pieces that stay.
 fn reuse_others(
     copied: &Copied,
-    (before, path): (&Path, &Path),
+    before: &Path,
+    path: &Path,
     is_complete: bool,
 ) -> Result<(), BackupError> {
     let last = copied.pieces.last().map(|it| it.piece.base);
@@ -196,7 +202,7 @@ pub fn close(job: &Job<'_>, assembled: Assembled) -> Result<Closed, BackupError>
         name,
         entry,
         observed,
-        report: is_listed.then(|| report(partition, range, &segments)),
+        report: is_listed.then(|| report(partition, range.0, range.1, &segments)),
     })
 }
 
@@ -219,17 +225,19 @@ fn recover(
     let (mut log, mut report);
     if is_damaged {
         let history: &CoordinatorLog = &coordinator_log::beside(path);
-        let coordinator = Some::<(_, ReportDoubts)>((history, LossReport::report_doubts));
-        (log, report) = PartitionLog::salvage(&mut disk, spec, coordinator, now())?;
+        let coordinator =
+            Some(MarkerSource { log: history, report_doubts: LossReport::report_doubts });
+        let options = OpenOptions { coordinator, ..OpenOptions::SALVAGE };
+        (log, report) = PartitionLog::open(&mut disk, spec, options, now())?;
         let evidence = Evidence { checkpoint: Some(partition.reached), ..Evidence::default() };
         let epoch = log.epoch_of(report.log_end);
         let mut losses = LossReport::after_recovery(&mut log, &report, evidence, epoch);
-        let known = (report.end_loss(evidence), history);
-        losses.end_transactions((&mut log, &mut disk), &mut report, known)?;
+        let end_loss = report.end_loss(evidence);
+        losses.end_transactions(&mut log, &mut disk, &mut report, end_loss, history)?;
         report.log_start = report.log_start.max(partition.log_start).min(report.log_end);
     } else {
         let how = Opening { clean: true, log_start: Some(partition.log_start), ..Opening::UNKNOWN };
-        (log, report) = PartitionLog::open(&mut disk, spec, how, now())?;
+        (log, report) = PartitionLog::open(&mut disk, spec, OpenOptions::new(how), now())?;
         // The source's file may be from after a retention pass that the segments don't show yet.
         log.confirm_epochs(&mut disk);
     }
@@ -277,14 +285,15 @@ fn finish(partition: &Partition, path: &Path) -> Result<Vec<(Offset, ByteCount)>
 /// The partition's lines in the checkpoint files.
 fn report(
     partition: Partition,
-    (start, end): (Offset, Offset),
+    start: Offset,
+    end: Offset,
     segments: &[(Offset, ByteCount)],
 ) -> PartitionReport {
     let first = segments.first().map_or(start, |it| it.0);
     let log_start = Some(start).filter(|it| first < *it);
     let first_dirty = partition.first_dirty.filter(|it| *it <= end);
     let copy = match partition.topic_id {
-        Some(id) => OffsetCopy::new(id, (log_start, first_dirty), first, segments.iter().copied()),
+        Some(id) => OffsetCopy::new(id, log_start, first_dirty, first, segments.iter().copied()),
         None => OffsetCopy::none(TopicId([0; 16])),
     };
     PartitionReport {

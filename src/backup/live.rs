@@ -195,7 +195,7 @@ fn partition(
         partition.take_segments(&logs)?;
         cut(job, &mut partition, point, unwritten)?;
     }
-    partition.take_others((&folder, &names), end)?;
+    partition.take_others(&folder, &names, end)?;
     Ok(Some(partition))
 }
 

@@ -13,9 +13,10 @@ use super::files;
 use crate::broker::files::directory::replace;
 use crate::format::checksums::COPY_NAME;
 use crate::format::names::{FileKind, SegmentFile};
+use crate::format::root_files;
 use crate::units::{Offset, Timestamp};
 
-pub const FILE_NAME: &str = crate::broker::files::member::BACKUP_MANIFEST_NAME;
+pub const FILE_NAME: &str = root_files::BACKUP_MANIFEST;
 const VERSION: u64 = 1;
 
 #[derive(Serialize, Deserialize, Debug)]

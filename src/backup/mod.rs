@@ -72,6 +72,7 @@ pub use source::SourceState;
 use crate::broker::files::directory::{DataDirectory, DirectoryError};
 use crate::broker::files::member;
 use crate::broker::files::settings_record::{self, SettingsRecord};
+use crate::disk::parallel;
 use crate::format::properties::{self, MetaProperties};
 use crate::shard::now;
 use crate::units::{BrokerId, Offset, Timestamp};
@@ -113,7 +114,7 @@ pub struct Summary {
     pub time: Timestamp,
     /// Those of internal topics and the metadata log included.
     pub partitions: usize,
-    /// Of all segments.
+    /// The size of all segments.
     pub bytes: u64,
     /// How many of those an earlier run had copied.
     pub reused_bytes: u64,
@@ -238,7 +239,8 @@ impl Job<'_> {
         {
             self.shared_disk.get_or_init(Mutex::default);
         }
-        let plans = in_parallel(partitions, |it| reuse::plan(self, &pool, it))?;
+        let plans =
+            parallel::try_map(partitions.into_iter(), THREADS, |it| reuse::plan(self, &pool, it))?;
         pool.prune(plans.iter().flat_map(|it| &it.kept).flatten())?;
         let bytes: u64 =
             plans.iter().flat_map(|it| &it.partition.segments).map(|it| it.bytes).sum();
@@ -250,12 +252,12 @@ impl Job<'_> {
             DecimalBytes(bytes - reused_bytes),
             DecimalBytes(bytes)
         ));
-        let folders = in_parallel(plans, |it| {
+        let folders = parallel::try_map(plans.into_iter(), THREADS, |it| {
             let copied = copy::partition(self, &pool, it)?;
             folder::assemble(self, copied)
         })?;
         // Only now: the repair of a damaged partition reads the transaction coordinator's log.
-        let closed = in_parallel(folders, |it| folder::close(self, it))?;
+        let closed = parallel::try_map(folders.into_iter(), THREADS, |it| folder::close(self, it))?;
         let partitions = closed.len() + usize::from(metadata.is_some());
         metadata.iter().try_for_each(|(name, bytes)| folder::of_metadata(self, name, bytes))?;
         self.write_settings(&settings)?;
@@ -371,28 +373,4 @@ impl Job<'_> {
         }
         Ok(())
     }
-}
-
-/// The results come in any order. After a failure no further item is begun.
-fn in_parallel<T: Send, U: Send>(
-    items: Vec<T>,
-    work: impl Fn(T) -> Result<U, BackupError> + Sync,
-) -> Result<Vec<U>, BackupError> {
-    let queue = Mutex::new(items.into_iter());
-    let queue = || queue.lock().unwrap_or_else(PoisonError::into_inner);
-    let next = || queue().next();
-    let work_off = || {
-        let done = std::iter::from_fn(next).map(&work).collect::<Result<Vec<U>, BackupError>>();
-        done.inspect_err(|_| *queue() = Vec::new().into_iter())
-    };
-    thread::scope(|scope| {
-        // It also works with fewer threads.
-        let spawn = |_| thread::Builder::new().spawn_scoped(scope, work_off).ok();
-        let others = Vec::from_iter((1..THREADS).filter_map(spawn));
-        let mut all = work_off()?;
-        for other in others {
-            all.extend(other.join().expect("it doesn't panic")?);
-        }
-        Ok(all)
-    })
 }

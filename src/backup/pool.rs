@@ -75,7 +75,7 @@ impl Pool {
     }
 
     /// Whether this very file seems to be copied up to this length.
-    pub fn has_end(&self, folder: &str, (base, bytes): (Offset, u64), origin: (u64, u64)) -> bool {
+    pub fn has_end(&self, folder: &str, base: Offset, bytes: u64, origin: (u64, u64)) -> bool {
         let mut pieces = self.of_segment(folder, base).iter().map(|it| &it.piece);
         pieces.any(|it| it.origin == origin && it.from.checked_add(it.bytes) == Some(bytes))
     }

@@ -105,7 +105,7 @@ fn is_in_source(job: &Job<'_>, reader: &Reader<'_>, piece: &Piece) -> Result<boo
     Ok(piece.origin == reader.pinned.origin() || checksum(job, piece, read)? == piece.crc)
 }
 
-/// Of as many bytes as the piece has.
+/// The CRC-32C of as many bytes from `read` as the piece has.
 fn checksum(
     job: &Job<'_>,
     piece: &Piece,

@@ -15,18 +15,17 @@ use super::files;
 use super::pool::Pool;
 use crate::broker::files::checkpoints::PartitionKey;
 use crate::broker::files::founding;
+use crate::format::checkpoint::EPOCHS_NAME;
 use crate::format::kraft_snapshot::SnapshotId;
 use crate::format::names::{FileKind, SegmentFile, Suffix};
-use crate::format::{id, loss_report, properties};
+use crate::format::{id, loss_report, properties, root_files};
 use crate::log::recovery::QUARANTINE_SUFFIX;
 use crate::ring::limits;
 use crate::units::{Offset, Timestamp, TopicId, u64_of, usize_of};
 
-pub const EPOCHS_NAME: &str = "leader-epoch-checkpoint";
-
 /// What a backup takes from the root as it is.
 pub const ROOT_NAMES: [&str; 4] =
-    [properties::FILE_NAME, "bootstrap.checkpoint", loss_report::FILE_NAME, founding::FILE_NAME];
+    [properties::FILE_NAME, root_files::BOOTSTRAP, loss_report::FILE_NAME, founding::FILE_NAME];
 
 /// How the data directory was found.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -165,7 +164,8 @@ impl Partition {
     /// Takes the other files among the `names` of a folder; no snapshot from after `end`.
     pub fn take_others(
         &mut self,
-        (folder, names): (&Path, &[String]),
+        folder: &Path,
+        names: &[String],
         end: Offset,
     ) -> Result<(), BackupError> {
         for name in names {
@@ -295,7 +295,7 @@ pub fn pin(
         new.extend(partition.extras.iter_mut());
         for Segment { base, bytes, file, .. } in &mut partition.segments {
             let Some(file) = file.as_mut().filter(|_| 0 < *bytes) else { continue };
-            let is_copied = pool.has_end(&name, (*base, *bytes), file.origin());
+            let is_copied = pool.has_end(&name, *base, *bytes, file.origin());
             if is_copied { &mut old } else { &mut new }.push(file);
         }
     }

@@ -16,18 +16,21 @@ use rustix::io::Errno;
 use super::error::{BackupError, failed};
 use super::pool::Pool;
 use super::source::{self, Partition, ROOT_NAMES, SmallFile, Source, SourceState};
-use super::{Job, files, in_parallel, live};
+use super::{Job, THREADS, files, live};
 use crate::broker::files::checkpoints::{Checkpoints, PartitionKey};
-use crate::broker::files::directory::{DataDirectory, HIGH_WATERMARKS, topic_id_in};
+use crate::broker::files::directory::{DataDirectory, folder_in, topic_id_in};
 use crate::broker::files::settings_record::SettingsRecord;
 use crate::broker::files::{offset_copies, tiered, unclean_shutdown};
 use crate::config::ServerConfig;
-use crate::format::checkpoint::{FIRST_DIRTY, LOG_STARTS, RECOVERY_POINTS};
+use crate::disk::parallel;
+use crate::format::checkpoint::{FIRST_DIRTY, HIGH_WATERMARKS, LOG_STARTS, RECOVERY_POINTS};
 use crate::format::checksums::CHECKSUMS_NAME;
 use crate::format::names::{
     CLUSTER_METADATA, DirectoryState, PartitionDirectory, SegmentFile, Suffix,
 };
-use crate::format::{clean_shutdown, durable_points, journal, journal_count, partition_metadata};
+use crate::format::{
+    clean_shutdown, durable_points, journal, journal_count, partition_metadata, root_files,
+};
 use crate::server::{EngineChoice, Recovery, ServerOptions, recover};
 use crate::shard::now;
 use crate::units::{ByteCount, Offset, TopicId, u64_of, usize_of};
@@ -37,7 +40,7 @@ const STATE_NAMES: [&str; 9] = [
     clean_shutdown::FILE_NAME,
     RECOVERY_POINTS,
     LOG_STARTS,
-    "log-start-offset-checkpoint.tmp",
+    root_files::LOG_STARTS_MARKER,
     FIRST_DIRTY,
     CHECKSUMS_NAME,
     durable_points::FILE_NAME,
@@ -75,7 +78,7 @@ fn read(job: &Job<'_>) -> Result<Source, BackupError> {
     let mut partitions = Vec::new();
     let state = if has(clean_shutdown::FILE_NAME) && !has(journal_count::FILE_NAME) {
         for key in keys {
-            partitions.extend(partition(job, key, (root, &checkpoints), &[])?);
+            partitions.extend(partition(job, key, root, &checkpoints, &[])?);
         }
         if job.is_member {
             let committed = open()?.high_watermarks();
@@ -91,7 +94,7 @@ fn read(job: &Job<'_>) -> Result<Source, BackupError> {
         let ends = recover_copy(job, keys, &checkpoints)?;
         let recovered = read_checkpoints()?;
         for key in self::keys(&scratch, |_| {})? {
-            partitions.extend(recovered_partition(job, key, (&checkpoints, &recovered))?);
+            partitions.extend(recovered_partition(job, key, &checkpoints, &recovered)?);
         }
         partitions.iter_mut().for_each(|it| it.source_end = ends.get(&it.key).copied());
         SourceState::Killed
@@ -147,10 +150,6 @@ fn keys(root: &Path, other: impl Fn(&str)) -> Result<Vec<PartitionKey>, BackupEr
     Ok(keys)
 }
 
-fn folder_in(root: &Path, (topic, partition): &PartitionKey) -> PathBuf {
-    root.join(format!("{topic}-{partition}"))
-}
-
 fn listing(root: &Path) -> Result<Listing, BackupError> {
     let mut folders = Vec::from_iter(keys(root, |_| {})?.iter().map(|it| folder_in(root, it)));
     folders.push(root.to_owned());
@@ -185,7 +184,8 @@ fn is_journal(name: &str) -> bool {
 fn partition(
     job: &Job<'_>,
     key: PartitionKey,
-    (root, checkpoints): (&Path, &Checkpoints),
+    root: &Path,
+    checkpoints: &Checkpoints,
     earlier: &[(Offset, PathBuf)],
 ) -> Result<Option<Partition>, BackupError> {
     let (folder, lines) = (folder_in(root, &key), checkpoints.lines(&key));
@@ -217,7 +217,7 @@ fn partition(
     partition.is_compacted = confirmed.first_dirty.is_some();
     partition.reached = lines.recovery_point.unwrap_or_default();
     partition.take_segments(&logs)?;
-    partition.take_others((&folder, &names), Offset::MAX)?;
+    partition.take_others(&folder, &names, Offset::MAX)?;
     Ok(Some(partition))
 }
 
@@ -225,7 +225,8 @@ fn partition(
 fn recovered_partition(
     job: &Job<'_>,
     key: PartitionKey,
-    (killed, recovered): (&Checkpoints, &Checkpoints),
+    killed: &Checkpoints,
+    recovered: &Checkpoints,
 ) -> Result<Option<Partition>, BackupError> {
     let (folder, scratch) = (folder_in(&job.options.directory, &key), job.destination.scratch());
     let names = files::names(&folder).unwrap_or_default();
@@ -236,7 +237,7 @@ fn recovered_partition(
     earlier.retain(|(base, _)| is_same && *base < first);
     // The copy lacks the first segments, so its log start is not the source's.
     let checkpoints = if earlier.is_empty() { recovered } else { killed };
-    partition(job, key, (&scratch, checkpoints), &earlier)
+    partition(job, key, &scratch, checkpoints, &earlier)
 }
 
 /// The base of the first segment that a start would not trust. Coordinators need their whole logs,
@@ -280,7 +281,9 @@ fn recover_copy(
         job.meter.expect(metadata.len());
         files.push((from, to, metadata));
     }
-    in_parallel(files, |(from, to, metadata)| copy_sparse(job, (&from, &metadata), &to))?;
+    parallel::try_map(files.into_iter(), THREADS, |(from, to, metadata)| {
+        copy_sparse(job, &from, &metadata, &to)
+    })?;
     let mut config = ServerConfig::defaults();
     // The cleanup policy decides whether a gap between segments is a loss.
     let recorded = SettingsRecord::read(root).ok().flatten().and_then(|it| it.retention);
@@ -318,7 +321,8 @@ fn recover_copy(
 /// Most of a journal and of an active index is zeros, which are not written.
 fn copy_sparse(
     job: &Job<'_>,
-    (from, metadata): (&Path, &Metadata),
+    from: &Path,
+    metadata: &Metadata,
     to: &Path,
 ) -> Result<(), BackupError> {
     let (source, target) = (File::open(from).map_err(failed("read", from))?, files::create(to)?);

@@ -20,13 +20,14 @@ use serde_json::Value;
 use super::error::{BackupError, failed};
 use super::manifest::{self, Manifest, Piece};
 use super::meter::Meter;
-use super::{comparison, destination, files, in_parallel, inventory, served};
+use super::{THREADS, comparison, destination, files, inventory, served};
 use crate::broker::files::directory::topic_id_in;
 use crate::broker::files::settings_record::{self, SettingsRecord};
 use crate::broker::files::{founding, member};
 use crate::disk::lock::LOCK_FILE;
+use crate::disk::parallel;
 use crate::format::names::{DirectoryState, FileKind, PartitionDirectory};
-use crate::format::{clean_shutdown, id, journal_count, properties};
+use crate::format::{clean_shutdown, id, journal_count, properties, root_files};
 use crate::inspect::verify::{self, VerifyOptions};
 use crate::ring::affinity;
 use crate::units::{Timestamp, u64_of, usize_of};
@@ -39,7 +40,7 @@ const NOT_COPIED: [&str; 5] = [
     properties::FILE_NAME,
     settings_record::FILE_NAME,
     journal_count::SETTINGS_MARKER_NAME,
-    "uringlog-reserve",
+    root_files::RESERVE,
 ];
 
 /// The options of `uringlog restore`.
@@ -176,7 +177,7 @@ fn list(root: &Path) -> Result<Listing, BackupError> {
                 paths.extend(inside.iter().map(|it| Path::new(&name).join(it)));
                 listing.folders.push(name);
             }
-            _ if NOT_COPIED.contains(&name.as_str()) || name == target::LOST_AND_FOUND => {}
+            _ if NOT_COPIED.contains(&name.as_str()) || name == root_files::LOST_AND_FOUND => {}
             _ => paths.push(name.into()),
         }
     }
@@ -267,17 +268,17 @@ impl Job<'_> {
         for name in &listing.folders {
             fs::create_dir(to.join(name)).map_err(failed("make", &to.join(name)))?;
         }
-        let damaged = in_parallel(Vec::from_iter(&listing.files), |path| {
+        let damaged = parallel::try_map(listing.files.iter(), THREADS, |path| {
             let crc = self.copy_file(&root.join(path), &to.join(path))?;
             let is_changed = self.piece_at(path).is_some_and(|it| it.crc != crc);
-            Ok(is_changed.then(|| {
+            Ok::<_, BackupError>(is_changed.then(|| {
                 format!(
                     "{} has another checksum than it was written with",
                     root.join(path).display()
                 )
             }))
         })?;
-        in_parallel(Vec::from_iter(&listing.folders), |name| {
+        parallel::try_map(listing.folders.iter(), THREADS, |name| {
             let (from, to) = (root.join(name), to.join(name));
             let original = from.metadata().map_err(failed("read", &from))?;
             let folder = File::open(&to).map_err(failed("read", &to))?;

@@ -18,9 +18,7 @@ use crate::broker::files::settings_record::{self, SettingsRecord};
 use crate::disk::lock::{DirectoryLock, LOCK_FILE, LockError};
 use crate::format::names::PartitionDirectory;
 use crate::format::properties::{self, UNFINISHED_RESTORE};
-
-/// A new file system has this folder.
-pub const LOST_AND_FOUND: &str = "lost+found";
+use crate::format::root_files::{self, LOST_AND_FOUND};
 
 /// A directory that is absent, empty, or left by an interrupted restore.
 pub struct Target<'a> {
@@ -85,7 +83,7 @@ impl<'a> Target<'a> {
         });
         let is_copied = |name: &&String| {
             is_interrupted
-                && (destination::is_own(name)
+                && (root_files::is_own(name)
                     || PartitionDirectory::parse(name).is_ok()
                     || self.backup.join(name).is_file())
         };

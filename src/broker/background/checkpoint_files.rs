@@ -34,7 +34,8 @@ fn write_reports(
     Some(shared.log_dir().root.write_checkpoints(&all))
 }
 
-/// The same for a client that waits, as in DeleteRecords, which is how a full disk is freed.
+/// Writes the checkpoint files for a client that waits, with space from the reserve if needed.
+/// DeleteRecords must be able to free a full disk.
 pub fn write_with_reserve(
     shared: &Shared,
     shards: &[Mailbox<ShardCommand>],

@@ -15,11 +15,9 @@ use crate::broker::files::offset_copies;
 use crate::disk::fs;
 use crate::format::checkpoint::{self, FIRST_DIRTY, LOG_STARTS};
 use crate::format::checksums::{self, CHECKSUMS_NAME, Checksum, Checksums, Versions};
-use crate::format::{flipped_bit, properties};
+use crate::format::{flipped_bit, properties, root_files};
 use crate::log::Mismatch;
 use crate::units::{BrokerId, byte_count};
-
-const MARKER_NAME: &str = "log-start-offset-checkpoint.tmp";
 
 /// What a data directory knows of its checkpoint files.
 #[derive(Debug)]
@@ -31,9 +29,9 @@ pub struct Known<'a> {
     pub is_damaged: bool,
 }
 
-/// What a checkpoint file has turned out to be; by default somebody else's.
+/// Who wrote a checkpoint file last, and whether it is intact. The default is a foreign file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Verdict {
+pub struct Provenance {
     /// Whether we wrote it last.
     pub is_own: bool,
     /// Whether it has changed since.
@@ -56,7 +54,7 @@ pub struct Replacement {
     pub name: &'static str,
     /// What it will say.
     pub text: String,
-    /// See [`Verdict::is_confirmed`].
+    /// See [`Provenance::is_confirmed`].
     pub is_confirmed: bool,
 }
 
@@ -65,7 +63,7 @@ impl<'a> Known<'a> {
     pub fn load(root: &'a Path) -> Known<'a> {
         let read = read_small(&root.join(CHECKSUMS_NAME)).unwrap_or(Some(Vec::new()));
         let parsed = read.map(|bytes| checksums::parse(&bytes));
-        let marker = fs::metadata(root.join(MARKER_NAME));
+        let marker = fs::metadata(root.join(root_files::LOG_STARTS_MARKER));
         Known {
             root,
             has_marker: marker.is_ok_and(|it| it.is_file() && it.len() == 0),
@@ -76,14 +74,15 @@ impl<'a> Known<'a> {
 
     /// Judges the bytes of a checkpoint file, and puts damaged ones right: a flipped bit is turned
     /// back, and otherwise the partitions' folders say what they know.
-    pub fn check(&self, name: &str, bytes: &mut Vec<u8>) -> Verdict {
-        let Some(&versions) = self.checksums.get(name) else { return Verdict::default() };
+    pub fn check(&self, name: &str, bytes: &mut Vec<u8>) -> Provenance {
+        let Some(&versions) = self.checksums.get(name) else { return Provenance::default() };
         if !self.has_marker {
             // A backup may have skipped it. Whoever wrote the same lines, the copies confirm them.
             let is_confirmed = versions.is_confirmed && versions.new == Checksum::of(bytes);
-            return Verdict { is_confirmed, ..Verdict::default() };
+            return Provenance { is_confirmed, ..Provenance::default() };
         }
-        let own = Verdict { is_own: true, is_damaged: false, is_confirmed: versions.is_confirmed };
+        let own =
+            Provenance { is_own: true, is_damaged: false, is_confirmed: versions.is_confirmed };
         let written = [versions.new, versions.old];
         if written.contains(&Checksum::of(bytes)) {
             return own;
@@ -97,12 +96,12 @@ impl<'a> Known<'a> {
             let lines = match name {
                 LOG_STARTS => offset_copies::lines(self.root, |it| it.log_start),
                 FIRST_DIRTY => offset_copies::lines(self.root, |it| it.first_dirty),
-                _ if is_edited(versions, bytes) => return Verdict::default(),
+                _ if is_edited(versions, bytes) => return Provenance::default(),
                 _ => Vec::new(),
             };
             *bytes = checkpoint::print_offsets(&lines).into_bytes();
         }
-        Verdict { is_damaged: true, ..own }
+        Provenance { is_damaged: true, ..own }
     }
 
     /// Makes the checksums of files durable, which the caller then replaces.
@@ -113,8 +112,8 @@ impl<'a> Known<'a> {
         self.announce_among(files, self.checksums.clone())
     }
 
-    /// The same, and notes anew which partitions lack their copies. If they are too many to name,
-    /// no line counts as confirmed.
+    /// Makes the checksums of files durable, with a new list of the partitions that lack their
+    /// copies. If those are too many to name, no line counts as confirmed.
     pub(super) fn announce_lacking(
         &self,
         files: &[Replacement],
@@ -165,7 +164,7 @@ impl<'a> Known<'a> {
             replace(&self.root.join(CHECKSUMS_NAME), checksums::print(&checksums).as_bytes())?;
         }
         if !self.has_marker {
-            let path = self.root.join(MARKER_NAME);
+            let path = self.root.join(root_files::LOG_STARTS_MARKER);
             // A crash of Kafka's may have left one with lines in it.
             let _ = fs::remove_file(&path);
             fs::create_new(&path).map_err(|error| DirectoryError::File { path, error })?;

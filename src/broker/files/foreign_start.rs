@@ -19,8 +19,6 @@ use crate::format::scan::{self, Scan, Window};
 use crate::format::{checkpoint, flipped_bit, index};
 use crate::units::{Offset, Position, u64_of, usize_of};
 
-const EPOCHS_NAME: &str = "leader-epoch-checkpoint";
-
 /// No more is read of one file.
 const READ_BYTES_MAX: u64 = 10 << 20;
 
@@ -55,7 +53,7 @@ pub(super) fn refute(folder: &Path, bases: &BTreeSet<Offset>, claim: Claim) -> O
 
 /// Where the folder's leader epochs begin. Blocks.
 pub(crate) fn noted_start(folder: &Path) -> Option<Offset> {
-    let text = read(&folder.join(EPOCHS_NAME), 0, READ_BYTES_MAX)?;
+    let text = read(&folder.join(checkpoint::EPOCHS_NAME), 0, READ_BYTES_MAX)?;
     Some(checkpoint::parse_epochs(&text).ok()?.first()?.start)
 }
 

@@ -13,10 +13,11 @@ use crate::broker::metadata::image::Image;
 use crate::disk::fs;
 use crate::format::kraft::{ConfigResource, MetadataRecord};
 use crate::format::kraft_snapshot::Snapshot;
+use crate::format::root_files;
 use crate::units::{BrokerId, LeaderEpoch, Timestamp};
 
 /// Its name in the data directory.
-pub const FILE_NAME: &str = "cluster-founding.checkpoint";
+pub const FILE_NAME: &str = root_files::CLUSTER_FOUNDING;
 
 const CLUSTER_ID: &str = "uringlog.cluster.id";
 

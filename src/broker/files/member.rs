@@ -23,17 +23,17 @@ use crate::disk::plain::create_directories;
 use crate::format::checksums::CHECKSUMS_NAME;
 use crate::format::names::{CLUSTER_METADATA, PartitionDirectory};
 use crate::format::properties::{self, DirectoryId, MetaProperties};
-use crate::format::{clean_shutdown, durable_points, journal_count};
+use crate::format::{clean_shutdown, durable_points, journal_count, root_files};
 use crate::replica::admission::{DirectoryFacts, DirectoryKind};
 use crate::units::{BrokerId, Timestamp, TopicId};
 
 /// Name of the file. Only its existence counts.
-pub const FILE_NAME: &str = "cluster-member";
+pub const FILE_NAME: &str = root_files::CLUSTER_MEMBER;
 
 pub(crate) const TEXT: &str = "uringlog has used this directory as a broker of a Kafka cluster.\n";
 
 /// The file that `uringlog backup` leaves in its copy.
-pub const BACKUP_MANIFEST_NAME: &str = "uringlog-backup.json";
+pub const BACKUP_MANIFEST_NAME: &str = root_files::BACKUP_MANIFEST;
 
 /// Every uringlog that has served a directory has left one of these.
 const OWN_NAMES: [&str; 4] = [
@@ -117,7 +117,7 @@ impl Candidate {
             fs::remove_file(&founding)
                 .map_err(|error| DirectoryError::File { path: founding.clone(), error })?;
         }
-        let directory = DataDirectory::open_locked((&path, lock), node, None, now)?;
+        let directory = DataDirectory::open_locked(&path, lock, node, None, now)?;
         directory.begin()?;
         Ok(directory)
     }

@@ -9,16 +9,16 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ffi::OsString;
 use std::hash::BuildHasher;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::{io, thread};
 
 use crate::broker::files::checkpoints::{Folder, Lines, PartitionKey, PartitionReport};
 use crate::broker::files::checksums::read_small;
 use crate::broker::files::directory::{DirectoryError, is_of_topic, replace, sync_directory};
 use crate::broker::files::foreign_start::{self, Claim};
-use crate::disk::fs;
 use crate::disk::plain::list_directory;
+use crate::disk::{fs, parallel};
 use crate::format::checkpoint::{FIRST_DIRTY, LOG_STARTS, PartitionOffset};
 use crate::format::checksums::{COPY_NAME, OffsetCopy};
 use crate::format::names::{DirectoryState, FileKind, PartitionDirectory, SegmentFile, Suffix};
@@ -78,7 +78,8 @@ impl OffsetCopies {
     /// The folder or the copy can't be read.
     pub fn confirm(
         &self,
-        (key, topic): (&PartitionKey, TopicId),
+        key: &PartitionKey,
+        topic: TopicId,
         lines: Lines,
     ) -> Result<Confirmed, DirectoryError> {
         let folder = self.folder(key);
@@ -111,22 +112,10 @@ impl OffsetCopies {
         written.retain(|key, _| keys.contains(key) || fs::exists(self.folder(key).join(COPY_NAME)));
         let due = Vec::from_iter(reports.iter().filter(|it| is_due(&written, it)));
         drop(written);
-        let write_share = |share: &[&PartitionReport]| {
-            Vec::from_iter(share.iter().filter(|it| !self.update(it)).map(|it| it.key.clone()))
-        };
-        if due.len() <= 1 {
-            return write_share(&due);
-        }
-        thread::scope(|scope| {
-            let begun = Vec::from_iter(due.chunks(due.len().div_ceil(WRITERS_MAX)).map(|share| {
-                (share, thread::Builder::new().spawn_scoped(scope, move || write_share(share)))
-            }));
-            let ended = begun.into_iter().flat_map(|(share, writer)| match writer {
-                Ok(writer) => writer.join().expect("it doesn't panic"),
-                Err(_) => write_share(share),
-            });
-            ended.collect()
-        })
+        let lacking = parallel::map(due.into_iter(), WRITERS_MAX, |report| {
+            (!self.update(report)).then(|| report.key.clone())
+        });
+        lacking.into_iter().flatten().collect()
     }
 
     /// Whether the last write of some copy has failed.
@@ -243,9 +232,9 @@ fn compare(
         let claim = Claim { start, recovery_point: lines.recovery_point, was_clean };
         foreign_start::refute(folder, &segments.bases, claim)
     });
-    let confirmed = decide((lines, refuted), own, &segments);
-    let offsets = (confirmed.log_start, confirmed.first_dirty);
-    let copy = OffsetCopy::new(topic, offsets, segments.first(), segments.lengths());
+    let confirmed = decide(lines, refuted, own, &segments);
+    let Confirmed { log_start, first_dirty, .. } = confirmed;
+    let copy = OffsetCopy::new(topic, log_start, first_dirty, segments.first(), segments.lengths());
     let says_the_same = |it: &OffsetCopy| {
         (it.topic, it.log_start, it.first_dirty) == (topic, copy.log_start, copy.first_dirty)
             && !segments.are_restored(it)
@@ -257,7 +246,8 @@ fn compare(
 /// `copy` is `None` when it is damaged: the lines are all there is then. `refuted` is the log start
 /// that the folder has in place of an unconfirmed line.
 fn decide(
-    (lines, refuted): (Lines, Option<Offset>),
+    lines: Lines,
+    refuted: Option<Offset>,
     copy: Option<OffsetCopy>,
     segments: &Segments,
 ) -> Confirmed {

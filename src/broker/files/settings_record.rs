@@ -26,10 +26,10 @@ use crate::config::{Access, Retention};
 use crate::disk::fs;
 use crate::format::journal_count::SETTINGS_MARKER_NAME;
 use crate::format::names::CLUSTER_METADATA;
-use crate::format::text;
+use crate::format::{root_files, text};
 
 /// Name of the file.
-pub const FILE_NAME: &str = "uringlog-settings.json";
+pub const FILE_NAME: &str = root_files::SETTINGS;
 
 /// Names of the file and of its marker.
 pub const NAMES: [&str; 2] = [FILE_NAME, SETTINGS_MARKER_NAME];

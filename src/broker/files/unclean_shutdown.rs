@@ -10,10 +10,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::broker::files::directory::replace;
 use crate::disk::fs;
 use crate::format::loss_report::{Loss, LossKind};
+use crate::format::root_files;
 use crate::log::{Durability, JournalReplay};
 use crate::shard::losses::{LossReport, Tally};
 
-pub(crate) const FILE_NAME: &str = "boot-id";
+pub(crate) const FILE_NAME: &str = root_files::BOOT_ID;
 const KERNELS: &str = "/proc/sys/kernel/random/boot_id";
 
 /// Stands in the file from the replay of a damaged journal until all epochs are raised.
@@ -27,7 +28,7 @@ pub(crate) struct UncleanShutdown {
     pub is_same_boot: bool,
     /// Whether a partition could not be opened, and so has not got its new epoch.
     has_unopened: AtomicBool,
-    /// Of the data directory's own report.
+    /// The count of the losses in the report at the data directory's root.
     pub tally: Tally,
 }
 

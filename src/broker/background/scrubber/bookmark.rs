@@ -8,9 +8,9 @@ use crate::broker::files::checkpoints::PartitionKey;
 use crate::broker::files::directory::replace;
 use crate::disk::fs;
 use crate::format::names::TopicName;
+use crate::format::root_files;
 use crate::units::{Offset, PartitionId};
 
-const FILE_NAME: &str = "scrub-position";
 const SAVE_EVERY: Duration = Duration::from_secs(60);
 
 type Place = (PartitionKey, Offset);
@@ -25,7 +25,7 @@ pub struct Bookmark {
 impl Bookmark {
     /// Without a file that makes sense, the pass begins anew.
     pub fn load(root: &Path) -> Bookmark {
-        let path = root.join(FILE_NAME);
+        let path = root.join(root_files::SCRUB_POSITION);
         let place = fs::read(&path).ok().and_then(|text| parse(str::from_utf8(&text).ok()?));
         Bookmark { path, on_file: place.clone(), place, saved: Instant::now() }
     }

@@ -104,9 +104,9 @@ impl Scrubber {
         segment::check(
             target,
             &admit,
-            &mut |at, header, commits| {
+            &mut |at, header, kind| {
                 indexes.iter_mut().for_each(|it| it.take(at, header));
-                tracker.iter_mut().for_each(|it| it.take(header, commits));
+                tracker.iter_mut().for_each(|it| it.take(header, kind));
             },
             &mut |it| _ = self.tell(id, target, it),
         );
@@ -159,7 +159,7 @@ impl Scrubber {
         let reported = self.ask(self.shard_of(id), move |broker| {
             let partition = broker.open_partition(id.0, id.1)?;
             let is_same = match active {
-                Some(file) => partition.cell.log().is_named((segment.base, file)),
+                Some(file) => partition.cell.log().is_named(segment.base, file),
                 None => partition.cell.log().resting_segment(segment.base) == Some(segment),
             };
             is_same.then(|| partition.report(finding))

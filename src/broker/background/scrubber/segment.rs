@@ -101,7 +101,7 @@ mod tests {
         bases.iter().flat_map(|base| batch(*base, b"value")).collect()
     }
 
-    /// Of a segment with the offsets 0 to 7 that should have `size` bytes.
+    /// The findings in a segment with the offsets 0 to 7 that should have `size` bytes.
     fn findings(bytes: &[u8], size: usize) -> Vec<(LossKind, u64, u64)> {
         let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
         let directory = directory.expect("a temporary directory");

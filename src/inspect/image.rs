@@ -6,17 +6,15 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use bytes::BytesMut;
-
 use crate::broker::control::metadata_log::{MetadataError, Replay};
+use crate::broker::files::log_files::{LogFiles, SegmentReader, base_of};
 use crate::broker::metadata::image::Image;
-use crate::format::batch::RecordBatch;
+use crate::disk::log_file::{LogFileError, read_whole};
 use crate::format::kraft_snapshot::{Snapshot, SnapshotId};
 use crate::format::loss_report;
-use crate::format::names::{CLUSTER_METADATA, FileKind, SegmentFile, Suffix};
-use crate::inspect::log_file::{LogFile, LogFileError, read_whole};
+use crate::format::names::CLUSTER_METADATA;
 use crate::inspect::places::{parent, partition_of};
-use crate::units::{LeaderEpoch, Offset};
+use crate::units::{ByteCount, LeaderEpoch, Offset};
 
 /// Why there is no image.
 #[derive(Debug, thiserror::Error)]
@@ -40,13 +38,6 @@ pub struct Found {
     pub warnings: Vec<String>,
 }
 
-/// The files of a metadata log, each list in the order of the offsets.
-#[derive(Default)]
-struct Files {
-    snapshots: Vec<(SnapshotId, PathBuf)>,
-    segments: Vec<(Offset, PathBuf)>,
-}
-
 /// Reads a metadata log's folder, the data directory that has it, a snapshot, or the log up to the
 /// end of one segment. Changes nothing, and takes no lock.
 ///
@@ -59,26 +50,29 @@ pub fn read(path: &Path) -> Result<Found, ReadError> {
         partition_of(folder).is_some_and(|it| it.topic.as_str() != CLUSTER_METADATA)
     };
     let files = match path.extension().and_then(|it| it.to_str()) {
-        _ if inner.is_dir() => Files::of_folder(&inner)?,
-        _ if is_folder && !is_of_a_topic(path) => Files::of_folder(path)?,
+        _ if inner.is_dir() => list(&inner)?,
+        _ if is_folder && !is_of_a_topic(path) => list(path)?,
         Some("checkpoint") if !is_folder => return Ok(of_snapshot_alone(path)?),
-        Some("log") if !is_folder && !is_of_a_topic(&parent(path)) => Files::up_to(path)?,
-        _ => Files::default(),
+        Some("log") if !is_folder && !is_of_a_topic(&parent(path)) => up_to(path)?,
+        _ => LogFiles::default(),
     };
     if files.snapshots.is_empty() && files.segments.is_empty() {
         return Err(ReadError::NoLog(path.to_owned()));
     }
-    Ok(files.replay()?)
+    let mut warnings = Vec::new();
+    let replay = newest_snapshot(&files, &mut warnings)?;
+    let from = replay.image().log_end;
+    Ok(replay_from(&files, replay, from, warnings)?)
 }
 
 /// Reads the metadata log of a standalone server that has stopped in order, as its next start
 /// would.
 pub(crate) fn read_standalone(folder: &Path) -> Result<Image, ReadError> {
-    let files = Files::of_folder(folder)?;
+    let files = list(folder)?;
     let has_losses = folder.join(loss_report::FILE_NAME).exists();
     let replay = Replay::of_standalone(folder, has_losses).map_err(|it| refused(folder, it))?;
     let from = replay.snapshot.map_or(Offset(0), |it| it.end);
-    let Found { image, warnings } = files.replay_from((replay, from), Vec::new())?;
+    let Found { image, warnings } = replay_from(&files, replay, from, Vec::new())?;
     match warnings.first() {
         Some(warning) => Err(LogFileError::corrupt(folder, warning).into()),
         None if image.features().is_empty() => Err(ReadError::NoLog(folder.to_owned())),
@@ -88,71 +82,64 @@ pub(crate) fn read_standalone(folder: &Path) -> Result<Image, ReadError> {
 
 /// The segments of any log, in order.
 pub(super) fn segments_of(folder: &Path) -> Result<Vec<(Offset, PathBuf)>, LogFileError> {
-    Ok(Files::of_folder(folder)?.segments)
+    Ok(list(folder)?.segments)
 }
 
-impl Files {
-    fn of_folder(folder: &Path) -> Result<Files, LogFileError> {
-        let mut files = Files::default();
-        for entry in fs::read_dir(folder).map_err(LogFileError::read(folder))? {
-            let path = entry.map_err(LogFileError::read(folder))?.path();
-            files.snapshots.extend(SnapshotId::parse(name_of(&path)).map(|id| (id, path.clone())));
-            files.segments.extend(base_of(&path).map(|base| (base, path)));
-        }
-        files.snapshots.sort();
-        files.segments.sort();
-        Ok(files)
-    }
+fn list(folder: &Path) -> Result<LogFiles, LogFileError> {
+    LogFiles::list(folder).map_err(LogFileError::read(folder))
+}
 
-    /// A segment with what comes before it. A copy under another name stands alone.
-    fn up_to(segment: &Path) -> Result<Files, LogFileError> {
-        let Some(own) = base_of(segment) else {
-            return Ok(Files { segments: vec![(Offset(0), segment.into())], ..Files::default() });
-        };
-        let mut files = Files::of_folder(&parent(segment))?;
-        let next = files.segments.iter().map(|it| it.0).find(|base| own < *base);
-        files.segments.retain(|(base, _)| *base <= own);
-        files.snapshots.retain(|(id, _)| next.is_none_or(|next| id.end <= next));
-        Ok(files)
-    }
+/// A segment with what comes before it. A copy under another name stands alone.
+fn up_to(segment: &Path) -> Result<LogFiles, LogFileError> {
+    let Some(own) = base_of(name_of(segment)) else {
+        return Ok(LogFiles { segments: vec![(Offset(0), segment.into())], ..LogFiles::default() });
+    };
+    let mut files = list(&parent(segment))?;
+    let next = files.segments.iter().map(|it| it.0).find(|base| own < *base);
+    files.segments.retain(|(base, _)| *base <= own);
+    files.snapshots.retain(|(id, _)| next.is_none_or(|next| id.end <= next));
+    Ok(files)
+}
 
-    fn replay(&self) -> Result<Found, LogFileError> {
-        let mut warnings = Vec::new();
-        let replay = self.newest_snapshot(&mut warnings)?;
-        let from = replay.image().log_end;
-        self.replay_from((replay, from), warnings)
+/// Applies the batches from the offset `from` on.
+fn replay_from(
+    files: &LogFiles,
+    mut replay: Replay,
+    from: Offset,
+    mut warnings: Vec<String>,
+) -> Result<Found, LogFileError> {
+    let segments = files.segments_from(from);
+    if let (None, Some((base, path))) = (segments, files.segments.first()) {
+        let what = format!("the log begins at {base}, and no sound snapshot reaches that far");
+        return Err(LogFileError::corrupt(path, what));
     }
-
-    fn replay_from(
-        &self,
-        (mut replay, from): (Replay, Offset),
-        mut warnings: Vec<String>,
-    ) -> Result<Found, LogFileError> {
-        let first = self.segments.iter().rposition(|(base, _)| *base <= from);
-        if let (None, Some((base, path))) = (first, self.segments.first()) {
-            let what = format!("the log begins at {base}, and no sound snapshot reaches that far");
-            return Err(LogFileError::corrupt(path, what));
-        }
-        for (_, path) in &self.segments[first.unwrap_or(0)..] {
-            warnings.extend(take_segment(&mut replay, path, from)?);
-        }
-        if replay.is_in_transaction() {
-            warnings.push("the log ends inside a metadata transaction, which is left out".into());
-        }
-        Ok(Found { image: replay.image().clone(), warnings })
-    }
-
-    /// A damaged one is passed over, unless there is nothing else.
-    fn newest_snapshot(&self, warnings: &mut Vec<String>) -> Result<Replay, LogFileError> {
-        for (at, (id, path)) in self.snapshots.iter().enumerate().rev() {
-            match decode_snapshot(path) {
-                Ok(snapshot) => return begin(path, *id, snapshot),
-                Err(error) if at == 0 && self.segments.is_empty() => return Err(error),
-                Err(error) => warnings.push(format!("{error}; it is passed over")),
+    for (_, path) in segments.unwrap_or_default() {
+        let mut reader = SegmentReader::open(path, ByteCount(u64::MAX))?;
+        while let Some(batch) = reader.next_batch()? {
+            if batch.header().last_offset().is_none_or(|last| from <= last) {
+                replay.take(&batch).map_err(|error| refused(path, error))?;
             }
         }
-        Ok(Replay::of_cluster())
+        if let Some(at) = reader.torn_at() {
+            warnings.push(format!("{}: the batch at position {at} is cut short", path.display()));
+        }
     }
+    if replay.is_in_transaction() {
+        warnings.push("the log ends inside a metadata transaction, which is left out".into());
+    }
+    Ok(Found { image: replay.image().clone(), warnings })
+}
+
+/// A damaged one is passed over, unless there is nothing else.
+fn newest_snapshot(files: &LogFiles, warnings: &mut Vec<String>) -> Result<Replay, LogFileError> {
+    for (at, (id, path)) in files.snapshots.iter().enumerate().rev() {
+        match decode_snapshot(path) {
+            Ok(snapshot) => return begin(path, *id, snapshot),
+            Err(error) if at == 0 && files.segments.is_empty() => return Err(error),
+            Err(error) => warnings.push(format!("{error}; it is passed over")),
+        }
+    }
+    Ok(Replay::of_cluster())
 }
 
 fn of_snapshot_alone(path: &Path) -> Result<Found, LogFileError> {
@@ -173,38 +160,6 @@ fn begin(path: &Path, id: SnapshotId, snapshot: Snapshot) -> Result<Replay, LogF
     Replay::of_cluster_snapshot(id, snapshot).map_err(|error| refused(path, error))
 }
 
-/// Applies the batches from the offset `from` on. Gives a warning if the last one is incomplete.
-fn take_segment(
-    replay: &mut Replay,
-    path: &Path,
-    from: Offset,
-) -> Result<Option<String>, LogFileError> {
-    let (mut log, mut at) = (LogFile::open(path)?, 0);
-    while !is_unwritten(&mut log, at)? {
-        let Some(found) = log.batch(at, log.length())? else {
-            return Ok(Some(format!(
-                "{}: the batch at position {at} is cut short",
-                path.display()
-            )));
-        };
-        let batch = RecordBatch::decode(BytesMut::from(log.bytes(at, found.size)?));
-        let batch =
-            batch.map_err(|why| LogFileError::corrupt(path, format!("position {at}: {why}")))?;
-        if batch.header().last_offset().is_none_or(|last| from <= last) {
-            replay.take(&batch).map_err(|error| refused(path, error))?;
-        }
-        at = found.end();
-    }
-    Ok(None)
-}
-
-/// Whether the file ends here, or goes on with the zeros of a preallocation.
-pub(super) fn is_unwritten(log: &mut LogFile, at: u64) -> Result<bool, LogFileError> {
-    const SAMPLE_BYTES: u64 = 64;
-    let count = SAMPLE_BYTES.min(log.length() - at);
-    Ok(count == 0 || log.bytes(at, count)?.iter().all(|byte| *byte == 0))
-}
-
 /// In words that suit any node's log: the remedies of a start don't.
 fn refused(path: &Path, error: MetadataError) -> LogFileError {
     let what = match error {
@@ -214,11 +169,6 @@ fn refused(path: &Path, error: MetadataError) -> LogFileError {
         other => other.to_string(),
     };
     LogFileError::corrupt(path, what)
-}
-
-fn base_of(path: &Path) -> Option<Offset> {
-    let file = SegmentFile::parse(name_of(path))?;
-    (file.kind == FileKind::Log && file.suffix == Suffix::None).then_some(file.base)
 }
 
 fn name_of(path: &Path) -> &str {

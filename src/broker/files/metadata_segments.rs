@@ -7,10 +7,10 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use crate::broker::files::log_files::LogFiles;
 use crate::disk::fs::{self, File};
-use crate::disk::plain::list_directory;
 use crate::format::flipped_batch::{self, Whole};
-use crate::format::names::{FileKind, SegmentFile, Suffix};
+use crate::format::names::{FileKind, SegmentFile};
 use crate::log::Mismatch;
 use crate::units::{Offset, u64_of};
 
@@ -19,20 +19,14 @@ const READ_BYTES_MAX: usize = 16 << 20;
 
 /// Mends the segment that has the offset `from`, and the later ones. Says what it has found.
 pub fn mend(directory: &Path, from: Offset) -> Vec<Mismatch> {
-    let listed = list_directory(directory).unwrap_or_default();
-    let files = listed.iter().filter_map(|it| SegmentFile::parse(&it.name));
-    let logs = files.filter(|it| (it.kind, it.suffix) == (FileKind::Log, Suffix::None));
-    let mut bases = Vec::from_iter(logs.map(|it| it.base));
-    bases.sort();
-    let first = bases.iter().rposition(|base| *base <= from).unwrap_or(0);
+    let files = LogFiles::list(directory).unwrap_or_default();
     let mut mismatches = Vec::new();
-    for base in &bases[first..] {
+    for (base, path) in files.segments_from(from).unwrap_or(&files.segments) {
         let file = SegmentFile::new(*base, FileKind::Log).to_string();
-        let path = directory.join(&file);
         // Opening the log reports a file that can't be read.
-        let flipped = if fs::is_file(&path) { find(&path, *base) } else { Ok(Vec::new()) };
+        let flipped = if fs::is_file(path) { find(path, *base) } else { Ok(Vec::new()) };
         for (at, byte) in flipped.unwrap_or_default() {
-            let finding = match put(&path, at, byte) {
+            let finding = match put(path, at, byte) {
                 Ok(()) => format!("had a flipped bit at position {at}, which is turned back"),
                 Err(error) => format!("has a flipped bit at position {at}, which stays: {error}"),
             };

@@ -24,7 +24,11 @@ pub mod member;
 
 pub mod settings_record;
 
+pub(crate) mod log_files;
+
 pub mod metadata_segments;
+
+pub(crate) mod coordinator_log;
 
 pub mod recovery_checkpoints;
 

@@ -14,7 +14,7 @@ use crate::units::Offset;
 /// The metadata at the high watermark.
 #[derive(Clone, Debug)]
 pub struct Published {
-    /// The same `Arc` as last time if only NoOp records have come; its `log_end` is stale then.
+    /// The image. It keeps its `Arc`, with a stale `log_end`, if only NoOp records have come.
     pub image: Arc<Image>,
     /// The offset after the last record that counts. It stands still inside a transaction.
     pub end: Offset,

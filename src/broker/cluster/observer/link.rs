@@ -45,10 +45,10 @@ impl Link {
         };
         let outcome = match request.wanted {
             Wanted::Log { from, high_watermark } => {
-                self.fetch(&peer, request.epoch, (from, high_watermark)).await?
+                self.fetch(&peer, request.epoch, from, high_watermark).await?
             }
             Wanted::Snapshot { id, position } => {
-                (self.fetch_piece(&peer, request.epoch, (id, position)).await?, None)
+                (self.fetch_piece(&peer, request.epoch, id, position).await?, None)
             }
         };
         self.peer = Some(peer);
@@ -59,7 +59,8 @@ impl Link {
         &self,
         peer: &Peer,
         leader_epoch: LeaderEpoch,
-        (from, high_watermark): (LogEnd, Option<Offset>),
+        from: LogEnd,
+        high_watermark: Option<Offset>,
     ) -> Result<Outcome, ControllerError> {
         let wanted = WantedPartition {
             leader_epoch,
@@ -107,7 +108,8 @@ impl Link {
         &self,
         peer: &Peer,
         leader_epoch: LeaderEpoch,
-        (id, position): (SnapshotId, Position),
+        id: SnapshotId,
+        position: Position,
     ) -> Result<Answer, ControllerError> {
         let fetch = FetchSnapshot {
             cluster_id: Some(&self.cluster_id),

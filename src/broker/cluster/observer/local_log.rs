@@ -3,17 +3,14 @@
 //! Nothing is changed or repaired. Reading ends at the first damage, because the controllers have
 //! all of it.
 
-use std::io::{self, BufReader, Read};
 use std::path::Path;
-
-use bytes::BytesMut;
 
 use super::applier::Applier;
 use crate::broker::control::metadata_log::snapshot_files;
+use crate::broker::files::log_files::{LogFiles, SegmentReader};
 use crate::disk::fs;
-use crate::format::batch::{BatchHeader, HEADER_BYTES, RecordBatch};
-use crate::format::names::{FileKind, SegmentFile};
-use crate::units::{ByteCount, Offset, usize_of};
+use crate::format::batch::BatchHeader;
+use crate::units::{ByteCount, Offset};
 
 /// Kafka's controllers write no larger batch.
 const BATCH_BYTES_MAX: ByteCount = ByteCount(8 << 20);
@@ -26,15 +23,10 @@ pub(super) fn read(directory: &Path) -> Option<(Applier, BatchHeader)> {
         applier = applier.replaced_by(newest.id, newest.snapshot).ok()?;
     }
     let start = applier.end().offset;
-    let bases = segments(directory).ok()?;
-    let first = bases.iter().rposition(|base| *base <= start)?;
-    let open = |base: &Offset| {
-        fs::open(directory.join(SegmentFile::new(*base, FileKind::Log).to_string())).ok()
-    };
-    let batches = bases[first..].iter().map_while(open).flat_map(|file| {
-        let mut reader = BufReader::new(file);
-        std::iter::from_fn(move || next_batch(&mut reader))
-    });
+    let files = LogFiles::list(directory).ok()?;
+    let open = |path| fs::with_path(path, |it| SegmentReader::open(&it, BATCH_BYTES_MAX)).ok();
+    let readers = files.segments_from(start)?.iter().map_while(|(_, path)| open(path));
+    let batches = readers.flat_map(|mut it| std::iter::from_fn(move || it.next_batch().ok()?));
     let (mut next, mut last) = (Some(start), None);
     for batch in batches.skip_while(|it| it.header().last_offset() < Some(start)) {
         if batch.header().base() != next {
@@ -46,25 +38,4 @@ pub(super) fn read(directory: &Path) -> Option<(Applier, BatchHeader)> {
         }
     }
     Some((applier, *last?.header()))
-}
-
-/// The base offsets of the segments, in order.
-pub(super) fn segments(directory: &Path) -> io::Result<Vec<Offset>> {
-    let mut bases = Vec::new();
-    for entry in fs::read_dir(directory)? {
-        let name = entry?.file_name().to_str().and_then(SegmentFile::parse);
-        let segment = name.filter(|it| *it == SegmentFile::new(it.base, FileKind::Log));
-        bases.extend(segment.map(|it| it.base));
-    }
-    bases.sort();
-    Ok(bases)
-}
-
-fn next_batch(reader: &mut impl Read) -> Option<RecordBatch> {
-    let mut bytes = BytesMut::zeroed(HEADER_BYTES);
-    reader.read_exact(&mut bytes).ok()?;
-    let size = Some(BatchHeader::decode(&bytes).ok()?.size).filter(|it| *it <= BATCH_BYTES_MAX)?;
-    bytes.resize(usize_of(size.0), 0);
-    reader.read_exact(&mut bytes[HEADER_BYTES..]).ok()?;
-    RecordBatch::decode(bytes).ok()
 }

@@ -16,11 +16,12 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use super::applier::Applier;
-use super::local_log;
 use crate::broker::control::metadata_log::{State, snapshot_files};
+use crate::broker::files::log_files::LogFiles;
 use crate::config::MetadataLogConfig;
 use crate::disk::fs::{self, File};
 use crate::format::batch::RecordBatch;
+use crate::format::checkpoint::EPOCHS_NAME;
 use crate::format::id::CLUSTER_METADATA_ID;
 use crate::format::kraft_snapshot::SnapshotId;
 use crate::format::names::{FileKind, SegmentFile};
@@ -160,8 +161,8 @@ fn write_all(directory: &Path, commands: &Receiver<Command>, has_failed: &Atomic
 fn replace_all(directory: &Path, id: SnapshotId, state: &State) -> io::Result<File> {
     let segment = |base| directory.join(SegmentFile::new(base, FileKind::Log).to_string());
     fs::create_dir_all(directory)?;
-    for base in local_log::segments(directory)?.into_iter().rev() {
-        fs::remove_file(segment(base))?;
+    for (_, path) in LogFiles::list(directory)?.segments.iter().rev() {
+        fs::remove_file(path)?;
     }
     remove_files_of_segments(directory)?;
     snapshot_files::remove_leftovers(directory)?;
@@ -175,7 +176,7 @@ fn replace_all(directory: &Path, id: SnapshotId, state: &State) -> io::Result<Fi
 fn remove_files_of_segments(directory: &Path) -> io::Result<()> {
     for entry in fs::read_dir(directory)? {
         let name = entry?.file_name().to_string_lossy().into_owned();
-        let is_kafkas = ["leader-epoch-checkpoint", "quorum-state"].contains(&name.as_str());
+        let is_kafkas = [EPOCHS_NAME, "quorum-state"].contains(&name.as_str());
         if is_kafkas || SegmentFile::parse(&name).is_some() {
             fs::remove_file(directory.join(name))?;
         }

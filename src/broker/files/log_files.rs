@@ -1,0 +1,88 @@
+//! Lists and reads the files of a log that no engine has open, such as the metadata log that an
+//! earlier run has left. Everything here blocks, and changes nothing.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use bytes::BytesMut;
+
+use crate::disk::fs;
+use crate::disk::log_file::{LogFile, LogFileError};
+use crate::format::batch::RecordBatch;
+use crate::format::kraft_snapshot::SnapshotId;
+use crate::format::names::{FileKind, SegmentFile, Suffix};
+use crate::units::{ByteCount, Offset};
+
+/// The metadata snapshots and the `.log` files of a folder, each in the order of their offsets.
+#[derive(Default)]
+pub struct LogFiles {
+    pub snapshots: Vec<(SnapshotId, PathBuf)>,
+    pub segments: Vec<(Offset, PathBuf)>,
+}
+
+/// Reads the batches of a segment in order, and checks their CRCs.
+pub struct SegmentReader {
+    log: LogFile,
+    at: u64,
+    batch_bytes_max: ByteCount,
+    is_torn: bool,
+}
+
+impl LogFiles {
+    pub fn list(folder: &Path) -> io::Result<LogFiles> {
+        let mut files = LogFiles::default();
+        for entry in fs::read_dir(folder)? {
+            let Ok(name) = entry?.file_name().into_string() else { continue };
+            files.snapshots.extend(SnapshotId::parse(&name).map(|id| (id, folder.join(&name))));
+            files.segments.extend(base_of(&name).map(|base| (base, folder.join(&name))));
+        }
+        files.snapshots.sort();
+        files.segments.sort();
+        Ok(files)
+    }
+
+    /// The segment that has `offset`, and the later ones; `None` if none begins that early.
+    pub fn segments_from(&self, offset: Offset) -> Option<&[(Offset, PathBuf)]> {
+        Some(&self.segments[self.segments.iter().rposition(|(base, _)| *base <= offset)?..])
+    }
+}
+
+impl SegmentReader {
+    /// Opens a segment, in which a batch above `batch_bytes_max` counts as torn.
+    pub fn open(path: &Path, batch_bytes_max: ByteCount) -> Result<SegmentReader, LogFileError> {
+        Ok(SegmentReader { log: LogFile::open(path)?, at: 0, batch_bytes_max, is_torn: false })
+    }
+
+    /// The next batch; `None` at the end of the written bytes, and at a torn batch.
+    pub fn next_batch(&mut self) -> Result<Option<RecordBatch>, LogFileError> {
+        let (log, at) = (&mut self.log, self.at);
+        if is_unwritten(log, at)? {
+            return Ok(None);
+        }
+        let found = log.batch(at, log.length())?.filter(|it| it.size <= self.batch_bytes_max.0);
+        self.is_torn = found.is_none();
+        let Some(found) = found else { return Ok(None) };
+        let batch = RecordBatch::decode(BytesMut::from(log.bytes(at, found.size)?))
+            .map_err(|why| LogFileError::corrupt(log.path(), format!("position {at}: {why}")))?;
+        self.at = found.end();
+        Ok(Some(batch))
+    }
+
+    /// The position of the torn batch at which reading has ended, if it has.
+    pub fn torn_at(&self) -> Option<u64> {
+        self.is_torn.then_some(self.at)
+    }
+}
+
+/// Whether the file ends here, or goes on with the zeros of a preallocation.
+pub fn is_unwritten(log: &mut LogFile, at: u64) -> Result<bool, LogFileError> {
+    const SAMPLE_BYTES: u64 = 64;
+    let count = SAMPLE_BYTES.min(log.length() - at);
+    Ok(count == 0 || log.bytes(at, count)?.iter().all(|byte| *byte == 0))
+}
+
+/// The base offset in a file's name, if that is the name of a live `.log` file.
+pub fn base_of(name: &str) -> Option<Offset> {
+    let file = SegmentFile::parse(name)?;
+    (file.kind == FileKind::Log && file.suffix == Suffix::None).then_some(file.base)
+}

@@ -24,7 +24,7 @@ pub fn cpus() -> usize {
     quota.map_or_else(whole_cpus, |it| it.min(affinity::allowed_cores().len()))
 }
 
-/// The same with the quota rounded down.
+/// The cores that the process may run on, or fewer under a CPU quota, which is rounded down.
 fn whole_cpus() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }

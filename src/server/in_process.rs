@@ -26,7 +26,7 @@ pub struct InProcess {
     shared: Arc<Shared>,
     dispatcher: Dispatcher,
     monitor: Monitor,
-    /// Of the connections: that listener's number, and neither TLS nor a login.
+    /// The policy of in-process connections: their listener's number, without TLS or a login.
     policy: Arc<ListenerPolicy>,
     /// The number of the listener whose TLS the port has.
     encrypts_as: Option<usize>,
@@ -79,26 +79,23 @@ impl InProcess {
     /// A limit of connections is reached, or no descriptor is left.
     pub fn connect(&self, principal: Arc<str>, peer: SocketAddr) -> Result<UnixStream, String> {
         let limits = &self.shared.listeners.limits;
-        self.dispatcher.connect((principal, peer), self.policy.clone(), limits)
+        self.dispatcher.connect(principal, peer, self.policy.clone(), limits)
     }
 
     /// What a topic accepts from this principal at this address.
     pub async fn write_rules(
         &self,
         topic: TopicName,
-        (principal, peer): (Arc<str>, IpAddr),
+        principal: Arc<str>,
+        peer: IpAddr,
     ) -> WriteRules {
         let rules = self.monitor.ask_any(move |it| it.write_rules(&topic, &principal, peer)).await;
         rules.unwrap_or(WriteRules::Unavailable)
     }
 
     /// Whether this principal at this address may read a topic; `None` when the broker has stopped.
-    pub async fn may_read(
-        &self,
-        topic: String,
-        (principal, peer): (Arc<str>, IpAddr),
-    ) -> Option<bool> {
-        self.monitor.ask_any(move |it| it.allows(Operation::Read, &topic, (&principal, peer))).await
+    pub async fn may_read(&self, topic: String, principal: Arc<str>, peer: IpAddr) -> Option<bool> {
+        self.monitor.ask_any(move |it| it.allows(Operation::Read, &topic, &principal, peer)).await
     }
 
     /// Host and port by which the port's listener names this broker.
@@ -113,9 +110,9 @@ impl InProcess {
         if settings.quotas().is_empty() {
             return Duration::ZERO;
         }
-        let limit = quota::limit(settings.quotas(), (user, client_id), PRODUCER_BYTE_RATE);
+        let limit = quota::limit(settings.quotas(), user, client_id, PRODUCER_BYTE_RATE);
         let meters = self.shared.meters.lock().unwrap_or_else(PoisonError::into_inner);
-        let until_ms = limit.map_or(0, |it| meters.held_until_ms((PRODUCER_BYTE_RATE, &it)));
+        let until_ms = limit.map_or(0, |it| meters.held_until_ms(&it));
         Duration::from_millis(until_ms).saturating_sub(self.shared.started.elapsed())
     }
 }

@@ -122,8 +122,8 @@ impl Server {
         Server::begin_unless(options, &|| false)
     }
 
-    /// The same. A node of a cluster lets clients in only when it is ready, and asks `gives_up`
-    /// while it waits for the controllers.
+    /// Starts a broker like [`Server::begin`]. A node of a cluster lets clients in only when it is
+    /// ready, and asks `gives_up` while it waits for the controllers.
     ///
     /// # Errors
     /// As [`Server::start`].
@@ -155,12 +155,12 @@ impl Server {
             (false, ..) => {}
         }
         let replay = |root: &DataDirectory| {
-            let journals = journals::start(root.path(), (root.id(), shards), wanted)?;
+            let journals = journals::start(root.path(), root.id(), shards, wanted)?;
             tracing::info!(target: LOGGER, "durability: {}", journals.line);
             Ok(journals)
         };
         let member = member.map(|it| (it, gives_up));
-        let server = Server::open(options, chosen, (directory, replay, member), ports)?;
+        let server = Server::open(options, chosen, directory, replay, member, ports)?;
         recorded.replace(&server.shared);
         let backups =
             backup::Listener::start(server.shared.log_dir().path(), &server.shards.mailboxes);
@@ -221,16 +221,14 @@ impl Server {
     pub(super) fn open(
         options: ServerOptions,
         chosen: Chosen,
-        (directory, replay, mut member): (
-            DataDirectory,
-            impl FnOnce(&DataDirectory) -> Result<Journals, JournalError>,
-            Option<(Member, GivesUp<'_>)>,
-        ),
+        directory: DataDirectory,
+        replay: impl FnOnce(&DataDirectory) -> Result<Journals, JournalError>,
+        mut member: Option<(Member, GivesUp<'_>)>,
         Ports { sockets, addresses, endpoints, listeners }: Ports,
     ) -> Result<Server, StartError> {
         let (faults, cluster) =
             (options.faults.clone(), member.as_ref().map(|it| it.0.membership()));
-        let shared = Arc::new(share(options, directory, (endpoints, listeners), cluster));
+        let shared = Arc::new(share(options, directory, endpoints, listeners, cluster));
         let (dispatcher, arrivals) = Dispatcher::new(&shared.watchdogs);
         let limits = shared.listeners.limits.clone();
         // The metadata log may have withdrawn a trust store or shortened sessions, and whoever came
@@ -295,7 +293,7 @@ impl Server {
         self.addresses.iter().map(|it| it.1)
     }
 
-    /// The same, each behind the number of its listener.
+    /// The listener number and address of each socket.
     pub fn listening(&self) -> &[(usize, SocketAddr)] {
         &self.addresses
     }
@@ -395,7 +393,8 @@ fn take_directory(
 fn share(
     options: ServerOptions,
     directory: DataDirectory,
-    (endpoints, listeners): (Vec<NodeEndpoint>, Listeners),
+    endpoints: Vec<NodeEndpoint>,
+    listeners: Listeners,
     cluster: Option<Arc<Membership>>,
 ) -> Shared {
     Shared {

@@ -101,9 +101,9 @@ fn is_absent(error: &io::Error) -> bool {
 #[derive(Default)]
 pub(super) struct Ports {
     pub sockets: Vec<ListenSocket>,
-    /// Of each socket, behind the number of its listener; the first is the one that is announced.
+    /// The listener number and address of each socket. The first address is the announced one.
     pub addresses: Vec<(usize, SocketAddr)>,
-    /// Of each listener.
+    /// The endpoint that each listener advertises.
     pub endpoints: Vec<NodeEndpoint>,
     pub listeners: Listeners,
 }

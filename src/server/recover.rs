@@ -1,7 +1,7 @@
 //! Recovery without serving: what a start does to a directory, and then what a stop does.
 //!
-//! Of a cluster's member only the journals are replayed. Which of its records count is for the
-//! cluster to say, so its logs are left to the next start.
+//! For a cluster's member, only the journals are replayed. The cluster decides which of its records
+//! count, so its logs are left to the next start.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -130,14 +130,14 @@ impl fmt::Display for Recovery {
 /// # Errors
 /// [`RecoverError`]; recovering again, or a start, begins anew.
 pub fn recover(mut options: ServerOptions) -> Result<Recovery, RecoverError> {
-    server::check(&options)?;
+    lifecycle::check(&options)?;
     if !fs::is_file(options.directory.join(properties::FILE_NAME)) {
         return Err(RecoverError::NoData(options.directory));
     }
     if options.config.cluster.is_some() || member::is_member(&options.directory) {
         return Ok(of_member(&options.directory, options.config.node_id)?);
     }
-    let chosen = server::choose(options.engine)?;
+    let chosen = lifecycle::choose(options.engine)?;
     options.config.fit_memory(memory::cgroup_limit(), options.shards);
     capacity::fit(&mut options.config, chosen.kind, options.shards);
     // The cleanup policy decides whether a gap between segments is a loss.
@@ -172,7 +172,7 @@ pub fn recover(mut options: ServerOptions) -> Result<Recovery, RecoverError> {
         line: String::new(),
     };
     let nobody = Ports::default();
-    let server = Server::open(options, chosen, (directory, |_: &_| Ok(journals), None), nobody)?;
+    let server = Server::open(options, chosen, directory, |_: &_| Ok(journals), None, nobody)?;
     let partitions = server.wait_until_ready(|| false).expect("nobody gives up");
     match server.stop() {
         // Only tiered folders are left unrecovered. Kafka recovers those, and can start now.
@@ -187,7 +187,7 @@ fn of_member(root: &Path, node: BrokerId) -> Result<Recovery, StartError> {
     let lock = DirectoryLock::open(root).map_err(DirectoryError::from)?;
     let bytes = fs::read(root.join(properties::FILE_NAME)).unwrap_or_default();
     let node = properties::parse(&bytes).map_or(node, |it| it.node_id);
-    let directory = DataDirectory::open_locked((root, lock), node, None, now())?;
+    let directory = DataDirectory::open_locked(root, lock, node, None, now())?;
     directory.begin()?;
     let replayed = replay_journals(root, directory.id(), u32::MAX)?;
     // That lets Apache Kafka start on the directory.

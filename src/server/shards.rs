@@ -12,7 +12,7 @@ use crate::broker::background::{syncs, truncations};
 use crate::broker::cluster::{fetcher, healing, lagging};
 use crate::broker::control::controller::{Controller, ControllerError};
 use crate::broker::control::{apply, opener};
-use crate::broker::files::capacity;
+use crate::broker::files::{capacity, coordinator_log};
 use crate::broker::state::commands::{Closed, ControllerCommand, ShardCommand};
 use crate::broker::state::peers::{self, Message};
 use crate::broker::state::{BrokerShard, Links, Shared};
@@ -85,15 +85,15 @@ impl Shards {
         let ((controller, orders), (opened, outcome)) = (Mailbox::new(), mpsc::channel());
         let (has_replayed, replayed) = oneshot::channel();
         let control = |shards| Some(Control { orders, replayed, shards, opened });
-        Shards::spawn(shared, starting, (controller, control), |shards| {
+        Shards::spawn(shared, starting, controller, control, |shards| {
             shards.hand_out(replay()?)?;
             has_replayed.send(()).map_err(|()| ControllerError::ShardStopped)?;
             Ok(outcome.recv().unwrap_or(Err(ControllerError::ShardStopped))?)
         })
     }
 
-    /// The same without a controller: after the replay `attach` gets their mailboxes and their
-    /// commands, and returns when they have an image.
+    /// Starts the shards of a cluster's member. After the replay, `attach` gets their mailboxes and
+    /// their commands for the controller, and returns when they have an image.
     ///
     /// # Errors
     /// As [`Shards::start`].
@@ -107,20 +107,24 @@ impl Shards {
         ) -> Result<(), StartError>,
     ) -> Result<Shards, StartError> {
         let (publisher, commands) = Mailbox::new();
-        Shards::spawn(shared, starting, (publisher, |_| None), |shards| {
-            shards.hand_out(replay()?)?;
-            attach(shards.mailboxes.clone(), commands)
-        })
+        Shards::spawn(
+            shared,
+            starting,
+            publisher,
+            |_| None,
+            |shards| {
+                shards.hand_out(replay()?)?;
+                attach(shards.mailboxes.clone(), commands)
+            },
+        )
     }
 
     /// Starts the threads, and stops them again unless `begin` succeeds.
     fn spawn(
         shared: &Arc<Shared>,
         starting: Starting,
-        (controller, control): (
-            Mailbox<ControllerCommand>,
-            impl FnOnce(Vec<Mailbox<ShardCommand>>) -> Option<Control>,
-        ),
+        controller: Mailbox<ControllerCommand>,
+        control: impl FnOnce(Vec<Mailbox<ShardCommand>>) -> Option<Control>,
         begin: impl FnOnce(&Shards) -> Result<(), StartError>,
     ) -> Result<Shards, StartError> {
         let (mailboxes, inboxes): (Vec<_>, Vec<_>) =
@@ -207,6 +211,7 @@ impl Shards {
 async fn run(start: ShardStart, channel: Rc<Channel<Message>>) -> Result<Closed, EngineError> {
     let engine = Engine::start(start.engine)?;
     engine.core.background.reserve.get_or_init(|| start.shared.log_dir().reserve.clone());
+    engine.core.ask_coordinator.get_or_init(|| |folder| Box::new(coordinator_log::beside(folder)));
     if start.shared.config.has_sync_pool {
         engine.core.sync_in_pool();
     }

@@ -243,8 +243,8 @@ impl Core {
         if let Some(retained) = completed.retained {
             self.note_retained(cell, retained);
         }
-        if let Some(range) = completed.swapped {
-            self.sealed.borrow_mut().forget_range(cell.number, range);
+        if let Some((from, to)) = completed.swapped {
+            self.sealed.borrow_mut().forget_range(cell.number, from, to);
         }
         // Readers are often right behind a roll, so files stay open and indexes in memory.
         if !completed.sealed.is_empty() {
@@ -319,7 +319,7 @@ impl Core {
         }
     }
 
-    /// The same, however recently a partition was tried.
+    /// Tries to make read-only partitions writable again, however recently they were tried.
     #[cfg(feature = "server")]
     pub fn resume_now(&self) {
         self.cells().iter().for_each(|cell| cell.resume_not_before.set(None));

@@ -81,7 +81,7 @@ impl CleanerOptions {
         // One half is for reading, the other for what is written of it.
         let slice = (self.buffer.0 / 2).clamp(SLICE_BYTES_MIN, SLICE_BYTES_MAX);
         RoundOptions {
-            map: OffsetMap::for_offsets((offsets, memory), self.load_thousandths, secret),
+            map: OffsetMap::for_offsets(offsets, memory, self.load_thousandths, secret),
             slice_bytes: ByteCount(slice),
             bytes_per_second: self.bytes_per_second,
         }

@@ -24,7 +24,7 @@ use crate::format::names::TopicName;
 use crate::format::partition_metadata;
 use crate::log::recovery::Evidence;
 use crate::log::{
-    Cause, Durability, LogConfig, LogSpec, LogState, Logs, OpenError, Opening, PartitionLog,
+    Cause, Durability, LogConfig, LogSpec, LogState, Logs, OpenOptions, Opening, PartitionLog,
     RecoveryReport,
 };
 use crate::ring::{RingDisk, RingOptions, SendError, Writes, limits};
@@ -41,6 +41,7 @@ use crate::shard::stats::{ShardStats, Stats};
 use crate::shard::storage::{Aside, EngineKind, Storage};
 use crate::shard::truncation::Truncations;
 use crate::shard::turn;
+use crate::shard::txn_indexes::AskCoordinator;
 use crate::shard::write_behind::{self, WriteBehind};
 use crate::shard::writeback_errors;
 use crate::units::{ByteCount, LeaderEpoch, PartitionId, Position, Timestamp, TopicId};
@@ -175,11 +176,11 @@ pub(crate) struct Core {
     pub(super) recheck_allowance: RefCell<Allowance>,
     /// Without it, a loss raises the epoch of the log alone.
     pub raise_epoch: OnceCell<RaiseEpoch>,
+    /// Set by a broker. Without it, lost markers are judged by the partition's own files alone.
+    pub ask_coordinator: OnceCell<AskCoordinator>,
     /// Held from [`Engine::open_directory`] until [`Engine::close`].
     lock: RefCell<Option<DirectoryLock>>,
 }
-
-type Opened = (PartitionLog, RecoveryReport);
 
 /// A splice in flight: its socket stays open until the ring is done with it.
 struct Sending {
@@ -231,6 +232,7 @@ impl Engine {
             checkers: Workers::new("checks", CHECKS_MAX),
             recheck_allowance: RefCell::default(),
             raise_epoch: OnceCell::new(),
+            ask_coordinator: OnceCell::new(),
             lock: RefCell::default(),
         });
         if let Some(journal) = core.options.journal.clone() {
@@ -279,19 +281,20 @@ impl Engine {
         spec: PartitionSpec,
         opening: Opening,
     ) -> Result<(Partition, RecoveryReport), EngineError> {
-        self.open_with(spec, |disk, spec| PartitionLog::open(disk, spec, opening, now()))
+        self.open_with(spec, OpenOptions::new(opening))
     }
 
     pub(super) fn open_with(
         &self,
         spec: PartitionSpec,
-        open: impl FnOnce(&mut dyn Disk, LogSpec) -> Result<Opened, OpenError>,
+        options: OpenOptions<'_>,
     ) -> Result<(Partition, RecoveryReport), EngineError> {
         if self.core.is_stopped() {
             return Err(EngineError::Stopped);
         }
         let (number, spec, directory) = self.core.name(spec);
-        let (log, report) = self.core.blocking(number, |disk| open(disk, spec))?;
+        let (log, report) =
+            self.core.blocking(number, |disk| PartitionLog::open(disk, spec, options, now()))?;
         let cell = self.core.add(number, log, directory);
         Ok((Partition::new(self.core.clone(), cell), report))
     }

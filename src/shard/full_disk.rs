@@ -104,7 +104,7 @@ impl Core {
     /// may lose each piece of the reserve to another program.
     fn keep_writable(&self, cell: &Rc<PartitionCell>, loan: &mut Loan, now: Timestamp) {
         if lacks_space(cell) {
-            self.resume_on(cell, (loan, ByteCount(0)), now);
+            self.resume_on(cell, loan, ByteCount(0), now);
         } else if cell.log().state() == LogState::Serving {
             while !cell.allocate_headroom(ByteCount(0)) && loan.extend() {}
         }
@@ -115,7 +115,8 @@ impl Core {
     fn resume_on(
         &self,
         cell: &Rc<PartitionCell>,
-        (loan, bytes): (&mut Loan, ByteCount),
+        loan: &mut Loan,
+        bytes: ByteCount,
         now: Timestamp,
     ) -> bool {
         let is_serving = || cell.log().state() == LogState::Serving;
@@ -196,7 +197,7 @@ mod server {
                     return cell.log().append_refusal().is_none() && loan.extend();
                 }
                 if core.in_turn(|logs| logs.may_resume(cell.number)) {
-                    return core.resume_on(cell, (loan, bytes), now());
+                    return core.resume_on(cell, loan, bytes, now());
                 }
                 tokio::time::sleep(ABORT_PAUSE).await;
             }

@@ -126,7 +126,8 @@ mod server {
             })
         }
 
-        /// The same, and waits a moment for it. Another log's failed sync may hold the tail.
+        /// Waits a moment for the journal's tail to pass a record, and says whether it has. Another
+        /// log's failed sync may hold the tail.
         pub(crate) async fn await_record(&self, record: u64) -> bool {
             for _ in 0..TAIL_PAUSES_MAX {
                 if self.pass_record(record) {

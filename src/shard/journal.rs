@@ -16,7 +16,7 @@ pub struct JournalStats {
     pub counters: JournalCounters,
     /// Bytes that a replay would look at.
     pub used: ByteCount,
-    /// Of how many.
+    /// Bytes that the journal can hold.
     pub capacity: ByteCount,
     /// Whether it takes plans.
     pub is_serving: bool,

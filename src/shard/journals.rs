@@ -146,11 +146,12 @@ const FILES_MAX: usize = 1 << 16;
 /// [`JournalError`]: records may be in a journal and nowhere else, so nothing may be served.
 pub fn start(
     root: &Path,
-    (directory, shards): (DirectoryId, u32),
+    directory: DirectoryId,
+    shards: u32,
     options: JournalOptions,
 ) -> Result<Journals, JournalError> {
     let replayed = replay_journals(root, directory, shards)?;
-    let (files, line) = match prepare_journals(root, (directory, shards), options) {
+    let (files, line) = match prepare_journals(root, directory, shards, options) {
         Ok((files, probed)) => {
             let mib = options.bytes.0 >> 20;
             let (direct, append) = (probed.in_place.as_micros(), probed.appended.as_micros());
@@ -189,7 +190,7 @@ pub fn replay_journals(
         writeback.set_writeback_priority(WritebackPriority::Full);
     }
     let replayed =
-        with_progress(|| replay(&mut disk, (OWNER, &root.into()), (directory, shards), nonce()))?;
+        with_progress(|| replay(&mut disk, OWNER, &root.into(), directory, shards, nonce()))?;
     if replayed.is_lossy() {
         tracing::error!("{replayed}");
     } else if !replayed.is_uneventful() {
@@ -229,7 +230,7 @@ fn with_progress<T>(replay: impl FnOnce() -> T) -> T {
 /// [`JournalError`]: one is missing, or another's.
 pub fn are_journals_retired(root: &Path, directory: DirectoryId) -> Result<bool, JournalError> {
     let mut disk = PlainDisk::new(FILES_MAX, None);
-    are_retired(&mut disk, (OWNER, &root.into()), directory)
+    are_retired(&mut disk, OWNER, &root.into(), directory)
 }
 
 /// Every journal was emptied in a stop in order: none of them will be missed.
@@ -238,7 +239,7 @@ pub fn are_journals_retired(root: &Path, directory: DirectoryId) -> Result<bool,
 /// [`JournalError`]: they will be, should they go.
 pub fn retire_journals(root: &Path) -> Result<(), JournalError> {
     let mut disk = PlainDisk::new(FILES_MAX, None);
-    retire(&mut disk, (OWNER, &root.into()))
+    retire(&mut disk, OWNER, &root.into())
 }
 
 /// Makes the journals of all shards ready, after [`replay_journals`].
@@ -247,14 +248,15 @@ pub fn retire_journals(root: &Path) -> Result<(), JournalError> {
 /// [`NoJournal`]: the engine does without then.
 pub fn prepare_journals(
     root: &Path,
-    (directory, shards): (DirectoryId, u32),
+    directory: DirectoryId,
+    shards: u32,
     options: JournalOptions,
 ) -> Result<(Vec<JournalFile>, JournalProbe), NoJournal> {
     let probed = try_journal(root, options.mode)?;
     let root: Arc<Path> = root.into();
     let mut disk = PlainDisk::new(FILES_MAX, None);
     let wanted = Wanted { directory, shards, length: options.bytes };
-    let superblocks = make(&mut disk, (OWNER, &root), wanted, &mut nonce)?;
+    let superblocks = make(&mut disk, OWNER, &root, wanted, &mut nonce)?;
     let place = |shard| Place { directory: root.clone(), name: file_name(shard).into() };
     let file = |(shard, superblock)| JournalFile {
         place: place(shard),
@@ -305,7 +307,7 @@ pub fn of_directory(
     root: &Path,
     options: JournalOptions,
 ) -> Result<Option<JournalFile>, EngineError> {
-    let mut journals = start(root, (directory_id(root)?, 1), options)?;
+    let mut journals = start(root, directory_id(root)?, 1, options)?;
     let mut conflicts = journals.replayed.conflicts.into_iter();
     if let Some(error) = conflicts.find_map(|Conflict { file: path, folder, offset, .. }| {
         Some(JournalError::Foreign { path, partition: folder?, offset })

@@ -57,8 +57,10 @@ impl Partition {
         bytes_max: ByteCount,
         at_least_one: bool,
     ) -> Result<Option<ReadSlice>, ReadError> {
-        let range = (offset, ReadLimit::Stored, None);
-        let slice = self.past_damage(|| self.locate_once(range, (bytes_max, at_least_one))).await?;
+        let limit = ReadLimit::Stored;
+        let slice = self
+            .past_damage(|| self.locate_once(offset, limit, None, bytes_max, at_least_one))
+            .await?;
         Ok(slice.map(ReadSlice::guarded))
     }
 

@@ -111,7 +111,7 @@ impl LossReport {
         self.add(doubts, None);
     }
 
-    /// The same for a recovery that is under way.
+    /// Adds transactions in doubt to the report in `directory`, while its log is being recovered.
     pub fn report_doubts(directory: &Path, doubts: Vec<Loss>) {
         LossReport::load(directory).add_doubts(doubts);
     }
@@ -120,11 +120,14 @@ impl LossReport {
     /// markers are lost. Those in doubt are reported first, so that a kill can't hide them.
     pub fn end_transactions(
         &mut self,
-        (log, disk): (&mut PartitionLog, &mut dyn Disk),
+        log: &mut PartitionLog,
+        disk: &mut dyn Disk,
         recovery: &mut RecoveryReport,
-        known: (EndLoss, &CoordinatorLog),
+        end_loss: EndLoss,
+        coordinator: &CoordinatorLog,
     ) -> Result<(), OpenError> {
-        let lost = log.markers_lost_at_end(disk, known, self.entries.iter().map(|it| &it.loss))?;
+        let reported = self.entries.iter().map(|it| &it.loss);
+        let lost = log.markers_lost_at_end(disk, end_loss, coordinator, reported)?;
         self.add_doubts(lost.iter().filter_map(LostMarker::loss).collect());
         log.append_lost_markers(disk, &lost, now())?;
         recovery.lost_markers.extend(lost);

@@ -8,8 +8,6 @@
 mod background_tasks;
 mod channel;
 mod cleaner;
-#[cfg(feature = "server")]
-pub(crate) mod coordinator_log;
 mod create;
 pub(crate) mod damage;
 mod embed;

@@ -35,7 +35,8 @@ impl Engine {
     /// Those of `work`; [`EngineError::Disk`], [`EngineError::Stopped`].
     pub(crate) async fn bring<T: Send + 'static, E: From<EngineError> + Send + 'static>(
         &self,
-        (spec, workers): (PartitionSpec, &Workers),
+        spec: PartitionSpec,
+        workers: &Workers,
         work: impl FnOnce(&mut PlainDisk, LogSpec) -> Result<(PartitionLog, T), E> + Send + 'static,
     ) -> Result<(Partition, T), E> {
         let (number, spec, directory) = self.core.name(spec);

@@ -66,7 +66,7 @@ pub(crate) struct PartitionCell {
     pub is_uncleanable: Cell<bool>,
     /// What a failed sync may have taken.
     pub unsynced: OnceCell<Arc<Unsynced>>,
-    /// Of a replica: the first offset that is known to be damaged or missing.
+    /// The first offset of a replica that is known to be damaged or missing.
     pub(super) damaged_from: Cell<Option<Offset>>,
     /// Whether the log has been told that one of its indexes is wrong.
     pub has_wrong_index: Cell<bool>,
@@ -123,7 +123,7 @@ impl PartitionCell {
         }
     }
 
-    /// The same for what stages nothing; else see [`Core::change`].
+    /// Borrows the log for a change that stages nothing. Other changes use [`Core::change`].
     pub fn log_mut(&self) -> RefMut<'_, PartitionLog> {
         match self.removed.get() {
             Some(log) => log.borrow_mut(),
@@ -228,7 +228,8 @@ impl Partition {
         self.append_guarded(batch, AppendOrigin::Unverified)
     }
 
-    /// The same for a batch of a transaction, with who vouches for it.
+    /// Appends a batch like [`Partition::append`]. Its origin says who has verified that a
+    /// transactional batch belongs to an open transaction.
     ///
     /// # Errors
     /// As [`Partition::append`].
@@ -336,7 +337,7 @@ impl Partition {
             let (log, mut waiting) = (waits.cell.log(), waits.cell.waiting.borrow_mut());
             let goes_on = log.check_readable().is_ok() && !waiting.is_interrupted(place);
             let Some(beyond) = awaited(&log).filter(|_| goes_on) else { return Poll::Ready(()) };
-            waiting.for_more(place, (limit, beyond), context.waker());
+            waiting.for_more(place, limit, beyond, context.waker());
             Poll::Pending
         })
         .await;

@@ -30,7 +30,7 @@ use crate::shard::runtime;
 use crate::shard::slice::{FilePin, ReadSlice};
 use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp, byte_count, usize_of};
 pub(super) use checks::CHECKS_MAX;
-use checks::Verdict;
+use checks::CheckOutcome;
 pub(super) use trust::{Allowance, Trust};
 
 /// How much of a file is read at a time while only headers matter.
@@ -83,27 +83,32 @@ impl Partition {
         bytes_max: ByteCount,
         at_least_one: bool,
     ) -> Result<Option<ReadSlice>, ReadError> {
-        let range = (offset, ReadLimit::HighWatermark, None);
-        self.past_damage(|| self.locate_once(range, (bytes_max, at_least_one))).await
+        let limit = ReadLimit::HighWatermark;
+        self.past_damage(|| self.locate_once(offset, limit, None, bytes_max, at_least_one)).await
     }
 
-    /// The same with no batch from `stable` on.
+    /// Locates batches like [`Partition::locate`], but none from the offset `stable` on.
     pub(super) async fn locate_before(
         &self,
-        (offset, stable): (Offset, Offset),
+        offset: Offset,
+        stable: Offset,
         bytes_max: ByteCount,
         at_least_one: bool,
     ) -> Result<Option<ReadSlice>, ReadError> {
-        let range = (offset, ReadLimit::HighWatermark, Some(stable));
-        self.past_damage(|| self.locate_once(range, (bytes_max, at_least_one))).await
+        let limit = ReadLimit::HighWatermark;
+        self.past_damage(|| self.locate_once(offset, limit, Some(stable), bytes_max, at_least_one))
+            .await
     }
 
     pub(super) async fn locate_once(
         &self,
-        (offset, limit, stable): (Offset, ReadLimit, Option<Offset>),
-        limits: (ByteCount, bool),
+        offset: Offset,
+        limit: ReadLimit,
+        stable: Option<Offset>,
+        bytes_max: ByteCount,
+        at_least_one: bool,
     ) -> Result<Option<ReadSlice>, ReadError> {
-        let found = self.start(offset, limit, limits.0).await?;
+        let found = self.start(offset, limit, bytes_max).await?;
         let Some((mut slice, start, _pin)) = found else { return Ok(None) };
         if stable.is_some_and(|it| it <= offset) {
             return Ok(None);
@@ -118,14 +123,14 @@ impl Partition {
         if slice.end <= start {
             return Ok(None);
         }
-        self.cut(&slice, start, limits).await
+        self.cut(&slice, start, bytes_max, at_least_one).await
     }
 
     /// The aborted transactions that a reader of committed records has to leave out of what it
     /// reads from `offset` on in `slice`.
     pub fn aborted_in(&self, offset: Offset, slice: &ReadSlice) -> Vec<Ended> {
         let (log, pin) = (self.cell.log(), slice.pin().expect("a slice of this partition"));
-        let end = log.offset_bound((pin.segment, pin.file), slice.at + slice.length);
+        let end = log.offset_bound(pin.segment, pin.file, slice.at + slice.length);
         // A transaction whose marker is passed over would hide its producer's later ones.
         let from = log.offset_past_corruption(offset.max(pin.segment));
         log.confirmed_aborted(pin.segment, from, end)
@@ -136,13 +141,14 @@ impl Partition {
         &self,
         slice: &Slice,
         start: Position,
-        limits: (ByteCount, bool),
+        bytes_max: ByteCount,
+        at_least_one: bool,
     ) -> Result<Option<ReadSlice>, ReadError> {
         let whole = slice.end - start;
-        let length = if whole <= limits.0 {
+        let length = if whole <= bytes_max {
             whole
         } else {
-            self.aligned_length(slice, start, limits).await?
+            self.aligned_length(slice, start, bytes_max, at_least_one).await?
         };
         if length.0 == 0 {
             return Ok(None);
@@ -171,9 +177,9 @@ impl Partition {
     ) -> Result<Option<(Slice, Position, FilePin)>, ReadError> {
         loop {
             let Some(slice) = self.slice(offset, limit).await? else { return Ok(None) };
-            let (log, mut from) = ((slice.segment, slice.file), slice.at);
+            let (segment, file, mut from) = (slice.segment, slice.file, slice.at);
             let pin = FilePin::new(self, slice.segment, slice.file);
-            let is_known = slice.exact && self.entry_at(log, slice.at).is_none();
+            let is_known = slice.exact && self.entry_at(segment, file, slice.at).is_none();
             let start = match is_known {
                 true => Ok(Some(slice.at)),
                 false => self.exact_start(&slice, offset, &mut from).await,
@@ -185,7 +191,7 @@ impl Partition {
                 Err(error) if !error.shows_damage() => return Err(error),
                 Ok(None) | Err(_) => slice.end,
             };
-            if self.check(log, from..until).await? != Verdict::Sound {
+            if self.check(segment, file, from..until).await? != CheckOutcome::Sound {
                 continue;
             }
             if until == slice.end && slice.next_segment.is_none() {
@@ -250,7 +256,7 @@ impl Partition {
         from: &mut Position,
     ) -> Result<Option<Position>, ReadError> {
         let known = self.cell.log().sound_from(slice.segment, slice.at).at;
-        let mut walk = self.walk((slice.segment, slice.file), slice.at..slice.end, known).await?;
+        let mut walk = self.walk(slice.segment, slice.file, slice.at..slice.end, known).await?;
         *from = walk.at;
         while let Some((header, at)) = walk.next().await? {
             let last = header.last_offset().ok_or(ReadError::Corrupt { at })?;
@@ -266,14 +272,15 @@ impl Partition {
         &self,
         slice: &Slice,
         start: Position,
-        (bytes_max, at_least_one): (ByteCount, bool),
+        bytes_max: ByteCount,
+        at_least_one: bool,
     ) -> Result<ByteCount, ReadError> {
         let limit = start + bytes_max;
         let floor = self.cell.log().align_end(slice, start, limit);
         // Behind the last index entry lie a few more whole batches; none is when the index has an
         // entry a batch, so the walk costs one small read.
         let from = floor.max(start);
-        let mut walk = self.walk((slice.segment, slice.file), from..slice.end, start).await?;
+        let mut walk = self.walk(slice.segment, slice.file, from..slice.end, start).await?;
         let mut end = walk.at;
         while let Some((header, at)) = walk.next().await? {
             let next = at + header.size;
@@ -317,7 +324,7 @@ impl Core {
         fill_start(bytes, missing, |start| self.read_file(file, at, start)).await
     }
 
-    /// The same for bytes that the file is known to have.
+    /// Fills `bytes` from a file that is known to have them, without a look at the write cache.
     pub async fn read_file(
         &self,
         file: FileId,

@@ -6,7 +6,8 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 use crate::format::batch::RecordBatch;
-use crate::log::{AppendError, Opening, PartitionLog, RecoveryReport, ReplicateError};
+use crate::log::recovery::ReplicaOpening;
+use crate::log::{AppendError, OpenOptions, Opening, PartitionLog, RecoveryReport, ReplicateError};
 use crate::shard::engine::{Engine, PartitionSpec, now};
 use crate::shard::error::EngineError;
 use crate::shard::partition::{Partition, PartitionCell, Term};
@@ -42,9 +43,8 @@ impl Engine {
         opening: Opening,
         high_watermark: Offset,
     ) -> Result<(Partition, RecoveryReport), EngineError> {
-        self.open_with(spec, |disk, spec| {
-            PartitionLog::open_replica(disk, spec, (opening, &[], high_watermark), now())
-        })
+        let replica = Some(ReplicaOpening::new(high_watermark));
+        self.open_with(spec, OpenOptions { replica, ..OpenOptions::at(opening, &[]) })
     }
 }
 

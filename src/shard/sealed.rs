@@ -90,7 +90,7 @@ impl SealedFiles {
     }
 
     /// The segments of a range were replaced by one that nobody has read.
-    pub fn forget_range(&mut self, number: u32, (from, to): (Offset, Offset)) {
+    pub fn forget_range(&mut self, number: u32, from: Offset, to: Offset) {
         self.forget_if(|(log, segment)| log == number && from <= segment && segment < to);
     }
 

@@ -33,7 +33,7 @@ pub struct ReadSlice {
     /// How many bytes.
     pub length: ByteCount,
     pub(crate) core: Rc<Core>,
-    /// Of a slice beyond the high watermark, where a truncation cuts the file in place.
+    /// Tells a slice beyond the high watermark that a truncation has cut its file in place.
     cut: Option<CutFlag>,
 }
 
@@ -227,8 +227,8 @@ impl ReadSlice {
         first
     }
 
-    /// The same range for another shard; `None` when this one has lent `files_max` other files, or
-    /// the process has no descriptor left.
+    /// Lends the slice to another shard; `None` when this shard has lent `files_max` other files,
+    /// or the process has no descriptor left.
     pub(crate) fn lend(&self, files_max: usize) -> Option<LentSlice> {
         let file = self.core.loan_of(self.pin()?.file, files_max)?;
         let sent = self.pin()?.partition.cell.meter.bytes_out.clone();

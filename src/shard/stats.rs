@@ -118,7 +118,7 @@ macro_rules! stats {
         pub struct ShardStats {
             /// Name, help text and value of each counter.
             counts: Vec<(&'static str, &'static str, u64)>,
-            /// The same of what rises and falls.
+            /// Name, help text and value of each gauge.
             levels: Vec<(&'static str, &'static str, u64)>,
             /// Name and latencies (us) of each stage.
             pub stages: Vec<(&'static str, Histogram<u64>)>,

@@ -97,7 +97,7 @@ impl Partition {
         self.truncate(Truncation::To(offset)).await
     }
 
-    /// The same for all batches: the log begins anew at `offset`.
+    /// Removes all batches, durably. The log begins anew at `offset`.
     ///
     /// # Errors
     /// [`TruncateError`].

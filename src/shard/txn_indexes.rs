@@ -2,12 +2,14 @@
 //!
 //! Another thread reads the segment. Only the reader or the cleaner that needs it waits.
 
+use std::path::Path;
+
 use tokio::sync::{OwnedMutexGuard, oneshot};
 
 use crate::disk::errors;
 use crate::disk::plain::PlainDisk;
 use crate::format::loss_report::Loss;
-use crate::log::recovery::{Confirmation, LostMarker, TxnIndexCheck};
+use crate::log::recovery::{Confirmation, CoordinatorLog, LostMarker, TxnIndexCheck};
 use crate::log::{OpenError, PartitionLog};
 use crate::shard::engine::on;
 use crate::shard::losses::LossReport;
@@ -23,6 +25,9 @@ pub(super) const CONFIRMATIONS_MAX: usize = 2;
 /// Files that one confirmation has open.
 const FILES_MAX: usize = 4;
 
+/// Gives a reader of the transaction coordinator's log for the partition in a folder.
+pub(crate) type AskCoordinator = fn(&Path) -> Box<CoordinatorLog>;
+
 impl Partition {
     /// [`Partition::locate`] for a reader of committed records: no batch from `stable` on, which is
     /// a last stable offset of this partition. [`Partition::aborted_in`] is right about the slice.
@@ -36,7 +41,7 @@ impl Partition {
         at_least_one: bool,
     ) -> Result<Option<ReadSlice>, ReadError> {
         loop {
-            let slice = self.locate_before(offsets, bytes_max, at_least_one).await?;
+            let slice = self.locate_before(offsets.0, offsets.1, bytes_max, at_least_one).await?;
             let Some(slice) = slice else { return Ok(None) };
             let segment = slice.pin().expect("a slice of this partition").segment;
             if self.cell.log().unconfirmed_for(segment).is_none() {
@@ -121,7 +126,7 @@ impl Partition {
         if !found.is_index_right && !self.core.is_stopped() {
             // The shard waits for this rare write, so that no deletion or swap can come between.
             let owner = self.core.next_number();
-            let rewritten = self.core.blocking(owner, |disk| check.rewrite((disk, owner), &found));
+            let rewritten = self.core.blocking(owner, |disk| check.rewrite(disk, owner, &found));
             self.cell.log_mut().note_txn_index(segment, rewritten);
         }
         self.cell.log_mut().confirm_txn_index(segment, found);
@@ -140,8 +145,8 @@ impl Partition {
         check: &TxnIndexCheck,
         cuts: u64,
     ) -> Result<Confirmation, ReadError> {
-        let work = check.clone();
-        let found = match on(&self.core.confirmers, move || run(&work)).await {
+        let (work, ask) = (check.clone(), self.core.ask_coordinator.get().copied());
+        let found = match on(&self.core.confirmers, move || run(&work, ask)).await {
             Ok(found) => found,
             Err(OpenError::Disk { error, .. }) => return Err(ReadError::Disk(error)),
             Err(_) => return Err(ReadError::Disk(errors::input_output())),
@@ -171,13 +176,7 @@ impl Partition {
     }
 }
 
-#[cfg(feature = "server")]
-fn run(check: &TxnIndexCheck) -> Result<Confirmation, OpenError> {
-    let coordinator = super::coordinator_log::beside(&check.directory);
-    check.run(&mut PlainDisk::new(FILES_MAX, None), Some(&coordinator))
-}
-
-#[cfg(not(feature = "server"))]
-fn run(check: &TxnIndexCheck) -> Result<Confirmation, OpenError> {
-    check.run(&mut PlainDisk::new(FILES_MAX, None), None)
+fn run(check: &TxnIndexCheck, ask: Option<AskCoordinator>) -> Result<Confirmation, OpenError> {
+    let coordinator = ask.map(|ask| ask(&check.directory));
+    check.run(&mut PlainDisk::new(FILES_MAX, None), coordinator.as_deref())
 }

@@ -13,11 +13,11 @@ pub struct Waiting {
     /// Acknowledgements; their offsets rise, since appends are waited for in their order, so the
     /// front is due first. A late-comer with a lower offset is put where it belongs.
     acks: VecDeque<(Offset, Waker)>,
-    /// The same for those who wait until a batch is stored, whether or not it is committed.
+    /// Tasks that wait until a batch is stored, committed or not, in the order of their offsets.
     stores: VecDeque<(Offset, Waker)>,
     /// Fetches by place; whatever moves the watermark wakes those that it passes.
     readers: BTreeMap<u64, Reader>,
-    /// The same for followers' fetches, which wait for what is stored.
+    /// Followers' fetches by place. They wait until more batches are stored.
     followers: BTreeMap<u64, Reader>,
     places: u64,
     /// The wait of this place and of all earlier ones is over, whatever has moved.
@@ -66,7 +66,7 @@ impl Waiting {
     }
 
     /// Wakes `waker` once the limit is beyond an offset; a place holds one waker.
-    pub fn for_more(&mut self, place: u64, (limit, beyond): (ReadLimit, Offset), waker: &Waker) {
+    pub fn for_more(&mut self, place: u64, limit: ReadLimit, beyond: Offset, waker: &Waker) {
         let readers = match limit {
             ReadLimit::HighWatermark => &mut self.readers,
             ReadLimit::Stored => &mut self.followers,
@@ -156,7 +156,7 @@ mod tests {
         waiting.for_ack(Offset(3), &ack_waker);
         let (place, gone) = (waiting.place(), waiting.place());
         for place in [place, place, gone] {
-            waiting.for_more(place, (ReadLimit::HighWatermark, Offset(3)), &reader_waker);
+            waiting.for_more(place, ReadLimit::HighWatermark, Offset(3), &reader_waker);
         }
         waiting.forget(gone);
         waiting.release(Offset(3));

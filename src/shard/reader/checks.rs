@@ -33,12 +33,12 @@ pub(crate) const CHECKS_MAX: usize = 4;
 /// A check reads about so far ahead anyway.
 pub(super) const CHECK_BYTES_MIN: ByteCount = ByteCount(192 << 10);
 
-/// What a reader does after a check.
+/// The outcome of a check, which tells the reader how to go on.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verdict {
-    /// It reads the range.
+pub(super) enum CheckOutcome {
+    /// The range can be read.
     Sound,
-    /// It looks for its place again: damage was found, and is hidden now.
+    /// Damage was found and is hidden now, so the reader looks for its place again.
     Damaged,
     /// The segment no longer has this file, so the check says nothing.
     Replaced,
@@ -121,21 +121,24 @@ impl Partition {
     /// Checks the batches that begin in a range, if they need it.
     pub(super) async fn check(
         &self,
-        log: (Offset, FileId),
+        segment: Offset,
+        file: FileId,
         range: Range<Position>,
-    ) -> Result<Verdict, ReadError> {
-        let Some(check) = self.needed_check(log, range) else { return Ok(Verdict::Sound) };
+    ) -> Result<CheckOutcome, ReadError> {
+        let Some(check) = self.needed_check(segment, file, range) else {
+            return Ok(CheckOutcome::Sound);
+        };
         let ((outcome, checked), partition) = (oneshot::channel(), self.clone());
         // In a task of its own, so that the work is not lost if the reader gives up.
         runtime::spawn(async move {
             let found = on(&partition.core.checkers, move || check.run()).await;
-            let _ = outcome.send(partition.conclude(log, found).await);
+            let _ = outcome.send(partition.conclude(segment, file, found).await);
         });
         checked.await.expect("the task lives as long as its runtime")
     }
 
-    fn needed_check(&self, log: (Offset, FileId), range: Range<Position>) -> Option<Check> {
-        let ((segment, file), at, trust) = (log, range.start, self.cell.trust.borrow());
+    fn needed_check(&self, segment: Offset, file: FileId, range: Range<Position>) -> Option<Check> {
+        let (at, trust) = (range.start, self.cell.trust.borrow());
         let is_own = trust.is_own((segment, at));
         if trust.is_strict || (is_own && trust.is_tail((segment, at))) {
             return None;
@@ -153,7 +156,7 @@ impl Partition {
             return None;
         }
         stored.start = checked_to.filter(|_| !is_trusted).unwrap_or(stored.start);
-        let entries = partition.entries_before(log, (stored.start.at, at));
+        let entries = partition.entries_before(segment, file, stored.start.at, at);
         let from = entries.first().map_or(stored.start.at, |it| it.1);
         let until = until.max(from + CHECK_BYTES_MIN).min(stored.end.at);
         (!is_trusted || allowance.take(until - from)).then(|| Check {
@@ -168,26 +171,27 @@ impl Partition {
 
     async fn conclude(
         &self,
-        log: (Offset, FileId),
+        segment: Offset,
+        file: FileId,
         found: Result<Found, ReadError>,
-    ) -> Result<Verdict, ReadError> {
-        if !self.cell.log().has_file(log) {
-            return Ok(Verdict::Replaced);
+    ) -> Result<CheckOutcome, ReadError> {
+        if !self.cell.log().has_file(segment, file) {
+            return Ok(CheckOutcome::Replaced);
         }
         // The cleaner is renaming the file, and has just checked it.
-        if !self.cell.log().is_named(log) {
-            return Ok(Verdict::Sound);
+        if !self.cell.log().is_named(segment, file) {
+            return Ok(CheckOutcome::Sound);
         }
         match found {
             Ok(Found::Good(range, has_transactions)) => {
-                self.cell.trust.borrow_mut().note_checked(log.1, range, has_transactions);
+                self.cell.trust.borrow_mut().note_checked(file, range, has_transactions);
             }
             Ok(Found::Bad(corrupt_range)) => {
-                let segment_bytes = self.cell.log().final_size(log.0);
+                let segment_bytes = self.cell.log().final_size(segment);
                 let finding = Finding::new(LossKind::Damaged, corrupt_range, segment_bytes);
                 // It fails only when the shard ends.
                 let _ = self.report(finding).await;
-                return Ok(Verdict::Damaged);
+                return Ok(CheckOutcome::Damaged);
             }
             // The file can't be opened a second time. Consumers don't wait for that to pass.
             Err(ReadError::Disk(
@@ -195,7 +199,7 @@ impl Partition {
             )) => {}
             Err(error) => return Err(error),
         }
-        Ok(Verdict::Sound)
+        Ok(CheckOutcome::Sound)
     }
 }
 

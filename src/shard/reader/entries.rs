@@ -15,23 +15,23 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 impl Partition {
     /// The offset of the unchecked entry that names this position.
-    pub(super) fn entry_at(&self, log: (Offset, FileId), at: Position) -> Option<Offset> {
-        self.cell.log().sealed_entry(log, at).filter(|it| it.1 == at).map(|it| it.0)
+    pub(super) fn entry_at(&self, segment: Offset, file: FileId, at: Position) -> Option<Offset> {
+        self.cell.log().sealed_entry(segment, file, at).filter(|it| it.1 == at).map(|it| it.0)
     }
 
     /// A walk over a range. If its start is that of a wrong entry it begins earlier, at `known` at
     /// the earliest, where a batch does begin. The check reads the walk's own first window.
     pub(super) async fn walk(
         &self,
-        log: (Offset, FileId),
+        segment: Offset,
+        file: FileId,
         range: Range<Position>,
         known: Position,
     ) -> Result<HeaderWalk<'_>, ReadError> {
-        let (segment, file) = log;
         let mut at = range.start;
         loop {
             let mut walk = HeaderWalk::new(&self.core, file, at, range.end);
-            let entry = self.entry_at(log, at).filter(|_| known < at && at < range.end);
+            let entry = self.entry_at(segment, file, at).filter(|_| known < at && at < range.end);
             let Some(offset) = entry else { return Ok(walk) };
             let base = match walk.next().await {
                 Ok(found) => found.and_then(|(header, _)| header.base()),
@@ -44,7 +44,11 @@ impl Partition {
             self.note_wrong_index(segment);
             // Twice as far back each time: all entries may be wrong.
             let limit = Position(at.0.saturating_sub(1 + (range.start - at).0));
-            at = self.cell.log().sealed_entry(log, limit).map_or(known, |it| it.1.max(known));
+            at = self
+                .cell
+                .log()
+                .sealed_entry(segment, file, limit)
+                .map_or(known, |it| it.1.max(known));
         }
     }
 
@@ -76,10 +80,10 @@ impl Partition {
         let entry = self.cell.log().time_entry_of(range);
         let Some((timestamp, offset, from)) = entry else { return Ok(range.from) };
         let past_damage = |at| self.cell.log().position_past_corruption(range.segment, at);
-        let log = (range.segment, range.file);
+        let (segment, file) = (range.segment, range.file);
         let from = past_damage(from);
         let known = self.cell.log().sound_from(range.segment, from).at;
-        let mut walk = self.walk(log, from..range.to, known).await?;
+        let mut walk = self.walk(segment, file, from..range.to, known).await?;
         loop {
             walk.at = past_damage(walk.at);
             let (header, at) = match walk.next().await {

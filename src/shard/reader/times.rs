@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use super::checks::{CHECK_BYTES_MIN, Verdict};
+use super::checks::{CHECK_BYTES_MIN, CheckOutcome};
 use super::{FoundRecord, HeaderWalk, ReadError};
 use crate::format::batch::BatchHeader;
 use crate::format::record::RecordsIter;
@@ -105,7 +105,7 @@ impl Partition {
         let from = self.search_start(&range).await?;
         let from = self.cell.log().position_past_corruption(range.segment, from);
         let known = self.cell.log().sound_from(range.segment, from).at;
-        let walk = self.walk((range.segment, range.file), from..range.to, known).await?;
+        let walk = self.walk(range.segment, range.file, from..range.to, known).await?;
         Ok(Served { partition: self, range, checked_to: walk.at, walk, _pin })
     }
 }
@@ -166,8 +166,8 @@ impl Served<'_> {
             let has_skipped = std::mem::replace(&mut walk.at, past) < past;
             if has_skipped || *checked_to <= past {
                 let until = range.to.min(past + CHECK_BYTES_MIN);
-                let verdict = partition.check((range.segment, range.file), past..until).await?;
-                if verdict == Verdict::Damaged {
+                let outcome = partition.check(range.segment, range.file, past..until).await?;
+                if outcome == CheckOutcome::Damaged {
                     *checked_to = past;
                     continue;
                 }

@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 
 use bytes::BytesMut;
 
+use crate::broker::files::log_files::LogFiles;
 use crate::coordinator::transactions::{Inquiry, Record, TopicPartition};
 use crate::disk::fs;
 use crate::format::batch::{BatchHeader, HEADER_BYTES, RecordBatch};
 use crate::format::codec;
-use crate::format::names::{DirectoryState, FileKind, PartitionDirectory, SegmentFile, Suffix};
+use crate::format::names::{DirectoryState, PartitionDirectory};
 use crate::format::record::RecordsIter;
 use crate::log::recovery::{Decision, Question};
 use crate::units::{ByteCount, Offset, usize_of};
@@ -45,7 +46,7 @@ pub(crate) fn of(root: &Path, folder: &Path) -> impl Fn(&[Question]) -> Vec<Deci
     }
 }
 
-/// The same for a partition that lies in its data directory.
+/// Answers questions about the partition in `folder`, whose parent is the data directory.
 pub(crate) fn beside(folder: &Path) -> impl Fn(&[Question]) -> Vec<Decision> + use<> {
     of(folder.parent().unwrap_or(folder), folder)
 }
@@ -62,12 +63,8 @@ fn entries(folder: &Path) -> Vec<PathBuf> {
 }
 
 fn read_folder(folder: &Path, inquiries: &mut [Inquiry<'_>]) {
-    let is_log = |path: &PathBuf| {
-        let file = path.file_name().and_then(|it| SegmentFile::parse(it.to_str()?));
-        file.is_some_and(|it| (it.kind, it.suffix) == (FileKind::Log, Suffix::None))
-    };
     let mut next = Offset(0);
-    for path in entries(folder).into_iter().filter(is_log) {
+    for (_, path) in LogFiles::list(folder).unwrap_or_default().segments {
         if read_segment(&path, &mut next, inquiries).is_err() {
             inquiries.iter_mut().for_each(Inquiry::note_gap);
         }

@@ -40,7 +40,8 @@ pub struct Listener {
 struct Sessions {
     root: PathBuf,
     shards: Vec<Mailbox<ShardCommand>>,
-    /// Of the process. A new thread would otherwise share the core of the shard that starts it.
+    /// The process's cores. A new thread would otherwise share the core of the shard that starts
+    /// it.
     cores: Option<CpuSet>,
 }
 

@@ -39,7 +39,7 @@ pub enum Message {
     Retry(String),
     /// Followed by its unwritten bytes.
     Partition(PartitionPoint),
-    /// Of a cluster's member: followed by a snapshot of the metadata.
+    /// A cluster's member sends this message, followed by a snapshot of the metadata.
     Metadata {
         /// The file's name.
         name: String,

@@ -9,18 +9,17 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 
 use crate::broker::background::syncs;
-use crate::broker::control::{log_loader, replicas, roles};
+use crate::broker::control::{folders, log_loader, replicas, roles};
 use crate::broker::files::checkpoints::Folder;
-use crate::broker::files::directory::{PartitionKey, PartitionReport, deleted_name};
-use crate::broker::files::{deletion, tiered};
+use crate::broker::files::directory::{PartitionKey, PartitionReport};
+use crate::broker::files::tiered;
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::metadata::placement::shard_of;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::commands::{Applied, Closed, Phase, ShardCommand};
 use crate::broker::state::openings::Id;
 use crate::broker::state::replicas::Past;
-use crate::disk::fs;
-use crate::disk::{DiskError, Place};
+use crate::disk::{DiskError, fs};
 use crate::shard::{EngineError, Inbox, Partition, runtime};
 use crate::units::{ByteCount, Offset, PartitionId, TopicId};
 
@@ -43,7 +42,7 @@ pub async fn run(broker: Rc<BrokerShard>, mut inbox: Inbox<ShardCommand>, stop: 
             ShardCommand::Publish { image, phase, answer } => {
                 broker.engine.core.background.keep_all_until.set(image.keep_all_until);
                 let applied =
-                    apply_and_tell(&broker, (image, phase), (&mut inbox, &mut deferred)).await;
+                    apply_and_tell(&broker, image, phase, &mut inbox, &mut deferred).await;
                 // Whoever asked may have given up waiting; what was done stays done.
                 drop(answer.send(applied));
             }
@@ -69,10 +68,18 @@ pub async fn run(broker: Rc<BrokerShard>, mut inbox: Inbox<ShardCommand>, stop: 
 /// the shard is must hear; the other orders wait.
 async fn apply_and_tell(
     broker: &Rc<BrokerShard>,
-    (image, phase): (Arc<Image>, Phase),
-    (inbox, deferred): (&mut Inbox<ShardCommand>, &mut VecDeque<ShardCommand>),
+    image: Arc<Image>,
+    phase: Phase,
+    inbox: &mut Inbox<ShardCommand>,
+    deferred: &mut VecDeque<ShardCommand>,
 ) -> Applied {
     let mut applying = std::pin::pin!(async {
+        if matches!(phase, Phase::Prepare) {
+            let before = broker.image();
+            broker.openings.follow(&image);
+            broker.follow_settings(&before, &image);
+            broker.tell_listeners(&before, &image).await;
+        }
         match phase {
             _ if image.is_of_cluster() => broker.apply_as_member(image, phase).await,
             Phase::Prepare => broker.prepare(image).await,
@@ -124,12 +131,7 @@ impl BrokerShard {
     async fn apply_as_member(&self, image: Arc<Image>, phase: Phase) -> Applied {
         let before = self.image();
         match phase {
-            Phase::Prepare => {
-                self.openings.follow(&image);
-                self.follow_settings(&before, &image);
-                self.tell_listeners(&before, &image).await;
-                replicas::prepare(self, &image).await;
-            }
+            Phase::Prepare => replicas::prepare(self, &image).await,
             Phase::Show => {
                 self.show_with_listeners(image.clone());
                 self.update_pause();
@@ -180,9 +182,6 @@ impl BrokerShard {
         let (before, mut first, mut others) = (self.image(), HashSet::new(), HashSet::new());
         // Of all shards, so that they agree.
         let mut new_count = 0;
-        self.openings.follow(&image);
-        self.follow_settings(&before, &image);
-        self.tell_listeners(&before, &image).await;
         for topic in image.topics() {
             // A topic that didn't change has nothing to open.
             let known = before.topic_by_id(topic.id);
@@ -293,10 +292,7 @@ impl BrokerShard {
     async fn retire(&self, topic: &Topic, applied: &mut Applied) {
         let mut left = self.openings.forget_retries(topic.id);
         for (partition, open) in self.take(topic.id) {
-            let name = deleted_name(&(topic.name.clone(), partition));
-            let directory = self.shared.log_dir_of(&topic.name, partition).path().into();
-            let place = Place { directory, name: name.into() };
-            match open.retire(place).await {
+            match folders::retire(self, &(topic.name.clone(), partition), &open).await {
                 Ok(()) => {}
                 Err(EngineError::Disk { error: DiskError::NoSpace, .. }) => left.push(partition),
                 Err(error) => applied.failed.push((topic.id, partition, error.to_string())),
@@ -304,15 +300,8 @@ impl BrokerShard {
             runtime::yield_to_reactor().await;
         }
         for partition in left {
-            let (shared, key, id) =
-                (self.shared.clone(), (topic.name.clone(), partition), topic.id);
-            let discard = move || {
-                let log_dir = shared.log_dir_of(&key.0, key.1);
-                let discarded = deletion::discard(log_dir.path(), &key, id);
-                log_dir.reserve.take_back();
-                discarded
-            };
-            if let Err(error) = self.engine.spawn_blocking(discard).await {
+            let key = (topic.name.clone(), partition);
+            if let Err(error) = folders::discard(self, key, topic.id).await {
                 applied.failed.push((topic.id, partition, error.to_string()));
             }
         }

@@ -246,7 +246,7 @@ impl Controller {
             let shared = &self.broker.shared;
             let outcome = new_topics::admit(new, &image, &shared.config).and_then(|()| {
                 refuse_on_full_disk(shared, new)?;
-                let made = leftovers::make_room(shared, &image, (&new.name, new.partitions));
+                let made = leftovers::make_room(shared, &image, &new.name, new.partitions);
                 made.map_err(|reason| Refusal::new(ErrorCode::KafkaStorageError, reason))
             });
             adopts |= matches!(outcome, Ok(true));

@@ -7,9 +7,10 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::broker::control::log_loader::LoadFailure;
+use crate::broker::control::folders;
+use crate::broker::control::load_failure::LoadFailure;
 use crate::broker::files::directory::{
-    DirectoryError, Found, PartitionKey, is_of_topic, look_into, name_aside, warn_left_alone,
+    Found, PartitionKey, folder_in, is_of_topic, look_into, name_aside, warn_left_alone,
 };
 use crate::broker::metadata::image::Image;
 use crate::broker::state::Shared;
@@ -66,7 +67,7 @@ pub(crate) fn delete_empty(shared: &Shared, image: &Image) {
     let named = entries.filter_map(|it| PartitionDirectory::parse(it.file_name().to_str()?).ok());
     let live = named.filter(|it| it.state == DirectoryState::Live);
     for key in live.map(|it| (it.topic, it.partition)).filter(|key| !is_in_use(image, key)) {
-        if let Ok(Some(found)) = look(shared, &key)
+        if let Ok(Some(found)) = folders::look(&place(shared, &key))
             && is_over(found, image)
             && let Err(reason) = put_aside(shared, image, &key, found)
         {
@@ -81,12 +82,13 @@ pub(crate) fn delete_empty(shared: &Shared, image: &Image) {
 pub(crate) fn make_room(
     shared: &Shared,
     image: &Image,
-    (name, partitions): (&TopicName, u32),
+    name: &TopicName,
+    partitions: u32,
 ) -> Result<bool, String> {
     let (mut strays, mut adopts) = (Vec::new(), false);
     let made = (0..partitions).try_for_each(|number| {
         let key = (name.clone(), PartitionId(number));
-        match look(shared, &key).map_err(|it| it.to_string())? {
+        match folders::look(&place(shared, &key)).map_err(|it| it.to_string())? {
             Some(Found { topic_id: None, has_records }) => adopts |= has_records,
             Some(other) => strays.extend(put_aside(shared, image, &key, other)?),
             None => {}
@@ -101,13 +103,14 @@ pub(crate) fn make_room(
 pub(crate) fn arrival(
     shared: &Shared,
     image: &Image,
-    (key, topic): (&PartitionKey, TopicId),
+    key: &PartitionKey,
+    topic: TopicId,
     is_start: bool,
 ) -> Result<Arrival, LoadFailure> {
     // Spares the listing, which recovery makes anyway.
     let own = Found { topic_id: Some(topic), has_records: true };
     let is_own = is_of_topic(&place(shared, key), topic);
-    let found = if is_own { Some(own) } else { look(shared, key)? };
+    let found = if is_own { Some(own) } else { folders::look(&place(shared, key))? };
     match found {
         Some(Found { topic_id: Some(id), .. }) if id == topic => {
             Ok(refuse_second_name(shared, key, topic).map(|()| Arrival::Open)?)
@@ -125,15 +128,6 @@ pub(crate) fn arrival(
         Some(Found { topic_id: None, has_records: true }) => Ok(Arrival::Adopt),
         _ if is_start => Ok(refuse_mislaid(shared, key, topic).map(|()| Arrival::Create)?),
         _ => Ok(Arrival::Create),
-    }
-}
-
-fn look(shared: &Shared, key: &PartitionKey) -> Result<Option<Found>, DirectoryError> {
-    match look_into(&place(shared, key)) {
-        Ok(found) => Ok(Some(found)),
-        Err(error) if error.is_not_found() => Ok(None),
-        // A directory that can't be looked into now may be full of somebody's records.
-        Err(error) => Err(error),
     }
 }
 
@@ -222,16 +216,14 @@ fn is_over(found: Found, image: &Image) -> bool {
 }
 
 fn tell_strays(strays: &[PathBuf]) {
-    let Some((first, more)) = strays.split_first() else { return };
-    let more = if more.is_empty() { String::new() } else { format!(", and {} more", more.len()) };
+    let Some(strays) = folders::summary(strays) else { return };
     tracing::warn!(
-        "another topic's directory was in the way and is now {}{more}. To take its records over: \
+        "another topic's directory was in the way and is now {strays}. To take its records over: \
          remove its partition.metadata, rename it to NAME-PARTITION, then create the topic NAME \
-         with {KEEPING_CONFIGS}",
-        first.display()
+         with {KEEPING_CONFIGS}"
     );
 }
 
-fn place(shared: &Shared, (topic, partition): &PartitionKey) -> PathBuf {
-    shared.log_dir_of(topic, *partition).path().join(format!("{topic}-{partition}"))
+fn place(shared: &Shared, key: &PartitionKey) -> PathBuf {
+    folder_in(shared.log_dir_of(&key.0, key.1).path(), key)
 }

@@ -1,205 +1,206 @@
-//! Opening or making one partition, on another thread than its shard's.
+//! Opens or makes a partition's log on another thread, and hands it to its shard.
+//!
+//! These steps are the same in both modes. `standalone_loader` and `replica_loader` decide which
+//! folder is the partition's own, and how to deal with damage.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
-use crate::broker::control::leftovers::{self, Arrival};
-pub use crate::broker::control::load_failure::LoadFailure;
-use crate::broker::files::checkpoints::PartitionKey;
-use crate::broker::files::directory::DirectoryError;
+use crate::broker::control::load_failure::LoadFailure;
+use crate::broker::files::checkpoints::{Lines, PartitionKey};
+use crate::broker::files::directory::{DirectoryError, folder_in};
 use crate::broker::files::log_dir::LogDir;
 use crate::broker::files::offset_copies::Confirmed;
+use crate::broker::files::startup_state::StartupState;
 use crate::broker::files::tiered::{self, RemoteRecords};
-use crate::broker::metadata::image::{Image, Overrides};
-use crate::broker::state::Shared;
+use crate::broker::metadata::image::{Overrides, Topic};
+use crate::broker::state::replicas::Past;
+use crate::broker::state::{BrokerShard, Shared};
 use crate::disk::plain::PlainDisk;
-use crate::disk::{Disk, Plan};
+use crate::disk::reserve::Need;
+use crate::disk::{Disk, DiskError, Plan};
 use crate::format::journal::PartitionName;
-use crate::log::recovery::{CoordinatorLog, EndLoss, Evidence, ReportDoubts};
-use crate::log::{Durability, LogSpec, OpenError, Opening, PartitionLog, RecoveryReport};
-use crate::shard::losses::{LossReport, Tally};
-use crate::shard::{EngineError, Interruptible, coordinator_log, now, writeback_errors};
-use crate::units::{LeaderEpoch, Offset};
+use crate::log::{LogSpec, OpenError, OpenOptions, Opening, PartitionLog, RecoveryReport};
+use crate::shard::{EngineError, Interruptible, Partition, PartitionSpec, now, writeback_errors};
+use crate::units::{Offset, PartitionId, Timestamp};
 
-/// A partition that is wanted.
-pub struct LogLoader {
+/// The partition that is being loaded. Its methods block.
+pub(super) struct LogLoader {
     pub shared: Arc<Shared>,
-    pub image: Arc<Image>,
     pub key: PartitionKey,
-    /// Whether the metadata had it at the start.
-    pub is_old: bool,
-    /// Whether an earlier attempt has failed, and may have left the files half changed.
-    pub is_retry: bool,
-    /// Set when records without a topic id lie in its place, whatever becomes of them.
-    pub adopts: Arc<AtomicBool>,
+    pub name: PartitionName,
+    pub past: Past,
 }
 
-/// What recovery found, unless the log is new, and what is lost.
-pub type Recovered = (Option<RecoveryReport>, Tally);
+/// A log after its recovery.
+pub(super) struct Recovered {
+    pub log: PartitionLog,
+    pub report: RecoveryReport,
+    /// The state of the log according to the checkpoints and the clean marker.
+    pub opening: Opening,
+    /// Whether the kernel has failed to write back pages of its files.
+    pub has_failed_write: bool,
+}
+
+/// Runs `attempt`. With `may_borrow` it is repeated while it lacks space and the reserve gives up
+/// another piece. Its argument says whether that has happened.
+pub(super) async fn with_reserve<T>(
+    log_dir: &LogDir,
+    may_borrow: bool,
+    mut attempt: impl AsyncFnMut(bool) -> Result<T, LoadFailure>,
+) -> Result<T, LoadFailure> {
+    let mut loan = log_dir.reserve.loan(Need::Serving, "the opening of a partition");
+    let mut has_borrowed = false;
+    loop {
+        match attempt(has_borrowed).await {
+            Err(LoadFailure::Shortage(DiskError::NoSpace, _)) if may_borrow && loan.extend() => {}
+            loaded => return loaded,
+        }
+        has_borrowed = true;
+    }
+}
+
+/// Runs `work` on another thread, and moves the log that it returns into the shard's engine.
+pub(super) async fn load<T: Send + 'static>(
+    broker: &BrokerShard,
+    topic: &Topic,
+    partition: PartitionId,
+    past: Past,
+    work: impl FnOnce(LogLoader, &mut PlainDisk, LogSpec) -> Result<(PartitionLog, T), LoadFailure>
+    + Send
+    + 'static,
+) -> Result<(Partition, T), LoadFailure> {
+    if past == Past::OfLastRun && broker.shared.is_stopping.load(Ordering::Relaxed) {
+        return Err(LoadFailure::Stopped);
+    }
+    // Only a replica can have had a former log.
+    let journaled = broker.replicas.journaled.borrow().get(&(topic.id, partition)).copied();
+    if let Some(record) = journaled
+        && !broker.engine.await_record(record).await
+    {
+        return Err("the commit journal still has batches of its former log".to_owned().into());
+    }
+    let spec = PartitionSpec {
+        topic: topic.name.clone(),
+        partition,
+        topic_id: topic.id,
+        config: broker.config_of(topic),
+        leader_epoch: topic.leader_epoch(partition).expect("a partition of the topic"),
+    };
+    let name = PartitionName { topic: topic.id, partition };
+    let key = (topic.name.clone(), partition);
+    let loader = LogLoader { shared: broker.shared.clone(), key, name, past };
+    let makers = broker.openings.makers.as_ref().filter(|_| past == Past::New);
+    let workers = makers.unwrap_or(&broker.engine.core.workers);
+    broker.engine.bring(spec, workers, |disk, spec| work(loader, disk, spec)).await
+}
+
+/// Makes up for what a partition has missed while it was not open, such as a change of its configs.
+pub(super) fn activate(broker: &BrokerShard, topic: &Topic, partition: &Partition) {
+    broker.reconfigure(partition, topic);
+    partition.set_first_dirty(partition.first_dirty());
+    partition.catch_up();
+    if topic.name.is_internal() {
+        partition.keep_writable();
+    }
+}
 
 impl LogLoader {
-    /// The log; with what was found, unless it is new.
-    pub fn run(
-        self,
-        disk: &mut PlainDisk,
-        spec: LogSpec,
-    ) -> Result<(PartitionLog, Recovered), LoadFailure> {
-        let LogLoader { shared, image, key, is_old, .. } = &self;
-        let name = PartitionName { topic: spec.topic_id, partition: key.1 };
-        if let Some(conflict) = self.log_dir().startup_state().conflict(name) {
-            return Err(conflict.with_advice().into());
-        }
-        let arrival = leftovers::arrival(shared, image, (key, spec.topic_id), *is_old)?;
-        if let Some(topic) = image.topic_by_id(spec.topic_id).filter(|_| arrival != Arrival::Create)
-        {
-            refuse_tiered(self.log_dir(), key, &topic.overrides)?;
-        }
-        self.adopts.store(arrival == Arrival::Adopt, Ordering::Relaxed);
-        let checkpoints = &self.log_dir().startup_state().checkpoints;
-        let cut = |end| checkpoints.cut(&self.log_dir().root, key, end).map_err(LoadFailure::from);
-        if !is_old || arrival != Arrival::Open {
-            // Before the folder has the topic's id, and looks as if it always had.
-            cut(Offset(0))?;
-        }
-        let confirmed = self.confirm(arrival, name)?;
-        // A clean directory must not be left with a partition that is half open.
-        let may_stop = *is_old && !self.log_dir().startup_state().was_clean;
-        let opened = match arrival {
-            Arrival::Create => {
-                let mut log = create(disk, PartitionLog::create(spec, now()))?;
-                let tally =
-                    if *is_old { self.report_gone(name, &mut log) } else { Tally::default() };
-                Ok((log, (None, tally)))
-            }
-            _ if may_stop => {
-                self.open(&mut Interruptible(disk, &shared.is_stopping), spec, (arrival, confirmed))
-            }
-            _ => self.open(disk, spec, (arrival, confirmed)),
-        };
-        match opened.and_then(|it| self.compare_with_checkpoint(name, &it.0).map(|()| it)) {
-            Err(_) if may_stop && shared.is_stopping.load(Ordering::Relaxed) => {
-                Err(LoadFailure::Stopped)
-            }
-            Err(error) => Err(EngineError::from(error).into()),
-            Ok(opened) => cut(opened.0.cursors().log_end).map(|()| opened),
-        }
-    }
-
-    fn log_dir(&self) -> &LogDir {
+    pub fn log_dir(&self) -> &LogDir {
         self.shared.log_dir_of(&self.key.0, self.key.1)
     }
 
-    /// The offsets of the checkpoints, as far as the folder bears them out.
-    fn confirm(&self, arrival: Arrival, name: PartitionName) -> Result<Confirmed, LoadFailure> {
-        let (copies, key) = (&self.log_dir().root.copies, &self.key);
-        if arrival != Arrival::Open {
-            copies.forget(key, name.topic);
-            return Ok(Confirmed::default());
-        }
-        let lines = self.log_dir().startup_state().checkpoints.lines(key);
-        Ok(copies.confirm((key, name.topic), lines)?)
+    pub fn state(&self) -> &StartupState {
+        self.log_dir().startup_state()
     }
 
-    fn open(
+    /// Fails for a folder that lacks records which are in Kafka's remote storage.
+    pub fn refuse_tiered(&self, configs: &Overrides) -> Result<(), LoadFailure> {
+        let remote = remote_records(self.log_dir(), &self.key, configs)?;
+        remote.map_or(Ok(()), |it| Err(it.to_string().into()))
+    }
+
+    /// Removes the partition's offsets beyond `end` from the checkpoint files.
+    pub fn cut_checkpoints(&self, end: Offset) -> Result<(), LoadFailure> {
+        Ok(self.state().checkpoints.cut(&self.log_dir().root, &self.key, end)?)
+    }
+
+    /// Clears the folder's copy of the checkpointed offsets, when it begins anew or is adopted.
+    pub fn forget_offset_copy(&self) {
+        self.log_dir().root.copies.forget(&self.key, self.name.topic);
+    }
+
+    /// Returns the partition's lines in the checkpoint files, and how far its folder confirms them.
+    pub fn confirm(&self) -> Result<(Lines, Confirmed), LoadFailure> {
+        if self.past == Past::New {
+            self.cut_checkpoints(Offset(0))?;
+        }
+        let lines = self.state().checkpoints.lines(&self.key);
+        Ok((lines, self.log_dir().root.copies.confirm(&self.key, self.name.topic, lines)?))
+    }
+
+    /// Makes the folder and the files of an empty log.
+    pub fn create(
+        &self,
+        disk: &mut PlainDisk,
+        spec: LogSpec,
+        new_log: fn(LogSpec, Timestamp) -> (PartitionLog, Plan),
+    ) -> Result<PartitionLog, EngineError> {
+        self.forget_offset_copy();
+        let (mut log, plan) = new_log(spec, now());
+        let directory = log.directory().to_path_buf();
+        let finished = disk.run(plan);
+        finished.result.map_err(|failure| EngineError::Disk { directory, error: failure.error })?;
+        log.complete(finished, now());
+        Ok(log)
+    }
+
+    /// Opens the log in the folder. `options` adds the mode's handling of damage.
+    pub fn recover<'a>(
         &self,
         disk: &mut dyn Disk,
         spec: LogSpec,
-        (arrival, confirmed): (Arrival, Confirmed),
-    ) -> Result<(PartitionLog, Recovered), OpenError> {
-        let (startup_state, key) = (self.log_dir().startup_state(), &self.key);
-        let is_own = self.is_old && arrival == Arrival::Open;
-        let checkpoints = &startup_state.checkpoints;
+        is_clean: bool,
+        confirmed: Confirmed,
+        options: impl FnOnce(Opening) -> OpenOptions<'a>,
+    ) -> Result<Recovered, OpenError> {
         let opening = Opening {
-            clean: is_own && startup_state.was_clean && !self.is_retry,
-            recovery_point: checkpoints.recovery_point(key),
+            clean: is_clean,
+            recovery_point: self.state().checkpoints.recovery_point(&self.key),
             log_start: confirmed.log_start,
             leader_epoch_bump: false,
         };
-        let name = PartitionName { topic: spec.topic_id, partition: key.1 };
-        let points = if is_own { startup_state.points.found(name) } else { Vec::new() };
         let has_failed_write =
-            !opening.clean && writeback_errors::collect(&spec.directory, opening.recovery_point);
-        let history: &CoordinatorLog = &coordinator_log::beside(&spec.directory);
-        let coordinator = Some::<(_, ReportDoubts)>((history, LossReport::report_doubts));
-        let (mut log, mut report) = match arrival {
-            // A folder of an old topic has only lost its topic id, and its producers are ours.
-            Arrival::Adopt if !self.is_old => PartitionLog::adopt(disk, spec, now()),
-            Arrival::Adopt => PartitionLog::salvage(disk, spec, coordinator, now()),
-            _ => PartitionLog::open_coordinated(disk, spec, (opening, &points, coordinator), now()),
-        }?;
+            !is_clean && writeback_errors::collect(&spec.directory, opening.recovery_point);
+        let (mut log, report) = PartitionLog::open(disk, spec, options(opening), now())?;
         log.set_first_dirty(confirmed.first_dirty.filter(|it| *it <= report.log_end));
         let mismatches =
             confirmed.mismatches.into_iter().chain(self.log_dir().root.take_mismatches());
         mismatches.for_each(|it| log.note_mismatch(it));
-        if is_own {
-            log.note_rebuilt(&report, opening.clean);
-            log.confirm_epochs(disk);
-        }
-        // Records from another cluster, or from a backup, may carry later epochs than the metadata.
-        let epoch =
-            log.leader_epoch().max(log.epoch_of(report.log_end).unwrap_or(LeaderEpoch::NONE));
-        let tier = log.config().durability();
-        let may_have_lost = is_own && startup_state.unclean_shutdown.concerns(tier);
-        let has_kept_cache = startup_state.unclean_shutdown.is_same_boot && !has_failed_write;
-        let evidence = Evidence {
-            tears_unacknowledged: is_own
-                && !startup_state.was_clean
-                && !may_have_lost
-                && (tier == Durability::Device || (has_kept_cache && report.has_unfinished_write)),
-            point: points.iter().map(|it| it.next).max(),
-            checkpoint: opening.recovery_point,
-        };
-        let mut losses = LossReport::after_recovery(&mut log, &report, evidence, Some(epoch));
-        let end_loss = match self.is_old {
-            true if may_have_lost => EndLoss::Likely,
-            true => report.end_loss(evidence),
-            false => EndLoss::Unlikely,
-        };
-        let ended = losses.end_transactions((&mut log, disk), &mut report, (end_loss, history));
-        tell(key, &report);
-        ended?;
-        // Pages that the kernel failed to write may be gone without a trace.
-        let ends_epoch = may_have_lost || (has_failed_write && tier == Durability::PageCache);
-        let epoch = LeaderEpoch(epoch.0.saturating_add(i32::from(ends_epoch)));
-        log.become_leader(losses.epoch().map_or(epoch, |it| it.max(epoch)), now());
-        Ok((log, (Some(report), losses.tally())))
+        Ok(Recovered { log, report, opening, has_failed_write })
     }
 
-    /// A partition that had records has lost them with its folder.
-    fn report_gone(&self, name: PartitionName, log: &mut PartitionLog) -> Tally {
-        let point =
-            self.log_dir().startup_state().points.found(name).iter().map(|it| it.next).max();
-        let (evidence, epoch) = (Evidence { point, ..Evidence::default() }, log.leader_epoch());
-        let losses =
-            LossReport::after_recovery(log, &RecoveryReport::default(), evidence, Some(epoch));
-        log.become_leader(losses.epoch().map_or(epoch, |it| it.max(epoch)), now());
-        losses.tally()
-    }
-
-    fn compare_with_checkpoint(
+    /// Runs `work` on a disk that fails once [`LogLoader::is_interrupted`].
+    pub fn interruptible<T>(
         &self,
-        name: PartitionName,
-        log: &PartitionLog,
-    ) -> Result<(), OpenError> {
-        let (points, end) = (&self.log_dir().startup_state().points, log.cursors().log_end);
-        let beyond = points.found(name).iter().map(|it| it.next).find(|next| end < *next);
-        if let (Some(next), (topic, partition)) = (beyond, &self.key) {
-            tracing::warn!(
-                "{topic}-{partition} ends at offset {end}, and had reached {next} on the device: \
-                 it was restored, repaired or cut short"
-            );
+        disk: &mut PlainDisk,
+        work: impl FnOnce(&mut dyn Disk) -> T,
+    ) -> T {
+        match self.may_stop() {
+            true => work(&mut Interruptible(disk, &self.shared.is_stopping)),
+            false => work(disk),
         }
-        points.opened(name, beyond.is_some())
     }
-}
 
-/// Fails for a folder that lacks records which are in Kafka's remote storage.
-pub(super) fn refuse_tiered(
-    log_dir: &LogDir,
-    key: &PartitionKey,
-    configs: &Overrides,
-) -> Result<(), LoadFailure> {
-    remote_records(log_dir, key, configs)?.map_or(Ok(()), |it| Err(it.to_string().into()))
+    /// Whether the broker is stopping and does not wait for this recovery.
+    pub fn is_interrupted(&self) -> bool {
+        self.may_stop() && self.shared.is_stopping.load(Ordering::Relaxed)
+    }
+
+    /// A clean directory must not be left with a partition that is half open.
+    fn may_stop(&self) -> bool {
+        self.past == Past::OfLastRun && !self.state().was_clean
+    }
 }
 
 pub(super) fn remote_records(
@@ -207,19 +208,8 @@ pub(super) fn remote_records(
     key: &PartitionKey,
     configs: &Overrides,
 ) -> Result<Option<RemoteRecords>, DirectoryError> {
-    let folder = log_dir.path().join(format!("{}-{}", key.0, key.1));
+    let folder = folder_in(log_dir.path(), key);
     tiered::remote_records(&folder, configs, log_dir.startup_state().checkpoints.lines(key))
-}
-
-pub(super) fn create(
-    disk: &mut PlainDisk,
-    (mut log, plan): (PartitionLog, Plan),
-) -> Result<PartitionLog, EngineError> {
-    let directory = log.directory().to_path_buf();
-    let finished = disk.run(plan);
-    finished.result.map_err(|failure| EngineError::Disk { directory, error: failure.error })?;
-    log.complete(finished, now());
-    Ok(log)
 }
 
 /// Says what recovery found, when it found anything.

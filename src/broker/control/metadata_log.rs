@@ -42,7 +42,7 @@ use crate::format::record::{BatchBuilder, NewRecord};
 use crate::log::config::{CleanupPolicy, Durability};
 use crate::log::recovery::Evidence;
 use crate::log::{
-    AppendError, LogConfig, LogSpec, OpenError, Opening, PartitionLog, RecoveryReport,
+    AppendError, LogConfig, LogSpec, OpenError, OpenOptions, Opening, PartitionLog, RecoveryReport,
 };
 use crate::shard::losses::LossReport;
 use crate::shard::{
@@ -161,10 +161,8 @@ impl MetadataLog {
             let shared = shared.clone();
             engine.spawn_blocking(move || shared.log_dir().root.begin())
         };
-        let (clean, pause_ms) =
-            (shared.log_dir().startup_state().was_clean, shared.config.loss_pause_ms);
-        let point =
-            shared.log_dir().startup_state().points.found(NAME).iter().map(|it| it.next).max();
+        let last_run = shared.log_dir().startup_state();
+        let (clean, point) = (last_run.was_clean, last_run.points.reached(NAME));
         let has_records = shared.log_dir().root.metadata_log()?.is_some_and(|it| it.has_records);
         let directory = shared.log_dir().path().join(format!("{CLUSTER_METADATA}-0"));
         let mut replay = engine.spawn_blocking(move || prepare(&directory, clean)).await?;
@@ -173,9 +171,11 @@ impl MetadataLog {
         let reached = point.max(Some(end).filter(|it| Offset(0) < *it));
         let (partition, report) = if has_records || Offset(0) < end {
             // It is not in the checkpoint files, as in Kafka, so an unclean start scans all of it.
-            let opening = (Opening { clean, ..Opening::UNKNOWN }, reached.unwrap_or(Offset(0)));
-            let open = move |disk: &mut PlainDisk, spec| open_up_to(disk, spec, opening, end);
-            let (partition, report) = engine.bring((spec, &engine.core.workers), open).await?;
+            let opening = Opening { clean, ..Opening::UNKNOWN };
+            let synced = reached.unwrap_or(Offset(0));
+            let open =
+                move |disk: &mut PlainDisk, spec| open_up_to(disk, spec, opening, synced, end);
+            let (partition, report) = engine.bring(spec, &engine.core.workers, open).await?;
             tell(&key, &report);
             // Batches never carry an epoch below those before them, which may be Kafka's.
             partition.become_leader(partition.epoch_of(partition.cursors().next).max(epoch));
@@ -188,16 +188,17 @@ impl MetadataLog {
         partition.write_through();
         // A skipped change may be an ACL, so that is left to `repair` and its operator.
         partition.refuse_damage();
-        let reserve = shared.log_dir().reserve.clone();
+        let (reserve, pause_ms) = (shared.log_dir().reserve.clone(), shared.config.loss_pause_ms);
         let evidence = Evidence { tears_unacknowledged: !clean, point: reached, checkpoint: None };
         let (shared, found) = (shared.clone(), report.clone().unwrap_or_default());
         let directory = partition.directory().to_path_buf();
         let reporting = move || report_losses(&shared, &directory, &found, evidence);
         let losses = engine.spawn_blocking(reporting).await.map_err(EngineError::from)?;
         losses.tally().count(&engine.core.stats);
-        let newest = (replay.snapshot_bytes, snapshots::items(&replay.state.image));
-        let mut snapshots = Snapshots::new(engine, &partition, settings, newest);
-        snapshots.replayed(replay.take_log(&partition, losses.newest().is_some()).await?);
+        let (bytes, items) = (replay.snapshot_bytes, snapshots::items(&replay.state.image));
+        let mut snapshots = Snapshots::new(engine, &partition, settings, bytes, items);
+        let (before, after) = replay.take_log(&partition, losses.newest().is_some()).await?;
+        snapshots.replayed(before, after);
         let Replay { mut state, damaged, mended, put_off, .. } = replay;
         if !damaged.is_empty() || report.as_ref().is_some_and(|it| it.log_end < end) {
             snapshots.want();
@@ -336,10 +337,12 @@ fn prepare(directory: &Path, is_clean: bool) -> Result<Replay, MetadataError> {
 fn open_up_to(
     disk: &mut PlainDisk,
     spec: LogSpec,
-    opening: (Opening, Offset),
+    opening: Opening,
+    synced: Offset,
     end: Offset,
 ) -> Result<(PartitionLog, RecoveryReport), MetadataError> {
-    let opened = PartitionLog::open_synced(disk, spec.clone(), opening, now());
+    let options = OpenOptions { synced, ..OpenOptions::new(opening) };
+    let opened = PartitionLog::open(disk, spec.clone(), options, now());
     let (log, report) = opened.map_err(EngineError::from)?;
     if end <= report.log_end {
         return Ok((log, report));
@@ -348,7 +351,8 @@ fn open_up_to(
     fs::create_new(&path).map_err(|error| MetadataError::Snapshot { path, error })?;
     // It has the files of the first opening.
     *disk = PlainDisk::new(usize::MAX, None);
-    let (log, _) = PartitionLog::salvage(disk, spec, None, now()).map_err(EngineError::from)?;
+    let (log, _) =
+        PartitionLog::open(disk, spec, OpenOptions::SALVAGE, now()).map_err(EngineError::from)?;
     Ok((log, report))
 }
 

@@ -1,10 +1,14 @@
 //! How topics and settings change: the controller decides and writes, every shard follows.
 
+mod folders;
+
 pub mod leftovers;
 
 mod log_loader;
 
 mod load_failure;
+
+mod standalone_loader;
 
 pub mod opener;
 

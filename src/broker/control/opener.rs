@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::broker::control::log_loader::{LoadFailure, LogLoader};
-use crate::broker::control::{replicas, retries};
+use crate::broker::control::load_failure::LoadFailure;
+use crate::broker::control::standalone_loader::StandaloneLoader;
+use crate::broker::control::{log_loader, replicas, retries};
 use crate::broker::files::capacity;
 use crate::broker::metadata::image::Topic;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::openings::{Id, Pending, Priority, Raised};
-use crate::disk::DiskError;
-use crate::disk::reserve::Need;
+use crate::broker::state::replicas::Past;
 use crate::log::RecoveryReport;
-use crate::shard::{Partition, PartitionSpec, runtime};
+use crate::shard::{Partition, runtime};
 use crate::units::{LeaderEpoch, PartitionId};
 
 /// Between two tries to write leader epochs to the metadata log; the disk may be full.
@@ -74,12 +74,8 @@ impl BrokerShard {
         let epoch = partition.leader_epoch();
         self.keep(id, number, partition.clone());
         let topic = image.topic_by_id(id)?;
-        // Its settings may have changed while it was being opened.
-        self.reconfigure(&partition, topic);
-        partition.set_first_dirty(partition.first_dirty());
-        partition.catch_up();
+        log_loader::activate(self, topic, &partition);
         if topic.name.is_internal() {
-            partition.keep_writable();
             self.update_coordinators();
         }
         (topic.leader_epoch(number) < Some(epoch)).then_some(epoch)
@@ -89,54 +85,39 @@ impl BrokerShard {
     /// the reserve makes room. Also returns from when on a retry may use it.
     async fn load_with_reserve(
         &self,
-        which @ (topic, number): (&Topic, PartitionId),
+        topic: &Topic,
+        number: PartitionId,
         is_old: bool,
     ) -> (Result<(Partition, Option<RecoveryReport>), LoadFailure>, Instant) {
-        let reserve = &self.shared.log_dir_of(&topic.name, number).reserve;
-        let mut loan = reserve.loan(Need::Serving, "the opening of a partition");
-        let id = (topic.id, number);
-        let retry = self.openings.retries.borrow().get(&id).copied();
+        let retry = self.openings.retries.borrow().get(&(topic.id, number)).copied();
         let mut borrows_at = retry.unwrap_or_else(Instant::now);
         let may_borrow = (is_old || topic.name.is_internal()) && borrows_at <= Instant::now();
-        let mut is_retry = retry.is_some();
-        loop {
-            match self.load_partition(which, (is_old, is_retry)).await {
-                Err(LoadFailure::Shortage(DiskError::NoSpace, _))
-                    if may_borrow && loan.extend() => {}
-                loaded => return (loaded, borrows_at),
+        let attempt = async |has_borrowed: bool| {
+            if has_borrowed {
+                borrows_at = Instant::now() + BORROW_AGAIN_AFTER;
             }
-            (is_retry, borrows_at) = (true, Instant::now() + BORROW_AGAIN_AFTER);
-        }
+            self.load_partition(topic, number, is_old, retry.is_some() || has_borrowed).await
+        };
+        let log_dir = self.shared.log_dir_of(&topic.name, number);
+        let loaded = log_loader::with_reserve(log_dir, may_borrow, attempt).await;
+        (loaded, borrows_at)
     }
 
     async fn load_partition(
         &self,
-        (topic, partition): (&Topic, PartitionId),
-        (is_old, is_retry): (bool, bool),
+        topic: &Topic,
+        partition: PartitionId,
+        is_old: bool,
+        is_retry: bool,
     ) -> Result<(Partition, Option<RecoveryReport>), LoadFailure> {
-        if is_old && self.shared.is_stopping.load(Ordering::Relaxed) {
-            return Err(LoadFailure::Stopped);
-        }
-        let spec = PartitionSpec {
-            topic: topic.name.clone(),
-            partition,
-            topic_id: topic.id,
-            config: self.config_of(topic),
-            leader_epoch: topic.leader_epoch(partition).expect("a partition of the topic"),
-        };
-        let adopts = Arc::new(AtomicBool::new(false));
-        let loader = LogLoader {
-            shared: self.shared.clone(),
-            image: self.openings.images().1,
-            key: (topic.name.clone(), partition),
-            is_old,
-            is_retry,
-            adopts: adopts.clone(),
-        };
-        let makers = self.openings.makers.as_ref().filter(|_| !is_old);
-        let on = (spec, makers.unwrap_or(&self.engine.core.workers));
-        let loaded = self.engine.bring(on, |disk, spec| loader.run(disk, spec)).await;
-        if !is_old && adopts.load(Ordering::Relaxed) {
+        let past = if is_old { Past::OfLastRun } else { Past::New };
+        let has_adopted = Arc::new(AtomicBool::new(false));
+        let (image, adopts) = (self.openings.images().1, has_adopted.clone());
+        let loaded = log_loader::load(self, topic, partition, past, move |loader, disk, spec| {
+            StandaloneLoader { loader, image, is_retry, adopts }.run(disk, spec)
+        })
+        .await;
+        if !is_old && has_adopted.load(Ordering::Relaxed) {
             self.openings.applied.borrow_mut().adopting.push(topic.id);
         }
         let (partition, (report, tally)) = loaded?;
@@ -151,7 +132,7 @@ async fn open(broker: Rc<BrokerShard>, id @ (topic_id, number): Id) {
     let unattended = openings.pending.borrow()[&id].unattended.clone();
     let topic = newest.topic_by_id(topic_id).or(old).or(unattended.as_ref());
     let topic = topic.expect("the controller waits for the others");
-    let (loaded, borrows_at) = broker.load_with_reserve((topic, number), old.is_some()).await;
+    let (loaded, borrows_at) = broker.load_with_reserve(topic, number, old.is_some()).await;
     if loaded.is_err() && old.is_some() {
         let tier = broker.config_of(topic).durability();
         broker.shared.log_dir().startup_state().unclean_shutdown.note_unopened(tier);

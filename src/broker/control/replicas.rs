@@ -7,25 +7,20 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use futures_util::future::join_all;
 
-use crate::broker::control::log_loader::LoadFailure;
+use crate::broker::control::load_failure::LoadFailure;
 use crate::broker::control::replica_loader::{Loaded, ReplicaLoader};
 use crate::broker::control::roles::{self, is_own};
-use crate::broker::control::strays;
-use crate::broker::files::deletion;
-use crate::broker::files::directory::{PartitionKey, deleted_name};
+use crate::broker::control::{folders, log_loader, strays};
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::metadata::registration::Role;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::openings::{Id, Pending};
 use crate::broker::state::replicas::Past;
-use crate::disk::reserve::Need;
-use crate::disk::{DiskError, Place};
-use crate::shard::{Partition, PartitionSpec, runtime};
-use crate::units::{PartitionId, TopicId};
+use crate::shard::{Partition, runtime};
+use crate::units::PartitionId;
 
 /// Each retirement syncs the data directory, and every later image waits, elections included.
 const RETIRED_AT_ONCE: usize = 32;
@@ -54,7 +49,7 @@ pub(super) async fn follow(broker: &BrokerShard, before: &Image, image: &Image) 
     let left = gone(broker, before, image).into_iter().map(|(topic, number)| (topic.id, number));
     let mut concerned = Vec::from_iter(left);
     for topic in changed(image, before) {
-        concerned.extend(follow_topic(broker, (before, image), topic));
+        concerned.extend(follow_topic(broker, before, image, topic));
     }
     roles::update(broker, concerned);
     if !before.brokers().eq(image.brokers()) || !Arc::ptr_eq(before.settings(), image.settings()) {
@@ -71,7 +66,8 @@ pub(super) async fn follow(broker: &BrokerShard, before: &Image, image: &Image) 
 /// Returns the topic's replicas on this shard that are new, or whose registration or configs are.
 fn follow_topic(
     broker: &BrokerShard,
-    (before, image): (&Image, &Image),
+    before: &Image,
+    image: &Image,
     topic: &Arc<Topic>,
 ) -> Vec<Id> {
     let known = before.topic_by_id(topic.id);
@@ -139,36 +135,22 @@ async fn retire(broker: &BrokerShard, topic: &Topic, number: PartitionId) {
     broker.note_opening(&key, None);
     log_dir.startup_state().checkpoints.forget(&key);
     if let Some(open) = open {
-        let place = Place { directory: log_dir.path().into(), name: deleted_name(&key).into() };
-        let retired = open.retire(place).await;
+        let retired = folders::retire(broker, &key, &open).await;
         note_journaled(broker, id, &open);
         if retired.is_ok() {
             return;
         }
     }
-    discard(broker, key, topic.id).await;
+    if let Err(error) = folders::discard(broker, key, topic.id).await {
+        let name = &topic.name;
+        tracing::warn!("{name}-{number} is no replica any more, and can't be removed: {error}");
+    }
 }
 
 /// No further attempt is made to open the replica.
 fn cancel(broker: &BrokerShard, id: Id) {
     broker.replicas.closed.borrow_mut().remove(&id);
     broker.cancel_opening(id);
-}
-
-async fn discard(broker: &BrokerShard, key: PartitionKey, topic: TopicId) {
-    let shared = broker.shared.clone();
-    let discard = move || {
-        let log_dir = shared.log_dir_of(&key.0, key.1);
-        if let Err(error) = deletion::discard(log_dir.path(), &key, topic) {
-            tracing::warn!(
-                "{}-{} is no replica any more, and can't be removed: {error}",
-                key.0,
-                key.1
-            );
-        }
-        log_dir.reserve.take_back();
-    };
-    broker.engine.spawn_blocking(discard).await;
 }
 
 fn note_journaled(broker: &BrokerShard, id: Id, partition: &Partition) {
@@ -198,7 +180,7 @@ pub(super) async fn open(broker: Rc<BrokerShard>, id: Id) {
     let image = broker.image();
     let topic = image.topic_by_id(id.0).expect("a replica is retired before its topic goes");
     let (key, mut opened) = ((topic.name.clone(), id.1), None);
-    match load_with_reserve(&broker, (topic, id.1)).await {
+    match load_with_reserve(&broker, topic, id.1).await {
         Ok((partition, Loaded { report, damaged_from })) => {
             partition.set_damaged_from(damaged_from);
             broker.note_opening(&key, None);
@@ -228,13 +210,7 @@ fn register(broker: &BrokerShard, id @ (topic, number): Id, partition: &Partitio
     let topic = image.topic_by_id(topic).expect("a replica is retired before its topic goes");
     broker.replicas.closed.borrow_mut().remove(&id);
     broker.keep(topic.id, number, partition.clone());
-    // Its settings may have changed while it was being opened.
-    broker.reconfigure(partition, topic);
-    partition.set_first_dirty(partition.first_dirty());
-    partition.catch_up();
-    if topic.name.is_internal() {
-        partition.keep_writable();
-    }
+    log_loader::activate(broker, topic, partition);
     if let Some(offset) = partition.damaged_from() {
         broker.note_failure(id, Some(format!("it lacks records from offset {offset} on")));
     }
@@ -245,56 +221,26 @@ fn register(broker: &BrokerShard, id @ (topic, number): Id, partition: &Partitio
 /// makes room for its first attempt.
 async fn load_with_reserve(
     broker: &BrokerShard,
-    which @ (topic, number): (&Topic, PartitionId),
+    topic: &Topic,
+    number: PartitionId,
 ) -> Result<(Partition, Loaded), LoadFailure> {
     let (id, log_dir) = ((topic.id, number), broker.shared.log_dir_of(&topic.name, number));
     let past = || broker.replicas.closed.borrow().get(&id).copied();
     let may_borrow = past() == Some(Past::OfLastRun);
-    let mut loan = log_dir.reserve.loan(Need::Serving, "the opening of a partition");
-    loop {
+    let attempt = async |_| {
         let Some(known) = past() else { return Err("it is being retired".to_owned().into()) };
-        let loaded = load(broker, which, known).await;
+        let registration = topic.registration(number).expect("it is of the topic").clone();
+        let overrides = topic.overrides.clone();
+        let loaded = log_loader::load(broker, topic, number, known, |loader, disk, spec| {
+            ReplicaLoader { loader, registration, overrides }.run(disk, spec)
+        })
+        .await;
         let has_failed = !matches!(loaded, Ok(_) | Err(LoadFailure::Stopped));
         if has_failed && past() == Some(Past::OfLastRun) {
             broker.replicas.closed.borrow_mut().insert(id, Past::Failed);
             broker.shared.note_loss();
         }
-        match loaded {
-            Err(LoadFailure::Shortage(DiskError::NoSpace, _)) if may_borrow && loan.extend() => {}
-            loaded => return loaded,
-        }
-    }
-}
-
-async fn load(
-    broker: &BrokerShard,
-    (topic, number): (&Topic, PartitionId),
-    past: Past,
-) -> Result<(Partition, Loaded), LoadFailure> {
-    if past == Past::OfLastRun && broker.shared.is_stopping.load(Ordering::Relaxed) {
-        return Err(LoadFailure::Stopped);
-    }
-    let journaled = broker.replicas.journaled.borrow().get(&(topic.id, number)).copied();
-    if let Some(record) = journaled
-        && !broker.engine.await_record(record).await
-    {
-        return Err("the commit journal still has batches of its former log".to_owned().into());
-    }
-    let spec = PartitionSpec {
-        topic: topic.name.clone(),
-        partition: number,
-        topic_id: topic.id,
-        config: broker.config_of(topic),
-        leader_epoch: topic.leader_epoch(number).expect("it is of the topic"),
+        loaded
     };
-    let loader = ReplicaLoader {
-        shared: broker.shared.clone(),
-        key: (topic.name.clone(), number),
-        registration: topic.registration(number).expect("it is of the topic").clone(),
-        overrides: topic.overrides.clone(),
-        past,
-    };
-    let makers = broker.openings.makers.as_ref().filter(|_| past == Past::New);
-    let on = (spec, makers.unwrap_or(&broker.engine.core.workers));
-    broker.engine.bring(on, |disk, spec| loader.run(disk, spec)).await
+    log_loader::with_reserve(log_dir, may_borrow, attempt).await
 }

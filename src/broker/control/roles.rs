@@ -46,7 +46,7 @@ pub(crate) fn update(broker: &BrokerShard, ids: impl IntoIterator<Item = Id>) {
     broker.replicas.changed.notify_one();
 }
 
-/// The same for all replicas of the shard.
+/// Calls [`update`] for all replicas of the shard.
 pub(crate) fn update_all(broker: &BrokerShard) {
     let image = broker.image();
     for topic in image.topics().filter(|_| broker.is_member()) {
@@ -86,11 +86,11 @@ struct Roles<'a> {
 impl Roles<'_> {
     fn assume(&self, topic: &Topic, id: Id) {
         let registration = topic.registration(id.1).expect("it has a replica here");
-        let facts = self.follower_facts((topic, registration), id);
+        let facts = self.follower_facts(topic, registration, id);
         self.broker.replication.follower().borrow_mut().update(id, facts);
         match self.broker.open_partition(id.0, id.1) {
-            Some(partition) if self.may_lead(registration, (id, &partition)) => {
-                self.lead((topic, registration), (id, &partition));
+            Some(partition) if self.may_lead(id, &partition) => {
+                self.lead(topic, registration, id, &partition);
             }
             partition => {
                 self.broker.resign(id);
@@ -106,22 +106,18 @@ impl Roles<'_> {
         self.broker.replication.follower().borrow_mut().remove(id);
     }
 
-    /// Once a leadership has begun, none of these comes back in the same leader epoch: a log is
-    /// repaired only while another broker leads.
-    fn may_lead(&self, registration: &Registration, (id, partition): (Id, &Partition)) -> bool {
-        let (broker, node) = (self.broker, self.broker.shared.node);
-        // Another process may have taken the node's id.
-        let is_registered =
-            || self.image.broker(node).is_some_and(|it| it.epoch == self.membership.broker_epoch());
-        registration.leader() == Some(node)
-            && is_registered()
-            && partition.is_intact()
-            && !broker.replicas.is_refilling(id)
-            && !broker.replication.follower().borrow().has_task(id)
-            && !broker.shared.is_stopping.load(Ordering::Relaxed)
+    fn may_lead(&self, id: Id, partition: &Partition) -> bool {
+        let (broker, own) = (self.broker, self.image.broker(self.broker.shared.node));
+        let readiness = leader::Readiness {
+            is_registered: own.is_some_and(|it| it.epoch == self.membership.broker_epoch()),
+            is_intact: partition.is_intact(),
+            is_refilling: broker.replicas.is_refilling(id),
+            is_stopping: broker.shared.is_stopping.load(Ordering::Relaxed),
+        };
+        readiness.may_lead(id, &broker.replication.follower().borrow())
     }
 
-    fn lead(&self, (topic, registration): (&Topic, &Registration), (id, log): (Id, &Partition)) {
+    fn lead(&self, topic: &Topic, registration: &Registration, id: Id, log: &Partition) {
         let peer = |follower: BrokerId| {
             let (broker, directory) =
                 (self.image.broker(follower)?, registration.directory_of(follower)?);
@@ -148,7 +144,8 @@ impl Roles<'_> {
 
     fn follower_facts(
         &self,
-        (topic, registration): (&Topic, &Registration),
+        topic: &Topic,
+        registration: &Registration,
         id: Id,
     ) -> follower::Facts {
         let leader = registration.leader().and_then(|it| self.image.broker(it));

@@ -8,8 +8,9 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use crate::broker::control::folders;
 use crate::broker::files::directory::{
-    DirectoryError, PartitionKey, is_of_topic, look_into, name_aside, warn_left_alone,
+    DirectoryError, PartitionKey, folder_in, is_of_topic, name_aside, warn_left_alone,
 };
 use crate::broker::metadata::image::Image;
 use crate::broker::metadata::registration::Role;
@@ -68,14 +69,11 @@ pub(super) fn occupant(
     key: &PartitionKey,
     wanted: Option<TopicId>,
 ) -> Result<Occupant, DirectoryError> {
-    let folder = root.join(format!("{}-{}", key.0, key.1));
+    let folder = folder_in(root, key);
     if wanted.is_some_and(|topic| is_of_topic(&folder, topic)) {
         return Ok(Occupant::Own);
     }
-    let found = match look_into(&folder) {
-        Err(error) if error.is_not_found() => return Ok(Occupant::Nothing),
-        found => found?,
-    };
+    let Some(found) = folders::look(&folder)? else { return Ok(Occupant::Nothing) };
     let path = folder.join(partition_metadata::FILE_NAME);
     if fs::is_file(&path)
         && let Err(error) = fs::read(&path)
@@ -92,19 +90,17 @@ pub(super) fn occupant(
 /// # Errors
 /// It can't be renamed.
 pub(super) fn put_aside(root: &Path, key: &PartitionKey) -> Result<PathBuf, DirectoryError> {
-    let path = root.join(format!("{}-{}", key.0, key.1));
+    let path = folder_in(root, key);
     let to = root.join(name_aside(key, DirectoryState::Stray));
     fs::rename(&path, &to).map(|()| to).map_err(|error| DirectoryError::File { path, error })
 }
 
 pub(super) fn tell(strays: &[PathBuf]) {
-    let Some((first, more)) = strays.split_first() else { return };
-    let more = if more.is_empty() { String::new() } else { format!(", and {} more", more.len()) };
+    let Some(strays) = folders::summary(strays) else { return };
     tracing::warn!(
-        "a folder that is no replica of this node is now {}{more}; nothing reads or removes \
+        "a folder that is no replica of this node is now {strays}; nothing reads or removes \
          strays, and one may have the last copy of its records, so delete it only when another \
-         broker serves its partition or its topic was deleted on purpose",
-        first.display()
+         broker serves its partition or its topic was deleted on purpose"
     );
 }
 

@@ -31,7 +31,7 @@ const HOLE_KEPT_BYTES: u64 = 2 << 20;
 
 struct Segment {
     path: PathBuf,
-    /// Of its records: a preallocated file is longer.
+    /// The length of the segment's records. A preallocated file is longer.
     length: u64,
     claim: Claim,
 }

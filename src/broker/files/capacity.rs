@@ -20,7 +20,7 @@ const LENT_FILES_MAX: usize = 4096;
 
 /// One partition may be in the opening for so many descriptors; it takes about five.
 const OPENING_SHARE: usize = 32;
-/// Of a shard: one for the start's backlog, and one for whoever is asked for.
+/// The fewest concurrent openings of a shard: one for the start's backlog, and one for requests.
 const OPENINGS_MIN: usize = 2;
 
 /// What a shard needs to get on at all: its journal, and the files of one step.

@@ -35,7 +35,7 @@ pub struct Lines {
     pub recovery_point: Option<Offset>,
     /// Whether the folder had a copy of the log start when its file was written.
     pub is_start_confirmed: bool,
-    /// The same for the first dirty offset.
+    /// Whether the folder had a copy of the first dirty offset when its file was written.
     pub is_dirty_confirmed: bool,
 }
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use crate::broker::files::directory::{PartitionKey, deleted_name, is_of_topic};
+use crate::broker::files::directory::{PartitionKey, deleted_name, folder_in, is_of_topic};
 use crate::disk::fs;
 use crate::disk::{DiskError, errors};
 use crate::format::partition_metadata;
@@ -15,7 +15,7 @@ use crate::units::TopicId;
 /// # Errors
 /// As the system says.
 pub fn discard(root: &Path, key: &PartitionKey, topic: TopicId) -> io::Result<()> {
-    let folder = root.join(format!("{}-{}", key.0, key.1));
+    let folder = folder_in(root, key);
     if !is_of_topic(&folder, topic) {
         return Ok(());
     }

@@ -19,20 +19,17 @@ use crate::disk::fs;
 use crate::disk::lock::{DirectoryLock, LOCK_FILE, LockError};
 use crate::disk::plain::{broken_link, create_directories, list_directory};
 use crate::disk::{DiskError, errors};
-use crate::format::checkpoint::{self, FIRST_DIRTY, LOG_STARTS, PartitionOffset, RECOVERY_POINTS};
+use crate::format::checkpoint::{
+    self, FIRST_DIRTY, HIGH_WATERMARKS, LOG_STARTS, PartitionOffset, RECOVERY_POINTS,
+};
 use crate::format::checksums::CHECKSUMS_NAME;
 use crate::format::journal_count::KAFKA_GUARD_NAME;
 use crate::format::names::{CLUSTER_METADATA, DirectoryState, PartitionDirectory, Unique};
 use crate::format::properties::{self, DirectoryId, MetaProperties, MetaPropertiesError};
-use crate::format::{clean_shutdown, flipped_bit, id, partition_metadata};
+use crate::format::{clean_shutdown, flipped_bit, id, partition_metadata, root_files};
 use crate::log::Mismatch;
 use crate::log::recovery::has_records;
 use crate::units::{BrokerId, Offset, Timestamp, TopicId};
-
-pub(crate) const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
-
-/// The file systems that Linux has put `lost+found` on; not worth a warning.
-const LOST_AND_FOUND: &str = "lost+found";
 
 /// Why the directory can't be used.
 #[derive(Debug, thiserror::Error)]
@@ -151,7 +148,7 @@ pub struct DataDirectory {
     pub(crate) checkpointing: Mutex<()>,
     /// What the partitions' folders say of their lines in those files.
     pub(crate) copies: OffsetCopies,
-    /// Of files at the root, until a log takes them over for monitoring.
+    /// Mismatches in files at the root, kept until a log takes them over for monitoring.
     mismatches: Mutex<Vec<Mismatch>>,
     path: PathBuf,
     /// Who owns the directory.
@@ -181,12 +178,13 @@ impl DataDirectory {
         if member::is_member(path) {
             return Err(DirectoryError::Member(path.to_owned()));
         }
-        DataDirectory::open_locked((path, lock), node, cluster_id, now)
+        DataDirectory::open_locked(path, lock, node, cluster_id, now)
     }
 
-    /// The same for a directory that exists, whoever has used it.
+    /// Opens a directory that the caller has locked, even if a cluster's member has used it.
     pub(crate) fn open_locked(
-        (path, lock): (&Path, DirectoryLock),
+        path: &Path,
+        lock: DirectoryLock,
         node: BrokerId,
         cluster_id: Option<&str>,
         now: Timestamp,
@@ -299,7 +297,7 @@ impl DataDirectory {
                 }
                 Ok(directory) if is_deleted(&directory) => {}
                 Ok(_) => strangers.push(format!("{path:?} is a copy or a stray partition")),
-                Err(_) if name == LOST_AND_FOUND || name == KAFKA_GUARD_NAME => {}
+                Err(_) if name == root_files::LOST_AND_FOUND || name == KAFKA_GUARD_NAME => {}
                 Err(error) => {
                     strangers
                         .push(format!("{path:?} is not the directory of a partition ({error})"));
@@ -386,7 +384,7 @@ impl DataDirectory {
         self.mark_clean_at(self.broker_epoch)
     }
 
-    /// The same for a member of a cluster, whose registration has this epoch.
+    /// Writes the clean marker with the broker epoch of a member's registration.
     ///
     /// # Errors
     /// When the marker can't be written.
@@ -595,6 +593,11 @@ fn partition_metadata_in(directory: &Path) -> Option<Vec<u8>> {
 
 fn is_deleted(directory: &PartitionDirectory) -> bool {
     matches!(directory.state, DirectoryState::Deleted(_))
+}
+
+/// The path of a partition's folder in the data directory `root`.
+pub(crate) fn folder_in(root: &Path, (topic, partition): &PartitionKey) -> PathBuf {
+    root.join(format!("{topic}-{partition}"))
 }
 
 /// The name that the directory of a deleted partition gets.

@@ -12,6 +12,7 @@ use crate::format::id::CLUSTER_METADATA_ID;
 use crate::format::journal::PartitionName;
 use crate::log::OpenError;
 use crate::log::checkpoints::{CheckpointFile, KeptCheckpoints};
+use crate::units::Offset;
 
 /// The file. Writing blocks, so no shard's own thread does it.
 pub struct RecoveryCheckpoints {
@@ -40,6 +41,11 @@ impl RecoveryCheckpoints {
     /// The points of a partition that has not been opened.
     pub fn found(&self, name: PartitionName) -> KeptCheckpoints {
         lock(&self.found).get(&name).cloned().unwrap_or_default()
+    }
+
+    /// The highest offset that an unopened partition has reached, according to its points.
+    pub fn reached(&self, name: PartitionName) -> Option<Offset> {
+        self.found(name).iter().map(|it| it.next).max()
     }
 
     /// Whether the file has points of a partition, of this run or an earlier one.

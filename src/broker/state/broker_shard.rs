@@ -223,8 +223,9 @@ impl BrokerShard {
 
     /// Has the coordinators follow the image that is shown and the partitions that are open.
     pub(crate) fn update_coordinators(&self) {
-        let (own, image) = ((&self.shared.config, self.shared.node), self.image());
-        self.coordinators.follow(own, &image, |topic, number| self.open_partition(topic, number));
+        let (config, node, image) = (&self.shared.config, self.shared.node, self.image());
+        self.coordinators
+            .follow(config, node, &image, |topic, number| self.open_partition(topic, number));
     }
 
     /// Waits until all shards know the topics.
@@ -280,7 +281,7 @@ impl BrokerShard {
         self.partitions.borrow_mut().remove(&topic).into_iter().flatten()
     }
 
-    /// The same for one partition.
+    /// Takes one partition out, so that clients no longer find it.
     pub(crate) fn take_one(&self, (topic, number): Id) -> Option<Partition> {
         let mut partitions = self.partitions.borrow_mut();
         let own = partitions.get_mut(&topic)?;
@@ -403,8 +404,8 @@ impl BrokerShard {
             return self.ask(|answer| ControllerCommand::ProducerIds { answer }).await?;
         };
         // Boxed, since the state of a call is large and every request's future would carry it.
-        let member = (cluster, self.shared.node);
-        Box::pin(self.controller_calls.allocate_producer_ids(member, deadline)).await
+        let node = self.shared.node;
+        Box::pin(self.controller_calls.allocate_producer_ids(cluster, node, deadline)).await
     }
 
     /// Writes a line about a client's fault, within the limit.

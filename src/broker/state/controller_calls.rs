@@ -65,13 +65,14 @@ impl ControllerCalls {
     /// COORDINATOR_LOAD_IN_PROGRESS, after which producers ask again, as in Kafka.
     pub async fn allocate_producer_ids(
         &self,
-        member: (&Membership, BrokerId),
+        cluster: &Membership,
+        broker: BrokerId,
         deadline: Instant,
     ) -> Result<ProducerIdBlock, Refusal> {
-        let spare = member.0.spare_producer_ids().take();
+        let spare = cluster.spare_producer_ids().take();
         match spare {
             Some(block) => Ok(block),
-            None => self.producer_ids.allocate(member, deadline).await,
+            None => self.producer_ids.allocate(cluster, broker, deadline).await,
         }
     }
 
@@ -83,7 +84,7 @@ impl ControllerCalls {
         let (connections, cluster) = (self.producer_ids.clone(), cluster.clone());
         runtime::spawn(async move {
             let deadline = Instant::now() + PRODUCER_ID_WAIT_MAX;
-            if let Ok(block) = connections.allocate((&*cluster, broker), deadline).await {
+            if let Ok(block) = connections.allocate(&cluster, broker, deadline).await {
                 *cluster.spare_producer_ids() = Some(block);
             }
         });
@@ -93,7 +94,8 @@ impl ControllerCalls {
 impl Connections {
     async fn allocate(
         &self,
-        (cluster, broker): (&Membership, BrokerId),
+        cluster: &Membership,
+        broker: BrokerId,
         deadline: Instant,
     ) -> Result<ProducerIdBlock, Refusal> {
         let request = AllocateProducerIds { broker, broker_epoch: cluster.broker_epoch() };

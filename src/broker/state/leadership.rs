@@ -14,7 +14,7 @@ use crate::broker::state::routing::Location;
 use crate::log::Cursors;
 use crate::replica::follower::Ends;
 use crate::replica::leader::{
-    Facts, FollowerFetch, Leadership, LogView, Outcome, Settings, Verdict,
+    Facts, FetchDecision, FollowerFetch, Leadership, LogView, Outcome, Settings,
 };
 use crate::shard::Partition;
 use crate::units::{LeaderEpoch, Offset, Timestamp};
@@ -79,12 +79,12 @@ impl BrokerShard {
         &self,
         location: Location,
         fetch: &FollowerFetch,
-    ) -> Result<Verdict, ErrorCode> {
+    ) -> Result<FetchDecision, ErrorCode> {
         self.check(location, |it| it.leadership.check_fetch(fetch, &it.view(fetch)))
     }
 
-    /// The same for a fetch that has just arrived, whose offset then counts. That may move the
-    /// high watermark, and ask for a larger ISR.
+    /// Decides how to answer a follower's fetch that has just arrived, and records its offset. That
+    /// may move the high watermark, and ask for a larger ISR.
     ///
     /// # Errors
     /// As [`BrokerShard::check_follower_fetch`].
@@ -92,7 +92,7 @@ impl BrokerShard {
         &self,
         location: Location,
         fetch: &FollowerFetch,
-    ) -> Result<Verdict, ErrorCode> {
+    ) -> Result<FetchDecision, ErrorCode> {
         let noted = self.change_leadership(location.id(), |it, now| {
             let (view, low_watermark) = (it.view(fetch), it.leadership.low_watermark(Offset::MAX));
             let verdict = it.leadership.note_fetch(fetch, &view, now);
@@ -218,34 +218,24 @@ impl BrokerShard {
         Some(outcome)
     }
 
-    /// The limit comes first: the controller may add a follower as soon as it is asked.
     fn carry_out(&self, led: &mut Led, now: Timestamp) {
-        led.partition.limit_high_watermark(led.leadership.limit(now).unwrap_or(Offset::MAX));
-        if let Some((change, cluster)) =
-            led.leadership.pop_change().zip(self.shared.cluster.as_ref())
-        {
-            cluster.ask_for_isr(change);
-        }
+        let ask = |change| {
+            if let Some(cluster) = &self.shared.cluster {
+                cluster.ask_for_isr(change);
+            }
+        };
+        led.leadership.carry_out(now, |limit| led.partition.limit_high_watermark(limit), ask);
     }
 }
 
 impl Led {
-    /// Also of a log that is read-only, which followers may still copy.
+    /// A read-only log has ends too, because followers may still copy it.
     fn ends(&self) -> Ends {
-        let Cursors { log_start, high_watermark, next, .. } = self.partition.cursors();
-        let last_epoch = self.partition.last_epoch().unwrap_or(LeaderEpoch::NONE);
-        Ends {
-            log_start,
-            high_watermark,
-            stored_end: self.partition.stored_end(),
-            next,
-            last_epoch,
-        }
+        Ends::in_any_state(&self.partition.cell.log())
     }
 
     fn view(&self, fetch: &FollowerFetch) -> LogView {
-        let end_of_last_epoch = self.partition.end_offset_for_epoch(fetch.last_epoch);
-        LogView { ends: self.ends(), end_of_last_epoch }
+        LogView::of(&self.partition.cell.log(), fetch)
     }
 }
 

@@ -147,7 +147,7 @@ impl Membership {
         self.throttle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The same of the leaders.
+    /// The throttle of the leaders on all shards. Do not hold it across a wait.
     pub fn leader_throttle(&self) -> MutexGuard<'_, Throttle> {
         self.leader_throttle.lock().unwrap_or_else(PoisonError::into_inner)
     }

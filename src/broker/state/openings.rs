@@ -221,7 +221,8 @@ impl BrokerShard {
         self.open_within(WAIT_MAX, locations).await;
     }
 
-    /// The same with another limit, which counts from when a partition was first asked for.
+    /// Has these partitions of this shard opened, and waits for each until `limit` has passed since
+    /// it was first asked for.
     pub(crate) async fn open_within(
         &self,
         limit: Duration,

@@ -47,11 +47,11 @@ struct Peer {
 
 /// The outcome of a call, to come.
 pub enum Asked<T> {
-    /// Of this shard.
+    /// The call runs on this shard.
     Here(Pin<Box<dyn Future<Output = T>>>),
-    /// Of another.
+    /// The call was sent to another shard.
     There(oneshot::Receiver<T>),
-    /// Of one that is unresponsive: the call was not sent, and never runs.
+    /// The other shard is unresponsive, so the call was not sent and never runs.
     Unsent,
 }
 

@@ -25,14 +25,15 @@ pub struct Replicas {
     healed: Cell<u64>,
 }
 
-/// What the checkpoints and the clean marker say about the folder of a replica that is not open.
+/// How far the checkpoints and the clean marker apply to the folder of a partition that is not
+/// open.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Past {
-    /// Nothing: it was assigned to this node during this run.
+    /// They don't apply: it was created, or assigned to this node, during this run.
     New,
-    /// All that they say: it is as the last run has left it.
+    /// They all apply: it is as the last run has left it.
     OfLastRun,
-    /// The checkpoints hold, and it needs recovery: its log, or an attempt to open it, has failed.
+    /// Only the checkpoints apply: a replica's log, or an attempt to open it, has failed.
     Failed,
 }
 
@@ -56,11 +57,7 @@ impl Replicas {
     }
 
     pub(crate) fn health(&self, id: Id) -> Health {
-        match (self.is_failed(id), self.is_refilling(id)) {
-            (true, _) => Health::Failed,
-            (false, true) => Health::Refilling,
-            (false, false) => Health::Sound,
-        }
+        Health::of(self.is_failed(id), self.is_refilling(id))
     }
 
     pub(crate) fn count_healed(&self) {

@@ -59,7 +59,7 @@ impl BrokerShard {
         self.location_as(topic, number, |role| role == Role::Leader)
     }
 
-    /// The same for a partition that this broker has a replica of, as leader or follower.
+    /// The location of a partition that this broker has a replica of, as leader or follower.
     ///
     /// # Errors
     /// The topic's, UNKNOWN_TOPIC_OR_PARTITION when it has no such partition,
@@ -118,7 +118,7 @@ impl BrokerShard {
         })
     }
 
-    /// The same for a partition whose log leads.
+    /// The open partition at a location on this shard, if its log is the leader.
     ///
     /// # Errors
     /// As [`BrokerShard::partition`]; NOT_LEADER_OR_FOLLOWER also while it does not lead.

@@ -48,9 +48,8 @@ impl BrokerShard {
             return WriteRules::Unavailable;
         }
         let (image, server) = (self.image(), &self.shared.config);
-        let may = |operation, topic: &TopicName| {
-            self.allows(operation, topic.as_str(), (principal, peer))
-        };
+        let may =
+            |operation, topic: &TopicName| self.allows(operation, topic.as_str(), principal, peer);
         if !may(Operation::Write, name) {
             return WriteRules::Denied;
         }
@@ -73,7 +72,8 @@ impl BrokerShard {
         &self,
         operation: Operation,
         topic: &str,
-        (principal, address): (&Arc<str>, IpAddr),
+        principal: &Arc<str>,
+        address: IpAddr,
     ) -> bool {
         let image = self.image();
         self.shared.config.authorizer.as_ref().is_none_or(|config| {

@@ -18,7 +18,7 @@ use crate::format::kraft::MetadataRecord;
 use crate::format::kraft_snapshot::{Snapshot, SnapshotId};
 use crate::format::names::CLUSTER_METADATA;
 use crate::format::record::RecordsIter;
-use crate::format::{codec, flipped_batch};
+use crate::format::{codec, flipped_batch, root_files};
 use crate::log::Mismatch;
 use crate::shard::Partition;
 use crate::units::{ByteCount, LeaderEpoch, Offset};
@@ -98,7 +98,8 @@ impl Replay {
         Ok(replay)
     }
 
-    /// The same for a reader of a stopped server's files, which goes on with [`Replay::take`].
+    /// Reads the newest sound snapshot of a stopped standalone server. The caller passes the later
+    /// batches to [`Replay::take`].
     pub(crate) fn of_standalone(folder: &Path, has_losses: bool) -> Result<Replay, MetadataError> {
         Ok(Replay { has_losses, ..Replay::of_snapshot(folder)? })
     }
@@ -304,7 +305,7 @@ impl Replay {
 
 /// The users of `kafka-storage format --add-scram`, which a new log begins with.
 pub fn formatted_users(directory: &Path) -> Result<Vec<MetadataRecord>, MetadataError> {
-    let path = directory.join("bootstrap.checkpoint");
+    let path = directory.join(root_files::BOOTSTRAP);
     if !fs::exists(&path) {
         return Ok(Vec::new());
     }

@@ -86,7 +86,8 @@ impl Snapshots {
         engine: &Engine,
         partition: &Partition,
         config: MetadataLogConfig,
-        (bytes, items): (ByteCount, u64),
+        bytes: ByteCount,
+        items: u64,
     ) -> Snapshots {
         Snapshots {
             upkeep: Upkeep { engine: engine.clone(), partition: partition.clone(), config },
@@ -104,7 +105,7 @@ impl Snapshots {
 
     /// The start has read so many bytes before the snapshot's end, and so many after it. Kafka's
     /// snapshots may end far into a segment.
-    pub fn replayed(&mut self, (before, after): (ByteCount, ByteCount)) {
+    pub fn replayed(&mut self, before: ByteCount, after: ByteCount) {
         self.is_wanted |= SNAPSHOT_AFTER_BYTES_MIN <= before;
         self.add(after);
     }

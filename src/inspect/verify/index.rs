@@ -4,12 +4,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::finding::{Finding, Limited};
-use crate::format::index::{
-    self, OFFSET_ENTRY_BYTES, OffsetEntry, TIME_ENTRY_BYTES, TimeEntry, check_offset_index,
-    check_time_index,
-};
-use crate::inspect::log_file::read_whole;
-use crate::log::{Durability, LogConfig};
+use crate::disk::log_file::read_whole;
+use crate::format::index::{self, IndexError, OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES};
+use crate::log::{Durability, LogConfig, PendingEntries};
 use crate::units::u64_of;
 
 /// A file that is no `.log`, read whole; `None` when there is none.
@@ -44,24 +41,14 @@ pub struct Passing {
 /// The two indexes of a segment.
 pub struct Indexes {
     base: i64,
-    offsets: Option<Checked<OffsetEntry>>,
-    times: Option<Checked<TimeEntry>>,
+    entries: PendingEntries,
+    /// The findings about the offset index; `None` if the file is missing or unreadable.
+    offsets: Option<Limited>,
+    /// The findings about the time index; `None` if the file is missing or unreadable.
+    times: Option<Limited>,
+    /// The number of time entries, if the offset index has no entry.
+    times_alone: Option<usize>,
     newest: i64,
-}
-
-struct Checked<T> {
-    entries: Vec<T>,
-    next: usize,
-    found: Limited,
-}
-
-impl<T: Copy> Checked<T> {
-    /// The next entry if it is one that the current batch confirms or refutes.
-    fn take(&mut self, is_decided: impl Fn(T) -> bool) -> Option<T> {
-        let entry = self.entries.get(self.next).copied().filter(|it| is_decided(*it))?;
-        self.next += 1;
-        Some(entry)
-    }
 }
 
 impl Indexes {
@@ -69,7 +56,7 @@ impl Indexes {
     /// index that is being written, or was when its broker was killed.
     pub fn read(
         base: i64,
-        (offsets, times): (&Path, &Path),
+        paths: &Paths,
         may_have_tail: bool,
         findings: &mut Vec<Finding>,
     ) -> Indexes {
@@ -80,99 +67,81 @@ impl Indexes {
                 None
             }
         };
-        let (offset_bytes, time_bytes) = (load(offsets), load(times));
-        let offsets = offset_bytes.map(|bytes| {
-            let used = index::offset_index_used(&bytes);
-            let found = checked(offsets, &bytes, (used, OFFSET_ENTRY_BYTES), may_have_tail, |it| {
-                check_offset_index(it).map_err(|error| error.to_string())
-            });
-            let entries = index::offset_entries(&bytes[..used]).collect();
-            Checked { entries, next: 0, found }
+        let (offset_bytes, time_bytes) = (load(&paths.offsets), load(&paths.times));
+        let offsets = offset_bytes.as_deref().map(|bytes| {
+            let used = index::offset_index_used(bytes);
+            let order = index::check_offset_index(&bytes[..used]);
+            checked(&paths.offsets, bytes, used, OFFSET_ENTRY_BYTES, may_have_tail, order)
         });
-        let times = time_bytes.map(|bytes| {
-            let used = index::time_index_used(&bytes);
-            let found = checked(times, &bytes, (used, TIME_ENTRY_BYTES), may_have_tail, |it| {
-                check_time_index(it).map_err(|error| error.to_string())
-            });
-            let entries = index::time_entries(&bytes[..used]).collect();
-            Checked { entries, next: 0, found }
+        let times = time_bytes.as_deref().map(|bytes| {
+            let used = index::time_index_used(bytes);
+            let order = index::check_time_index(&bytes[..used]);
+            checked(&paths.times, bytes, used, TIME_ENTRY_BYTES, may_have_tail, order)
         });
-        Indexes { base, offsets, times, newest: -1 }
+        let entries =
+            PendingEntries::new(&offset_bytes.unwrap_or_default(), &time_bytes.unwrap_or_default());
+        let times_alone = (entries.offsets_left() == 0).then(|| entries.times_left());
+        Indexes { base, entries, offsets, times, times_alone, newest: -1 }
     }
 
     /// Checks the entries that this batch decides.
     pub fn pass(&mut self, batch: Passing) {
-        let base = self.base;
-        if let Some(offsets) = &mut self.offsets {
-            while let Some(entry) = offsets.take(|it| u64::from(it.position) <= batch.at) {
-                let (position, offset) =
-                    (u64::from(entry.position), base + i64::from(entry.relative_offset));
-                let at = u64_of((offsets.next - 1) * OFFSET_ENTRY_BYTES);
-                if position < batch.at {
-                    let what = format!("the entry points to {position}, where no batch begins");
-                    offsets.found.damage(at, what);
-                } else if offset != batch.last_offset {
-                    offsets.found.damage(at, format!(
-                        "the entry says offset {offset} for position {position}; the batch there \
-                         ends with offset {}",
-                        batch.last_offset
-                    ));
-                }
+        let Passing { last_offset, max_timestamp, .. } = batch;
+        let (base, newest) = (self.base, self.newest);
+        while let Some(found) = &mut self.offsets
+            && let Some((at, entry)) = self.entries.next_offset(batch.at)
+        {
+            let (position, offset) = (entry.position, base + i64::from(entry.relative_offset));
+            if u64::from(position) < batch.at {
+                found.damage(at, format!("the entry points to {position}, where no batch begins"));
+            } else if offset != last_offset {
+                let what = format!(
+                    "the entry says offset {offset} for position {position}; the batch there ends \
+                     with offset {last_offset}"
+                );
+                found.damage(at, what);
             }
         }
-        if let Some(times) = &mut self.times {
-            let is_decided =
-                |it: TimeEntry| base + i64::from(it.relative_offset) <= batch.last_offset;
-            while let Some(entry) = times.take(is_decided) {
-                let offset = base + i64::from(entry.relative_offset);
-                let at = u64_of((times.next - 1) * TIME_ENTRY_BYTES);
-                if offset != batch.last_offset {
-                    let what = format!("no batch ends with offset {offset} of the entry");
-                    times.found.damage(at, what);
-                } else if entry.timestamp != batch.max_timestamp {
-                    times.found.damage(
-                        at,
-                        format!(
-                            "the entry says time {} for offset {offset}; the batch that ends there \
-                         has {}",
-                            entry.timestamp, batch.max_timestamp
-                        ),
-                    );
-                } else if entry.timestamp < self.newest {
-                    times.found.damage(
-                        at,
-                        format!(
-                            "the entry's time {} is not the newest so far, which is {}",
-                            entry.timestamp, self.newest
-                        ),
-                    );
-                }
-            }
+        while let Some(found) = &mut self.times
+            && let Some((at, entry)) = self.entries.next_time(last_offset.saturating_sub(base))
+        {
+            let (time, offset) = (entry.timestamp, base + i64::from(entry.relative_offset));
+            let what = if offset != last_offset {
+                format!("no batch ends with offset {offset} of the entry")
+            } else if time != max_timestamp {
+                format!(
+                    "the entry says time {time} for offset {offset}; the batch that ends there has \
+                     {max_timestamp}"
+                )
+            } else if time < newest {
+                format!("the entry's time {time} is not the newest so far, which is {newest}")
+            } else {
+                continue;
+            };
+            found.damage(at, what);
         }
-        self.newest = self.newest.max(batch.max_timestamp);
+        self.newest = newest.max(max_timestamp);
     }
 
-    /// Entries that are left name nothing, once the last batch has gone by.
-    pub fn finish(self, log_bytes: u64) -> Vec<Finding> {
-        let mut findings = Vec::new();
-        findings.extend(self.emptied(log_bytes));
-        if let Some(mut offsets) = self.offsets {
-            while let Some(entry) = offsets.take(|_| true) {
-                let at = u64_of((offsets.next - 1) * OFFSET_ENTRY_BYTES);
-                offsets.found.damage(at, format!(
+    /// Returns all findings after the last batch. An entry that is still pending names no batch.
+    pub fn finish(mut self, log_bytes: u64) -> Vec<Finding> {
+        let mut findings = Vec::from_iter(self.emptied(log_bytes));
+        if let Some(mut found) = self.offsets {
+            while let Some((at, entry)) = self.entries.next_offset(u64::MAX) {
+                let what = format!(
                     "the entry points to {}, after the last batch; the log has {log_bytes} bytes",
                     entry.position
-                ));
+                );
+                found.damage(at, what);
             }
-            findings.extend(offsets.found.into_findings());
+            findings.extend(found.into_findings());
         }
-        if let Some(mut times) = self.times {
-            while let Some(entry) = times.take(|_| true) {
-                let at = u64_of((times.next - 1) * TIME_ENTRY_BYTES);
+        if let Some(mut found) = self.times {
+            while let Some((at, entry)) = self.entries.next_time(i64::MAX) {
                 let offset = self.base + i64::from(entry.relative_offset);
-                times.found.damage(at, format!("offset {offset} is after the last batch"));
+                found.damage(at, format!("offset {offset} is after the last batch"));
             }
-            findings.extend(times.found.into_findings());
+            findings.extend(found.into_findings());
         }
         findings
     }
@@ -180,13 +149,12 @@ impl Indexes {
     /// An entry of the time index comes with one of the offset index, but for those of a roll or a
     /// stop. Without any, somebody may have emptied the file; it is whole all the same.
     fn emptied(&self, log_bytes: u64) -> Option<Finding> {
-        let (offsets, times) = (self.offsets.as_ref()?, self.times.as_ref()?);
-        let count = times.entries.len();
+        let (offsets, count) = (self.offsets.as_ref()?, self.times_alone?);
         // These bytes are counted anew at each start.
         let interval = LogConfig::defaults(Durability::Device).index_interval_bytes;
         let is_due = u64_of(count) * interval.0 < log_bytes;
-        (offsets.entries.is_empty() && 1 < count && is_due).then(|| {
-            Finding::note(offsets.found.path(), format!(
+        (1 < count && is_due).then(|| {
+            Finding::note(offsets.path(), format!(
                 "no entry, where the time index has {count}: reads scan the segment from its start"
             ))
         })
@@ -198,20 +166,21 @@ impl Indexes {
     }
 }
 
-/// Length, order, and zeros behind the entries.
+/// Reports faults in an index file's length, in its order, and in the bytes after its entries.
 fn checked(
     path: &Path,
     bytes: &[u8],
-    (used, entry_bytes): (usize, usize),
+    used: usize,
+    entry_bytes: usize,
     may_have_tail: bool,
-    check: impl Fn(&[u8]) -> Result<(), String>,
+    order: Result<(), IndexError>,
 ) -> Limited {
     let mut found = Limited::new(path);
     if !bytes.len().is_multiple_of(entry_bytes) {
         let what = format!("{} bytes are no multiple of {entry_bytes}", bytes.len());
         found.damage(None, what);
     }
-    if let Err(what) = check(&bytes[..used]) {
+    if let Err(what) = order {
         found.damage(None, what);
     }
     let tail = &bytes[used..];

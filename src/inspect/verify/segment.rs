@@ -9,13 +9,13 @@ use super::index::{Indexes, Passing};
 use super::partition::{Partition, Walked, is_being_renamed};
 use super::transactions::Event;
 use crate::broker::files::member;
+use crate::disk::log_file::{Found, LogFile, LogFileError};
 use crate::format::batch::{BatchHeader, Codec, MAGIC_V2};
 use crate::format::control;
 use crate::format::names::{CLUSTER_METADATA, DirectoryState};
 use crate::format::record::RecordsIter;
 use crate::inspect::dump;
 use crate::inspect::holder;
-use crate::inspect::log_file::{Found, LogFile, LogFileError};
 use crate::inspect::places::{partition_of, root_of};
 
 /// Offsets of a segment, counted from its base, at most.
@@ -29,9 +29,8 @@ pub fn walk(partition: &Partition, number: usize, is_deep: bool, progress: &Prog
     let mut walked = Walked { is_seen: true, ..Walked::default() };
     let is_last = number + 1 == partition.segments.len();
     let may_have_tail = is_last || partition.is_doomed();
-    let paths = (segment.paths.offsets.as_path(), segment.paths.times.as_path());
     // First, because a server writes an entry after its batch.
-    let indexes = Indexes::read(segment.base, paths, may_have_tail, &mut walked.findings);
+    let indexes = Indexes::read(segment.base, &segment.paths, may_have_tail, &mut walked.findings);
     let mut log = match LogFile::open(&segment.paths.log) {
         Ok(log) => log,
         Err(error) => {
@@ -178,7 +177,7 @@ impl Walk<'_> {
         let max_timestamp = header.max_timestamp.0;
         self.indexes.pass(Passing { at: found.at, last_offset: last, max_timestamp });
         if let Some(codec) = codec.filter(|_| is_valid) {
-            self.contents(log, found, (&header, codec))?;
+            self.contents(log, found, &header, codec)?;
         }
         Ok(())
     }
@@ -213,7 +212,8 @@ impl Walk<'_> {
         &mut self,
         log: &mut LogFile,
         found: Found,
-        (header, codec): (&BatchHeader, Codec),
+        header: &BatchHeader,
+        codec: Codec,
     ) -> Result<(), LogFileError> {
         let (producer, offset) = (header.producer_id.0, header.base_offset);
         if header.is_transactional() && !header.is_control() {

@@ -1,4 +1,8 @@
 //! `.txnindex` files against the transactions that the log itself shows.
+//!
+//! The server's `Tracker` answers a different question: whether to rewrite the file. It accepts
+//! entries within gaps, which are findings here, and it requires entries in a log with gaps, where
+//! this check does not.
 
 use std::collections::BTreeMap;
 

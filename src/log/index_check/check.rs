@@ -53,13 +53,13 @@ pub(super) struct Headers {
 pub(super) struct Batches {
     sound: SoundBatches,
     comparison: IndexComparison,
-    /// Of all sound batches, also those after damage.
+    /// The largest timestamp of all valid batches, including those after damage.
     newest: Timestamp,
 }
 
 /// How a check ends.
 #[derive(Debug)]
-pub(super) enum Verdict {
+pub(super) enum CheckOutcome {
     /// The largest timestamp is right.
     Confirmed,
     /// All batches are sound, and say this.
@@ -94,7 +94,7 @@ impl Check {
         bytes: Option<&[u8]>,
         segment: &SealedSegment,
         config: &LogConfig,
-    ) -> Option<Verdict> {
+    ) -> Option<CheckOutcome> {
         let (_, at, length) = self.wanted(segment);
         let piece = bytes.map(|bytes| Window { bytes, at });
         *self = match std::mem::replace(self, Check::OffsetIndex) {
@@ -102,7 +102,7 @@ impl Check {
             Check::Headers(mut headers) => {
                 match piece.map_or(Some(false), |it| headers.take(it, segment)) {
                     None => Check::Headers(headers),
-                    Some(true) => return Some(Verdict::Confirmed),
+                    Some(true) => return Some(CheckOutcome::Confirmed),
                     // The entry of the offset index may have been wrong.
                     Some(false) if Position(0) < headers.from => {
                         Check::Headers(Headers::new(Position(0), segment))
@@ -126,7 +126,7 @@ impl Check {
                     None => batches.sound.search_from(Position(at.0 + length)),
                 }
                 if batches.sound.wanted().0 == segment.size.0 {
-                    return Some(batches.verdict());
+                    return Some(batches.outcome(segment.base));
                 }
                 Check::Batches(batches)
             }
@@ -181,11 +181,12 @@ impl Batches {
         });
     }
 
-    fn verdict(self) -> Verdict {
+    fn outcome(self, base: Offset) -> CheckOutcome {
         let Some(wrong) = self.comparison.wrong() else {
-            return Verdict::Damaged { newest: self.newest };
+            return CheckOutcome::Damaged { newest: self.newest };
         };
-        let (largest, rebuilt) = self.comparison.rebuilt();
-        Verdict::Compared { largest, rebuilt, wrong }
+        let (largest, mut rebuilt) = self.comparison.rebuilt();
+        rebuilt.push_time(base, largest);
+        CheckOutcome::Compared { largest, rebuilt, wrong }
     }
 }

@@ -1,12 +1,18 @@
-//! Compares the two indexes of a sealed segment with its batches, and builds them anew on the way.
+//! Compares the two indexes of a segment with its batches, and rebuilds them on the way.
+//!
+//! Recovery, the checks of a running log and the scrubber all use [`IndexComparison`], which stops
+//! at damage. `uringlog verify` continues after damage, and shares [`PendingEntries`].
+
+use std::ops::Range;
 
 use crate::format::batch::BatchHeader;
-use crate::format::index::{self, OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES};
+use crate::format::durable_points::RecoveryCheckpoint;
+use crate::format::index::{self, OFFSET_ENTRY_BYTES, OffsetEntry, TIME_ENTRY_BYTES, TimeEntry};
 use crate::format::names::FileKind;
 use crate::log::config::LogConfig;
 use crate::log::retention::SegmentInfo;
 use crate::log::segment::{IndexBytes, Largest, relative};
-use crate::units::{ByteCount, Offset, Position, Timestamp, byte_count};
+use crate::units::{ByteCount, Offset, Position, Timestamp, byte_count, u64_of};
 
 /// So many entries may be missing at the end of an offset index without a fault: the bytes since
 /// the last entry are counted anew after each restart.
@@ -15,13 +21,17 @@ const MISSING_ENTRIES_MAX: usize = 4;
 /// Takes the sound batches of a segment in order.
 #[derive(Debug)]
 pub struct IndexComparison {
-    segment: SegmentInfo,
+    base: Offset,
+    /// The offset before which a batch must end.
+    limit: Offset,
+    /// The length of the `.log`.
+    length: Position,
     interval: ByteCount,
     index_bytes_max: ByteCount,
-    existing: IndexBytes,
+    existing: PendingEntries,
     offsets: Tally,
     times: Tally,
-    /// By the rule of an append.
+    /// The indexes that appending the batches would write.
     rebuilt: IndexBytes,
     bytes_since_entry: u64,
     largest: Largest,
@@ -30,11 +40,19 @@ pub struct IndexComparison {
     next: Offset,
 }
 
-/// What the batches have shown of one index.
+/// The entries of a segment's two indexes, handed out as a scan reaches their batches.
+#[derive(Debug)]
+pub(crate) struct PendingEntries {
+    index: IndexBytes,
+    /// The position of the next entry in the offset index.
+    offsets_at: usize,
+    /// The position of the next entry in the time index.
+    times_at: usize,
+}
+
+/// The faults that the batches have shown in one index.
 #[derive(Debug, Default)]
 struct Tally {
-    /// Bytes of the entries that have met their batch.
-    passed: usize,
     is_wrong: bool,
     /// Entries that are good for a lookup, but don't name the last offset of their batch.
     inexact: usize,
@@ -49,40 +67,58 @@ impl IndexComparison {
         config: &LogConfig,
         [offsets, times]: [Option<&[u8]>; 2],
     ) -> IndexComparison {
-        let used = |bytes: Option<&[u8]>, length: fn(&[u8]) -> usize| {
-            bytes.map_or_else(Vec::new, |it| it[..length(it)].to_vec())
-        };
-        let existing = IndexBytes {
-            offsets: used(offsets, index::offset_index_used),
-            times: used(times, index::time_index_used),
-        };
-        let tally = |bytes: Option<&[u8]>, entry_bytes: usize, is_ordered: bool| {
-            let is_whole = bytes.is_some_and(|it| it.len().is_multiple_of(entry_bytes));
-            Tally { is_wrong: !(is_whole && is_ordered), ..Tally::default() }
-        };
-        let are_offsets_ordered = index::check_offset_index(&existing.offsets).is_ok();
-        let are_times_ordered = index::check_time_index(&existing.times).is_ok();
+        let existing = PendingEntries::new(offsets.unwrap_or_default(), times.unwrap_or_default());
+        let (range, length) = (segment.base..segment.next_base, Position(segment.size.0));
+        let mut new = Self::of_entries(range, length, config.index_interval_bytes, existing);
+        new.index_bytes_max = config.segment_index_bytes;
+        new.offsets.is_wrong |=
+            offsets.is_none_or(|it| !it.len().is_multiple_of(OFFSET_ENTRY_BYTES));
+        new.times.is_wrong |= times.is_none_or(|it| !it.len().is_multiple_of(TIME_ENTRY_BYTES));
+        new
+    }
+
+    /// Begins a comparison for a `.log` of `length` bytes whose batches lie within `offsets`. The
+    /// rebuilt indexes have no size limit.
+    pub(in crate::log) fn of_entries(
+        offsets: Range<Offset>,
+        length: Position,
+        interval: ByteCount,
+        existing: PendingEntries,
+    ) -> IndexComparison {
+        let tally = |is_wrong| Tally { is_wrong, ..Tally::default() };
         IndexComparison {
-            segment,
-            interval: config.index_interval_bytes,
-            index_bytes_max: config.segment_index_bytes,
+            base: offsets.start,
+            limit: offsets.end,
+            length,
+            interval,
+            index_bytes_max: ByteCount(u64::MAX),
+            offsets: tally(index::check_offset_index(&existing.index.offsets).is_err()),
+            times: tally(index::check_time_index(&existing.index.times).is_err()),
             existing,
-            offsets: tally(offsets, OFFSET_ENTRY_BYTES, are_offsets_ordered),
-            times: tally(times, TIME_ENTRY_BYTES, are_times_ordered),
             rebuilt: IndexBytes::default(),
             bytes_since_entry: 0,
-            largest: Largest::none(segment.base),
+            largest: Largest::none(offsets.start),
             end: Position(0),
-            next: segment.base,
+            next: offsets.start,
         }
+    }
+
+    /// Continues from a durable point. `index` has the entries before that point.
+    pub(in crate::log) fn skip_to(&mut self, point: &RecoveryCheckpoint, index: &IndexBytes) {
+        let (timestamp, offset) = point.largest;
+        self.largest = Largest { timestamp, offset };
+        (self.end, self.next) = (point.at, point.next);
+        self.rebuilt.clone_from(index);
+        let indexed = index.offsets.last_chunk().map_or(0, |it| OffsetEntry::decode(it).position);
+        self.bytes_since_entry = point.at.0.saturating_sub(indexed.into());
     }
 
     /// Takes a batch whose checksum is right. If it doesn't continue the segment, the `.log` is
     /// damaged and the comparison ends there.
     pub fn take(&mut self, at: Position, header: &BatchHeader) {
-        let SegmentInfo { base, next_base, .. } = self.segment;
+        let base = self.base;
         let Some((first, last)) = header.base().zip(header.last_offset()) else { return };
-        let fits = self.next <= first && last < next_base && relative(base, last).is_some();
+        let fits = self.next <= first && last < self.limit && relative(base, last).is_some();
         if at != self.end || !fits {
             return;
         }
@@ -104,50 +140,49 @@ impl IndexComparison {
     /// The indexes that disagree with the batches. `None` unless these have filled the segment: a
     /// damaged `.log` proves nothing about an index.
     pub fn wrong(&self) -> Option<Vec<FileKind>> {
-        if self.end.0 != self.segment.size.0 {
+        if self.end != self.length {
             return None;
         }
-        let IndexBytes { offsets, times } = &self.existing;
+        let offsets = self.offsets.disagrees() || 0 < self.existing.offsets_left();
+        let times = self.times.disagrees() || 0 < self.existing.times_left();
         let kinds = [
-            (FileKind::Index, self.offsets.disagrees(offsets) || self.is_offset_index_cut()),
-            (FileKind::TimeIndex, self.times.disagrees(times) || self.is_time_index_cut()),
+            (FileKind::Index, offsets || self.is_offset_index_cut()),
+            (FileKind::TimeIndex, times || self.is_time_index_cut()),
         ];
         Some(kinds.into_iter().filter(|(_, is_wrong)| *is_wrong).map(|(kind, _)| kind).collect())
     }
 
-    /// The largest timestamp, and both indexes as Kafka's recovery would write them.
-    pub(super) fn rebuilt(mut self) -> (Largest, IndexBytes) {
-        self.rebuilt.push_time(self.segment.base, self.largest);
+    /// Whether each entry of the offset index names the position and last offset of a batch.
+    pub(in crate::log) fn are_offsets_exact(&self) -> bool {
+        self.offsets.is_exact() && self.existing.offsets_left() == 0
+    }
+
+    /// Whether each entry of the time index names the batch that first reached its timestamp.
+    pub(in crate::log) fn are_times_exact(&self) -> bool {
+        self.times.is_exact() && self.existing.times_left() == 0
+    }
+
+    /// Returns the largest timestamp and the rebuilt indexes, without the closing time entry.
+    pub(in crate::log) fn rebuilt(self) -> (Largest, IndexBytes) {
         (self.largest, self.rebuilt)
     }
 
     fn pass_offset_entries(&mut self, at: Position, last: Offset) {
-        let left = index::offset_entries(&self.existing.offsets[self.offsets.passed..]);
-        for entry in left.take_while(|it| u64::from(it.position) <= at.0) {
-            let offset = entry.offset(self.segment.base);
+        while let Some((_, entry)) = self.existing.next_offset(at.0) {
             let is_usable = u64::from(entry.position) == at.0
-                && (self.next..self.segment.next_base).contains(&offset);
-            let exact = relative(self.segment.base, last);
-            self.offsets.pass(
-                OFFSET_ENTRY_BYTES,
-                is_usable,
-                exact.map(|it| it ^ entry.relative_offset),
-            );
+                && (self.next..self.limit).contains(&entry.offset(self.base));
+            let exact = relative(self.base, last);
+            self.offsets.pass(is_usable, exact.map(|it| it ^ entry.relative_offset));
         }
     }
 
     fn pass_time_entries(&mut self, last: Offset) {
-        let (base, largest) = (self.segment.base, self.largest);
-        let left = index::time_entries(&self.existing.times[self.times.passed..]);
-        for entry in left.take_while(|it| it.offset(base) <= last) {
+        let (base, largest) = (self.base, self.largest);
+        while let Some((_, entry)) = self.existing.next_time((last - base).cast_signed()) {
             let is_usable =
                 entry.timestamp == largest.timestamp.0 && entry.offset(base) <= largest.offset;
             let exact = relative(base, largest.offset);
-            self.times.pass(
-                TIME_ENTRY_BYTES,
-                is_usable,
-                exact.map(|it| it ^ entry.relative_offset),
-            );
+            self.times.pass(is_usable, exact.map(|it| it ^ entry.relative_offset));
         }
     }
 
@@ -155,7 +190,7 @@ impl IndexComparison {
     /// between the entries that are there. Kafka up to 4.0 wrote at most one entry for an append of
     /// many batches, with the last offset of them all, and none for a segment's first append.
     fn is_offset_index_cut(&self) -> bool {
-        let IndexBytes { offsets, times } = &self.existing;
+        let IndexBytes { offsets, times } = &self.existing.index;
         let Some(newest) = index::offset_entries(offsets).next_back() else {
             // Each entry brings one of the time index, and so does the segment's end.
             let count = index::offset_entries(&self.rebuilt.offsets).count();
@@ -174,23 +209,63 @@ impl IndexComparison {
 
     /// An entry for the time 0 at the base offset looks like none.
     fn is_time_index_cut(&self) -> bool {
-        let closing = self.existing.last_time(self.segment.base).timestamp;
+        let closing = self.existing.index.last_time(self.base).timestamp;
         closing.max(Timestamp(0)) < self.largest.timestamp
+    }
+}
+
+impl PendingEntries {
+    /// Takes the contents of `.index` and `.timeindex`, and drops the zeros after their entries.
+    pub fn new(offsets: &[u8], times: &[u8]) -> PendingEntries {
+        let offsets = offsets[..index::offset_index_used(offsets)].to_vec();
+        let times = times[..index::time_index_used(times)].to_vec();
+        PendingEntries { index: IndexBytes { offsets, times }, offsets_at: 0, times_at: 0 }
+    }
+
+    /// Returns the next offset entry and its place in the file, unless it points beyond `position`.
+    pub fn next_offset(&mut self, position: u64) -> Option<(u64, OffsetEntry)> {
+        let at = self.offsets_at;
+        let entry = index::offset_entries(&self.index.offsets[at..]).next();
+        let entry = entry.filter(|it| u64::from(it.position) <= position)?;
+        self.offsets_at += OFFSET_ENTRY_BYTES;
+        Some((u64_of(at), entry))
+    }
+
+    /// Returns the next time entry and its place in the file, unless it is for a later offset.
+    pub fn next_time(&mut self, relative_offset: i64) -> Option<(u64, TimeEntry)> {
+        let at = self.times_at;
+        let entry = index::time_entries(&self.index.times[at..]).next();
+        let entry = entry.filter(|it| i64::from(it.relative_offset) <= relative_offset)?;
+        self.times_at += TIME_ENTRY_BYTES;
+        Some((u64_of(at), entry))
+    }
+
+    /// Counts the entries of the offset index that are not handed out yet.
+    pub fn offsets_left(&self) -> usize {
+        (self.index.offsets.len() - self.offsets_at) / OFFSET_ENTRY_BYTES
+    }
+
+    /// Counts the entries of the time index that are not handed out yet.
+    pub fn times_left(&self) -> usize {
+        (self.index.times.len() - self.times_at) / TIME_ENTRY_BYTES
     }
 }
 
 impl Tally {
     /// `difference` has the bits in which the entry's offset differs from the exact one.
-    fn pass(&mut self, entry_bytes: usize, is_usable: bool, difference: Option<u32>) {
-        self.passed += entry_bytes;
+    fn pass(&mut self, is_usable: bool, difference: Option<u32>) {
         self.is_wrong |= !is_usable;
         self.inexact += usize::from(difference != Some(0));
         self.may_be_flipped |= difference.is_some_and(u32::is_power_of_two);
     }
 
+    fn is_exact(&self) -> bool {
+        !self.is_wrong && self.inexact == 0
+    }
+
     /// Older versions of Kafka wrote one entry for several batches, or named a record within a
     /// batch. So inexact entries are no fault, but for a single one that a flipped bit explains.
-    fn disagrees(&self, entries: &[u8]) -> bool {
-        self.is_wrong || self.passed < entries.len() || (self.inexact == 1 && self.may_be_flipped)
+    fn disagrees(&self) -> bool {
+        self.is_wrong || (self.inexact == 1 && self.may_be_flipped)
     }
 }

@@ -7,7 +7,7 @@
 use bytes::{Bytes, BytesMut};
 
 use super::Request;
-use super::check::{Check, Verdict};
+use super::check::{Check, CheckOutcome};
 use crate::disk::plan::{Parts, Steps};
 use crate::disk::{DiskError, Plan, Step, StepFailure};
 use crate::format::names::{FileKind, SegmentFile};
@@ -72,7 +72,8 @@ impl PartitionLog {
     /// A plan of a check is over. A retention pass that has waited for it is repeated.
     pub(in crate::log) fn complete_index_check(
         &mut self,
-        (plan, result): (Plan, Result<(), StepFailure>),
+        plan: Plan,
+        result: Result<(), StepFailure>,
         now: Timestamp,
     ) -> Completed {
         let done = result.map_or_else(|failure| failure.step, |()| plan.steps.len());
@@ -81,8 +82,8 @@ impl PartitionLog {
         let Running { base, mut wrong, phase } = *running;
         let result = result.map_err(|failure| failure.error);
         let next = match phase {
-            Phase::Read(check) => self.take_read((base, &mut wrong), check, result.map(|()| &plan)),
-            Phase::Replace(index) => self.replaced((base, &wrong), &index, result, now),
+            Phase::Read(check) => self.take_read(base, &mut wrong, check, result.map(|()| &plan)),
+            Phase::Replace(index) => self.replaced(base, &wrong, &index, result, now),
             Phase::Undo => None,
             Phase::Rewrite => {
                 self.note_rewritten(base, &wrong, result);
@@ -182,7 +183,8 @@ impl PartitionLog {
 
     fn take_read(
         &mut self,
-        (base, wrong): (Offset, &mut Vec<FileKind>),
+        base: Offset,
+        wrong: &mut Vec<FileKind>,
         mut check: Check,
         read: Result<&Plan, DiskError>,
     ) -> Option<Phase> {
@@ -199,7 +201,7 @@ impl PartitionLog {
         };
         self.sealed[number].trust.failure = None;
         match check.take(bytes, &self.sealed[number], &self.config) {
-            Some(verdict) => self.take_verdict(number, verdict, wrong),
+            Some(outcome) => self.take_outcome(number, outcome, wrong),
             None => Some(Phase::Read(check)),
         }
     }
@@ -218,20 +220,20 @@ impl PartitionLog {
         );
     }
 
-    fn take_verdict(
+    fn take_outcome(
         &mut self,
         number: usize,
-        verdict: Verdict,
+        outcome: CheckOutcome,
         known_wrong: &mut Vec<FileKind>,
     ) -> Option<Phase> {
         let segment = &mut self.sealed[number];
         let (base, before) = (segment.base, segment.largest.timestamp);
         segment.trust.is_confirmed = true;
-        segment.trust.is_compared |= !matches!(verdict, Verdict::Confirmed);
+        segment.trust.is_compared |= !matches!(outcome, CheckOutcome::Confirmed);
         let mut next = None;
-        match verdict {
-            Verdict::Confirmed => {}
-            Verdict::Compared { largest, rebuilt, wrong } => {
+        match outcome {
+            CheckOutcome::Confirmed => {}
+            CheckOutcome::Compared { largest, rebuilt, wrong } => {
                 segment.largest = largest;
                 if known_wrong.is_empty() {
                     *known_wrong = wrong;
@@ -239,8 +241,8 @@ impl PartitionLog {
                 next = (!known_wrong.is_empty()).then_some(Phase::Replace(rebuilt));
             }
             // The index may be all that still knows the time of a damaged batch.
-            Verdict::Damaged { newest } if newest <= before => {}
-            Verdict::Damaged { newest } => {
+            CheckOutcome::Damaged { newest } if newest <= before => {}
+            CheckOutcome::Damaged { newest } => {
                 segment.largest = Largest { timestamp: newest, offset: base };
                 segment.use_indexes(segment.index_bytes, 0);
                 let finding = "disagrees with a segment that is damaged too, and is not used; stop \
@@ -256,7 +258,8 @@ impl PartitionLog {
 
     fn replaced(
         &mut self,
-        (base, wrong): (Offset, &[FileKind]),
+        base: Offset,
+        wrong: &[FileKind],
         index: &IndexBytes,
         result: Result<(), DiskError>,
         now: Timestamp,

@@ -19,6 +19,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 pub use comparison::IndexComparison;
+pub(crate) use comparison::PendingEntries;
 
 use super::partition::PartitionLog;
 use super::retention::Expired;
@@ -42,7 +43,7 @@ pub(super) struct IndexTrust {
 }
 
 impl IndexTrust {
-    /// Of a segment whose largest timestamp comes from its batches.
+    /// Returns the state of a segment whose largest timestamp comes from its batches.
     pub fn confirmed() -> IndexTrust {
         IndexTrust { is_confirmed: true, ..IndexTrust::default() }
     }

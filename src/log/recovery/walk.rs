@@ -1,8 +1,7 @@
-//! Walks the batches of a `.log` from its base or a durable point: headers always, checksums from a
-//! given position on.
+//! Walks the batches of a `.log` from its start or from a durable point. A walk reads every header,
+//! and verifies checksums from a given position on.
 //!
-//! On the way both indexes are built anew by the rule of an append, and the existing ones are
-//! checked: each of their entries must name the start and the last offset of a batch.
+//! It also rebuilds both indexes and checks the existing ones, with an [`IndexComparison`].
 
 use std::ops::Range;
 
@@ -16,7 +15,6 @@ use super::transactions::{is_marker_like, read_whole};
 use crate::disk::FileId;
 use crate::format::batch::{BatchHeader, Codec, HEADER_BYTES};
 use crate::format::durable_points::BatchMark;
-use crate::format::index::{self, OffsetEntry, TimeEntry};
 use crate::format::names::FileKind;
 use crate::format::record::RecordsIter;
 use crate::format::scan::{self, Scan};
@@ -25,28 +23,29 @@ use crate::log::epochs::LeaderEpochs;
 use crate::log::mismatches::Mismatch;
 use crate::log::producers::{Ended, Producers};
 use crate::log::segment::{IndexBytes, Largest, relative};
+use crate::log::{IndexComparison, PendingEntries};
 use crate::units::{
     ByteCount, LeaderEpoch, Offset, Position, Timestamp, byte_count, u64_of, usize_of,
 };
 
-/// What one read brings in.
+/// The usual size of one read.
 pub(super) const WINDOW_BYTES: u64 = 256 << 10;
-/// What one read brings in while batches are so large that only their headers are wanted.
+/// The size of one read when batches are large and only their headers are needed.
 pub(super) const HEADER_WINDOW_BYTES: u64 = 4 << 10;
 
-/// The checksum covers everything behind itself: attributes onward.
+/// The position in a batch of the first byte that its checksum covers: the attributes.
 pub(in crate::log) const CHECKSUMMED_FROM: u64 = 21;
 
-/// A file that is read piece by piece.
+/// A buffered reader of a file.
 pub(in crate::log) struct Window {
     pub file: FileId,
     pub length: Position,
-    /// Whether what is read is written back, so that the next sync brings it to the device whatever
-    /// became of earlier ones.
+    /// Whether all bytes that are read are written back, so that the next sync stores them even if
+    /// an earlier sync failed.
     pub writes_back: bool,
-    /// In a log's last segment: the offset at which the log is known to have ended.
+    /// The offset at which the log is known to have ended; set only for its last segment.
     pub known_end: Option<Offset>,
-    /// The base of the segment, if its `.index` may be asked about a damaged offset.
+    /// The segment's base offset, if its `.index` may be read to identify a damaged offset.
     pub segment: Option<Offset>,
     at: Position,
     bytes: BytesMut,
@@ -75,7 +74,8 @@ impl Window {
         Ok(true)
     }
 
-    /// At least `least` bytes from `at` on, unless the file ends before.
+    /// Returns at least `least` bytes from `at` on, unless the file ends before. If they are not
+    /// buffered, reads `ahead` bytes or `least`, whichever is more.
     pub fn get(
         &mut self,
         files: &mut Files<'_>,
@@ -100,8 +100,8 @@ impl Window {
         Ok(&self.bytes[usize_of((at - self.at).0)..])
     }
 
-    /// First and last offset of the whole batch at a position, and its end; `None` when none is
-    /// there.
+    /// Returns the first offset, last offset and end of the batch at a position, if its checksum is
+    /// right.
     pub fn whole_batch(
         &mut self,
         files: &mut Files<'_>,
@@ -113,32 +113,36 @@ impl Window {
         Ok(offsets.map(|(first, last)| (first, last, at + header.size)))
     }
 
-    /// Whether the batch at a position has a damaged offset, which no checksum covers: it jumps
-    /// ahead of `next`, and the one after it goes on, or the log ended, exactly as if it had not.
+    /// Whether the batch at a position has a damaged base offset, which no checksum covers. Such a
+    /// batch begins above `next`, but the following batch or the known log end is exactly where it
+    /// would be without that jump.
     pub fn is_displaced(
         &mut self,
         files: &mut Files<'_>,
-        (at, header): (Position, &BatchHeader),
+        at: Position,
+        header: &BatchHeader,
         next: Offset,
     ) -> Result<bool, OpenError> {
         let offsets = header.base().zip(header.last_offset()).filter(|it| next < it.0);
         let Some((first, last)) = offsets else { return Ok(false) };
-        let behind = self.base_at(files, at + header.size, HEADER_WINDOW_BYTES)?;
-        if behind.or(self.known_end) != Some(next + (last.0 - first.0 + 1)) {
+        let following = self.base_at(files, at + header.size, HEADER_WINDOW_BYTES)?;
+        if following.or(self.known_end) != Some(next + (last.0 - first.0 + 1)) {
             return Ok(false);
         }
-        let overlap = self.overlap(files, (at, header), next..self.known_end.unwrap_or(next))?;
+        let overlap = self.overlap(files, at, header, next..self.known_end.unwrap_or(next))?;
         let Some((overlap, segment)) = overlap.zip(self.segment) else { return Ok(true) };
         let index = read_whole(files, segment, FileKind::Index).unwrap_or_default();
         Ok(overlap.is_first_wrong(segment, &index))
     }
 
-    /// The batch at a position and the next, if that begins before this one's end and would leave
-    /// it room. `room` has the offsets that are left for the rest of the segment.
+    /// Returns the batch at a position and the following one, if their offsets overlap and the
+    /// first would fit at a lower offset. `room` has the offsets available to the rest of the
+    /// segment.
     pub(super) fn overlap(
         &mut self,
         files: &mut Files<'_>,
-        (at, header): (Position, &BatchHeader),
+        at: Position,
+        header: &BatchHeader,
         room: Range<Offset>,
     ) -> Result<Option<Overlap>, OpenError> {
         let claimed = |at, header: &BatchHeader| {
@@ -166,7 +170,7 @@ impl Window {
         Ok(self.header_at(files, at, ahead)?.and_then(|it| it.base()))
     }
 
-    /// Whether only batches without a time begin in a range.
+    /// Whether all batches that begin in a range lack a timestamp.
     pub fn is_untimed(
         &mut self,
         files: &mut Files<'_>,
@@ -210,7 +214,7 @@ impl Window {
         self.is_crc32c_right(files, at, header)
     }
 
-    /// Whether what stands at a position says that it is of format 0 or 1.
+    /// Whether the bytes at a position have the magic byte of format 0 or 1.
     pub fn is_legacy(&mut self, files: &mut Files<'_>, at: Position) -> Result<bool, OpenError> {
         Ok(legacy::is_at(self.get(files, at, u64_of(HEADER_BYTES), WINDOW_BYTES)?))
     }
@@ -228,7 +232,7 @@ impl Window {
         Ok(crc == header.crc)
     }
 
-    /// Hands out the bytes of `[from, end)`, which lies within the file, piece by piece.
+    /// Passes the bytes of `[from, end)` to `take` in pieces. The range must lie within the file.
     pub fn each(
         &mut self,
         files: &mut Files<'_>,
@@ -248,24 +252,25 @@ impl Window {
     }
 }
 
-/// Compares the bytes with themselves, shifted by one: `memcmp` passes a preallocated tail quickly.
+/// Whether all bytes are zero. Comparing them with themselves, shifted by one, uses `memcmp`, which
+/// is fast on a preallocated tail.
 pub(in crate::log) fn are_zeros(bytes: &[u8]) -> bool {
     bytes.split_first().is_none_or(|(first, rest)| *first == 0 && bytes.starts_with(rest))
 }
 
-/// What a walk needs to know beforehand.
+/// The parameters of a walk over one segment.
 pub(super) struct Walk<'a> {
     pub base: Offset,
     pub interval: ByteCount,
-    /// Checksums are computed for batches that start here or behind.
+    /// The position from which on the checksums of batches are verified.
     pub checked_from: Position,
-    /// And for those that reach this offset: the index that `checked_from` comes from may be one
-    /// of records that an earlier power cut took.
+    /// The offset from which on checksums are verified at any position. `checked_from` comes from
+    /// an index, which may describe records that an earlier power cut has lost.
     pub unsynced_from: Offset,
-    /// Batches that start at or after this offset are none of this walk's.
+    /// The offset before which a batch must end to belong to the walk.
     pub limit: Offset,
     pub existing: &'a IndexBytes,
-    /// Where it begins, if not at the base.
+    /// The durable point at which the walk begins; `None` for the segment's start.
     pub from: Option<&'a Proven>,
 }
 
@@ -276,22 +281,22 @@ pub(super) struct Rebuilt {
     /// Indexes that were wrong although no crash explains it.
     pub mismatches: Vec<Mismatch>,
     pub has_transactions: bool,
-    /// Bases and lengths of the `.txnindex` files that parts have got when they were split off.
+    /// The base offsets and lengths of the `.txnindex` files of segments that were split off.
     pub split_txn_indexes: Vec<(Offset, ByteCount)>,
 }
 
-/// What a walk found.
+/// The result of a walk.
 #[derive(Debug)]
 pub(super) struct Walked {
     /// End of the last valid batch.
     pub end: Position,
-    /// Offset after its last record; the segment's base when there is none.
+    /// The offset after the last valid batch, or the segment's base offset if there is none.
     pub next: Offset,
-    /// Indexes by the rule of an append, without the closing time entry.
+    /// The indexes that appending these batches would write, without the closing time entry.
     pub index: IndexBytes,
     /// Whether every entry of the existing indexes belongs to a batch.
     pub is_existing_right: bool,
-    /// The same of the time index alone.
+    /// Whether every entry of the existing time index belongs to a batch.
     pub are_times_right: bool,
     pub largest: Largest,
     pub first_timestamp: Option<Timestamp>,
@@ -301,64 +306,61 @@ pub(super) struct Walked {
 }
 
 impl Walk<'_> {
-    /// Walks until the first bytes that are no valid batch.
+    /// Walks up to the first bytes that are not a valid batch.
     pub fn run(
         &self,
         files: &mut Files<'_>,
         window: &mut Window,
         rebuilt: &mut Rebuilt,
     ) -> Result<Walked, OpenError> {
-        let mut state = State::new(self.base, self.existing);
+        let mut walked = Walked::new(self.base);
+        let existing = PendingEntries::new(&self.existing.offsets, &self.existing.times);
+        let offsets = self.base..self.limit;
+        let mut indexes =
+            IndexComparison::of_entries(offsets, window.length, self.interval, existing);
         window.segment = Some(self.base);
-        if let Some(proven) = self.from {
-            state.skip_to(proven);
+        if let Some(Proven { point, index, .. }) = self.from {
+            (walked.end, walked.next) = (point.at, point.next);
+            walked.first_timestamp = Some(point.first_timestamp);
+            walked.last_batch = Some(point.last_batch);
+            indexes.skip_to(point, index);
         }
         let mut ahead = WINDOW_BYTES;
-        while let Some(header) = self.header_at(files, window, &state.walked, ahead)? {
-            let at = state.walked.end;
+        while let Some(header) = window.header_at(files, walked.end, ahead)?
+            && self.fits(&header, walked.next)
+        {
+            let at = walked.end;
             let is_unsynced = header.last_offset() >= Some(self.unsynced_from);
-            // A `.txnindex` is rebuilt on the word of the markers.
+            // Markers are always verified, because the `.txnindex` is rebuilt from them.
             let is_needed = is_unsynced || is_marker_like(&header);
             // A damaged magic must not make a batch pass for an old message.
             if at >= self.checked_from || is_needed || window.is_legacy(files, at)? {
                 if !window.is_crc_right(files, at, &header)? {
                     break;
                 }
-                state.walked.checked += header.size;
+                walked.checked += header.size;
             } else {
                 let is_large = header.size.0 > WINDOW_BYTES / 4;
                 ahead = if is_large { HEADER_WINDOW_BYTES } else { WINDOW_BYTES };
-                // If it reaches into the batch behind it, the checksum tells which is damaged.
-                let behind = window.base_at(files, at + header.size, ahead)?;
-                let overlaps = behind.is_some() && behind <= header.last_offset();
+                // If the offsets overlap the next batch's, the checksum tells which batch is
+                // damaged.
+                let following = window.base_at(files, at + header.size, ahead)?;
+                let overlaps = following.is_some() && following <= header.last_offset();
                 if overlaps && !window.is_crc_right(files, at, &header)? {
                     break;
                 }
             }
-            if window.is_displaced(files, (at, &header), state.walked.next)? {
+            if window.is_displaced(files, at, &header, walked.next)? {
                 break;
             }
-            state.take(&header, self.base, self.interval);
+            indexes.take(at, &header);
+            walked.take(&header);
             rebuilt.take(&header);
         }
-        Ok(state.finish())
-    }
-
-    fn header_at(
-        &self,
-        files: &mut Files<'_>,
-        window: &mut Window,
-        walked: &Walked,
-        ahead: u64,
-    ) -> Result<Option<BatchHeader>, OpenError> {
-        let at = walked.end;
-        let least = u64_of(HEADER_BYTES);
-        let end = window.length;
-        let bytes = window.get(files, at, least, ahead)?;
-        match scan::header_at(scan::Window { bytes, at }, at, end) {
-            Scan::Batch { header, .. } if self.fits(&header, walked.next) => Ok(Some(header)),
-            Scan::Batch { .. } | Scan::End | Scan::Invalid(_) | Scan::NeedMore { .. } => Ok(None),
-        }
+        walked.are_times_right = indexes.are_times_exact();
+        walked.is_existing_right = walked.are_times_right && indexes.are_offsets_exact();
+        (walked.largest, walked.index) = indexes.rebuilt();
+        Ok(walked)
     }
 
     /// Whether a header's offsets continue the segment.
@@ -368,25 +370,25 @@ impl Walk<'_> {
     }
 }
 
-/// Takes the producers of a segment in, whose batches are known to be whole.
+/// Applies the batches of a segment to the producer state, without verifying checksums.
 pub(super) struct Replay<'a> {
-    /// Batches that end before it are in the state already.
+    /// The first offset that the producer state does not include yet.
     pub from: Offset,
-    /// Where a batch begins, no later than the first one that is wanted.
+    /// The position of a batch at or before the first one to apply.
     pub at: Position,
-    /// When the producers count as last seen.
+    /// The time at which the producers count as last seen.
     pub now: Timestamp,
     pub producers: &'a mut Producers,
-    /// Headers that were read.
+    /// The number of headers that were read.
     pub batches: u64,
-    /// Batches from here on are none of the segment's.
+    /// The offset at which the segment ends.
     pub end: Offset,
-    /// Transactions whose markers say that they were given up.
+    /// The aborted transactions that were found.
     pub aborted: Vec<Ended>,
 }
 
 impl Replay<'_> {
-    /// Reads headers up to the first bytes that are none.
+    /// Applies batches up to the segment's end or the first invalid header.
     pub fn run(&mut self, files: &mut Files<'_>, window: &mut Window) -> Result<(), OpenError> {
         let (mut at, end) = (self.at, window.length);
         let mut ahead = HEADER_WINDOW_BYTES;
@@ -398,7 +400,7 @@ impl Replay<'_> {
             if header.base().is_none_or(|base| self.end <= base) {
                 return Ok(());
             }
-            // As Kafka reads from an offset: the batch that it lies in comes whole.
+            // As in Kafka, the batch that contains `from` is applied in full.
             if header.last_offset().is_some_and(|last| self.from <= last) {
                 let marker = match header.is_control() {
                     true => marker_of(files, window, at, &header)?,
@@ -449,88 +451,28 @@ impl Rebuilt {
     }
 }
 
-/// A walk in flight.
-struct State<'a> {
-    walked: Walked,
-    bytes_since_entry: u64,
-    offsets: std::iter::Peekable<Box<dyn Iterator<Item = OffsetEntry> + 'a>>,
-    times: std::iter::Peekable<Box<dyn Iterator<Item = TimeEntry> + 'a>>,
-}
-
-impl<'a> State<'a> {
-    fn new(base: Offset, existing: &'a IndexBytes) -> State<'a> {
-        let offsets: Box<dyn Iterator<Item = OffsetEntry>> =
-            Box::new(index::offset_entries(&existing.offsets));
-        let times: Box<dyn Iterator<Item = TimeEntry>> =
-            Box::new(index::time_entries(&existing.times));
-        State {
-            walked: Walked {
-                end: Position(0),
-                next: base,
-                index: IndexBytes::default(),
-                is_existing_right: true,
-                are_times_right: true,
-                largest: Largest::none(base),
-                first_timestamp: None,
-                last_batch: None,
-                batches: 0,
-                checked: ByteCount(0),
-            },
-            bytes_since_entry: 0,
-            offsets: offsets.peekable(),
-            times: times.peekable(),
+impl Walked {
+    fn new(base: Offset) -> Walked {
+        Walked {
+            end: Position(0),
+            next: base,
+            index: IndexBytes::default(),
+            is_existing_right: true,
+            are_times_right: true,
+            largest: Largest::none(base),
+            first_timestamp: None,
+            last_batch: None,
+            batches: 0,
+            checked: ByteCount(0),
         }
     }
 
-    fn skip_to(&mut self, Proven { point, index, .. }: &Proven) {
-        let (walked, (timestamp, offset)) = (&mut self.walked, point.largest);
-        (walked.end, walked.next) = (point.at, point.next);
-        walked.index.clone_from(index);
-        walked.largest = Largest { timestamp, offset };
-        walked.first_timestamp = Some(point.first_timestamp);
-        walked.last_batch = Some(point.last_batch);
-        let indexed = index.offsets.last_chunk().map_or(0, |it| OffsetEntry::decode(it).position);
-        self.bytes_since_entry = point.at.0.saturating_sub(indexed.into());
-    }
-
-    fn take(&mut self, header: &BatchHeader, base: Offset, interval: ByteCount) {
-        let walked = &mut self.walked;
-        let last = header.last_offset().expect("checked by the walk");
-        if header.max_timestamp > walked.largest.timestamp {
-            walked.largest = Largest { timestamp: header.max_timestamp, offset: last };
-        }
-        walked.first_timestamp.get_or_insert(header.max_timestamp);
-        walked.last_batch =
-            Some(BatchMark { at: walked.end, crc: header.crc, epoch: header.leader_epoch });
-        if self.bytes_since_entry > interval.0 {
-            walked.index.push_offset(base, last, walked.end);
-            walked.index.push_time(base, walked.largest);
-            self.bytes_since_entry = 0;
-        }
-        self.bytes_since_entry += header.size.0;
-        self.check_existing(base, last);
-        self.walked.end += header.size;
-        self.walked.next = last + 1;
-        self.walked.batches += 1;
-    }
-
-    fn check_existing(&mut self, base: Offset, last: Offset) {
-        let at = self.walked.end;
-        if let Some(entry) = self.offsets.next_if(|it| u64::from(it.position) <= at.0) {
-            let is_it = u64::from(entry.position) == at.0 && entry.offset(base) == last;
-            self.walked.is_existing_right &= is_it;
-        }
-        let largest = self.walked.largest;
-        self.times.next_if(|entry| {
-            Timestamp(entry.timestamp) == largest.timestamp && entry.offset(base) == largest.offset
-        });
-    }
-
-    /// Entries that no batch has met are wrong.
-    fn finish(mut self) -> Walked {
-        self.walked.are_times_right = self.times.next().is_none();
-        self.walked.is_existing_right &=
-            self.walked.are_times_right && self.offsets.next().is_none();
-        self.walked
+    fn take(&mut self, header: &BatchHeader) {
+        self.first_timestamp.get_or_insert(header.max_timestamp);
+        self.last_batch =
+            Some(BatchMark { at: self.end, crc: header.crc, epoch: header.leader_epoch });
+        self.end += header.size;
+        self.next = header.last_offset().expect("checked by the walk") + 1;
+        self.batches += 1;
     }
 }

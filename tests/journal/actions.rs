@@ -302,7 +302,7 @@ impl World {
             assert_eq!(finished.result, Ok(()));
             self.shards[shard].complete(finished, self.now);
         }
-        let retired = retire(&mut self.disk, (MAKER, &World::root()));
+        let retired = retire(&mut self.disk, MAKER, &World::root());
         if self.disk.is_crashed() {
             return false;
         }

@@ -30,7 +30,7 @@ pub struct WaitingReader {
 }
 
 impl Settings {
-    /// The same with a write cache, and with segments that are long enough for direct writes.
+    /// Adds a write cache, and makes the segments long enough for direct writes.
     pub fn with_cache(mut self, random: &mut Random) -> Settings {
         let bytes_max = ByteCount(random.of(&[8 << 10, 32 << 10, 256 << 10, 256 << 10]));
         let limits = CacheLimits { bytes_max, chunk_bytes_min: BLOCK, direct_bytes_min: BLOCK };

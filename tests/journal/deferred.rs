@@ -5,7 +5,7 @@ use std::path::Path;
 use bytes::Bytes;
 use uringlog::disk::sim::SimDisk;
 use uringlog::disk::{FileId, Place, Step};
-use uringlog::log::{OpenError, Opening, PartitionLog, SyncPolicy};
+use uringlog::log::{OpenError, OpenOptions, Opening, PartitionLog, SyncPolicy};
 use uringlog::units::{ByteCount, Offset, Position, u64_of};
 
 use crate::check::Asked;
@@ -52,7 +52,8 @@ fn recovered(world: &mut World) -> Result<PartitionLog, OpenError> {
     let how =
         Opening { clean: false, recovery_point: None, log_start: None, leader_epoch_bump: false };
     let (spec, points) = (world.spec(0), world.points_of(0));
-    PartitionLog::open_at(&mut world.disk, spec, (how, &points), world.now).map(|it| it.0)
+    PartitionLog::open(&mut world.disk, spec, OpenOptions::at(how, &points), world.now)
+        .map(|it| it.0)
 }
 
 /// The `.log` as the page cache and as the device have it.

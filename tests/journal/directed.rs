@@ -90,7 +90,7 @@ fn a_segment_that_retention_begins_has_a_durable_name_before_a_record_names_it()
     assert!(is_named, "{plan:?}");
 }
 
-/// Of two syncs of one file that overlap, only one hears that pages were lost; the other's success
+/// When two syncs of one file overlap, only one learns that pages were lost. The other's success
 /// proves nothing.
 #[test]
 fn a_log_has_one_sync_under_way() {
@@ -125,7 +125,7 @@ pub fn by_hand(world: &mut World, steps: impl IntoIterator<Item = Step>) {
 }
 
 fn replayed(world: &mut World) -> Result<JournalReplay, JournalError> {
-    replay(&mut world.disk, (MAKER, &World::root()), (DIRECTORY_ID, 1), 1)
+    replay(&mut world.disk, MAKER, &World::root(), DIRECTORY_ID, 1, 1)
 }
 
 /// Kafka was started on a directory that a crash had left, and has acknowledged something where the
@@ -177,7 +177,7 @@ fn a_journal_that_is_gone_is_missed_until_a_stop_in_order() {
         assert_eq!(world.disk.run(plan).result, Ok(()));
     };
     let replayed =
-        |world: &mut World| replay(&mut world.disk, (MAKER, &World::root()), (DIRECTORY_ID, 1), 1);
+        |world: &mut World| replay(&mut world.disk, MAKER, &World::root(), DIRECTORY_ID, 1, 1);
     let mut killed = world();
     killed.appended(SMALL_BYTES);
     remove(&mut killed);

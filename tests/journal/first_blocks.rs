@@ -30,7 +30,7 @@ impl Host {
         let root = tempfile::tempdir().expect("a temporary directory");
         let mut disk = PlainDisk::new(16, None);
         let wanted = Wanted { directory: ID, shards: 1, length: ByteCount(LENGTH) };
-        let made = make(&mut disk, (0, &root.path().into()), wanted, &mut || 5).expect("made");
+        let made = make(&mut disk, 0, &root.path().into(), wanted, &mut || 5).expect("made");
         (Host { root, disk, late: None, read_bytes: 0 }, made[0])
     }
 
@@ -49,7 +49,7 @@ impl Host {
     /// Records found, and bytes read for it.
     fn replay(&mut self) -> (u64, u64) {
         let root = self.root.path().into();
-        let report = replay(self, (0, &root), (ID, 1), 6).expect("it is ours");
+        let report = replay(self, 0, &root, ID, 1, 6).expect("it is ours");
         (report.journals[0].records, std::mem::take(&mut self.read_bytes))
     }
 }
@@ -106,7 +106,7 @@ fn a_journal_is_read_once_after_a_crash_and_by_its_first_blocks_after_a_stop() {
 fn records_are_found_whatever_the_other_files_say() {
     let (mut host, round) = Host::with_journal();
     host.write_record(round);
-    retire(&mut host.disk, (0, &host.root.path().into())).expect("it is ours");
+    retire(&mut host.disk, 0, &host.root.path().into()).expect("it is ours");
     fs::write(host.root.path().join(MARKER), "").expect("it is ours");
     assert_eq!(host.replay().0, 1);
     assert!(!host.root.path().join(MARKER).exists());

@@ -6,8 +6,8 @@ use uringlog::disk::{Disk, FileId, Lane, Place, Plan, PlanTag, Step};
 use uringlog::format::batch::RecordBatch;
 use uringlog::format::names::{FileKind, SegmentFile};
 use uringlog::log::{
-    Located, LogState, OpenError, Opening, PartitionLog, ReadLimit, RecoveryReport, ReplicaOpening,
-    Slice, WeakSuffix,
+    Located, LogState, OpenError, OpenOptions, Opening, PartitionLog, ReadLimit, RecoveryReport,
+    ReplicaOpening, Slice, WeakSuffix,
 };
 use uringlog::units::{ByteCount, LeaderEpoch, Offset, Position, usize_of};
 
@@ -112,8 +112,8 @@ impl World {
         let is_last_copy = !self.is_page_cache() && !self.may_gap && self.random.one_in(2);
         let replica = ReplicaOpening { is_last_copy, ..ReplicaOpening::new(high_watermark) };
         let (spec, points) = (self.spec(slot), self.points_of(slot));
-        let opened =
-            PartitionLog::recover_replica(&mut self.disk, spec, (how, &points, replica), self.now)?;
+        let options = OpenOptions { replica: Some(replica), ..OpenOptions::at(how, &points) };
+        let opened = PartitionLog::open(&mut self.disk, spec, options, self.now)?;
         let end = opened.0.cursors().log_end;
         if points.iter().any(|it| end < it.next) {
             self.void_points(slot)?;

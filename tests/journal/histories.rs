@@ -55,9 +55,9 @@ pub const SHORT_FROM: u64 = 1_000_000_000_000_000;
 /// All that decides what happens.
 #[derive(Clone, Debug)]
 pub struct History {
-    /// Of the settings.
+    /// The seed of the settings.
     pub seed: u64,
-    /// Of what the disk reorders, tears and loses.
+    /// The seed that decides what the disk reorders, tears and loses.
     pub disk: u64,
     /// The last one is a restart.
     pub events: Vec<Event>,
@@ -143,7 +143,7 @@ impl Kind {
                     let flip = is_damaged.then(|| flip_a_bit(&mut world)).flatten();
                     world.settings.shards = world.random.of(&[1, 2]);
                     world.choose_policy();
-                    self.start(&mut world, (end, cuts), flip);
+                    self.start(&mut world, end, cuts, flip);
                 }
                 _ if world.disk.is_crashed() => {}
                 Event::CutAfterSteps(steps) => world.disk.crash_after_steps(steps),
@@ -180,7 +180,7 @@ impl Kind {
     }
 
     /// Starts, with the power cut a few times on the way, and checks.
-    fn start(self, world: &mut World, (end, cuts): (End, u64), flip: Option<Flip>) {
+    fn start(self, world: &mut World, end: End, cuts: u64, flip: Option<Flip>) {
         let mut is_clean = end == End::Clean;
         world.tell(|| format!("ended {end:?}, {flip:?}"));
         let mut asked = Asked::All;

@@ -76,7 +76,7 @@ impl World {
         }
     }
 
-    /// The same for a marker, which the log makes this batch of.
+    /// Appends a marker as the leader. `batch` is the batch that the log makes of it.
     pub fn append_led_marker(&mut self, slot: usize, marker: &Marker, batch: RecordBatch) {
         let now = self.now;
         let (logs, number) = self.logs(slot);

@@ -48,7 +48,7 @@ fn a_wrong_second_read_refuses_the_start_and_spoils_nothing() {
     let before = world.disk.tree(&World::root());
 
     let mut disk = Misreading(&mut world.disk);
-    let refused = replay(&mut disk, (MAKER, &World::root()), (DIRECTORY_ID, 1), 1);
+    let refused = replay(&mut disk, MAKER, &World::root(), DIRECTORY_ID, 1, 1);
     let refused = refused.expect_err("the entry has changed").to_string();
     assert!(refused.contains("read the same bytes"), "{refused}");
     assert!(world.disk.tree(&World::root()) == before, "a file has changed");

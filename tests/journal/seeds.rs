@@ -1,4 +1,4 @@
-//! Which histories are played, and what becomes of one that fails. docs/dev/testing.md has the
+//! Which histories are played, and what becomes of one that fails. tests/journal/README.md has the
 //! variables.
 
 use std::fs;

@@ -3,7 +3,7 @@
 use uringlog::disk::Disk;
 use uringlog::disk::sim::SimDisk;
 use uringlog::log::journal::{Conflict, Journal, Wanted, make, replay};
-use uringlog::log::{JournalError, JournalReplay, Logs, Opening, PartitionLog};
+use uringlog::log::{JournalError, JournalReplay, Logs, OpenOptions, Opening, PartitionLog};
 
 use crate::world::{DIRECTORY_ID, JOURNAL_OWNER, MAKER, Phase, World};
 
@@ -48,7 +48,7 @@ impl World {
     fn replay(&mut self) -> Result<JournalReplay, Stopped> {
         let nonce = self.nonces.next();
         let (root, shards) = (World::root(), self.settings.shards);
-        let replayed = replay(&mut self.disk, (MAKER, &root), (DIRECTORY_ID, shards), nonce);
+        let replayed = replay(&mut self.disk, MAKER, &root, DIRECTORY_ID, shards, nonce);
         match replayed {
             Ok(_) if self.disk.is_crashed() => Err(Stopped::Cut),
             // As the library's engine, which serves all partitions or none.
@@ -73,7 +73,7 @@ impl World {
         let wanted =
             Wanted { directory: DIRECTORY_ID, shards, length: self.settings.journal_bytes };
         let nonces = &mut self.nonces;
-        let made = make(&mut self.disk, (MAKER, &root), wanted, &mut || nonces.next());
+        let made = make(&mut self.disk, MAKER, &root, wanted, &mut || nonces.next());
         let superblocks = match made {
             Ok(superblocks) => superblocks,
             Err(_) if self.disk.is_crashed() => return Err(Stopped::Cut),
@@ -134,7 +134,7 @@ impl World {
             self.open_followed(slot, how)
         } else {
             let (spec, points) = (self.spec(slot), self.points_of(slot));
-            PartitionLog::open_at(&mut self.disk, spec, (how, &points), self.now)
+            PartitionLog::open(&mut self.disk, spec, OpenOptions::at(how, &points), self.now)
         };
         match opened {
             Ok(_) if self.disk.is_crashed() => Err(Stopped::Cut),

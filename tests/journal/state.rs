@@ -8,7 +8,7 @@ use uringlog::format::batch::{BatchHeader, Codec, HEADER_BYTES};
 use uringlog::format::names::{FileKind, SegmentFile};
 use uringlog::format::record::{BatchBuilder, NewRecord, RecordsIter};
 use uringlog::format::{control, index};
-use uringlog::log::producers::{Marker, Producers, Verdict};
+use uringlog::log::producers::{Marker, Producers, SequenceCheck};
 use uringlog::log::{AppendOrigin, LogState};
 use uringlog::units::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp, usize_of};
 
@@ -89,7 +89,9 @@ impl World {
         let active = logs.values().next_back().filter(|_| self.counts.clean_stops == 0);
         for (_, header, _) in active.into_iter().flat_map(|it| batches(it)) {
             let again = |it: &Producers| it.check(&header, AppendOrigin::Verified).ok();
-            if !header.is_control() && matches!(again(&model), Some(Verdict::Duplicate { .. })) {
+            if !header.is_control()
+                && matches!(again(&model), Some(SequenceCheck::Duplicate { .. }))
+            {
                 assert_eq!(again(log.producers()), again(&model), "sent again: {header:?}");
             }
         }

@@ -51,7 +51,7 @@ impl World {
         let next = match stage {
             Truncating::Preparing(truncation) => self.prepare_cut(slot, truncation),
             Truncating::Cutting(job, end, keeps_records) => {
-                self.cut(slot, *job, (end, keeps_records))
+                self.cut(slot, *job, end, keeps_records)
             }
             Truncating::Recording => self.record_cut(slot),
         };
@@ -96,7 +96,8 @@ impl World {
         &mut self,
         slot: usize,
         job: TruncationJob,
-        (end, keeps_records): (Offset, bool),
+        end: Offset,
+        keeps_records: bool,
     ) -> Option<Truncating> {
         self.drain();
         if self.random.one_in(6) {
@@ -117,14 +118,14 @@ impl World {
         };
         let shown = self.log(slot).expect("it is open").cursors().high_watermark;
         let old_files = self.logs(slot).0.replace_truncated(truncated);
-        self.note_cut(slot, (end, keeps_records));
+        self.note_cut(slot, end, keeps_records);
         self.counts.truncations += 1;
         self.counts.cuts_of_shown += u64::from(keeps_records && end < shown);
         self.run_steps(old_files.into_iter().map(|file| Step::Close { file }))?;
         Some(Truncating::Recording)
     }
 
-    fn note_cut(&mut self, slot: usize, (end, keeps_records): (Offset, bool)) {
+    fn note_cut(&mut self, slot: usize, end: Offset, keeps_records: bool) {
         let cursors = self.log(slot).expect("it is open").cursors();
         self.tell(|| format!("cut topic-{slot}: {cursors:?}"));
         assert_eq!((cursors.next, cursors.durable_end), (end, end));

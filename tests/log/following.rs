@@ -15,7 +15,8 @@ use uringlog::format::batch::{self, BatchHeader, Codec, RecordBatch};
 use uringlog::format::record::{BatchBuilder, NewRecord};
 use uringlog::log::producers::{Ended, Marker};
 use uringlog::log::{
-    AppendOrigin, Durability, LogConfig, LogSpec, OpenError, Opening, PartitionLog, ReplicateError,
+    AppendOrigin, Durability, LogConfig, LogSpec, OpenError, OpenOptions, Opening, PartitionLog,
+    ReplicaOpening, ReplicateError,
 };
 use uringlog::units::{
     ByteCount, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp, TopicId,
@@ -39,8 +40,9 @@ fn replica(config: LogConfig) -> Sim {
 }
 
 fn open(mut disk: SimDisk, config: LogConfig, how: Opening, high_watermark: Offset) -> Sim {
-    let known = (how, &[][..], high_watermark);
-    let opened = PartitionLog::open_replica(&mut disk, spec_of(config), known, START);
+    let replica = ReplicaOpening::new(high_watermark);
+    let options = OpenOptions { replica: Some(replica), ..OpenOptions::at(how, &[]) };
+    let opened = PartitionLog::open(&mut disk, spec_of(config), options, START);
     Store { log: opened.expect("it opens").0, disk, now: START }
 }
 
@@ -199,10 +201,12 @@ fn a_power_cut_leaves_a_prefix_with_all_that_was_stored() {
 fn the_folder_of_a_namesake_is_not_opened() {
     let config = config(Durability::PageCache);
     let mut disk = replica(config.clone()).disk.reopen();
-    let (spec, known) = (spec_of(config), (KILLED, &[][..], Offset(0)));
+    let spec = spec_of(config);
     let (expected, found) = (TopicId([8; 16]), spec.topic_id);
     let spec = LogSpec { topic_id: expected, ..spec };
-    let opened = PartitionLog::open_replica(&mut disk, spec, known, START);
+    let replica = ReplicaOpening::new(Offset(0));
+    let options = OpenOptions { replica: Some(replica), ..OpenOptions::at(KILLED, &[]) };
+    let opened = PartitionLog::open(&mut disk, spec, options, START);
     assert_eq!(opened.err(), Some(OpenError::TopicId { expected, found }));
 }
 

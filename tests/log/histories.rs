@@ -1,5 +1,5 @@
-//! The same random histories of a log on plain files, on the ring and on the simulated disk: they
-//! must leave identical directories, and tell the same on the way.
+//! Runs each random history of a log on plain files, on the ring and on the simulated disk. All
+//! three must leave identical directories and report the same results.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -47,7 +47,7 @@ fn settings(tier: Durability) -> LogConfig {
     }
 }
 
-fn history<D: Disk>(disk: D, directory: &Path, (seed, tier): (u64, Durability)) -> Left {
+fn history<D: Disk>(disk: D, directory: &Path, seed: u64, tier: Durability) -> Left {
     let mut random = Random(seed * 2 + 1);
     let place = directory.join("topic-0");
     let mut number = support::OWNER;
@@ -142,12 +142,12 @@ fn check(tier: Durability) {
     for seed in 0..HISTORIES {
         let (one, two) = (tempfile::tempdir(), tempfile::tempdir());
         let (one, two) = (one.expect("a directory"), two.expect("a directory"));
-        let plain = history(PlainDisk::new(4_000, None), one.path(), (seed, tier));
+        let plain = history(PlainDisk::new(4_000, None), one.path(), seed, tier);
         let options = RingOptions { files_max: 4_000, ..RingOptions::default() };
         let ring = RingDisk::new(options).expect("io_uring");
-        let ring = history(ring, two.path(), (seed, tier));
+        let ring = history(ring, two.path(), seed, tier);
         let root = PathBuf::from("/data");
-        let simulated = history(simulated(seed, &root), &root, (seed, tier));
+        let simulated = history(simulated(seed, &root), &root, seed, tier);
         assert!(plain.files.len() > 3, "the history left something");
         assert_eq!(plain.cursors, ring.cursors, "seed {seed}");
         assert_eq!(plain.cursors, simulated.cursors, "seed {seed}");
@@ -174,7 +174,7 @@ fn histories_leave_the_same_on_every_disk_in_the_page_cache_tier() {
 fn histories_differ_by_their_seed() {
     let of = |seed| {
         let root = PathBuf::from("/data");
-        history(simulated(seed, &root), &root, (seed, Durability::Device)).cursors
+        history(simulated(seed, &root), &root, seed, Durability::Device).cursors
     };
     assert_ne!(of(1), of(2));
     assert!(of(1).iter().any(|it| it.log_start > Offset(0)), "something was deleted");

@@ -268,7 +268,7 @@ fn no_bit_of_an_offset_index_lowers_the_bound_of_a_fetch() {
         let slice = store.locate(Offset(0)).expect("it has records");
         for count in 1..=COUNT.unsigned_abs() {
             let to = Position(count * u64_of(case.batch_bytes));
-            let bound = store.log.offset_bound((slice.segment, slice.file), to);
+            let bound = store.log.offset_bound(slice.segment, slice.file, to);
             assert!(Offset(count) <= bound, "bit {bit}, {count} batches: {bound}");
         }
     }

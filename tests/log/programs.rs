@@ -2,8 +2,8 @@
 //! restarts) run through all three disks: the directories must be the same.
 //!
 //! With `PROGRAMS_OUT` naming a folder, each program is written there as lines, for a run through a
-//! real Kafka outside of CI: `scripts/golden --programs` runs them and makes an archive, which
-//! `cargo test --test log golden::` then repeats and compares (`scripts/golden --help`).
+//! real Kafka outside of CI: `scripts/test golden --programs` runs them and makes an archive, which
+//! `cargo test --test log golden::` then repeats and compares (`scripts/test golden --help`).
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -172,7 +172,7 @@ impl Sent {
 }
 
 impl Program {
-    /// Lines for the client of `scripts/golden`.
+    /// Lines for the client of `scripts/test golden`.
     fn lines(&self) -> String {
         let mut lines = self.settings.line();
         for (seed, action) in self.actions.iter().enumerate() {

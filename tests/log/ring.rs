@@ -61,8 +61,7 @@ fn connection() -> (TcpStream, TcpStream) {
     (ours, client)
 }
 
-fn send(disk: &mut RingDisk, range: (u64, u64), socket: &TcpStream, token: u64) {
-    let (at, length) = range;
+fn send(disk: &mut RingDisk, at: u64, length: u64, socket: &TcpStream, token: u64) {
     disk.send_slice(FILE, Position(at), ByteCount(length), socket.as_fd(), token);
 }
 
@@ -121,7 +120,7 @@ fn ranges_at_odd_positions_arrive_whole() {
     let reader = reader(client);
     let mut expected = Vec::new();
     for (token, (at, length)) in (0..).zip(ranges) {
-        send(&mut disk, (at, length), &ours, token);
+        send(&mut disk, at, length, &ours, token);
         assert_eq!(next(&mut disk), SendFinished { token, result: Ok(()) });
         let range =
             usize::try_from(at).expect("small")..usize::try_from(at + length).expect("small");
@@ -142,13 +141,13 @@ fn stalled_readers_keep_no_pipe_from_a_live_one() {
     let length = 8_000_000 - 13;
     let stalled: Vec<_> = (0..12_u64).map(|_| connection()).collect();
     for (token, (ours, _)) in (0..).zip(&stalled) {
-        send(&mut disk, (13, length), ours, token);
+        send(&mut disk, 13, length, ours, token);
     }
     disk.enter();
     for round in 100..110 {
         let (ours, client) = connection();
         let reader = reader(client);
-        send(&mut disk, (13, length), &ours, round);
+        send(&mut disk, 13, length, &ours, round);
         assert_eq!(next(&mut disk), SendFinished { token: round, result: Ok(()) });
         drop(ours);
         assert!(reader.join().expect("the reader ends") == bytes[13..]);
@@ -180,19 +179,19 @@ fn only_a_large_cold_slice_that_is_far_from_the_tail_is_read_ahead_of() {
     let file = std::fs::File::open(directory.path().join("f")).expect("the file");
     let (ours, client) = connection();
     let received = reader(client);
-    let read_aheads = |disk: &mut RingDisk, range| {
+    let read_aheads = |disk: &mut RingDisk, at, length| {
         let before = disk.counters().read_aheads;
-        send(disk, range, &ours, 0);
+        send(disk, at, length, &ours, 0);
         assert_eq!(next(disk).result, Ok(()));
         disk.counters().read_aheads - before
     };
-    assert_eq!(read_aheads(&mut disk, (0, MIB)), 0, "dirty pages are warm");
+    assert_eq!(read_aheads(&mut disk, 0, MIB), 0, "dirty pages are warm");
     file.sync_all().expect("a sync");
     rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed).expect("advice");
-    assert_eq!(read_aheads(&mut disk, (14 * MIB, MIB)), 0, "the tail is near");
-    assert_eq!(read_aheads(&mut disk, (12 * MIB, MIB / 8)), 0, "the slice is small");
+    assert_eq!(read_aheads(&mut disk, 14 * MIB, MIB), 0, "the tail is near");
+    assert_eq!(read_aheads(&mut disk, 12 * MIB, MIB / 8), 0, "the slice is small");
     // A probe that is descheduled may find that the byte it asked for has arrived.
-    assert!((2..10).step_by(2).any(|at| read_aheads(&mut disk, (at * MIB, MIB / 2)) == 1));
+    assert!((2..10).step_by(2).any(|at| read_aheads(&mut disk, at * MIB, MIB / 2) == 1));
     drop(ours);
     assert!(received.join().expect("the reader ends").iter().all(|byte| *byte == 7));
 }
@@ -229,14 +228,14 @@ fn a_client_that_vanishes_ends_its_transfer_only() {
     let mut disk = ring(directory.path(), &bytes);
     let (lost, mut vanishing) = connection();
     let (ours, client) = connection();
-    send(&mut disk, (1, 7_999_999), &lost, 1);
+    send(&mut disk, 1, 7_999_999, &lost, 1);
     disk.enter();
     let mut first = [0; 1000];
     vanishing.read_exact(&mut first).expect("the first bytes come");
     // Unread bytes make this a reset.
     drop(vanishing);
     let reader = reader(client);
-    send(&mut disk, (1, 7_999_999), &ours, 2);
+    send(&mut disk, 1, 7_999_999, &ours, 2);
     let mut results = [next(&mut disk), next(&mut disk)];
     results.sort_by_key(|finished| finished.token);
     assert!(matches!(results[0].result, Err(SendError::Socket(_))), "{results:?}");
@@ -251,12 +250,12 @@ fn what_can_not_be_sent_is_refused_with_its_reason() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut disk = ring(directory.path(), &contents(5000));
     let (ours, client) = connection();
-    send(&mut disk, (4000, 2000), &ours, 1);
+    send(&mut disk, 4000, 2000, &ours, 1);
     assert_eq!(next(&mut disk).result, Err(SendError::FileEnded));
     let unknown = FileId { owner: 9, number: 9 };
     disk.send_slice(unknown, Position(0), ByteCount(1), ours.as_fd(), 2);
     assert!(matches!(next(&mut disk).result, Err(SendError::File(_))));
-    send(&mut disk, (0, 1), &client, 3);
+    send(&mut disk, 0, 1, &client, 3);
     assert_eq!(next(&mut disk).result, Err(SendError::Blocking));
 }
 
@@ -266,7 +265,7 @@ fn a_ring_is_dropped_in_spite_of_stalled_readers() {
     let mut disk = ring(directory.path(), &contents(8_000_000));
     let stalled: Vec<_> = (0..5_u64).map(|_| connection()).collect();
     for (ours, _) in &stalled {
-        send(&mut disk, (0, 8_000_000), ours, 0);
+        send(&mut disk, 0, 8_000_000, ours, 0);
     }
     disk.enter();
     assert!(wait(&disk, 20), "something happens");

@@ -15,7 +15,8 @@ use uringlog::disk::plan::Parts;
 use uringlog::disk::sim::{SimDisk, SimOptions};
 use uringlog::disk::{Disk, Lane, Plan, PlanTag, Step};
 use uringlog::log::{
-    Durability, LogConfig, LogSpec, LogState, OpenError, Opening, PartitionLog, RecoveryReport,
+    Durability, LogConfig, LogSpec, LogState, OpenError, OpenOptions, Opening, PartitionLog,
+    RecoveryReport,
 };
 use uringlog::units::{ByteCount, Offset, Position, Timestamp};
 
@@ -194,7 +195,7 @@ impl Run {
         known.is_clean = true;
         let how = Opening { log_start: Some(known.log_start), ..CLEAN };
         let spec = spec(Path::new(DIRECTORY), self.config());
-        let opened = PartitionLog::open(&mut store.disk, spec, how, store.now);
+        let opened = PartitionLog::open(&mut store.disk, spec, OpenOptions::new(how), store.now);
         match opened {
             Ok((log, report)) => {
                 assert!(!report.is_lossy(), "{report:?}");
@@ -219,7 +220,7 @@ impl Run {
         for _ in 0..random.below(4) {
             disk.crash_after_steps(random.below(60));
             let spec = spec(Path::new(DIRECTORY), self.config());
-            match PartitionLog::open(&mut disk, spec, how, START) {
+            match PartitionLog::open(&mut disk, spec, OpenOptions::new(how), START) {
                 Ok(_) => {}
                 Err(error) => assert!(disk.is_crashed(), "{error}"),
             }
@@ -431,7 +432,7 @@ fn ended(disk: SimDisk, random: &mut Random) -> SimDisk {
 fn reopened(mut disk: SimDisk, spec: &LogSpec) -> Store<SimDisk> {
     disk.set_quota(None);
     loop {
-        match PartitionLog::open(&mut disk, spec.clone(), KILLED, START) {
+        match PartitionLog::open(&mut disk, spec.clone(), OpenOptions::new(KILLED), START) {
             Ok((log, _)) => return Store { log, disk, now: START },
             Err(OpenError::Disk { .. }) => disk = disk.crash(),
             Err(error) => panic!("{error}"),
@@ -470,7 +471,8 @@ fn damage_costs_only_itself_even_if_recovery_is_cut() {
             let (run, mut disk) = damage(segment, at);
             disk.crash_after_steps(steps);
             let spec = || spec(Path::new(DIRECTORY), run.config());
-            let is_cut = PartitionLog::open(&mut disk, spec(), KILLED, START).is_err();
+            let is_cut =
+                PartitionLog::open(&mut disk, spec(), OpenOptions::new(KILLED), START).is_err();
             let (mut store, _) = Store::open(disk.crash(), spec(), KILLED).expect("opens");
             let start = store.log.cursors().log_start;
             let found: Vec<u64> = store.read_from(start).iter().map(|it| it.0).collect();

@@ -9,8 +9,8 @@ use uringlog::disk::{Disk, FileId, Finished, Lane, Plan, PlanTag, Step};
 use uringlog::format::batch::{BatchHeader, Codec, RecordBatch};
 use uringlog::format::record::{BatchBuilder, NewRecord};
 use uringlog::log::{
-    AppendOrigin, Appended, Durability, Located, LogConfig, LogSpec, OpenError, Opening,
-    PartitionLog, RecoveryReport, Slice,
+    AppendOrigin, Appended, Durability, Located, LogConfig, LogSpec, OpenError, OpenOptions,
+    Opening, PartitionLog, RecoveryReport, Slice,
 };
 use uringlog::units::{
     ByteCount, LeaderEpoch, Offset, Position, ProducerEpoch, ProducerId, Sequence, Timestamp,
@@ -29,12 +29,12 @@ pub fn batch(count: usize, bytes: usize, timestamp: Timestamp) -> RecordBatch {
     filled(BatchBuilder::new(Codec::None), count, bytes, timestamp)
 }
 
-/// The same from an idempotent producer.
+/// Builds a batch of `count` records from an idempotent producer.
 pub fn idempotent(id: i64, sequence: i32, count: usize) -> RecordBatch {
     idempotent_at(id, sequence, count, START)
 }
 
-/// The same with records of another time.
+/// Builds a batch from an idempotent producer whose records have this timestamp.
 pub fn idempotent_at(id: i64, sequence: i32, count: usize, timestamp: Timestamp) -> RecordBatch {
     let builder = BatchBuilder::new(Codec::None);
     let (id, epoch) = (ProducerId(id), ProducerEpoch(0));
@@ -107,7 +107,7 @@ impl<D: Disk> Store<D> {
         spec: LogSpec,
         how: Opening,
     ) -> Result<(Store<D>, RecoveryReport), OpenError> {
-        let (log, report) = PartitionLog::open(&mut disk, spec, how, START)?;
+        let (log, report) = PartitionLog::open(&mut disk, spec, OpenOptions::new(how), START)?;
         Ok((Store { log, disk, now: START }, report))
     }
 

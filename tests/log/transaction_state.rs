@@ -77,9 +77,14 @@ impl Replay {
         match to.state {
             State::Empty => self.init(id, to),
             State::Ongoing => {
-                let who = (id, producer.expect("it has an id first"));
-                let added =
-                    self.coordinator.add_partitions(who, &to.partitions, to.version, to.updated);
+                let producer = producer.expect("it has an id first");
+                let added = self.coordinator.add_partitions(
+                    id,
+                    producer,
+                    &to.partitions,
+                    to.version,
+                    to.updated,
+                );
                 change_of(added.expect("Kafka allowed it"))
             }
             State::PrepareCommit | State::PrepareAbort => {

@@ -1,11 +1,11 @@
-//! Whether a durable point is about the files at hand. Anybody may have been at them since: Kafka,
-//! an older uringlog, a backup. No recovery begins at a point before they have shown
+//! Validates a durable point against the log's files, which Kafka, an older uringlog or a restore
+//! may have changed since. Recovery starts at a point only if the files have
 //!
-//! - the very batch that ended there, whole, with its offset and leader epoch;
-//! - indexes that begin with the bytes that they had.
+//! - the same batch ending at the point, intact, with the same offset and leader epoch;
+//! - indexes that begin with the bytes that they had at the point.
 //!
-//! Sealed segments go unread if they have the bases and lengths that they had. Otherwise Kafka's
-//! recovery point has to vouch for them.
+//! Sealed segments are not read if their base offsets and lengths are unchanged. Otherwise they
+//! must lie before Kafka's recovery point.
 
 use std::sync::Arc;
 
@@ -24,25 +24,25 @@ use crate::log::producers::{Ended, Producers};
 use crate::log::segment::{IndexBytes, relative};
 use crate::units::{ByteCount, Offset, u64_of};
 
-/// A point that holds, with the state of its segment there.
+/// A validated durable point, with the indexes and the producer state at that point.
 pub(super) struct Proven {
     pub point: Arc<RecoveryCheckpoint>,
     pub index: IndexBytes,
     pub producers: Producers,
     pub aborted: Vec<Ended>,
-    /// Whether the segments before are those that it knew.
+    /// Whether the earlier segments have the base offsets and lengths that the point recorded.
     pub knows_sealed: bool,
 }
 
 impl Recovery<'_> {
-    /// The first of the points that holds; the recovery point follows it.
+    /// Returns the first durable point that matches the files, and raises the recovery point to it.
     pub(super) fn prove(
         &mut self,
         files: &mut Files<'_>,
         directory: &Directory,
         epochs: Option<&LeaderEpochs>,
     ) -> Result<Option<Proven>, OpenError> {
-        // Epochs that their file lacks are found in the batches only.
+        // An epoch that `leader-epoch-checkpoint` lacks can only be found by reading the batches.
         let Some(latest) = epochs.and_then(LeaderEpochs::latest) else { return Ok(None) };
         for point in self.points.iter().filter(|it| it.last_batch.epoch <= latest.epoch) {
             if let Some(proven) = self.prove_one(files, directory, point)? {
@@ -53,8 +53,8 @@ impl Recovery<'_> {
         Ok(None)
     }
 
-    /// A point that doesn't hold, maybe for the very damage, still says how far the log was synced
-    /// if the header of its batch is in place.
+    /// Raises the synced offset to each durable point whose last batch header is in place. Even a
+    /// point that damage has invalidated shows how far the log was synced.
     pub(super) fn raise_synced(
         &mut self,
         files: &mut Files<'_>,
@@ -121,7 +121,7 @@ fn knows_sealed(directory: &Directory, point: &RecoveryCheckpoint) -> bool {
     sealed_crc(sealed) == point.sealed
 }
 
-/// Whether all files of the segment end at the point, as the stop that made it left them.
+/// Whether all files of the segment end at the durable point, as they do after a clean stop.
 fn is_end(point: &RecoveryCheckpoint, seen: &Seen) -> bool {
     let lengths = point.indexes.map(|it| Some(it.length));
     seen.log_bytes.0 == point.at.0 && index_lengths(seen) == lengths

@@ -1,8 +1,9 @@
-//! Cuts the files of a replica, so that a crash at any step leaves a log without a gap.
+//! Truncates the files of a replica, so that a crash at any step leaves a log without a gap.
 //!
-//! Segments go last first, and each removal is durable before the next. The segment that stays is
-//! shortened in place if nobody has read what goes. Otherwise a copy takes its name: a reader may
-//! hold the file on any shard, and a socket may hold its pages, whose ends the kernel would zero.
+//! Segments are removed newest first, and each removal is durable before the next. The last
+//! remaining segment is shortened in place if its removed part was never readable. Otherwise a copy
+//! replaces it: a reader on any shard may hold the file, and a socket may hold pages that the
+//! kernel would partly zero.
 
 use super::directory::CUT_SIGN_MS;
 use super::files::Files;
@@ -22,7 +23,7 @@ pub(in crate::log) struct Cut {
 struct Segments(Vec<(SegmentFile, ByteCount)>);
 
 impl Cut {
-    /// Removes everything after this place, durably. The indexes are left to recovery.
+    /// Durably removes everything after the cut. The following recovery corrects the indexes.
     pub(super) fn apply(
         self,
         files: &mut Files<'_>,
@@ -32,7 +33,7 @@ impl Cut {
         let mut segments = Segments::list(files)?;
         let later = segments.remove_after(files, Some(segment))?;
         segments.announce_cut(files)?;
-        // The log may grow past a snapshot again, with other producers.
+        // Later snapshots must go: the log may reach their offsets again, with other producers.
         segments.remove_from(files, end.offset + 1)?;
         let log = SegmentFile::new(segment, FileKind::Log);
         let rest = ByteCount(segments.length(log).unwrap_or_default().0.saturating_sub(end.at.0));
@@ -61,7 +62,7 @@ impl Segments {
         Ok(Segments(all))
     }
 
-    /// Removes the segments after the one with this base; returns how many bytes they had.
+    /// Removes the segments after the one whose base offset is `kept`. Returns their total size.
     fn remove_after(
         &mut self,
         files: &mut Files<'_>,
@@ -87,8 +88,8 @@ impl Segments {
         files.sync_directory()
     }
 
-    /// Leaves the sign on the last segment that makes a start sync before it serves. After a kill
-    /// the page cache shows a cut that the device may lack.
+    /// Sets the cut sign ([`CUT_SIGN_MS`]) on the last segment, so that the next start syncs the
+    /// log before serving it.
     fn announce_cut(&self, files: &mut Files<'_>) -> Result<(), OpenError> {
         let index = self.last_log().map(|(log, _)| SegmentFile::new(log.base, FileKind::Index));
         match index.filter(|it| self.length(*it).is_some()) {

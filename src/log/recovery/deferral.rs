@@ -1,5 +1,5 @@
-//! Whether a tail is served from the page cache, and synced in the background. A start in the
-//! page-cache tier need not wait for the device, as no producer did.
+//! Decides whether a log's unsynced tail is served at once and synced in the background. In the
+//! page-cache tier no producer has waited for the device, so a start need not wait either.
 
 use super::Recovery;
 use super::checkpoint_validation::Proven;
@@ -15,13 +15,18 @@ use crate::log::partition::Target;
 use crate::log::segment::Largest;
 use crate::units::Offset;
 
-/// A tail is written back as it is checked. A longer log without a point is probably another
-/// program's, and on the device already.
+/// The largest log without a durable point whose sync is deferred. Deferring rewrites the whole
+/// tail, and a larger log was probably written by another program and is already on the device.
 const YOUNG_BYTES_MAX: u64 = 8 << 20;
 
 impl Recovery<'_> {
-    /// Where such a tail begins, in the last segment. A log that is read-only can't be written
-    /// back, and only the owner of the files could have left the sign of a cut.
+    /// Returns where the unsynced tail begins in the last segment, or `None` if its sync must not
+    /// be deferred.
+    ///
+    /// Deferring needs writable files, because the tail is written again. It also needs proof that
+    /// no truncation is unsynced. Recovery announces a truncation by setting the modification time
+    /// of the `.index` to `CUT_SIGN_MS`. Only a file's owner may set that time, so a missing sign
+    /// is proof only if this process can set the time.
     pub(super) fn deferred_tail(
         &self,
         files: &mut Files<'_>,
@@ -35,7 +40,7 @@ impl Recovery<'_> {
         };
         let from = match proven {
             Some(it) if it.knows_sealed && it.point.segment == base => target_of(&it.point),
-            None if self.is_young(files, (base, seen))? => Target::base_of(base),
+            None if self.is_young(files, base, seen)? => Target::base_of(base),
             _ => return Ok(None),
         };
         let names = names(base, Seen { has_snapshot: false, ..*seen });
@@ -43,11 +48,12 @@ impl Recovery<'_> {
         Ok((files.are_writable(&names)? && files.date(&index, self.now.0)?).then_some(from))
     }
 
-    /// Whether a log was killed before its first point: nothing of it is known to be durable.
+    /// Whether the log is new and small, and the server was killed before its first durable point.
     fn is_young(
         &self,
         files: &mut Files<'_>,
-        (base, seen): (Offset, &Seen),
+        base: Offset,
+        seen: &Seen,
     ) -> Result<bool, OpenError> {
         let known = [Some(base), self.how.recovery_point, self.how.log_start];
         let is_new = self.points.is_empty() && known.into_iter().flatten().all(|it| it.0 == 0);

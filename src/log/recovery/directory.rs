@@ -1,5 +1,5 @@
-//! The names in a partition's directory: leftovers removed, interrupted swaps finished, segments
-//! found (`LogLoader#load`, passes 1 to 4).
+//! Lists a partition's directory: removes leftovers, finishes interrupted swaps of compacted
+//! segments, and finds the segments (`LogLoader#load`, passes 1 to 4).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,10 +12,11 @@ use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::log::segment::IndexBytes;
 use crate::units::{ByteCount, Offset, Position};
 
-/// The time of an `.index` whose `.log` may have been cut without a sync.
+/// The *cut sign*: the modification time that an `.index` gets before its `.log` is truncated. It
+/// tells a start after a kill that the page cache may show a truncation that the device lacks.
 pub(super) const CUT_SIGN_MS: i64 = 0;
 
-/// A segment as its directory shows it.
+/// The files of a segment, according to the directory listing.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Seen {
     pub log_bytes: ByteCount,
@@ -28,13 +29,13 @@ pub(super) struct Seen {
 }
 
 impl Seen {
-    /// Of a sealed one: whether it has no records, and an index that says it had.
+    /// Whether a sealed segment's `.log` is empty although its time index has entries.
     pub fn is_emptied(self) -> bool {
         self.log_bytes.0 == 0 && Some(ByteCount(0)) < self.time_index_bytes
     }
 }
 
-/// What is in the directory once it is tidy.
+/// The contents of a partition's directory after leftovers were removed.
 #[derive(Debug, Default)]
 pub(super) struct Directory {
     pub segments: BTreeMap<Offset, Seen>,
@@ -53,13 +54,13 @@ impl Directory {
         segments.filter_map(|(base, seen)| Some((*base, seen.txn_index_bytes?))).collect()
     }
 
-    /// Bases of the segments that lacked an offset index when they were found.
+    /// Returns the base offsets of the segments that had no offset index before recovery.
     pub fn unindexed(&self) -> BTreeSet<Offset> {
         let segments = self.segments.iter().filter(|(_, seen)| seen.index_bytes.is_none());
         segments.map(|(base, _)| *base).filter(|base| !self.swapped.contains(base)).collect()
     }
 
-    /// Tidies what was listed. Everything it does can be done again.
+    /// Removes leftovers, finishes swaps, and returns the remaining files. Each step is idempotent.
     pub fn tidy(
         files: &mut Files<'_>,
         listed: &[Listed],
@@ -69,7 +70,7 @@ impl Directory {
             let suffixes = [Suffix::Deleted, Suffix::Cleaned, Suffix::Swap];
             is_temporary(name) || suffixes.iter().any(|it| name.ends_with(it.as_str()))
         };
-        // A listing costs a system call for each file.
+        // Avoid listing again if possible: a listing costs a system call for each file.
         if !listed.iter().any(|entry| is_left_over(&entry.name) || is_aliased_index(entry)) {
             let directory = Directory::of(listed);
             return remove_orphans(files, report, &directory, listed).map(|()| directory);
@@ -143,8 +144,8 @@ fn segment_files(listed: &[Listed]) -> impl Iterator<Item = (SegmentFile, &Liste
     files.filter_map(|entry| Some((SegmentFile::parse(&entry.name)?, entry)))
 }
 
-/// Whether an empty `.log.swap` would replace or cut a segment, and lacks the indexes that a
-/// compaction gives it. Nothing then proves that the records are to go.
+/// Whether a file is an empty `.log.swap` that would replace or shorten a segment, but lacks the
+/// indexes that compaction writes. Such a file is no proof that records are to be deleted.
 fn is_stray_swap(listed: &[Listed], file: SegmentFile, entry: &Listed) -> bool {
     let has =
         |kind, suffix| has(listed, &SegmentFile::new(file.base, kind).with(suffix).to_string());
@@ -156,7 +157,8 @@ fn is_stray_swap(listed: &[Listed], file: SegmentFile, entry: &Listed) -> bool {
         && !has(FileKind::TimeIndex, Suffix::Swap)
 }
 
-/// The log goes last: without it the others would pass for the end of a swap.
+/// Removes the swaps that [`is_stray_swap`] finds. The `.log.swap` goes last: without it, the other
+/// files would look like the rest of a half-finished swap.
 fn remove_stray_swaps(files: &mut Files<'_>, report: &mut RecoveryReport) -> Result<(), OpenError> {
     let listed = files.list()?;
     for (log, _) in segment_files(&listed).filter(|(file, it)| is_stray_swap(&listed, *file, it)) {
@@ -177,8 +179,9 @@ fn remove(files: &mut Files<'_>, report: &mut RecoveryReport, name: &str) -> Res
     Ok(())
 }
 
-/// A compaction that was interrupted when its output was complete: what the output replaces goes,
-/// the output gets its final names. Returns the bases of its offset indexes, which are rebuilt.
+/// Finishes a compaction that was interrupted after its output was complete: removes the replaced
+/// segments and renames the output. Returns the base offsets of the output's offset indexes, which
+/// are rebuilt.
 fn finish_swaps(
     files: &mut Files<'_>,
     report: &mut RecoveryReport,
@@ -187,7 +190,8 @@ fn finish_swaps(
     let swaps: Vec<_> =
         segment_files(&listed).filter(|(file, _)| file.suffix == Suffix::Swap).collect();
     let logs = swaps.iter().filter(|(file, _)| file.kind == FileKind::Log);
-    // Kafka takes them for one range, and deletes the segments between two of them.
+    // Each swap has its own range. Kafka merges them, and so deletes the segments between two
+    // swaps.
     let mut ranges = Vec::new();
     for (file, entry) in logs {
         ranges.push(file.base..next_of(files, file.base, entry)?);
@@ -195,7 +199,7 @@ fn finish_swaps(
     if ranges.is_empty() {
         for (file, entry) in swaps {
             let name = file.with(Suffix::None).to_string();
-            // A compaction has taken the old files away by now.
+            // A real compaction would have removed the old file by now.
             if entry.length.0 == 0 && has(&listed, &name) {
                 remove(files, report, &entry.name)?;
             } else {
@@ -209,12 +213,11 @@ fn finish_swaps(
             remove(files, report, &entry.name)?;
         }
     }
-    // Or a power cut could leave them beside what replaces them.
+    // Without this sync, a power cut could leave the old segments beside the new ones.
     files.sync_directory()?;
     let indexes = swaps.iter().filter(|(file, _)| file.kind == FileKind::Index);
     let indexed = indexes.map(|(file, _)| file.base).collect();
-    // Kafka keeps the indexes as they are, and one that was cut short for good; here they are
-    // rebuilt.
+    // The indexes are removed and rebuilt. Kafka keeps them, even if one is incomplete.
     for (file, entry) in swaps {
         match file.kind {
             FileKind::Index | FileKind::TimeIndex => remove(files, report, &entry.name)?,
@@ -249,7 +252,7 @@ fn next_of(files: &mut Files<'_>, base: Offset, entry: &Listed) -> Result<Offset
     Ok(walked.next)
 }
 
-/// Index files without their `.log`.
+/// Removes the index files that have no `.log`.
 fn remove_orphans(
     files: &mut Files<'_>,
     report: &mut RecoveryReport,

@@ -1,4 +1,4 @@
-//! Confirms `leader-epoch-checkpoint` against the batches. It has no checksum, and a wrong line
+//! Checks `leader-epoch-checkpoint` against the batches. The file has no checksum, and a wrong line
 //! tells consumers that records which they have read are lost.
 
 use bytes::BytesMut;
@@ -8,25 +8,24 @@ use super::report::OpenError;
 use super::walk::Window;
 use crate::disk::Disk;
 use crate::format::batch::HEADER_BYTES;
-use crate::format::checkpoint::EpochStart;
+use crate::format::checkpoint::{EPOCHS_NAME, EpochStart};
 use crate::format::index::{self, OFFSET_ENTRY_BYTES, OffsetEntry};
 use crate::format::names::{FileKind, SegmentFile};
 use crate::format::scan::{self, Scan};
 use crate::log::epochs::LeaderEpochs;
-use crate::log::housekeeping::EPOCHS_NAME;
 use crate::log::mismatches::Mismatch;
 use crate::log::partition::PartitionLog;
 use crate::log::retention::SegmentInfo;
 use crate::units::{LeaderEpoch, Offset, Position, u64_of};
 
-/// So many of the newest epochs are looked up. Each restart of Kafka's adds one.
+/// How many of the newest epochs are checked. Each restart of Kafka adds an epoch.
 const EPOCHS_CHECKED_MAX: usize = 16;
-/// A lookup reads no more headers, however sparse the index is.
+/// The most batch headers that one lookup reads, however sparse the index is.
 const HEADERS_READ_MAX: usize = 1024;
-/// What one read brings in: the usual distance of two index entries, twice.
+/// The size of one read: twice the usual distance between two index entries.
 const READ_BYTES: u64 = 8 << 10;
 
-/// What a batch's header says.
+/// The offsets and the leader epoch in a batch's header.
 #[derive(Clone, Copy)]
 struct Stamped {
     first: Offset,
@@ -35,9 +34,9 @@ struct Stamped {
 }
 
 impl PartitionLog {
-    /// For a log that was just opened on this disk: looks at the batches where its epochs change,
-    /// and takes all epochs from the batches if one disagrees. A log whose epoch never changed
-    /// costs no read.
+    /// Checks the batches at which the leader epoch changes, and rebuilds all epochs from the
+    /// batches if one disagrees. The log must have just been opened on `disk`. Nothing is read if
+    /// its epoch never changed.
     pub fn confirm_epochs(&mut self, disk: &mut dyn Disk) {
         let (start, end) = (self.cursors.log_start, self.cursors.log_end);
         let is_plain = |it: &EpochStart| it.epoch == self.leader_epoch && it.start <= start;
@@ -58,7 +57,7 @@ impl PartitionLog {
                 self.note_mismatch(Mismatch { file: EPOCHS_NAME.to_owned(), finding });
             }
             Ok(_) => {}
-            // The other segments can still be served.
+            // An unreadable segment does not keep the others from being served.
             Err(error) => tracing::debug!("{}: epochs: {error}", self.directory.display()),
         }
     }
@@ -78,8 +77,8 @@ impl PartitionLog {
         Ok(do_hold)
     }
 
-    /// Looks at the batches around an offset. A replica's segment may begin with a gap, and the
-    /// batch before that is in an earlier one.
+    /// Whether the batches around an offset have the recorded epochs. If a replica's segment begins
+    /// with a gap, the check continues in the segment before it.
     fn do_epochs_hold_at(&self, files: &mut Files<'_>, offset: Offset) -> Result<bool, OpenError> {
         let (start, mut wanted, mut do_hold) = (self.cursors.log_start, Some(offset), true);
         while let Some(offset) = wanted
@@ -89,7 +88,7 @@ impl PartitionLog {
                 (self.position_before(files, segment, offset)?, HEADERS_READ_MAX);
             wanted =
                 (self.is_replica() && start < segment.base).then(|| Offset(segment.base.0 - 1));
-            self.read_headers(files, (segment, from), |batch| {
+            self.read_headers(files, segment, from, |batch| {
                 let mut readable = [batch.first, batch.last].into_iter().filter(|it| start <= *it);
                 do_hold &= readable.all(|it| self.epochs.epoch_of(it) == Some(batch.epoch));
                 wanted = wanted.filter(|_| offset < batch.first);
@@ -100,7 +99,8 @@ impl PartitionLog {
         Ok(do_hold)
     }
 
-    /// No checksum covers a batch's epoch, so one batch that is out of order is passed over.
+    /// Derives the leader epochs from all batch headers. No checksum covers a batch's epoch, so a
+    /// single batch that is out of order is ignored.
     fn epochs_of_batches(&self, files: &mut Files<'_>) -> Result<LeaderEpochs, OpenError> {
         let (mut epochs, mut pending) = (LeaderEpochs::default(), None::<Stamped>);
         let mut take = |batch: Stamped, next: Option<Stamped>| {
@@ -112,7 +112,7 @@ impl PartitionLog {
             }
         };
         for segment in self.segments() {
-            self.read_headers(files, (segment, Position(0)), |batch| {
+            self.read_headers(files, segment, Position(0), |batch| {
                 pending.replace(batch).into_iter().for_each(|before| take(before, Some(batch)));
                 true
             })?;
@@ -122,7 +122,7 @@ impl PartitionLog {
         Ok(epochs)
     }
 
-    /// Where the index has the last batch that ends at or before an offset.
+    /// Returns the position of the last indexed batch that ends at or before an offset.
     fn position_before(
         &self,
         files: &mut Files<'_>,
@@ -152,12 +152,13 @@ impl PartitionLog {
         files.close(file).map(|()| found)
     }
 
-    /// Hands out headers from a position on while `take` wants more, and up to the first damage.
-    /// Leaves out those without an epoch, and those with numbers that can't be right.
+    /// Passes the batch headers from `at` on to `take`, until it returns `false` or damage is
+    /// reached. Skips headers without an epoch, and those with an impossible epoch or offset.
     fn read_headers(
         &self,
         files: &mut Files<'_>,
-        (segment, mut at): (SegmentInfo, Position),
+        segment: SegmentInfo,
+        mut at: Position,
         mut take: impl FnMut(Stamped) -> bool,
     ) -> Result<(), OpenError> {
         let newest = self.epochs.latest().map_or(self.leader_epoch, |it| it.epoch);

@@ -1,4 +1,4 @@
-//! Straight-line file work over the [`Disk`] trait: recovery reads before it decides, and blocks.
+//! Blocking file operations over the [`Disk`] trait, for code that must read before it can decide.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -19,24 +19,24 @@ pub(in crate::log) struct Files<'a> {
     pub disk: &'a mut dyn Disk,
     pub directory: Arc<Path>,
     pub owner: u32,
-    /// How many [`FileId`]s were given.
+    /// How many [`FileId`]s have been assigned.
     pub count: u32,
     /// Files that are open, to be closed when recovery fails.
     pub open: Vec<FileId>,
     /// Whether a sync has failed: what the page cache holds may never reach the device.
     pub has_failed_sync: bool,
-    /// Who else knows how the partition's transactions ended.
+    /// The transaction coordinator's log, which is asked about lost markers.
     pub coordinator: Option<&'a CoordinatorLog>,
-    /// Who is told of transactions in doubt before their markers are written.
+    /// The function that reports transactions in doubt before their markers are written.
     pub report_doubts: Option<ReportDoubts>,
     /// The damage at which the recovery of a replica has failed.
     pub damage: Option<Cut>,
-    /// How many plans of [`Files::start`] are in flight, and those that are over.
+    /// The number of plans of [`Files::start`] in flight, and the outcomes of the finished ones.
     started: (usize, Vec<Finished>),
 }
 
 impl<'a> Files<'a> {
-    /// No file is open yet. `owner` is a number that nobody else has on this disk.
+    /// Gives access to a directory, with no file open yet. `owner` must be unique on this disk.
     pub fn new(disk: &'a mut dyn Disk, directory: Arc<Path>, owner: u32) -> Files<'a> {
         let open = Vec::new();
         Files {
@@ -65,7 +65,7 @@ impl Files<'_> {
         Place { directory: self.directory.clone(), name: name.into() }
     }
 
-    /// Runs steps to their end.
+    /// Runs the steps as one plan and waits for it.
     pub fn run(&mut self, steps: Steps) -> Result<Plan, OpenError> {
         let tag = PlanTag { owner: self.owner, lane: Lane::Housekeeping, number: 0 };
         let finished = self.run_while_others_in_flight(Plan { tag, steps });
@@ -88,8 +88,8 @@ impl Files<'_> {
         }
     }
 
-    /// Begins a step that opens and closes nothing, and that others need not wait for. `number` is
-    /// not 0.
+    /// Submits a step without waiting for it. The step must not open or close a file, and `number`
+    /// must not be 0.
     pub fn start(&mut self, number: u64, step: Step) {
         assert!(number != 0, "that is the number of the plans that are waited for");
         let tag = PlanTag { owner: self.owner, lane: Lane::Housekeeping, number };
@@ -97,7 +97,7 @@ impl Files<'_> {
         self.started.0 += 1;
     }
 
-    /// The outcomes of all that were started.
+    /// Waits for all steps of [`Files::start`] and returns their outcomes.
     pub fn finish_started(&mut self) -> Vec<Finished> {
         let (in_flight, mut over) = std::mem::take(&mut self.started);
         self.disk.enter();
@@ -130,7 +130,8 @@ impl Files<'_> {
         self.disk.list(&self.directory).map_err(|error| self.unlisted(error))
     }
 
-    /// Journals, their count, and what is left of either, without a look at each partition.
+    /// Lists the journals, the file with their count, and leftovers of both. It does not examine
+    /// the partitions' folders.
     pub fn list_journals(&mut self) -> Result<Vec<Listed>, OpenError> {
         self.disk.list_with(&self.directory, "journal").map_err(|error| self.unlisted(error))
     }
@@ -155,7 +156,7 @@ impl Files<'_> {
         self.step(Step::Close { file })
     }
 
-    /// Fills `buffer`, whose length says how much, from `at` on.
+    /// Fills all of `buffer` with the file's bytes from `at` on.
     pub fn read(
         &mut self,
         file: FileId,
@@ -169,7 +170,7 @@ impl Files<'_> {
         Ok(bytes)
     }
 
-    /// The bytes of a named file from `at` on.
+    /// Opens a file, reads `length` bytes from `at` on, and closes it.
     pub fn read_range(&mut self, name: &str, at: u64, length: u64) -> Result<BytesMut, OpenError> {
         if length == 0 {
             return Ok(BytesMut::new());
@@ -194,12 +195,12 @@ impl Files<'_> {
         self.step(Step::Write { file, at, parts: Parts::from_iter([bytes]) })
     }
 
-    /// Makes a named file of this length durable, and lets later reads show what the device has of
-    /// it from a position on. After a failed sync the page cache shows more, and the next one says
-    /// that all is well: it finds nothing to write.
+    /// Syncs a file and drops it from the page cache from `from` on, so that later reads show what
+    /// the device has. After a failed sync the page cache has data that the device lacks, and
+    /// another sync succeeds because it finds nothing to write.
     ///
-    /// The length is set anew. It isn't in the page cache, so no read shows that the failed sync
-    /// has lost it: what was cut off would be there again after a power cut.
+    /// The file's length is set again too. No read shows that a failed sync has lost a truncation,
+    /// and the removed bytes would return after a power cut.
     ///
     /// Direct reads would not depend on what the kernel drops, but not every file system has them,
     /// and all reads here would need aligned buffers.
@@ -211,10 +212,10 @@ impl Files<'_> {
     ) -> Result<(), OpenError> {
         let (file, place) = (self.new_file(), self.place(name));
         let opened = [Step::Create { file, place }, Step::Truncate { file, length }];
-        // No write of ours has failed on a file that we may not write.
+        // A read-only file can have had no failed write by this server.
         let file =
             if self.is_permitted(Steps::from_iter(opened))? { file } else { self.open(name)? };
-        // The sync comes first: what is dirty isn't dropped.
+        // The sync comes first, because the kernel does not drop dirty pages.
         let forget = (from.0 < length.0).then_some(Step::Forget { file, from });
         let steps = [Step::Sync { file }].into_iter().chain(forget).chain([Step::Close { file }]);
         self.run(Steps::from_iter(steps)).map(drop)
@@ -230,13 +231,14 @@ impl Files<'_> {
         self.is_permitted(steps)
     }
 
-    /// Sets when a file was modified; `false` when it is another's, who alone may.
+    /// Sets a file's modification time. Returns `false` if that is denied: only its owner may do
+    /// so.
     pub fn date(&mut self, name: &str, modified_ms: i64) -> Result<bool, OpenError> {
         let place = self.place(name);
         self.is_permitted(Steps::from_iter([Step::SetModified { place, modified_ms }]))
     }
 
-    /// Runs steps; `false` when one is denied.
+    /// Runs the steps. Returns `false` if permission for one is denied.
     pub fn is_permitted(&mut self, steps: Steps) -> Result<bool, OpenError> {
         match self.run(steps) {
             Err(OpenError::Disk { error: DiskError::Denied(_), .. }) => Ok(false),
@@ -244,7 +246,7 @@ impl Files<'_> {
         }
     }
 
-    /// Closes everything; for when recovery fails. A disk that is gone can't do that either.
+    /// Closes all open files. Errors are ignored, since the disk may have failed already.
     pub fn abandon(&mut self) {
         self.finish_started();
         for file in std::mem::take(&mut self.open) {
@@ -252,7 +254,7 @@ impl Files<'_> {
         }
     }
 
-    /// Replaces a small file in one go.
+    /// Replaces a small file atomically.
     pub fn replace(&mut self, name: &str, text: Vec<u8>) -> Result<(), OpenError> {
         let file = self.new_file();
         let steps = replace_steps(file, &self.directory.clone(), name, text);
@@ -274,14 +276,14 @@ impl Files<'_> {
         self.step(Step::SyncDirectory { directory })
     }
 
-    /// Cuts an open file, durably.
+    /// Truncates an open file and syncs it.
     pub fn truncate(&mut self, file: FileId, length: ByteCount) -> Result<(), OpenError> {
         let steps = [Step::Truncate { file, length }, Step::Sync { file }];
         self.run(Steps::from_iter(steps)).map(drop)
     }
 
-    /// Copies `[from, to)` of an open file to a new file, durably but for its name. Whatever stood
-    /// under that name is overwritten.
+    /// Copies `[from, to)` of an open file to the file `name`, overwriting it. Syncs the copy, but
+    /// not the directory.
     pub fn copy(
         &mut self,
         source: FileId,

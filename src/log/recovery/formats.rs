@@ -1,5 +1,5 @@
-//! What bytes are that the walk doesn't take: a batch cut short, one of an unknown format, or a
-//! file that is no segment of this log.
+//! Classifies bytes that are not a valid batch: an incomplete batch, a batch of an unknown format,
+//! or a file that is not a segment of this log.
 
 use super::files::Files;
 use super::report::OpenError;
@@ -12,8 +12,8 @@ use crate::units::{Offset, Position, u64_of};
 
 const MAGIC_AT: usize = 16;
 
-/// Whether the file ends inside the batch at a position. Not if the batch is all there and only its
-/// length, which no checksum covers, says more.
+/// Whether the file ends inside the batch at a position. Returns `false` if the batch is complete
+/// and only its length field, which no checksum covers, is too large.
 pub(super) fn is_cut_short(
     files: &mut Files<'_>,
     window: &mut Window,
@@ -29,8 +29,8 @@ pub(super) fn is_cut_short(
     }
 }
 
-/// Whether the batch at a position of a preallocated file is written up to a page inside it, and
-/// only zeros follow.
+/// Whether the batch at a position of a preallocated file is partly written: the file has only
+/// zeros from the batch's last page on.
 pub(super) fn ends_in_room(
     files: &mut Files<'_>,
     window: &mut Window,
@@ -42,8 +42,8 @@ pub(super) fn ends_in_room(
     Ok(at < last_page && window.is_empty_from(files, last_page)?)
 }
 
-/// Whether a file begins as a write to the segment does, torn or not: with one of its offsets, or
-/// with zeros. A compressed or encrypted file doesn't.
+/// Whether a file begins like a segment, even a torn one: with a batch header, an offset near
+/// `base`, or zeros. A compressed or encrypted file does not.
 pub(super) fn begins_as_segment(
     files: &mut Files<'_>,
     window: &mut Window,
@@ -55,22 +55,22 @@ pub(super) fn begins_as_segment(
     Ok(is_near || are_zeros(&first[..size_of::<u32>()]) || stored::header(bytes).is_ok())
 }
 
-/// Whether a file begins with whole batches from before `base`: it is another segment by a wrong
-/// name. Two that follow each other, since the offset of one may just be damaged.
+/// Whether a file begins with valid batches from before `base`, and so is another segment under a
+/// wrong name. Two consecutive batches are required, since one offset alone may be damaged.
 pub(super) fn is_misnamed(
     files: &mut Files<'_>,
     window: &mut Window,
     base: Offset,
 ) -> Result<bool, OpenError> {
-    let Some((first, last, behind)) = window.whole_batch(files, Position(0))? else {
+    let Some((first, last, following)) = window.whole_batch(files, Position(0))? else {
         return Ok(false);
     };
-    let second = window.whole_batch(files, behind)?;
+    let second = window.whole_batch(files, following)?;
     Ok(first < base && second.is_some_and(|(next, ..)| next.0 == last.0 + 1))
 }
 
-/// The offset behind the batch at a position, if the batch is whole and right but for its format,
-/// which the checksum does not cover: not a tail that was torn, but records that somebody wrote.
+/// Returns the offset after the batch at a position, if that batch is valid except for its magic
+/// byte, which the checksum does not cover. Such a batch holds records and is not a torn tail.
 pub(super) fn unknown(
     files: &mut Files<'_>,
     window: &mut Window,

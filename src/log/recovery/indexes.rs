@@ -1,4 +1,5 @@
-//! The two indexes of a segment: kept where they fit its batches, and written anew otherwise.
+//! Keeps a segment's offset index and time index if they match its batches, and rebuilds them
+//! otherwise.
 
 use bytes::Bytes;
 
@@ -16,9 +17,9 @@ use crate::log::segment::{Extras, Found, IndexBytes};
 use crate::units::{ByteCount, Offset, Position, Timestamp, byte_count, u64_of};
 
 impl Examination<'_, '_> {
-    /// After a kill also the indexes of segments that aren't walked are looked at, which is little
-    /// to read beside the rest: Kafka keeps one that is garbage. A clean stop is trusted, and
-    /// so is a durable point.
+    /// Whether the indexes of a segment that is not walked are ordered and within its bounds. They
+    /// are read only after an unclean stop, and only if no durable point covers them. The check is
+    /// cheap; Kafka omits it and keeps a corrupt index.
     pub(super) fn are_indexes_sound(
         &mut self,
         base: Offset,
@@ -44,8 +45,9 @@ impl Examination<'_, '_> {
             && time.is_none_or(|it| u64::from(it.relative_offset) < span))
     }
 
-    /// Whether an empty time index may be wrong. Reading all of format 0 would make a start depend
-    /// on the data, so both ends decide: times begin with an upgrade, and then go on.
+    /// Whether a segment with an empty time index may have timestamps. Only its first and last
+    /// batches are read, so that a start does not read all data of format 0. That suffices because
+    /// timestamps begin with an upgrade and then continue.
     pub(super) fn may_have_times(
         &mut self,
         base: Offset,
@@ -65,8 +67,8 @@ impl Examination<'_, '_> {
         Ok(!is_untimed)
     }
 
-    /// Both index files as they are. Those of a segment that is not known to be complete are looked
-    /// at only for a place to begin, so at no more bytes than its `.log` can have entries for.
+    /// Reads the entries of both index files, without trailing zeros. The files may be
+    /// preallocated, so the read is limited to as many entries as the `.log` can have.
     pub(super) fn existing(
         &mut self,
         base: Offset,
@@ -86,18 +88,19 @@ impl Examination<'_, '_> {
         Ok(IndexBytes { offsets, times })
     }
 
-    /// Walks a segment and judges its indexes. `is_flushed` says that they were durable and
-    /// complete, as they also are after a clean stop.
+    /// Walks a segment and compares its indexes with its batches. `is_flushed` says that the
+    /// indexes were complete and synced, as they also are after a clean stop.
     pub(super) fn walk_and_compare(
         &mut self,
         walk: Walk<'_>,
         window: &mut Window,
-        (segment, is_flushed): (Seen, bool),
+        segment: Seen,
+        is_flushed: bool,
     ) -> Result<Walked, OpenError> {
         let is_closed =
             (self.clean || is_flushed) && walk.from.is_none() && has_whole_entries(segment);
         let (base, closing) = (walk.base, walk.existing.last_time(walk.base));
-        // An entry for the time 0 at the base offset looks like none.
+        // An entry for time 0 at the base offset is all zeros, and so looks absent.
         let is_cut =
             |it: &Walked| is_closed && closing.timestamp.max(Timestamp(0)) < it.largest.timestamp;
         let mut walked = walk.run(self.files, window, self.rebuilt)?;
@@ -110,19 +113,20 @@ impl Examination<'_, '_> {
         }
         walked.are_times_right &= !is_cut(&walked);
         walked.is_existing_right &= walked.are_times_right;
-        // Sound indexes know nothing of a marker that this recovery has written.
-        let is_mended =
+        // Even correct indexes do not cover a marker that this recovery has written.
+        let has_new_marker =
             self.report.lost_markers.iter().any(|it| (base..walked.next).contains(&it.offset));
-        if is_closed && !is_mended && !walked.is_existing_right && walked.end == window.length {
+        if is_closed && !has_new_marker && !walked.is_existing_right && walked.end == window.length
+        {
             let kind = if walked.are_times_right { FileKind::Index } else { FileKind::TimeIndex };
             self.rebuilt.mismatches.push(Mismatch::rebuilt_index(base, kind));
         }
         Ok(walked)
     }
 
-    /// The indexes to go on with: the existing ones when Kafka would not recover the segment and
-    /// each entry belongs to a batch; otherwise those of the walk. After a kill they are closed as
-    /// Kafka's recovery closes them.
+    /// Chooses a walked segment's indexes: the existing ones if Kafka would not recover the segment
+    /// and each entry matches a batch, otherwise the rebuilt ones. Adds the closing time entry as
+    /// Kafka's recovery does, unless a clean stop has written it.
     pub(super) fn reindex(
         &mut self,
         base: Offset,
@@ -153,7 +157,8 @@ impl Examination<'_, '_> {
         }
     }
 
-    /// Brings both index files of a sealed segment to what they should be, durably but for names.
+    /// Rewrites each index file of a sealed segment that differs from `index`. Syncs the files, but
+    /// not the directory.
     pub(super) fn write_indexes(
         &mut self,
         base: Offset,
@@ -192,7 +197,7 @@ impl Examination<'_, '_> {
     }
 }
 
-/// Whether both indexes are there and no entry of them is cut.
+/// Whether both index files exist and neither ends inside an entry.
 pub(super) fn has_whole_entries(segment: Seen) -> bool {
     let is_whole = |length: Option<ByteCount>, entry_bytes: usize| {
         length.is_some_and(|length| length.0.is_multiple_of(u64_of(entry_bytes)))
@@ -201,8 +206,8 @@ pub(super) fn has_whole_entries(segment: Seen) -> bool {
         && is_whole(segment.time_index_bytes, TIME_ENTRY_BYTES)
 }
 
-/// Whether an index lacks no more than what restarts explain, behind which bytes are counted anew:
-/// a power cut may have left nothing of it.
+/// Whether an offset index has about as many entries as the rebuilt one. Restarts explain a few
+/// missing entries, since each resets the index interval. A power cut may have emptied the file.
 fn has_most_of(existing: &IndexBytes, walked: &IndexBytes) -> bool {
     const RESTARTS: usize = 4;
     let entries = |index: &IndexBytes| index.offsets.len() / index::OFFSET_ENTRY_BYTES;

@@ -1,5 +1,6 @@
-//! Damage in a log's last batch. No batch follows that would show where the log ended, so what is
-//! known from outside has to: else a raised offset would be believed, and lost offsets given again.
+//! Handles damage in a log's last batch. No later batch shows where the log ended, so durable
+//! points and the recovery point are used. Without them, recovery would accept a corrupted higher
+//! offset, or assign lost offsets a second time.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,7 @@ use crate::format::names::{FileKind, SegmentFile};
 use crate::units::{ByteCount, Offset, Position, byte_count, u64_of};
 
 impl Examination<'_, '_> {
-    /// The window for a walk over a segment.
+    /// Returns the reader for a walk over a segment. For the last segment it has the known log end.
     pub(super) fn window(&self, file: FileId, segment: Seen, is_last: bool) -> Window {
         let mut window = Window::new(file, segment.log_bytes);
         window.known_end = self.known_end().filter(|_| is_last);
@@ -29,8 +30,9 @@ impl Examination<'_, '_> {
         ends.filter(|it| self.log_start < *it && *it < Offset::MAX).max()
     }
 
-    /// Where the log ended, if the walk has stopped at the very batch that a durable point ends
-    /// with: all its bytes are there, and its checksum or what that covers is unchanged.
+    /// Returns the former log end, if the walk stopped at the last batch of the newest durable
+    /// point. The batch must have its full length, and either its checksum field or the bytes that
+    /// it covers must be unchanged.
     pub(super) fn end_of_damaged(
         &mut self,
         broken: &Broken<'_>,
@@ -52,8 +54,8 @@ impl Examination<'_, '_> {
         Ok((is_named || crc == point.last_batch.crc).then_some(point.next))
     }
 
-    /// Sets the batch aside and goes on with an empty segment at `end`. A group that has committed
-    /// that offset would skip new records with lower ones.
+    /// Quarantines the damaged last batch and starts an empty segment at `end`, so that the log end
+    /// does not move back. A group that has committed `end` would skip new records below it.
     pub(super) fn keep_end(
         &mut self,
         broken: &Broken<'_>,
@@ -62,7 +64,8 @@ impl Examination<'_, '_> {
         seen: &mut BTreeMap<Offset, Seen>,
     ) -> Result<Left, OpenError> {
         self.quarantine(broken, window, window.length, Some(end))?;
-        // Before the cut: after a crash in between, its name still says where the log ends.
+        // The new segment comes before the truncation, so that its name keeps the log end in a
+        // crash.
         let file = self.files.create(&SegmentFile::new(end, FileKind::Log).to_string())?;
         self.files.close(file)?;
         self.files.sync_directory()?;

@@ -1,4 +1,4 @@
-//! From what a recovery did to the lines that the loss report lacks.
+//! Derives new entries for the partition's loss report from a [`RecoveryReport`].
 
 use std::collections::BTreeSet;
 
@@ -7,19 +7,19 @@ use super::transactions::LostMarker;
 use crate::format::loss_report::{Entry, Extent, Loss, LossKind};
 use crate::units::Offset;
 
-/// What is known of a log's end from outside its directory.
+/// Evidence from outside a log's directory of where the log ended.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Evidence {
-    /// Whether only a write that nobody was told of can be torn: the device tier, after a crash.
+    /// Whether only unacknowledged writes can be torn, as after a crash in the device tier.
     pub tears_unacknowledged: bool,
-    /// Its furthest durable point.
+    /// The offset of the log's furthest durable point.
     pub point: Option<Offset>,
-    /// Its recovery point.
+    /// The log's recovery point.
     pub checkpoint: Option<Offset>,
 }
 
 impl RecoveryReport {
-    /// What is lost and not among the `known`.
+    /// Returns the losses that this recovery found and that the `known` entries do not have.
     pub fn losses(&self, evidence: Evidence, known: &[Entry]) -> Vec<Loss> {
         let holes = holes(known);
         let known = || known.iter().map(|it| &it.loss);
@@ -33,7 +33,7 @@ impl RecoveryReport {
         losses.extend(gaps);
         losses.extend(self.of_tail(evidence, reached));
         losses.extend(self.lost_markers.iter().filter_map(LostMarker::loss));
-        // Also what a recovery has set aside that was killed before it could report.
+        // An earlier recovery may have been killed between quarantining bytes and reporting them.
         for name in self.kept.iter().chain(&self.quarantines) {
             let names_it = |it: &Loss| it.kept_in.as_ref() == Some(name);
             if known().any(names_it) || losses.iter().any(names_it) {
@@ -47,7 +47,8 @@ impl RecoveryReport {
         losses
     }
 
-    /// What is gone at the log's end. Bytes cut off an earlier segment held none of its offsets.
+    /// Returns the loss at the log's end, if any. Bytes that were truncated from an earlier segment
+    /// held no offsets of the log, and do not count.
     fn of_tail(&self, evidence: Evidence, reached: Option<Offset>) -> Option<Loss> {
         let cut = self.truncated.last().filter(|it| it.segment == self.active);
         let cut = self.cut_at_damage.as_ref().or(cut);
@@ -68,7 +69,7 @@ fn holes(known: &[Entry]) -> BTreeSet<(Offset, Offset)> {
     known.iter().map(|it| &it.loss).filter(is_hole).filter_map(|it| it.from.zip(it.to)).collect()
 }
 
-/// Holes that adjoin are one gap to the next recovery.
+/// Whether known holes cover all of a gap. A later recovery sees adjacent holes as one gap.
 fn is_made_of(Gap { from, to }: Gap, holes: &BTreeSet<(Offset, Offset)>) -> bool {
     let within = holes.range((from, from)..=(to, to)).filter(|it| it.1 <= to);
     to == within.fold(from, |end, it| if it.0 <= end { end.max(it.1) } else { end })

@@ -1,23 +1,25 @@
-//! Opening a log: from whatever a clean stop, a kill or a power cut left to a log that serves.
+//! Opens a log, and recovers it from whatever a clean stop, a kill or a power cut has left.
 //!
-//! Straight-line code over the [`Disk`] trait: it must read before it can decide, and at start-up
-//! blocking is fine. Every step may be its last (the power may go again) and may be repeated.
+//! This is blocking code over the [`Disk`] trait, since it must read before it can decide. The
+//! power may fail again at any step, and every step can be repeated.
 //!
-//! Each retained segment is either trusted (sealed, synced before the recovery point) or walked:
-//! its batch headers are read, which rebuilds leader epochs and both indexes, and from where the
-//! data may not be durable the checksums are computed, too. The state of producers comes from the
-//! newest snapshot and the headers behind it. With a durable point that holds, both begin there.
+//! Each segment is either *trusted* (sealed, and synced before the recovery point) or *walked*. A
+//! walk reads the batch headers and rebuilds the leader epochs and both indexes. It also verifies
+//! the checksums of data that may not be durable. Producer state comes from the newest snapshot and
+//! the headers after it. A *durable point* ([`RecoveryCheckpoint`]) records the log's state at a
+//! sync; if one matches the files, only the batches after it are read.
 //!
-//! - A torn tail, with nothing valid behind it, is cut off. Of whatever else is cut a copy is kept.
-//! - A file that has a segment's name and is none keeps the log from opening, and is not touched.
-//! - Damage with valid batches behind it costs only itself: it is copied to
-//!   `NNNNNNNNNNNNNNNNNNNN.log.quarantine` (named by the first offset that is lost; Kafka ignores
-//!   such files), and the batches behind it become a segment of their own. Kafka would cut off all
-//!   of it and every later segment.
-//! - Transaction markers that damage has taken are written again.
-//! - The exception: in the device tier, a hole in the last segment that was never synced. What
-//!   stands behind it was never acknowledged, so the log ends at the hole, and its bytes are kept
-//!   aside.
+//! - A torn tail, with no valid batch after it, is truncated. All other bytes that are removed are
+//!   copied first.
+//! - A file that has a segment's name but is not a segment keeps the log from opening, and is not
+//!   changed.
+//! - Valid batches after damage are kept, and become a new segment. The damaged bytes are
+//!   *quarantined*: copied to `NNNNNNNNNNNNNNNNNNNN.log.quarantine`, which is named by the first
+//!   lost offset and which Kafka ignores. Kafka would delete everything after the damage.
+//! - The exception is a hole in the unsynced part of the last segment, in the device tier. The
+//!   batches after it were never acknowledged, so they are quarantined and the log ends at the
+//!   hole.
+//! - Transaction markers that were lost to damage are written again.
 
 mod directory;
 
@@ -80,8 +82,8 @@ pub use report::{Damage, Gap, OpenError, RecoveryReport, Truncated};
 pub use scrub::{Observer, Scrub};
 pub use strangers::{has_records, is_bare, packed_segments};
 pub use transactions::{
-    Basis, Confirmation, CoordinatorLog, Decision, EndLoss, LostMarker, OpenTransactions, Question,
-    ReportDoubts, Tracker, TxnIndexCheck,
+    Basis, BatchKind, Confirmation, CoordinatorLog, Decision, EndLoss, LostMarker,
+    OpenTransactions, Question, ReportDoubts, Tracker, TxnIndexCheck,
 };
 pub(super) use truncation::KeptPart;
 pub use truncation::{CutError, TruncatedLog, TruncationJob};
@@ -89,13 +91,13 @@ pub use truncation::{CutError, TruncatedLog, TruncationJob};
 use super::config::Durability;
 use super::cursors::Cursors;
 use super::epochs::LeaderEpochs;
-use super::housekeeping::EPOCHS_NAME;
 use super::lifecycle::LogParts;
 use super::mismatches::Mismatch;
 use super::partition::{Cause, FileName, LogSpec, LogState, PartitionLog, Target};
 use super::roll;
 use super::segment::{ActiveSegment, Beginning, Extras, Found, IndexBytes, Largest, SegmentFiles};
 use crate::disk::{Disk, DiskError, Listed, Step, errors};
+use crate::format::checkpoint::EPOCHS_NAME;
 use crate::format::durable_points::{Prefix, RecoveryCheckpoint};
 use crate::format::names::{FileKind, SegmentFile};
 use crate::format::partition_metadata;
@@ -107,49 +109,105 @@ use producers::{Rebuild, Recovered, Span};
 use segments::{Examination, Examined};
 use walk::Rebuilt;
 
-/// Small files are read whole only up to this length; a longer one is no file of ours.
+/// The most bytes that are read of `partition.metadata` or `leader-epoch-checkpoint`.
 const SMALL_FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Who knows of lost markers, and who is told if nobody does.
-type Coordinated<'a> = (&'a CoordinatorLog, ReportDoubts);
+/// The options of [`PartitionLog::open`].
+#[derive(Clone, Copy)]
+pub struct OpenOptions<'a> {
+    /// The log's state according to the files at the root of the log directory.
+    pub opening: Opening,
+    /// The log's durable points. Recovery starts at the first one that matches the files.
+    pub points: &'a [Arc<RecoveryCheckpoint>],
+    /// Whether, in the page-cache tier, an unsynced tail may be left to a background sync.
+    pub may_defer_sync: bool,
+    /// The offset up to which the log was once synced. A hole before it counts as damage, and not
+    /// as a write that a crash lost. Unlike a recovery point, it does not skip any check.
+    pub synced: Offset,
+    /// The source of a standalone log's lost transaction markers. A replica does not use it.
+    pub coordinator: Option<MarkerSource<'a>>,
+    /// The state of a replica; `None` for a standalone log. A replica is truncated at its first
+    /// damage or hole ([`RecoveryReport::cut_at_damage`]), and its leader epochs are checked.
+    pub replica: Option<ReplicaOpening>,
+    /// Whether a standalone log forgets its producers, except those with an open transaction. The
+    /// caller must checkpoint the recovery point, or a later recovery would find them again.
+    pub forgets_producers: bool,
+}
 
-/// What is known of a log from outside its directory.
+impl<'a> OpenOptions<'a> {
+    /// The options for a log of unknown history: any batch may be damaged, and all count as
+    /// acknowledged.
+    pub const SALVAGE: Self = OpenOptions { synced: Offset::MAX, ..Self::new(Opening::UNKNOWN) };
+
+    /// The options for a log that another cluster has written.
+    pub const ADOPT: Self = OpenOptions { forgets_producers: true, ..Self::SALVAGE };
+
+    /// Returns the options for a standalone log without durable points or a background sync.
+    pub const fn new(opening: Opening) -> Self {
+        OpenOptions {
+            opening,
+            points: &[],
+            may_defer_sync: false,
+            synced: Offset(0),
+            coordinator: None,
+            replica: None,
+            forgets_producers: false,
+        }
+    }
+
+    /// Returns the options for a fast start: from a durable point, and with a background sync.
+    pub const fn at(opening: Opening, points: &'a [Arc<RecoveryCheckpoint>]) -> Self {
+        OpenOptions { points, may_defer_sync: true, ..Self::new(opening) }
+    }
+}
+
+/// The callbacks with which recovery restores lost transaction markers.
+#[derive(Clone, Copy)]
+pub struct MarkerSource<'a> {
+    /// Looks up how transactions ended.
+    pub log: &'a CoordinatorLog,
+    /// Reports the transactions whose outcome remains unknown.
+    pub report_doubts: ReportDoubts,
+}
+
+/// The state of a log that is recorded outside its own directory, and the policy for losses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Opening {
     /// Whether the log directory has a clean-shutdown marker.
     pub clean: bool,
-    /// From `recovery-point-offset-checkpoint`.
+    /// The log's entry in `recovery-point-offset-checkpoint`.
     pub recovery_point: Option<Offset>,
-    /// From `log-start-offset-checkpoint`.
+    /// The log's entry in `log-start-offset-checkpoint`.
     pub log_start: Option<Offset>,
-    /// Raises the leader epoch by one when something was lost, so that clients that saw it notice.
+    /// Whether a loss raises the leader epoch by one, so that clients that read the records notice.
     pub leader_epoch_bump: bool,
 }
 
 impl Opening {
-    /// Without a clean marker or a line in the checkpoint files.
+    /// The state of a log without a clean-shutdown marker or entries in the checkpoint files.
     pub(crate) const UNKNOWN: Opening =
         Opening { clean: false, recovery_point: None, log_start: None, leader_epoch_bump: false };
 }
 
-/// What a recovery begins with.
+/// The parameters of one run of recovery, beyond its [`Opening`].
+#[derive(Clone, Copy)]
 struct Start {
-    /// How many file numbers were given before.
+    /// How many file numbers the log has already assigned.
     files: u32,
-    /// Nothing at or behind it is kept.
+    /// The offset from which on all records are discarded.
     limit: Offset,
     /// Whether a tail may be left to a sync in the background.
     may_defer: bool,
-    /// No hole before it is a write that a crash lost. Unlike a recovery point it spares no check.
+    /// The offset up to which the log is known to have been synced; see [`OpenOptions::synced`].
     synced: Offset,
     /// Whether `partition.metadata` was found with a wrong byte.
     is_id_damaged: bool,
-    /// `None` for a standalone log.
+    /// The state of a replica; `None` for a standalone log.
     replica: Option<ReplicaOpening>,
 }
 
 impl Start {
-    /// For all of a log, when only its [`Opening`] is known.
+    /// The parameters that recover all of a standalone log from its [`Opening`] alone.
     const PLAIN: Start = Start {
         files: 0,
         limit: Offset::MAX,
@@ -161,89 +219,37 @@ impl Start {
 }
 
 impl PartitionLog {
-    /// Opens a partition's log, recovering what has to be. The caller follows up with
-    /// [`PartitionLog::become_leader`], as Kafka does.
+    /// Opens a partition's log, and recovers it if necessary. For a standalone log the caller then
+    /// calls [`PartitionLog::become_leader`], as Kafka does.
     ///
     /// # Errors
-    /// [`OpenError`]; opening again repeats what wasn't finished.
+    /// [`OpenError`]. Opening again repeats all unfinished work.
     pub fn open(
         disk: &mut dyn Disk,
         spec: LogSpec,
-        how: Opening,
+        options: OpenOptions<'_>,
         now: Timestamp,
     ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
-        PartitionLog::open_synced(disk, spec, (how, Offset(0)), now)
-    }
-
-    /// The same for a log of unknown past: any batch may be damaged, and any was acknowledged.
-    pub(crate) fn salvage(
-        disk: &mut dyn Disk,
-        spec: LogSpec,
-        coordinator: Option<Coordinated<'_>>,
-        now: Timestamp,
-    ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
+        let OpenOptions { opening, points, may_defer_sync, synced, replica, .. } = options;
         let mut files = Files::new(disk, spec.directory.clone(), spec.number);
-        (files.coordinator, files.report_doubts) = coordinator.unzip();
-        let start = Start { synced: Offset::MAX, ..Start::PLAIN };
-        Recovery { spec, how: Opening::UNKNOWN, now, start, points: &[] }.run(&mut files)
+        let start = Start { may_defer: may_defer_sync, synced, replica, ..Start::PLAIN };
+        let recovery = Recovery { spec, how: opening, now, start, points };
+        if let Some(replica) = replica {
+            return recovery.run_replica(&mut files, replica);
+        }
+        files.coordinator = options.coordinator.map(|it| it.log);
+        files.report_doubts = options.coordinator.map(|it| it.report_doubts);
+        let (mut log, report) = recovery.run_deferring(&mut files)?;
+        if options.forgets_producers && !log.producers.is_empty() {
+            log = log.without_producers(files.disk, recovery.spec, now)?;
+        }
+        Ok((log, report))
     }
 
-    /// The same for a log that was once on the device up to `synced`.
-    pub(crate) fn open_synced(
-        disk: &mut dyn Disk,
-        spec: LogSpec,
-        (how, synced): (Opening, Offset),
-        now: Timestamp,
-    ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
-        let mut files = Files::new(disk, spec.directory.clone(), spec.number);
-        let start = Start { synced, ..Start::PLAIN };
-        Recovery { spec, how, now, start, points: &[] }.run(&mut files)
-    }
-
-    /// Opens it, reading only what lies behind the first of these points that the files bear out.
-    /// In the page-cache tier it may be left to a background sync.
-    ///
-    /// # Errors
-    /// As [`PartitionLog::open`].
-    pub fn open_at(
-        disk: &mut dyn Disk,
-        spec: LogSpec,
-        (how, points): (Opening, &[Arc<RecoveryCheckpoint>]),
-        now: Timestamp,
-    ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
-        PartitionLog::open_coordinated(disk, spec, (how, points, None), now)
-    }
-
-    /// The same where a coordinator's log may know the transaction markers that are lost.
-    pub(crate) fn open_coordinated(
-        disk: &mut dyn Disk,
-        spec: LogSpec,
-        (how, points, coordinator): (Opening, &[Arc<RecoveryCheckpoint>], Option<Coordinated<'_>>),
-        now: Timestamp,
-    ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
-        let mut files = Files::new(disk, spec.directory.clone(), spec.number);
-        (files.coordinator, files.report_doubts) = coordinator.unzip();
-        Recovery { spec, how, now, start: Start::PLAIN, points }.run_deferring(&mut files)
-    }
-
-    /// [`PartitionLog::recover_replica`] with [`ReplicaOpening::new`] of this high watermark.
-    ///
-    /// # Errors
-    /// As [`PartitionLog::open`].
-    pub fn open_replica(
-        disk: &mut dyn Disk,
-        spec: LogSpec,
-        (how, points, high_watermark): (Opening, &[Arc<RecoveryCheckpoint>], Offset),
-        now: Timestamp,
-    ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
-        let replica = ReplicaOpening::new(high_watermark);
-        PartitionLog::recover_replica(disk, spec, (how, points, replica), now)
-    }
-
-    /// Brings a read-only log back into service, once there may be room again: everything behind
-    /// the log end, which was never acknowledged, is cut off, and the state in memory is rebuilt
-    /// from the files. On failure the log stays as it is, but for a failed sync: that takes it
-    /// offline.
+    /// Brings a read-only log back into service once the disk may have room again. Truncates the
+    /// unacknowledged bytes after the log end, and rebuilds the state in memory from the files. A
+    /// failed sync, or damage in a replica, takes the log offline. Other failures leave it
+    /// read-only.
     ///
     /// # Errors
     /// [`OpenError`]; with [`DiskError::NoSpace`] there is still no room.
@@ -263,7 +269,7 @@ impl PartitionLog {
         let cursors = self.cursors;
         let how = Opening {
             clean: false,
-            // Not what was synced since: segments that were sealed meanwhile lack their flush.
+            // Later syncs do not count: the indexes of segments sealed since then are not flushed.
             recovery_point: Some(cursors.recovery_point),
             log_start: Some(cursors.log_start),
             leader_epoch_bump: false,
@@ -294,7 +300,7 @@ impl PartitionLog {
         };
         let before = std::mem::replace(self, log);
         for file in before.open_files() {
-            // Nothing depends on it: the new numbers stand for the same files.
+            // A failure to close is harmless: the new log has opened these files itself.
             let tag = self.tag(crate::disk::Lane::Housekeeping, 0);
             let steps = crate::disk::plan::Steps::from_iter([Step::Close { file }]);
             disk.run(crate::disk::Plan { tag, steps });
@@ -337,19 +343,22 @@ struct Recovery<'a> {
 }
 
 impl Recovery<'_> {
-    /// In the page-cache tier the tail may be left to a background sync.
+    /// Runs the recovery. If the options allow it, a tail in the page-cache tier is left to a
+    /// background sync.
     fn run_deferring(
-        self,
+        &self,
         files: &mut Files<'_>,
     ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
-        let may_defer = !self.how.clean && self.spec.config.durability() == Durability::PageCache;
+        let may_defer = self.start.may_defer
+            && !self.how.clean
+            && self.spec.config.durability() == Durability::PageCache;
         let mut open = |may_defer| {
             let start = Start { files: files.count, may_defer, ..self.start };
-            let opened = Recovery { spec: self.spec.clone(), start, ..self }.run(files);
+            let opened = Recovery { spec: self.spec.clone(), start, ..*self }.run(files);
             (opened, files.has_failed_sync)
         };
         match open(may_defer) {
-            // Writing a tail back takes space where a file system never writes in place.
+            // Rewriting the tail needs free space on a copy-on-write file system.
             (Err(OpenError::Disk { error: DiskError::NoSpace, .. }), false) if may_defer => {
                 open(false).0
             }
@@ -386,8 +395,8 @@ impl Recovery<'_> {
         self.raise_synced(files, &directory)?;
         let (proven, recovered) = (proven.as_ref(), self.recovered(&directory));
         let deferred = self.deferred_tail(files, &directory, proven)?;
-        let known = (directory, proven, deferred.is_some());
-        let mut examined = self.examine(files, known, &mut report, &mut rebuilt)?;
+        let mut examined =
+            self.examine(files, directory, proven, deferred.is_some(), &mut report, &mut rebuilt)?;
         txn_indexes.extend(rebuilt.split_txn_indexes);
         if !has_id {
             write_topic_id(files, self.spec.topic_id)?;
@@ -413,15 +422,15 @@ impl Recovery<'_> {
         examined.sealed.iter_mut().for_each(|it| it.extras = known.extras(it.base));
         let txn_index = known.aborted_files.get(&base).copied().unwrap_or_default();
         let found = Found { extras: known.extras(base), txn_index, ..found };
-        let active = self.open_active(files, (base, found), proven)?;
-        // Otherwise the names are durable, or will be with the deferred sync.
+        let active = self.open_active(files, base, found, proven)?;
+        // In the other cases the directory is already durable, or the deferred sync covers it.
         if !(self.how.clean || deferred.is_some()) || !report.is_uneventful() {
             files.sync_directory()?;
         }
         report.segments = examined.sealed.len() + 1;
         (report.log_start, report.active, report.log_end) = (log_start, base, log_end);
         rebuilt.epochs.truncate_from_end(log_end);
-        // As Kafka: by what is known of the start, not by the first segment that is there.
+        // As Kafka does, use the checkpointed log start and not the base of the first segment.
         rebuilt.epochs.truncate_from_start(wanted);
         let parts = LogParts {
             cursors: Cursors::recovered(log_start, log_end, self.recovery_point(&report)),
@@ -435,7 +444,7 @@ impl Recovery<'_> {
             files: files.count,
             now: self.now,
         };
-        let mut log = self.assemble(parts, (proven, deferred), &report);
+        let mut log = self.assemble(parts, proven, deferred, &report);
         log.housekeeping.has_new_epochs = on_disk.as_ref() != Some(&log.epochs);
         rebuilt.mismatches.into_iter().for_each(|it| log.note_mismatch(it));
         Ok((log, report))
@@ -444,7 +453,8 @@ impl Recovery<'_> {
     fn assemble(
         self,
         parts: LogParts,
-        (proven, deferred): (Option<&Proven>, Option<Target>),
+        proven: Option<&Proven>,
+        deferred: Option<Target>,
         report: &RecoveryReport,
     ) -> PartitionLog {
         let mut log = PartitionLog::assemble(self.spec, parts);
@@ -465,7 +475,8 @@ impl Recovery<'_> {
         log
     }
 
-    /// Whether the directory says whose it is, without a wrong byte; another topic's is refused.
+    /// Whether `partition.metadata` exists and has exactly the expected topic id. Fails if the file
+    /// has another topic's id or cannot be parsed, unless a single wrong byte explains that.
     fn has_topic_id(
         &mut self,
         files: &mut Files<'_>,
@@ -491,8 +502,8 @@ impl Recovery<'_> {
         Recovered { recovery_point, unindexed: directory.unindexed() }
     }
 
-    /// Base, contents and end of the segment that goes on; when all lie before the log start, they
-    /// are removed, and it is a new one.
+    /// Returns the base offset, contents and end offset of the segment that becomes active. If all
+    /// segments lie before the log start, removes them and returns an empty segment.
     fn last_segment(
         &self,
         files: &mut Files<'_>,
@@ -514,7 +525,9 @@ impl Recovery<'_> {
     fn examine(
         &self,
         files: &mut Files<'_>,
-        (directory, proven, is_deferred): (Directory, Option<&Proven>, bool),
+        directory: Directory,
+        proven: Option<&Proven>,
+        is_deferred: bool,
         report: &mut RecoveryReport,
         rebuilt: &mut Rebuilt,
     ) -> Result<Examined, OpenError> {
@@ -551,8 +564,8 @@ impl Recovery<'_> {
         .run(directory.segments)
     }
 
-    /// Kafka's: the log end after a clean stop, and otherwise what was known before; recovery does
-    /// not advance it.
+    /// Returns the recovery point as Kafka sets it: the log end after a clean stop, and otherwise
+    /// the previous value, which recovery does not advance.
     fn recovery_point(&self, report: &RecoveryReport) -> Offset {
         let RecoveryReport { log_start, log_end, .. } = *report;
         if self.how.clean {
@@ -565,7 +578,8 @@ impl Recovery<'_> {
     fn open_active(
         &self,
         files: &mut Files<'_>,
-        (base, found): (Offset, Found),
+        base: Offset,
+        found: Found,
         proven: Option<&Proven>,
     ) -> Result<ActiveSegment, OpenError> {
         let name = |kind: FileKind| SegmentFile::new(base, kind).to_string();
@@ -578,8 +592,8 @@ impl Recovery<'_> {
         let beginning = Beginning { base, files: segment_files, now: self.now, jitter_ms };
         let active = ActiveSegment::reopened(beginning, &self.spec.config, found);
         let (index_length, time_index_length) = active.index_lengths();
-        // What a point counts on stays in place. It is written again after a kill all the same: a
-        // failed sync may have left it in the page cache only.
+        // The entries that a durable point covers are never truncated. After a kill they are still
+        // written again, since a failed sync may have left them only in the page cache.
         let point = proven.map(|it| &it.point).filter(|it| it.segment == base);
         let kept = point.map(|it| it.indexes).unwrap_or_default();
         for (file, bytes, length, kept) in [
@@ -598,7 +612,7 @@ impl Recovery<'_> {
 }
 
 impl Found {
-    /// A segment that is made anew.
+    /// Describes a new, empty segment.
     fn nothing(base: Offset, now: Timestamp) -> Found {
         Found {
             size: ByteCount(0),
@@ -621,8 +635,8 @@ fn end_of(active: &ActiveSegment, next: Offset) -> Target {
     Target { next, segment: active.base, at: Position(active.size.0), largest: active.largest }
 }
 
-/// The leader epochs as the file has them; `None` when it is absent, empty or wrong, so that they
-/// have to be taken from the batches.
+/// Reads `leader-epoch-checkpoint`. Returns `None` if the file is absent, empty or invalid; the
+/// epochs must then be rebuilt from the batches.
 fn read_epochs(
     files: &mut Files<'_>,
     directory: &Directory,

@@ -1,28 +1,29 @@
-//! Tells which of two batches with overlapping offsets has the damaged base offset. No checksum
-//! covers that field. In a log without gaps only one of them can; after compaction both may.
+//! Decides which of two batches with overlapping offsets has a damaged base offset, a field that no
+//! checksum covers. In a log without gaps only one answer fits; after compaction both may.
 
 use std::ops::Range;
 
 use crate::format::index;
 use crate::units::{Offset, Position};
 
-/// A batch as its header has it.
+/// The position of a batch, and the offsets that its header claims.
 pub(super) struct Claimed {
     pub at: Position,
     pub offsets: Range<Offset>,
 }
 
-/// A batch that would fit before the next one if it began lower.
+/// Two consecutive batches with overlapping offsets, of which the first would fit at a lower
+/// offset.
 pub(super) struct Overlap {
     pub first: Claimed,
     pub second: Claimed,
-    /// From the end of the batch before the two to the beginning of the one after them.
+    /// The offsets available to both: from the end of the batch before them to the next batch.
     pub room: Range<Offset>,
 }
 
 impl Overlap {
-    /// By the segment's `.index` if it has an entry for one of them. Otherwise the first is taken,
-    /// unless a single flipped bit explains only the second.
+    /// Whether the first batch has the damaged offset. An `.index` entry for either batch decides.
+    /// Without one the answer is yes, unless a single flipped bit explains only the second batch.
     pub fn is_first_wrong(&self, segment: Offset, index: &[u8]) -> bool {
         let Overlap { first, second, room } = self;
         let index = &index[..index::offset_index_used(index)];
@@ -39,7 +40,7 @@ impl Overlap {
 }
 
 impl Claimed {
-    /// Whether flipping one bit of its base offset would put it within these offsets.
+    /// Whether flipping one bit of the batch's base offset would put the batch within `room`.
     fn is_a_bit_from(&self, room: Range<Offset>) -> bool {
         let count = self.offsets.end - self.offsets.start;
         let mut starts = (0..u64::BITS - 1).map(|bit| Offset(self.offsets.start.0 ^ (1 << bit)));
@@ -52,7 +53,8 @@ mod tests {
     use super::*;
     use crate::format::index::OffsetEntry;
 
-    /// Of two batches of two records, at positions 100 and 200, with room up to offset 16.
+    /// Decides between two batches of two records, at positions 100 and 200, with room up to offset
+    /// 16.
     fn is_first_wrong([before, first, second]: [u64; 3], entry: Option<(u32, u32)>) -> bool {
         let batch =
             |at, start| Claimed { at: Position(at), offsets: Offset(start)..Offset(start + 2) };

@@ -1,8 +1,8 @@
-//! Producer state at the log's end, from the newest `.snapshot` and the headers behind it
-//! (`UnifiedLog#rebuildProducerState`).
+//! Rebuilds the producer state at the log's end from the newest `.snapshot` and the batch headers
+//! after it (`UnifiedLog#rebuildProducerState`).
 //!
-//! Kafka takes a clean stop's word that no state was there when all snapshots are missing; here the
-//! state is rebuilt from the log.
+//! If all snapshots are missing after a clean stop, Kafka assumes that there was no state. This
+//! code rebuilds it from the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,12 +23,12 @@ use crate::log::producers::{Ended, Producers};
 use crate::log::segment::{Extras, SealedSegment, snapshot_steps};
 use crate::units::{ByteCount, Offset, Position, Timestamp, byte_count};
 
-/// A longer file is no snapshot: it has room for sixteen times as many producers as are remembered.
+/// The most bytes that are read of a snapshot: enough for 16 times the producers that a log keeps.
 const SNAPSHOT_BYTES_MAX: u64 = 1 << 27;
-/// Longest `.txnindex`: what an index has at most in Kafka.
+/// The most bytes that are read of a `.txnindex`: Kafka's limit for an index.
 pub(super) const TXN_INDEX_BYTES_MAX: u64 = 1 << 31;
 
-/// A segment as far as its producers go.
+/// The offset range of a segment, and the size of its `.log`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Span {
     pub base: Offset,
@@ -42,41 +42,41 @@ impl Span {
     }
 }
 
-/// What there is to rebuild from.
+/// The inputs for rebuilding the producer state.
 pub(super) struct Rebuild<'a, 'b> {
     pub files: &'a mut Files<'b>,
     pub report: &'a mut RecoveryReport,
-    /// Oldest first; the last one is active.
+    /// The log's segments, oldest first. The last one is active.
     pub spans: &'a [Span],
     pub log_start: Offset,
     /// Segments that Kafka replays as a whole.
     pub recovered: Recovered,
     pub proven: Option<&'a Proven>,
-    /// Whether the tail is left to a sync in the background, which makes a point.
+    /// Whether the tail is left to a background sync, which records a durable point.
     pub is_deferred: bool,
     pub now: Timestamp,
     pub expiration_ms: u64,
 }
 
-/// Which segments Kafka recovers, one by one and the oldest first (`LogLoader#recoverSegment`):
-/// before each one the snapshots behind its base go, and behind each one a snapshot is left.
+/// The segments that Kafka would recover, oldest first (`LogLoader#recoverSegment`). For each,
+/// Kafka deletes the snapshots after its base offset and writes a snapshot at its end.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Recovered {
-    /// After a kill: the segment that has it and those behind.
+    /// The recovery point after an unclean stop. Its segment and all later ones are recovered.
     pub recovery_point: Option<Offset>,
-    /// Bases of those without an offset index.
+    /// The base offsets of the segments without an offset index.
     pub unindexed: BTreeSet<Offset>,
 }
 
-/// Where snapshots are wanted, and why.
+/// The segments to replay in full, and the snapshots to write.
 struct Wanted {
     /// Bases of segments that are recovered.
     recovered: BTreeSet<Offset>,
-    /// Where snapshots are written, if there is no newer one.
+    /// The offsets at which a snapshot is written unless a newer one exists.
     at: BTreeSet<Offset>,
 }
 
-/// What came out.
+/// The rebuilt producer state, and the files that record it.
 pub(super) struct RebuiltProducers {
     pub producers: Producers,
     /// The offset of the snapshot that the replay began with, or else the log start.
@@ -85,12 +85,12 @@ pub(super) struct RebuiltProducers {
     pub snapshots: BTreeSet<Offset>,
     /// Aborted transactions, by their markers' offsets.
     pub aborted: Vec<Ended>,
-    /// The `.txnindex` files, by base.
+    /// The length and checksum of each `.txnindex`, by base offset.
     pub aborted_files: BTreeMap<Offset, Prefix>,
 }
 
 impl RebuiltProducers {
-    /// What else the segment with this base has.
+    /// Returns which optional files the segment with this base offset has.
     pub fn extras(&self, base: Offset) -> Extras {
         Extras {
             snapshot: self.snapshots.contains(&base),
@@ -100,8 +100,8 @@ impl RebuiltProducers {
 }
 
 impl Rebuild<'_, '_> {
-    /// [`Rebuild::run`]. After a clean stop the active segment is not replayed, so its `.txnindex`
-    /// is confirmed here unless a durable point has its checksum.
+    /// Rebuilds the producer state with [`Rebuild::run`]. After a clean stop the active segment is
+    /// not replayed, so its `.txnindex` is checked here unless a durable point has its checksum.
     pub fn run_confirmed(
         mut self,
         listed: BTreeMap<Offset, ByteCount>,
@@ -118,9 +118,9 @@ impl Rebuild<'_, '_> {
         Ok(known)
     }
 
-    /// Reads the newest snapshot, replays what follows, and writes the snapshots that Kafka would.
-    /// Segments that are recovered are replayed as a whole, each from what a start would find that
-    /// reads the snapshot at its base.
+    /// Reads the newest snapshot, replays the batches after it, and writes the snapshots that Kafka
+    /// would. Each recovered segment is replayed in full, from the state that loading the snapshot
+    /// at its base offset would give.
     fn run(
         &mut self,
         listed: BTreeMap<Offset, ByteCount>,
@@ -139,7 +139,7 @@ impl Rebuild<'_, '_> {
         let (mut aborted, mut aborted_files) = (Vec::new(), BTreeMap::new());
         for span in self.spans {
             let is_recovered = wanted.recovered.contains(&span.base);
-            // Replayed up to here.
+            // A snapshot can be written only where the replay stands.
             if at == span.base && wanted.at.contains(&at) && newest < at {
                 write_durably(self.files, &producers, at)?;
                 snapshots.insert(at);
@@ -157,7 +157,7 @@ impl Rebuild<'_, '_> {
                 ended = replay(self, *span, from, &mut producers)?;
                 at = span.end;
             } else if is_recovered && span.base < span.end {
-                // It lies before the log start: its producers are forgotten.
+                // The segment lies before the log start, so its producers are discarded.
                 ended = replay(self, *span, span.base, &mut Producers::default())?;
             }
             if let Some((from, producers)) = older.as_mut().filter(|it| it.0 < span.end) {
@@ -179,7 +179,7 @@ impl Rebuild<'_, '_> {
         }
         aborted.retain(|it| self.log_start <= it.last_offset);
         if newest < end {
-            // With a durable point the next start has no use for it.
+            // With a durable point, the next start needs no snapshot at the log end.
             if self.proven.is_none() && !self.is_deferred {
                 write(self.files, &producers, end)?;
                 snapshots.insert(end);
@@ -210,7 +210,8 @@ impl Rebuild<'_, '_> {
         Ok(())
     }
 
-    /// What was not replayed from its first batch on is as its file says.
+    /// Completes `ended` from the `.txnindex` of a segment that was not replayed in full, and
+    /// rewrites the file if it lacks entries. Returns the file's length, if it exists.
     fn complete(
         &mut self,
         span: Span,
@@ -224,9 +225,9 @@ impl Rebuild<'_, '_> {
         if is_short { self.rewrite(span.base, ended, listed) } else { Ok(listed) }
     }
 
-    /// Snapshots stand where a segment that is recovered begins and ends, and, so that the next
-    /// start has less to read, where the last two segments begin: of all, and of those that were
-    /// loaded before one without an offset index.
+    /// Chooses the segments to recover and the offsets for snapshots. Each recovered segment gets a
+    /// snapshot at both ends. To shorten the next start, so do the bases of the last two segments,
+    /// and of the two segments before each one that has no offset index.
     fn wanted(&self) -> Wanted {
         let bases: Vec<Offset> = self.spans.iter().map(|span| span.base).collect();
         let unflushed = self.recovered.recovery_point.map(|point| {
@@ -249,8 +250,9 @@ impl Rebuild<'_, '_> {
         wanted
     }
 
-    /// The first segment before `at` whose `.txnindex` has an entry that can't be of it: the log
-    /// says what belongs there. Those behind, which are replayed anyway, are only told of.
+    /// Reports each `.txnindex` with an entry that is invalid or lies before its segment. Returns
+    /// the first such segment before `at`, which needs an extra replay; later ones are replayed
+    /// anyway.
     fn unsound(
         &mut self,
         at: Offset,
@@ -292,7 +294,7 @@ impl Rebuild<'_, '_> {
         Ok(ended.filter(|it| span.base <= it.last_offset && it.last_offset < span.end).collect())
     }
 
-    /// Makes a `.txnindex` what the log says; returns the length of the file, if there is one.
+    /// Makes a `.txnindex` hold exactly `ended`. Returns the file's length, if it exists.
     fn rewrite(
         &mut self,
         base: Offset,
@@ -309,7 +311,7 @@ impl Rebuild<'_, '_> {
             Some(_) => false,
             None => bytes.is_empty(),
         };
-        // After a kill only the page cache may have it, and no flush is to come.
+        // After a kill the file may be only in the page cache, and no later flush covers it.
         let is_doubted = self.recovered.recovery_point.is_some() && length.is_some();
         if is_there && !(is_doubted && self.files.are_writable(std::slice::from_ref(&name))?) {
             return Ok(length);
@@ -321,8 +323,9 @@ impl Rebuild<'_, '_> {
         Ok(Some(wanted))
     }
 
-    /// Removes snapshots that belong to no segment, but for the newest at the log's end, those
-    /// outside of the log, and those behind the base of the first segment that is recovered.
+    /// Removes stale snapshots and returns the rest. A snapshot is stale if it lies outside the
+    /// log, after `recovered_from`, or at no segment's base. The newest snapshot within the last
+    /// segment is exempt from the last rule.
     fn tidy(
         &mut self,
         listed: BTreeMap<Offset, ByteCount>,
@@ -340,7 +343,7 @@ impl Rebuild<'_, '_> {
             if is_kept {
                 kept.insert(at, length);
             } else {
-                // Every start of Kafka's does this, too: no event.
+                // Kafka does this at every start too, so it is not reported.
                 self.files.remove(&name(at))?;
             }
         }
@@ -354,8 +357,9 @@ impl Rebuild<'_, '_> {
         Ok(())
     }
 
-    /// A recovery point may have come to a segment's base before the roll. The flush that would
-    /// have synced the snapshot there won't come again.
+    /// Syncs the snapshot at the recovery point and drops it from the page cache. The recovery
+    /// point may have reached that offset before the roll, so the snapshot may never have been
+    /// flushed.
     fn doubt_newest(&mut self, snapshots: &BTreeMap<Offset, ByteCount>) -> Result<(), OpenError> {
         match self.recovered.recovery_point.and_then(|at| snapshots.get_key_value(&at)) {
             Some((at, length)) => self.files.forget(&name(*at), Position(0), *length),
@@ -363,7 +367,7 @@ impl Rebuild<'_, '_> {
         }
     }
 
-    /// The newest snapshot that is whole, and where its state stands.
+    /// Returns the offset and the state of the newest valid snapshot. Removes newer, invalid ones.
     fn load(
         &mut self,
         snapshots: &mut BTreeMap<Offset, ByteCount>,
@@ -381,16 +385,16 @@ impl Rebuild<'_, '_> {
         Ok((self.log_start, Producers::default()))
     }
 
-    /// Where a segment was cut apart, its transactions belong to files anew, and so where its index
-    /// of them is `unsound`: state from a snapshot before it, which the newest one that was loaded,
-    /// for `at`, is too late for.
+    /// Loads an older snapshot if a segment before `at` needs a new `.txnindex`: one that was
+    /// damaged or split, got a restored marker, or is `unsound`. `at` is the offset of the snapshot
+    /// that is already loaded.
     fn load_older(
         &mut self,
         at: Offset,
         unsound: Option<Offset>,
         snapshots: &BTreeMap<Offset, ByteCount>,
     ) -> Result<Option<(Offset, Producers)>, OpenError> {
-        // What was split off stood in the segment before it.
+        // A segment that was split off came from the segment before it.
         let before = |base: Offset| self.spans.iter().map(|it| it.base).rfind(|it| *it < base);
         let split = self.report.split.iter().map(|base| before(*base).unwrap_or(*base));
         let changed = self.report.damages.iter().map(|it| it.segment).chain(split);
@@ -403,8 +407,9 @@ impl Rebuild<'_, '_> {
         self.state_before(from, snapshots).map(Some)
     }
 
-    /// Base and aborted transactions of the sealed segment that ends at the recovery point. The
-    /// point may have come there before the roll, and the `.txnindex` not have been flushed.
+    /// Replays the sealed segment that ends at the recovery point, and returns its base offset and
+    /// aborted transactions. The recovery point may have reached that offset before the roll, so
+    /// the `.txnindex` may never have been flushed.
     fn unflushed(
         &mut self,
         snapshots: &BTreeMap<Offset, ByteCount>,
@@ -420,7 +425,7 @@ impl Rebuild<'_, '_> {
         Ok(ended)
     }
 
-    /// The newest whole snapshot at or before an offset.
+    /// Returns the offset and the state of the newest valid snapshot at or before `from`.
     fn state_before(
         &mut self,
         from: Offset,
@@ -438,7 +443,7 @@ impl Rebuild<'_, '_> {
     }
 }
 
-/// Takes in the headers of a segment from an offset on; returns the transactions that end aborted.
+/// Applies a segment's batches from `from` on to `producers`. Returns the aborted transactions.
 fn replay(
     rebuild: &mut Rebuild<'_, '_>,
     span: Span,
@@ -473,7 +478,8 @@ fn write(files: &mut Files<'_>, producers: &Producers, at: Offset) -> Result<(),
     files.run(snapshot_steps(file, place, bytes).into_iter().collect()).map(drop)
 }
 
-/// For a segment's base: it lasts as long as the segment, and the roll's flush won't come again.
+/// Writes and syncs the snapshot at a segment's base offset. The file lasts as long as the segment,
+/// and no later flush covers it.
 pub(super) fn write_durably(
     files: &mut Files<'_>,
     producers: &Producers,

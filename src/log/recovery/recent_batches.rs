@@ -17,19 +17,21 @@ use crate::format::names::{FileKind, SegmentFile};
 use crate::log::producers::Producers;
 use crate::units::{ByteCount, Offset, Position, ProducerId, Timestamp};
 
-/// About how much one log reads for this at most. A producer that writes seldom to a busy partition
-/// would otherwise have all of it read, although it never had those batches in flight together.
+/// The approximate limit on the bytes that the search reads of one log. Without it, a producer that
+/// seldom writes to a busy partition would have the whole log read, although its batches were never
+/// in flight together.
 const LOOKBACK_BYTES_MAX: u64 = 64 << 20;
 
-/// The shortest piece, unless it begins its segment.
+/// The smallest piece that is read, except at the start of a segment.
 const PIECE_BYTES_MIN: u64 = 64 << 10;
 
-/// The most that one batch costs: only the header of a larger one is read.
+/// The most bytes that one batch counts towards the limit. Only the header of a larger batch is
+/// read.
 const READ_BYTES_PER_BATCH_MAX: u64 = WINDOW_BYTES / 16;
 
 struct Search<'a> {
     producers: &'a mut Producers,
-    /// The producers that lacked batches at the beginning, by their oldest known one.
+    /// The producers that lacked batches when the search began, by their oldest known offset.
     incomplete: BTreeMap<Offset, ProducerId>,
     bytes_left: u64,
 }
@@ -107,8 +109,8 @@ impl Search<'_> {
     }
 }
 
-/// The last piece before `end` that has batches within `offsets`, which begin at the segment's
-/// base. `entries` are the unused ones of its index, the newest first.
+/// Returns the last piece before `end` that has batches within `offsets`, which begin at the
+/// segment's base. `entries` are the remaining entries of the offset index, newest first.
 fn last_piece(
     entries: &mut impl Iterator<Item = OffsetEntry>,
     offsets: Range<Offset>,

@@ -1,12 +1,12 @@
-//! What stands behind the last valid batch of a segment: cut off, kept aside, or given a segment of
-//! its own.
+//! Handles the bytes after the last valid batch of a walk: truncates them, quarantines them, or
+//! moves them to a new segment.
 
 use std::collections::BTreeMap;
 
 use super::directory::{CUT_SIGN_MS, Seen};
 use super::formats;
 use super::report::{Damage, OpenError, Truncated};
-use super::search::{Behind, Search, is_lost_write};
+use super::search::{Following, Search, is_lost_write};
 use super::segments::Examination;
 use super::walk::{WINDOW_BYTES, Walked, Window};
 use crate::format::index;
@@ -18,7 +18,7 @@ use crate::units::{ByteCount, Offset, Position, byte_count};
 /// Suffix of a file that keeps damaged bytes. Kafka ignores it.
 pub(crate) const QUARANTINE_SUFFIX: &str = ".log.quarantine";
 
-/// A walked segment with something behind its last valid batch.
+/// A walked segment that may have more bytes after its last valid batch.
 pub(super) struct Broken<'a> {
     pub base: Offset,
     pub next_base: Option<Offset>,
@@ -27,16 +27,16 @@ pub(super) struct Broken<'a> {
     pub walked: &'a Walked,
 }
 
-/// What a repair leaves of a segment.
+/// The part of a segment that remains after a repair.
 pub(super) enum Left<T = ()> {
     Batches(T),
     Nothing,
-    /// Other bytes under the same name, to be walked anew.
+    /// The file has new contents and must be walked again.
     Replaced,
 }
 
 impl Examination<'_, '_> {
-    /// Deals with what stands behind the last valid batch.
+    /// Repairs a standalone log's segment at the position where its walk stopped.
     pub(super) fn repair(
         &mut self,
         broken: &Broken<'_>,
@@ -45,7 +45,7 @@ impl Examination<'_, '_> {
     ) -> Result<Left, OpenError> {
         let Broken { base, limit, segment, walked, .. } = *broken;
         let (from, end) = (walked.end, Position(segment.log_bytes.0));
-        if self.mend_markers(broken, window, seen)? {
+        if self.repair_markers(broken, window, seen)? {
             return Ok(Left::Replaced);
         }
         if from == end {
@@ -64,7 +64,7 @@ impl Examination<'_, '_> {
             return Err(OpenError::Unusable { name, why });
         }
         self.announce_cut(base, segment)?;
-        // What stands behind the limit was never acknowledged.
+        // Records from the limit on were never acknowledged.
         if walked.next == self.limit {
             return self.cut(base, from, window);
         }
@@ -73,7 +73,7 @@ impl Examination<'_, '_> {
             return self.cut_tail(broken, window, has_misfit);
         }
         if let Some((first, last)) = self.goes_on(broken, window)? {
-            // A former start was cut off between the two steps of a split.
+            // An earlier start was interrupted between the two steps of a split.
             if broken.next_base == Some(first) && relative(base, last).is_none() {
                 self.report.split.push(first);
                 return self.cut(base, from, window);
@@ -85,37 +85,38 @@ impl Examination<'_, '_> {
         }
         let unpacked_max = self.config.decompressed_bytes_max;
         let search = Search { base, next: walked.next, limit, from, unpacked_max };
-        let behind = search.run(self.files, window)?;
+        let following = search.run(self.files, window)?;
         if from == Position(0) {
             if formats::is_misnamed(self.files, window, base)? {
                 let why = "has records from before the offset that its name says";
                 return Err(OpenError::Unusable { name, why });
             }
-            if behind.batch.is_none() && !formats::begins_as_segment(self.files, window, base)? {
+            if following.batch.is_none() && !formats::begins_as_segment(self.files, window, base)? {
                 let why = "has no batches: it is compressed, encrypted, or no segment";
                 return Err(OpenError::Unusable { name, why });
             }
         }
-        self.set_aside(broken, window, &behind, seen)
+        self.set_aside(broken, window, &following, seen)
     }
 
-    /// Whether good batches go on beyond the next segment's base. One of the two files is stale or
-    /// misnamed then, and only their keeper can tell which. An offset that jumps may be damaged, so
-    /// it counts only if the batch behind it goes on from there.
+    /// Whether valid batches continue beyond the next segment's base offset. One of the two files
+    /// is then stale or misnamed, and only the operator can tell which. An offset that jumps ahead
+    /// may be damaged, so it counts only if the batch after it continues from there.
     fn overlaps(&mut self, broken: &Broken<'_>, window: &mut Window) -> Result<bool, OpenError> {
         let Walked { end: at, next, .. } = *broken.walked;
         let Some(next_base) = broken.next_base else { return Ok(false) };
-        let Some((first, last, behind)) = window.whole_batch(self.files, at)? else {
+        let Some((first, last, following)) = window.whole_batch(self.files, at)? else {
             return Ok(false);
         };
-        let is_followed = window.whole_batch(self.files, behind)?.is_some_and(|it| last < it.0);
+        let is_followed = window.whole_batch(self.files, following)?.is_some_and(|it| last < it.0);
         let is_borne_out = first == next || (next < first && is_followed);
-        // A split that was cut short leaves the same, of offsets that no index can hold.
+        // An interrupted split also leaves an overlap, but of offsets that no index can hold.
         Ok(is_borne_out && next_base <= last && relative(broken.base, last).is_some())
     }
 
-    /// Whether the next segment begins with all bytes from a position on, so that a cut there loses
-    /// nothing: a recovery has split the file at its damage, and it was restored since.
+    /// Whether the next segment begins with a copy of all bytes from `from` on, so that truncating
+    /// there loses nothing. This happens when a file that recovery has split is restored from a
+    /// backup.
     fn is_repeated(
         &mut self,
         from: Position,
@@ -136,9 +137,9 @@ impl Examination<'_, '_> {
         Ok(true)
     }
 
-    /// Until a cut in or behind a segment is synced, the device may have more than the page cache
-    /// shows, and no start may defer its sync. The sign takes no space, and goes when the index is
-    /// written.
+    /// Sets the cut sign ([`CUT_SIGN_MS`]) before a truncation in or after a segment, so that no
+    /// start defers its sync. The sign needs no disk space, and the next write to the index clears
+    /// it.
     pub(super) fn announce_cut(&mut self, base: Offset, segment: Seen) -> Result<(), OpenError> {
         if segment.index_bytes.is_none() {
             return Ok(());
@@ -146,32 +147,32 @@ impl Examination<'_, '_> {
         self.files.date(&SegmentFile::new(base, FileKind::Index).to_string(), CUT_SIGN_MS).map(drop)
     }
 
-    /// Takes what is no batch out of the segment.
+    /// Removes invalid bytes from a segment, after restoring any markers that were among them.
     fn set_aside(
         &mut self,
         broken: &Broken<'_>,
         window: &mut Window,
-        behind: &Behind,
+        following: &Following,
         seen: &mut BTreeMap<Offset, Seen>,
     ) -> Result<Left, OpenError> {
-        if self.restore_markers(broken, window, behind.batch, seen)? {
+        if self.restore_markers(broken, window, following.batch, seen)? {
             return Ok(Left::Replaced);
         }
         let walked = broken.walked;
         let (from, end) = (walked.end, window.length);
-        if (behind.batch, broken.next_base) == (None, None)
+        if (following.batch, broken.next_base) == (None, None)
             && let Some(log_end) = self.end_of_damaged(broken, window)?
         {
             return self.keep_end(broken, window, log_end, seen);
         }
-        match (behind.batch, broken.next_base) {
+        match (following.batch, broken.next_base) {
             (None, None) => match formats::unknown(self.files, window, from)? {
                 Some(lost_to) if walked.next < lost_to => {
                     self.quarantine(broken, window, end, Some(lost_to))?;
                     self.files.truncate(window.file, ByteCount(from.0))?;
                     Ok(Left::Batches(()))
                 }
-                Some(_) | None => self.cut_tail(broken, window, behind.has_misfit),
+                Some(_) | None => self.cut_tail(broken, window, following.has_misfit),
             },
             (None, Some(next_base)) => {
                 self.quarantine(broken, window, end, Some(next_base))?;
@@ -190,10 +191,10 @@ impl Examination<'_, '_> {
         }
     }
 
-    /// First and last offset of what stands behind the walk, if that is a whole batch: its distance
-    /// from the segment's base is one that no index entry can hold. Old cleaners wrote such
-    /// segments, and Kafka splits them, too (`LogSegmentOffsetOverflowException`). Offsets aren't
-    /// covered by checksums: what follows has to go on from there, or else this one is damaged.
+    /// Returns the first and last offset of the batch at which the walk stopped, if it is valid.
+    /// Such a batch may be too far from the segment's base for an index entry. Old cleaners wrote
+    /// such segments, and Kafka splits them too (`LogSegmentOffsetOverflowException`). No checksum
+    /// covers offsets, so a higher batch or the end of a sealed segment must follow.
     fn goes_on(
         &mut self,
         broken: &Broken<'_>,
@@ -201,17 +202,17 @@ impl Examination<'_, '_> {
     ) -> Result<Option<(Offset, Offset)>, OpenError> {
         let Walked { end: at, next, .. } = *broken.walked;
         let found = window.whole_batch(self.files, at)?.filter(|it| next <= it.0);
-        let Some((first, last, behind)) = found else { return Ok(None) };
-        let is_followed = match window.whole_batch(self.files, behind)? {
+        let Some((first, last, following)) = found else { return Ok(None) };
+        let is_followed = match window.whole_batch(self.files, following)? {
             Some((after, ..)) => last < after,
-            None => behind == window.length && broken.next_base.is_some(),
+            None => following == window.length && broken.next_base.is_some(),
         };
         Ok(is_followed.then_some((first, last)))
     }
 
-    /// Cuts off what no batch of the segment follows, and keeps a copy unless it is proven a torn
-    /// tail: it holds no whole batch, and it is what a crash found unsynced, a batch that the file
-    /// ends in, or zeros.
+    /// Truncates bytes that no batch of the segment follows, and quarantines them unless they are
+    /// provably a torn tail. A torn tail holds no valid batch, and was unsynced at a crash, is an
+    /// incomplete batch, or is all zeros.
     pub(super) fn cut_tail(
         &mut self,
         broken: &Broken<'_>,
@@ -233,8 +234,8 @@ impl Examination<'_, '_> {
         self.cut(broken.base, at, window)
     }
 
-    /// Whether a tail is what a write leaves that a full disk or a kill has ended early. An index
-    /// entry is written after its batch, so one for the tail shows that the batch was once whole.
+    /// Whether a tail comes from a write that a full disk or a kill has interrupted. An index entry
+    /// is written after its batch, so an entry for the tail shows that the batch was once complete.
     fn is_unfinished_write(
         &mut self,
         broken: &Broken<'_>,
@@ -251,7 +252,8 @@ impl Examination<'_, '_> {
         Ok(last.is_none_or(|it| u64::from(it.position) < at.0))
     }
 
-    /// Copies the bytes from the last valid batch up to `to` to a name that nothing has yet.
+    /// Copies the bytes between the last valid batch and `to` to a new quarantine file. Returns its
+    /// name.
     fn keep(
         &mut self,
         broken: &Broken<'_>,
@@ -274,7 +276,7 @@ impl Examination<'_, '_> {
         at: Position,
         window: &mut Window,
     ) -> Result<Left, OpenError> {
-        // What was preallocated and not written yet is no loss.
+        // Preallocated space that was never written is not a loss.
         let is_room = self.config.preallocate && window.is_empty_from(self.files, at)?;
         self.files.truncate(window.file, ByteCount(at.0))?;
         if is_room {
@@ -285,8 +287,9 @@ impl Examination<'_, '_> {
         Ok(Left::Batches(()))
     }
 
-    /// In the device tier, what was acknowledged was synced, and a sync leaves no hole: behind one
-    /// stands only what nobody was told of.
+    /// Whether the invalid bytes up to `to` are a hole left by an unsynced write, in the device
+    /// tier. That tier syncs before it acknowledges, so no batch after such a hole was
+    /// acknowledged.
     pub(super) fn is_unsynced(
         &mut self,
         broken: &Broken<'_>,
@@ -298,8 +301,8 @@ impl Examination<'_, '_> {
         Ok(is_possible && is_lost_write(self.files, window, end, to)?)
     }
 
-    /// Copies the bytes from the last valid batch up to `to` to a file of their own. Without an
-    /// offset behind them, they are what was never synced.
+    /// Quarantines the bytes between the last valid batch and `to`, and reports the damage.
+    /// `lost_to` is the first offset after them, or `None` if they were never synced.
     pub(super) fn quarantine(
         &mut self,
         broken: &Broken<'_>,
@@ -324,8 +327,8 @@ impl Examination<'_, '_> {
         Ok(())
     }
 
-    /// Gives the valid batches behind the damage a segment of their own, then cuts them off here.
-    /// A crash in between leaves both, and the next start sees the copy as the next segment.
+    /// Copies the valid batches after the damage to a new segment, then truncates the old one. A
+    /// crash in between leaves both, and the next start sees the copy as the next segment.
     fn split(
         &mut self,
         broken: &Broken<'_>,
@@ -351,7 +354,7 @@ impl Examination<'_, '_> {
     }
 }
 
-/// The first name for bytes from this offset on that no file has.
+/// Returns the first unused name for a quarantine file whose lost offsets begin at `from`.
 pub(in crate::log) fn free_quarantine_name(
     from: Offset,
     is_taken: impl Fn(&str) -> bool,

@@ -1,12 +1,11 @@
-//! The recovery of a replica. Its log must be a prefix of the leader's, so nothing after damage or
-//! a hole is kept, and nothing is made up: no marker, no segment and no epoch.
+//! Recovers a replica. Its log must be a prefix of the leader's, so nothing after damage or a hole
+//! is kept, and no marker, segment or epoch is invented.
 //!
-//! The examination only finds the first such place, and fails there. The log is then cut as for a
-//! truncation, and recovered again.
+//! The examination of the segments fails at the first damage or hole. The log is then truncated
+//! there and recovered again.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::Arc;
 
 use super::cut::Cut;
 use super::directory::Seen;
@@ -16,79 +15,73 @@ use super::report::{OpenError, RecoveryReport, Truncated};
 use super::search::Search;
 use super::segments::Examination;
 use super::walk::{HEADER_WINDOW_BYTES, Window};
-use super::{Opening, Recovery, Start};
-use crate::disk::Disk;
-use crate::format::durable_points::RecoveryCheckpoint;
+use super::{Opening, Recovery};
 use crate::format::index::{self, OFFSET_ENTRY_BYTES};
 use crate::format::names::{FileKind, SegmentFile};
 use crate::log::config::Durability;
 use crate::log::corrupt_ranges::Boundary;
-use crate::log::partition::{LogSpec, PartitionLog};
+use crate::log::partition::PartitionLog;
 use crate::log::segment::relative;
-use crate::units::{Offset, Position, Timestamp, u64_of};
+use crate::units::{Offset, Position, u64_of};
 
-/// What is known of a replica beyond its [`Opening`].
+/// The state of a replica that its recovery needs in addition to an [`Opening`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ReplicaOpening {
-    /// From `replication-offset-checkpoint`. The log gets it, but none before its start or beyond
-    /// its end.
+    /// The high watermark from `replication-offset-checkpoint`. It is clamped to the log's offsets.
     pub high_watermark: Offset,
-    /// Whether no other replica is known to have its records. If any would be cut with damage, the
-    /// log is not opened.
+    /// Whether no other replica is known to have these records. If so, opening fails where it would
+    /// have to truncate records because of damage.
     pub is_last_copy: bool,
-    /// Whether this process has served it before, so that answers may still refer to its files.
+    /// Whether this process has served the log before, so that responses may still use its files.
     pub has_readers: bool,
 }
 
 impl ReplicaOpening {
-    /// At a start, with other replicas to fetch from.
+    /// Returns the state for a server's start, when lost records can be fetched from other
+    /// replicas.
     pub fn new(high_watermark: Offset) -> ReplicaOpening {
         ReplicaOpening { high_watermark, is_last_copy: false, has_readers: false }
     }
 
-    /// For a resume or a truncation. The replica may be in sync, so it must lose nothing unasked.
+    /// Returns the state for a resume or a truncation. The replica may be in the ISR, so recovery
+    /// must not drop records from it.
     pub(super) fn in_service(high_watermark: Offset) -> ReplicaOpening {
         ReplicaOpening { high_watermark, is_last_copy: true, has_readers: true }
     }
 }
 
-impl PartitionLog {
-    /// [`PartitionLog::open_at`] for a replica. The log is cut at the first damage or hole that is
-    /// found, see [`RecoveryReport::cut_at_damage`]. Its epochs are confirmed against its batches.
-    ///
-    /// # Errors
-    /// As [`PartitionLog::open`]; [`OpenError::Unusable`] for a last copy that is damaged.
-    pub fn recover_replica(
-        disk: &mut dyn Disk,
-        spec: LogSpec,
-        (mut how, points, replica): (Opening, &[Arc<RecoveryCheckpoint>], ReplicaOpening),
-        now: Timestamp,
+impl Recovery<'_> {
+    /// Recovers a replica, truncating it at damage until none is left. Fails with
+    /// [`OpenError::Unusable`] instead if the replica is the last copy.
+    pub(super) fn run_replica(
+        self,
+        files: &mut Files<'_>,
+        replica: ReplicaOpening,
     ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
-        let mut files = Files::new(disk, spec.directory.clone(), spec.number);
+        let Recovery { spec, mut how, now, start, points } = self;
         let (mut points, mut removed) = (points.to_vec(), None::<Truncated>);
         how.leader_epoch_bump = false;
         let (mut log, report) = loop {
-            let start = Start { replica: Some(replica), ..Start::PLAIN };
             let recovery = Recovery { spec: spec.clone(), how, now, start, points: &points };
-            let opened = recovery.run_deferring(&mut files);
+            let opened = recovery.run_deferring(files);
             let Some(cut) = files.damage.take().filter(|_| !replica.is_last_copy) else {
                 break opened?;
             };
-            let cut_off = cut.apply(&mut files, replica.has_readers);
+            let cut_off = cut.apply(files, replica.has_readers);
             let cut_off = cut_off.inspect_err(|_| files.abandon())?;
             let bytes = cut_off.bytes + removed.map(|it| it.bytes).unwrap_or_default();
             removed = Some(Truncated { bytes, ..cut_off });
             points.retain(|it| it.next <= cut.end.offset);
             how = how.before(cut.end.offset);
         };
-        // Appends do not wait for the file of epochs, so a crash may leave it old (KAFKA-16541).
+        // Appends do not wait for the epochs' file, so a crash may leave it stale (KAFKA-16541).
         log.confirm_epochs(files.disk);
         Ok((log, RecoveryReport { cut_at_damage: removed, ..report }))
     }
 }
 
 impl Opening {
-    /// What is left of it when the log has been cut at this offset.
+    /// Returns the state that holds after the log was truncated at `end`.
     fn before(self, end: Offset) -> Opening {
         let durable = if self.clean { Some(end) } else { self.recovery_point };
         Opening { clean: false, recovery_point: durable.map(|it| it.min(end)), ..self }
@@ -96,8 +89,8 @@ impl Opening {
 }
 
 impl Examination<'_, '_> {
-    /// Segments before the log start may never have been flushed, and their damage must not cost
-    /// the others.
+    /// Removes the segments before the log start. They may never have been flushed, and damage in
+    /// them must not truncate the rest of the log.
     pub(super) fn remove_unreadable(
         &mut self,
         seen: &mut BTreeMap<Offset, Seen>,
@@ -109,11 +102,12 @@ impl Examination<'_, '_> {
         Ok(())
     }
 
-    /// Whether a sealed segment that is otherwise trusted has its last batches and its successor.
-    /// A durable point vouches for that; else the headers from its last index entry on are read.
+    /// Whether the batches of an otherwise trusted segment reach the next segment. Unless a durable
+    /// point covers the segment, the headers from its last index entry on are read.
     pub(super) fn is_continued(
         &mut self,
-        (base, next_base): (Offset, Offset),
+        base: Offset,
+        next_base: Offset,
         segment: Seen,
     ) -> Result<bool, OpenError> {
         if self.proven.is_some_and(|it| it.knows_sealed && base < it.point.segment) {
@@ -137,8 +131,8 @@ impl Examination<'_, '_> {
         Ok(at == window.length && next.is_some_and(follows))
     }
 
-    /// [`Examination::repair`] for a replica. Only what no offset is lost with, and a torn tail,
-    /// are cut here.
+    /// Replaces [`Examination::repair`] for a replica. Truncates only a torn tail, or bytes that
+    /// hold no offset of the log. Any other damage fails the examination.
     pub(super) fn repair_replica(
         &mut self,
         broken: &Broken<'_>,
@@ -163,17 +157,16 @@ impl Examination<'_, '_> {
         }
     }
 
-    /// Whether offsets that are missing before the next segment are lost. The cleaner leaves such
-    /// gaps too, but so does a power cut in the page-cache tier. An append leaves one only where
-    /// the leader's log has a gap that no index can span.
+    /// Whether the offsets that are missing before the next segment are lost records. Compaction
+    /// leaves harmless gaps, but in the page-cache tier a power cut leaves gaps too. An append
+    /// leaves one only where the leader's log has a gap that no index can span.
     fn is_hole(&self, gap: Range<Offset>, segment: Seen) -> bool {
         let is_durable = self.config.durability() == Durability::Device || gap.end <= self.synced;
         let is_cleaned = self.config.cleanup_policy.compact && is_durable;
         segment.is_emptied() || !(is_cleaned || relative(gap.start, gap.end).is_none())
     }
 
-    /// Whether the rest of the last segment has no batch that was ever stored, and may be cut in
-    /// place.
+    /// Whether the rest of the last segment is a torn tail that may be truncated in place.
     fn is_tail(
         &mut self,
         broken: &Broken<'_>,
@@ -193,7 +186,8 @@ impl Examination<'_, '_> {
         }
     }
 
-    /// Ends the examination, and leaves the place for [`PartitionLog::recover_replica`].
+    /// Records where [`Recovery::run_replica`] must truncate, and returns the error that ends the
+    /// examination.
     fn damaged(&mut self, cut: Cut) -> OpenError {
         self.files.damage = Some(cut);
         let name = SegmentFile::new(cut.segment, FileKind::Log).to_string();

@@ -1,4 +1,4 @@
-//! What opening a log found and did, and why it may fail.
+//! The report and the errors of opening a log.
 
 use std::fmt;
 
@@ -7,8 +7,8 @@ use crate::disk::DiskError;
 use crate::format::partition_metadata::PartitionMetadataError;
 use crate::units::{ByteCount, Offset, Position, TopicId};
 
-/// Why a log can't be opened. Nothing of its records was touched in vain: opening again repeats
-/// everything that wasn't finished.
+/// The reason why a log cannot be opened. The failure itself loses no records, and opening again
+/// repeats all unfinished work.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum OpenError {
     /// The disk failed.
@@ -16,7 +16,7 @@ pub enum OpenError {
     Disk {
         /// The step that failed.
         what: String,
-        /// What the disk said.
+        /// The disk's error.
         error: DiskError,
     },
     /// `partition.metadata` can't be read.
@@ -33,53 +33,53 @@ pub enum OpenError {
     /// A segment is longer than 2^31 - 1 bytes, more than its index can address.
     #[error("segment {base:020} has {bytes} bytes, more than 2^31 - 1", base = .segment.0)]
     SegmentTooLong {
-        /// Base offset.
+        /// The segment's base offset.
         segment: Offset,
-        /// Its length.
+        /// The length of its `.log`.
         bytes: ByteCount,
     },
-    /// What has the name of one of the log's files is something else. It was left as it is.
+    /// A file has the name of one of the log's files, but cannot be used. It was not changed.
     #[error(
         "{name:?} {why}; it is left as it is: put it right, or move it away, which gives up any \
          records that only it has"
     )]
     Unusable {
-        /// Its name in the partition's directory.
+        /// The file's name in the partition's directory.
         name: String,
-        /// What is wrong with it.
+        /// A description of the fault.
         why: &'static str,
     },
 }
 
-/// A torn tail that was cut off: nothing valid stood behind it.
+/// Bytes that recovery removed from the end of a segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Truncated {
     /// Base offset of the segment.
     pub segment: Offset,
-    /// Where it ends now.
+    /// The position at which the segment now ends.
     pub at: Position,
-    /// How many bytes went.
+    /// How many bytes were removed.
     pub bytes: ByteCount,
 }
 
-/// Bytes that are no batch, with valid batches behind them (or that a later segment shows to be
-/// incomplete). They were copied to a file of their own; no batch was dropped with them.
+/// A range of invalid bytes that is not a torn tail, and was copied to a quarantine file. Valid
+/// batches after it stay in the log unless `was_unsynced` is set.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Damage {
     /// Base offset of the segment.
     pub segment: Offset,
-    /// Where they stood.
+    /// The position of the damaged bytes in the segment.
     pub at: Position,
-    /// How many they are.
+    /// The number of damaged bytes.
     pub bytes: ByteCount,
-    /// The file in the partition's directory that has them now.
+    /// The name of the quarantine file in the partition's directory.
     pub quarantine: String,
     /// First offset that can't be read any more.
     pub lost_from: Offset,
-    /// First offset behind it that can.
+    /// The first readable offset after the damage.
     pub lost_to: Offset,
-    /// Whether what stood behind it was set aside, too: a write that was never synced, and so never
-    /// acknowledged, left a hole in front of it.
+    /// Whether the damage is a hole left by an unsynced write. The batches after it were never
+    /// acknowledged, and are quarantined with it.
     pub was_unsynced: bool,
 }
 
@@ -88,51 +88,50 @@ pub struct Damage {
 pub struct Gap {
     /// First offset that is missing.
     pub from: Offset,
-    /// First offset after it that isn't.
+    /// The first offset after the gap.
     pub to: Offset,
 }
 
-/// What opening a log found and did.
+/// The findings and the repairs of opening a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecoveryReport {
-    /// Segments of the log.
+    /// The number of segments in the log.
     pub segments: usize,
-    /// Segments whose batch headers were read.
+    /// The number of segments whose batch headers were read.
     pub walked: usize,
-    /// Batches whose headers were read.
+    /// The number of batch headers that were read in those segments.
     pub batches: u64,
-    /// Batches whose headers were read for the state of producers: those behind the newest
-    /// snapshot.
+    /// The number of batch headers that were read to rebuild the producer state.
     pub replayed: u64,
-    /// Bytes whose checksums were computed.
+    /// The number of bytes whose checksums were verified.
     pub checked: ByteCount,
-    /// Torn tails.
+    /// The tails that were truncated.
     pub truncated: Vec<Truncated>,
-    /// Where a replica was cut because of damage or a hole; its bytes include later segments.
+    /// The truncation of a replica at damage or a hole. Its byte count includes later segments.
     pub cut_at_damage: Option<Truncated>,
-    /// Files that have those of them which could not be proven to be torn.
+    /// The quarantine files of truncated tails that were not provably torn.
     pub kept: Vec<String>,
-    /// Files that earlier recoveries have set aside.
+    /// The quarantine files of earlier recoveries.
     pub quarantines: Vec<String>,
-    /// Names in the directory that are none of the log's; they are left alone.
+    /// The names in the directory that do not belong to the log. Those files are left alone.
     pub strangers: Vec<String>,
-    /// Damaged ranges.
+    /// The damaged ranges that were quarantined.
     pub damages: Vec<Damage>,
-    /// Offsets that no segment has; not looked for in compacted logs.
+    /// The offsets that no segment has. Compacted logs are not searched for gaps.
     pub gaps: Vec<Gap>,
-    /// Base offsets of segments that were split off: they were too far from the base of the segment
-    /// that they stood in for an index entry.
+    /// The base offsets of segments that were split off because their offsets were too far from the
+    /// old segment's base for an index entry.
     pub split: Vec<Offset>,
     /// Base offsets of segments whose indexes were missing or wrong.
     pub indexes_rebuilt: Vec<Offset>,
-    /// Base offsets of segments whose `.txnindex` was wrong, and not for a crash.
+    /// The base offsets of segments whose `.txnindex` was wrong in a way that no crash explains.
     pub txn_indexes_rebuilt: Vec<Offset>,
     /// Transaction markers that were damaged or gone.
     pub lost_markers: Vec<LostMarker>,
-    /// Whether the damage at the log's end was one batch of records, and so no marker.
+    /// Whether the damage at the log's end was a single data batch, and so held no marker.
     pub has_torn_records: bool,
-    /// In the page-cache tier: whether the torn tail is the beginning of a batch, as a write leaves
-    /// it that has ended early. So does a power cut, after the batch was acknowledged.
+    /// Whether the torn tail is the beginning of a batch; set only in the page-cache tier. An
+    /// interrupted write leaves such a tail, but so does a power cut after the acknowledgement.
     pub has_unfinished_write: bool,
     /// Names of leftovers that were removed.
     pub removed: Vec<String>,
@@ -140,9 +139,9 @@ pub struct RecoveryReport {
     pub epochs_rebuilt: bool,
     /// First offset of the log.
     pub log_start: Offset,
-    /// Base offset of its last segment.
+    /// The base offset of the active segment.
     pub active: Offset,
-    /// Its log end offset.
+    /// The log end offset.
     pub log_end: Offset,
 }
 

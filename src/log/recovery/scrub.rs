@@ -5,7 +5,7 @@ use std::path::Path;
 use super::files::Files;
 use super::report::OpenError;
 use super::search::Search;
-use super::transactions::commits;
+use super::transactions::{BatchKind, kind_of};
 use super::walk::{WINDOW_BYTES, Window};
 use crate::disk::Disk;
 use crate::format::batch::{BatchHeader, HEADER_BYTES};
@@ -13,7 +13,7 @@ use crate::format::scan::{self, Scan};
 use crate::log::corrupt_ranges::Boundary;
 use crate::units::{ByteCount, Offset, Position, u64_of};
 
-/// To learn its first offset, a packed message of an old format is unpacked up to this size.
+/// The most bytes that are decompressed to find the first offset of a message of format 0 or 1.
 const UNPACKED_MAX: ByteCount = ByteCount(16 << 20);
 
 /// A check of the batches between two boundaries.
@@ -22,22 +22,22 @@ pub struct Scrub<'a> {
     window: Window,
     base: Offset,
     end: Boundary,
-    /// How far it has come.
+    /// The boundary up to which the segment has been checked.
     pub reached: Boundary,
     /// Whether offsets were missing between good batches, as compaction leaves them.
     pub has_gaps: bool,
     /// Whether a good batch belonged to a transaction.
     pub has_transactions: bool,
-    /// Is shown each good batch that is passed.
+    /// A callback for each valid batch.
     pub observer: Option<Observer<'a>>,
-    /// The segment's base, and what reads its `.index`.
+    /// The segment's base offset, and a function that reads its `.index`.
     index: (Offset, &'a dyn Fn() -> Vec<u8>),
 }
 
-/// Takes the position and the header of a batch and, if it is a marker, whether it commits.
-pub type Observer<'a> = &'a mut dyn FnMut(Position, &BatchHeader, Option<bool>);
+/// A callback that receives the position, the header and the kind of a batch.
+pub type Observer<'a> = &'a mut dyn FnMut(Position, &BatchHeader, BatchKind);
 
-/// What a header says.
+/// A batch header, with the first offset and the end that it claims.
 struct Claim {
     header: BatchHeader,
     first: Offset,
@@ -45,8 +45,8 @@ struct Claim {
 }
 
 impl<'a> Scrub<'a> {
-    /// Every read of `disk` is one of the segment's `.log`, which is at least as long as `end`
-    /// says.
+    /// Prepares a check from `from` to `end`. `disk` must serve every read from the segment's
+    /// `.log`, which must reach at least to `end`.
     pub fn new(disk: &'a mut dyn Disk, from: Boundary, end: Boundary) -> Scrub<'a> {
         let mut files = Files::new(disk, Path::new("").into(), 0);
         let window = Window::new(files.new_file(), ByteCount(end.at.0));
@@ -63,12 +63,12 @@ impl<'a> Scrub<'a> {
         }
     }
 
-    /// Has the segment's `.index` tell which of two overlapping batches is damaged.
+    /// Lets the segment's `.index` decide which of two overlapping batches is damaged.
     pub fn with_index(self, segment: Offset, read: &'a dyn Fn() -> Vec<u8>) -> Scrub<'a> {
         Scrub { index: (segment, read), ..self }
     }
 
-    /// Goes on while batches are good; `true` when they are up to the end.
+    /// Advances over valid batches. Returns `true` if they reach the end.
     ///
     /// # Errors
     /// A read failed.
@@ -77,7 +77,7 @@ impl<'a> Scrub<'a> {
         Ok(self.reached.at == self.end.at)
     }
 
-    /// Goes on while batches are good and begin before `until`.
+    /// Advances over the valid batches that begin before `until`.
     ///
     /// # Errors
     /// A read failed.
@@ -86,9 +86,9 @@ impl<'a> Scrub<'a> {
             && let Some(batch) = self.good_batch(self.reached)?
         {
             if self.reached.offset < batch.first {
-                let (first, room) =
-                    ((self.reached.at, &batch.header), self.reached.offset..self.end.offset);
-                if let Some(overlap) = self.window.overlap(&mut self.files, first, room)?
+                let (at, room) = (self.reached.at, self.reached.offset..self.end.offset);
+                if let Some(overlap) =
+                    self.window.overlap(&mut self.files, at, &batch.header, room)?
                     && overlap.is_first_wrong(self.index.0, &self.index.1())
                 {
                     break;
@@ -98,14 +98,15 @@ impl<'a> Scrub<'a> {
             self.has_transactions |= batch.header.is_transactional();
             if let Some(observer) = &mut self.observer {
                 let (at, header) = (self.reached.at, &batch.header);
-                observer(at, header, commits(&mut self.files, &mut self.window, at, header)?);
+                observer(at, header, kind_of(&mut self.files, &mut self.window, at, header)?);
             }
             self.reached = batch.end;
         }
         Ok(())
     }
 
-    /// Goes on to the batch of an index entry, if the headers there agree with the entry.
+    /// Skips to the batch of an index entry. Returns `false`, without moving, if the headers there
+    /// disagree with the entry.
     ///
     /// # Errors
     /// A read failed.
@@ -129,14 +130,14 @@ impl<'a> Scrub<'a> {
         Ok(true)
     }
 
-    /// Goes on from what is no good batch to the next one, or to the end.
+    /// Advances over damage to the next valid batch, or to the end.
     ///
     /// # Errors
     /// A read failed.
     pub fn pass_bad(&mut self) -> Result<(), OpenError> {
         let Boundary { at, offset } = self.reached;
-        // A length that the offsets bear out spares the search, which could take a batch that a
-        // record holds for one of the log.
+        // Trust the damaged batch's length if the next offset confirms it. A search could mistake a
+        // batch inside a record's value for one of the log.
         if let Some(bad) = self.claim(at)? {
             let next = self.good_batch(Boundary { at: bad.end.at, offset })?.map(|it| it.first);
             let next = next.or((bad.end.at == self.end.at).then_some(self.end.offset));
@@ -149,7 +150,7 @@ impl<'a> Scrub<'a> {
         self.search_from(at + ByteCount(1))
     }
 
-    /// Goes on to the first good batch from a position on, or to the end.
+    /// Advances to the first valid batch at or after `from`, or to the end.
     ///
     /// # Errors
     /// A read failed.

@@ -1,4 +1,4 @@
-//! Looks for a valid batch behind bytes that are none: tells a torn tail from damage.
+//! Searches for a valid batch after invalid bytes, which distinguishes damage from a torn tail.
 
 use super::files::Files;
 use super::report::OpenError;
@@ -8,38 +8,38 @@ use crate::format::{legacy, stored};
 use crate::log::segment::relative;
 use crate::units::{ByteCount, Offset, Position, byte_count, u64_of, usize_of};
 
-/// How a disk writes, and so how a write tears.
+/// The unit in which a disk writes, and so the unit in which a write tears.
 const SECTOR_BYTES: u64 = 512;
 
-/// Length of a base offset.
+/// The fewest zeros that prove a lost write: the length of a base offset.
 const PROOF_BYTES_MIN: u64 = 8;
 
-/// What is looked for.
+/// The bounds of a search for the next valid batch.
 pub(super) struct Search {
     pub base: Offset,
-    /// First offset that isn't in front of the damage; a batch behind it has a later one.
+    /// The offset after the last valid batch. A batch after the damage must begin above it.
     pub next: Offset,
-    /// First offset that it may not have any more.
+    /// The offset before which a batch must end.
     pub limit: Offset,
-    /// Where the bytes that are no batch begin.
+    /// The position at which the invalid bytes begin.
     pub from: Position,
     pub unpacked_max: ByteCount,
 }
 
-/// What stands behind bytes that are no batch of the segment.
+/// The batches that a search found after invalid bytes.
 #[derive(Default)]
-pub(super) struct Behind {
-    /// Start and first offset of the first valid batch that goes on with the segment.
+pub(super) struct Following {
+    /// The position and base offset of the first valid batch that continues the segment.
     pub batch: Option<(Position, Offset)>,
-    /// Whether there is a whole batch whose offsets don't: somebody's records all the same.
+    /// Whether a valid batch was found whose offsets do not fit. Its records may still matter.
     pub has_misfit: bool,
 }
 
 impl Search {
-    pub fn run(&self, files: &mut Files<'_>, window: &mut Window) -> Result<Behind, OpenError> {
+    pub fn run(&self, files: &mut Files<'_>, window: &mut Window) -> Result<Following, OpenError> {
         let has_misfit = window.whole_batch(files, self.from)?.is_some();
-        let (mut at, mut behind) = (self.from, Behind { batch: None, has_misfit });
-        while behind.batch.is_none() && at + byte_count(legacy::BYTES_MIN) <= window.length {
+        let (mut at, mut following) = (self.from, Following { batch: None, has_misfit });
+        while following.batch.is_none() && at + byte_count(legacy::BYTES_MIN) <= window.length {
             let (least, left) = (u64_of(batch::HEADER_BYTES), (window.length - at).0);
             let bytes = window.get(files, at, least, WINDOW_BYTES)?;
             let is_end = u64_of(bytes.len()) == left;
@@ -47,8 +47,9 @@ impl Search {
             let places = bytes.len() - shortest + 1;
             let found = (0..if are_zeros(bytes) { 0 } else { places }).find_map(|place| {
                 let header = candidate(&bytes[place..], left - u64_of(place))?;
-                // Much looks like the few fields of an old message: only its offset tells.
-                let is_news = !behind.has_misfit && !legacy::is_at(&bytes[place..]);
+                // Random bytes often look like an old message's short header, so its offset must
+                // fit.
+                let is_news = !following.has_misfit && !legacy::is_at(&bytes[place..]);
                 (is_news || self.fits(&header)).then_some((at + byte_count(place), header))
             });
             let Some((place, header)) = found else {
@@ -56,23 +57,25 @@ impl Search {
                 continue;
             };
             let is_displaced =
-                place == self.from && window.is_displaced(files, (place, &header), self.next)?;
+                place == self.from && window.is_displaced(files, place, &header, self.next)?;
             if !is_displaced && window.is_crc_right(files, place, &header)? {
-                let header = self.with_first_offset(files, window, (place, header))?;
-                behind.batch = Some(place).zip(header.base()).filter(|_| self.fits(&header));
-                behind.has_misfit |= behind.batch.is_none();
+                let header = self.with_first_offset(files, window, place, header)?;
+                following.batch = Some(place).zip(header.base()).filter(|_| self.fits(&header));
+                following.has_misfit |= following.batch.is_none();
             }
             at = place + ByteCount(1);
         }
-        Ok(behind)
+        Ok(following)
     }
 
-    /// A packed message of an old format says its last offset only.
+    /// Fills in the first offset of a compressed message of format 0 or 1, whose header has only
+    /// the last offset.
     fn with_first_offset(
         &self,
         files: &mut Files<'_>,
         window: &mut Window,
-        (at, header): (Position, BatchHeader),
+        at: Position,
+        header: BatchHeader,
     ) -> Result<BatchHeader, OpenError> {
         if !window.is_legacy(files, at)? || self.unpacked_max < header.size {
             return Ok(header);
@@ -83,13 +86,13 @@ impl Search {
 
     fn fits(&self, header: &BatchHeader) -> bool {
         let Some((first, last)) = header.base().zip(header.last_offset()) else { return false };
-        // Not the next offset itself: what is damaged in front of it had one. The base offset is
-        // not covered by the checksum, and reads 0 when its sector was lost.
+        // `next` itself is excluded, since the damaged bytes held at least one offset. No checksum
+        // covers the base offset, which reads 0 when its sector was lost.
         self.next < first && last < self.limit && relative(self.base, first).is_some()
     }
 }
 
-/// A header that is worth its checksum.
+/// Decodes a header, if it is plausible enough to justify computing the batch's checksum.
 fn candidate(bytes: &[u8], left: u64) -> Option<BatchHeader> {
     if batch::MAGIC_V2.unsigned_abs() < bytes[legacy::CRC_FROM] {
         return None;
@@ -101,11 +104,12 @@ fn candidate(bytes: &[u8], left: u64) -> Option<BatchHeader> {
     is_plausible.then_some(header)
 }
 
-/// Whether `[from, to)` looks like a write that never reached the device, and not like damage to
-/// one that did: a whole sector of it is empty, or the part of the first sector behind what was
-/// synced before. A part shorter than a base offset proves nothing: that is mostly zeros anyway.
+/// Whether `[from, to)` looks like a write that never reached the device, rather than like damage.
+/// That is so if a whole sector is zeros, or the first sector is zeros from `from` on. Fewer zeros
+/// than a base offset has bytes prove nothing, since that field is mostly zeros anyway.
 ///
-/// So do zeros from one batch exactly to the next, however few: damage knows no batch boundaries.
+/// Zeros from one batch exactly to the next also count, even within one sector, because damage does
+/// not follow batch boundaries.
 pub(super) fn is_lost_write(
     files: &mut Files<'_>,
     window: &mut Window,
@@ -115,7 +119,7 @@ pub(super) fn is_lost_write(
     let mut at = from;
     while at < to {
         let end = Position((at.0 + 1).next_multiple_of(SECTOR_BYTES));
-        // The batch behind may begin in the sector's last bytes, with zeros.
+        // The next batch may begin in the sector's last bytes, with zeros.
         if from < at && end.0 >= to.0 + PROOF_BYTES_MIN {
             return Ok(false);
         }

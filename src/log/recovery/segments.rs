@@ -1,4 +1,4 @@
-//! One segment after the other: walked where that is necessary, repaired where it is damaged.
+//! Examines a log's segments in order: walks those that cannot be trusted, and repairs damage.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,43 +21,44 @@ use crate::log::index_check::IndexTrust;
 use crate::log::segment::{Extras, Found, IndexBytes, SealedSegment};
 use crate::units::{ByteCount, Offset, Position, Timestamp, u64_of};
 
-/// What the positions of an index can address.
+/// The largest segment that the positions in an offset index can address.
 pub(super) const SEGMENT_BYTES_MAX: u64 = (1 << 31) - 1;
 
-/// What the segments are examined with.
+/// The inputs and the state of one pass over a log's segments.
 pub(super) struct Examination<'a, 'b> {
     pub files: &'a mut Files<'b>,
     pub config: &'a LogConfig,
     pub report: &'a mut RecoveryReport,
     pub rebuilt: &'a mut Rebuilt,
     pub proven: Option<&'a Proven>,
-    /// All durable points, also those that don't hold.
+    /// All durable points, including those that failed validation.
     pub points: &'a [Arc<RecoveryCheckpoint>],
-    /// Whether the last segment's tail is left to the background; what a repair splits off isn't.
+    /// Whether the last segment is synced in the background. A segment that a repair splits off is
+    /// always synced at once.
     pub is_deferred: bool,
     pub clean: bool,
     pub recovery_point: Offset,
     /// First offset that a crash may have found unsynced.
     pub synced: Offset,
-    /// As the checkpoint has it.
+    /// The log start offset from the checkpoint file.
     pub log_start: Offset,
-    /// The same, but not before the first segment.
+    /// The larger of `log_start` and the first segment's base offset.
     pub first_offset: Offset,
-    /// Nothing at or behind it is kept.
+    /// The offset from which on all records are discarded.
     pub limit: Offset,
-    /// `None` for a standalone log.
+    /// The state of a replica; `None` for a standalone log.
     pub replica: Option<ReplicaOpening>,
-    /// Names of the files that former recoveries have set aside.
+    /// The names of the existing quarantine files.
     pub quarantines: Vec<String>,
-    /// Whether the headers of every segment are wanted.
+    /// Whether every segment must be walked, to rebuild the leader epochs.
     pub walks_all: bool,
     pub now: Timestamp,
 }
 
-/// The segments in use afterwards.
+/// The segments that remain after the examination.
 pub(super) struct Examined {
     pub sealed: Vec<SealedSegment>,
-    /// Base, what was found, and the offset after its last record.
+    /// The last segment's base offset, contents and end offset.
     pub last: Option<(Offset, Found, Offset)>,
 }
 
@@ -69,7 +70,7 @@ impl Examination<'_, '_> {
         if let Some((base, segment)) = stays.filter(|_| seen.range(self.limit..).next().is_some()) {
             self.announce_cut(*base, *segment)?;
         }
-        // First, and the last one first: a crash between them must not leave a gap.
+        // Segments after the limit are removed newest first, so that a crash leaves no gap.
         while let Some(last) = seen.last_entry().filter(|it| self.limit < *it.key()) {
             let (base, segment) = last.remove_entry();
             self.remove_segment(base, segment)?;
@@ -93,9 +94,9 @@ impl Examination<'_, '_> {
             let trusted = next_base.filter(|next| self.is_trusted(*next, segment));
             if let Some(next_base) = trusted
                 && self.are_indexes_sound(base, next_base, segment)?
-                && (self.replica.is_none() || self.is_continued((base, next_base), segment)?)
+                && (self.replica.is_none() || self.is_continued(base, next_base, segment)?)
                 && let Some(sealed) =
-                    self.trust((base, next_base), segment, last_times.remove(&base))?
+                    self.trust(base, next_base, segment, last_times.remove(&base))?
             {
                 end = Some(next_base);
                 examined.sealed.push(sealed);
@@ -121,7 +122,7 @@ impl Examination<'_, '_> {
                 None => self.end_with(base, Kept { found, next, segment }, &mut examined)?,
             }
         }
-        // A segment whose batches are all gone leaves its place to the next one.
+        // Segments may have been removed, so each one is linked to its actual successor.
         let mut next_base = examined.last.as_ref().map(|last| last.0);
         for segment in examined.sealed.iter_mut().rev() {
             segment.next_base = next_base.unwrap_or(segment.next_base);
@@ -130,8 +131,8 @@ impl Examination<'_, '_> {
         Ok(examined)
     }
 
-    /// The last segment goes on as the active one. One that is read-only is sealed as it is, and a
-    /// new one follows.
+    /// Makes the last segment the active one. If its files are read-only, seals it and starts a new
+    /// segment.
     fn end_with(
         &mut self,
         base: Offset,
@@ -145,7 +146,7 @@ impl Examination<'_, '_> {
             return Ok(());
         }
         if next == base {
-            // Empty, but its name says where the log goes on: that name is never without a file.
+            // The empty segment's name records the log end, so its files are replaced atomically.
             for name in names(base, written) {
                 let cleaned = format!("{name}{}", Suffix::Cleaned.as_str());
                 let file = self.files.create(&cleaned)?;
@@ -163,8 +164,9 @@ impl Examination<'_, '_> {
         self.files.sync_directory()
     }
 
-    /// Offsets missing before a segment, once: not where a former recovery has set bytes aside, and
-    /// not where everything was durable and complete.
+    /// Reports the offsets that are missing between `end` and the segment at `base`. Skips gaps
+    /// that are already reported or quarantined, that lie in the durable part of the log, or that
+    /// compaction explains.
     fn note_gap(&mut self, end: Option<Offset>, base: Offset) {
         let Some(from) = end.filter(|end| *end < base) else { return };
         let is_new = !self.clean && base >= self.recovery_point;
@@ -177,8 +179,8 @@ impl Examination<'_, '_> {
         }
     }
 
-    /// Notes the offsets of a durable segment that somebody has emptied. Only now can that be told
-    /// from what compaction leaves: its indexes are about to be rebuilt.
+    /// Reports the offsets of a durable segment whose `.log` was emptied, and returns whether it
+    /// did. Once its indexes are rebuilt, such a segment looks like a result of compaction.
     fn note_emptied(&mut self, from: Offset, next_base: Option<Offset>, segment: Seen) -> bool {
         let is_missed =
             |to: &Offset| self.log_start < *to && (self.clean || *to < self.recovery_point);
@@ -189,9 +191,9 @@ impl Examination<'_, '_> {
         gap.is_some()
     }
 
-    /// Whether a sealed segment's files are known to be durable and complete, indexes included. A
-    /// recovery point at its very end says that of its `.log` only: the point came there before the
-    /// segment was sealed, maybe, and the indexes were to be synced behind that.
+    /// Whether a sealed segment's files, indexes included, are known to be durable and complete. A
+    /// recovery point exactly at its end covers only the `.log`: the point may have reached that
+    /// offset before the roll, after which the indexes are synced.
     fn is_trusted(&self, next_base: Offset, segment: Seen) -> bool {
         let is_durable = self.clean || next_base < self.recovery_point;
         let is_full = |length: Option<ByteCount>| {
@@ -203,11 +205,11 @@ impl Examination<'_, '_> {
             && next_base < self.limit
             && has_whole_entries(segment)
             && !is_full(segment.index_bytes)
-            // A read loads it whole. Its entries are half as long again.
+            // A read loads the whole time index. Its entries have 12 bytes instead of 8.
             && !is_full(segment.time_index_bytes.map(|it| ByteCount(it.0 / 3 * 2)))
     }
 
-    /// The last time entry of each sealed segment, as far as the disk has them at hand.
+    /// Reads the last time index entry of each sealed segment in one call. The disk may omit some.
     fn last_times(&mut self, seen: &BTreeMap<Offset, Seen>) -> BTreeMap<Offset, Box<[u8]>> {
         if seen.len() < 2 {
             return BTreeMap::new();
@@ -222,12 +224,16 @@ impl Examination<'_, '_> {
         bases.into_iter().zip(read).filter_map(|(base, it)| Some((base, it?))).collect()
     }
 
-    /// `None` when its time index ends in zeros, as a copy does that was made while the segment was
-    /// active: retention would take it for a segment of 1970. Likewise when it ends in an offset of
-    /// the next segment: the two may overlap. And when it is empty although its batches have times.
+    /// Describes a sealed segment without walking it. Returns `None` if it needs a walk because its
+    /// time index
+    ///
+    /// - ends in zeros, as in a copy of an active segment: retention would date it to 1970;
+    /// - ends in an offset of the next segment: the two segments may overlap;
+    /// - or is empty although the batches have timestamps.
     fn trust(
         &mut self,
-        (base, next_base): (Offset, Offset),
+        base: Offset,
+        next_base: Offset,
         segment: Seen,
         last: Option<Box<[u8]>>,
     ) -> Result<Option<SealedSegment>, OpenError> {
@@ -281,14 +287,14 @@ impl Examination<'_, '_> {
         let is_durable = next_base.is_some_and(|it| it <= self.recovery_point);
         let from = self.proven.filter(|it| it.point.segment == base);
         let tail = from.map(|it| it.point.at);
-        // A recovery point at its very end may be older than the cut of a preallocated file.
+        // A recovery point at the segment's end may predate the trimming of a preallocated file.
         let is_flushed = next_base.is_some_and(|it| it < self.recovery_point);
         let is_doubted = !self.clean && (!is_flushed || from.is_some());
         let is_deferred = next_base.is_none() && std::mem::take(&mut self.is_deferred);
         if is_doubted && !is_deferred {
             let sure = tail.unwrap_or(Position(if is_durable { segment.log_bytes.0 } else { 0 }));
             self.files.forget(&name, sure, segment.log_bytes)?;
-            // Retention goes by this time where records have none.
+            // Retention uses the modification time if the records have no timestamps.
             self.files.date(&name, segment.modified_ms)?;
         }
         let file = self.files.open(&name)?;
@@ -310,7 +316,7 @@ impl Examination<'_, '_> {
             existing: &existing,
         };
         window.writes_back = is_deferred;
-        let walked = self.walk_and_compare(walk, &mut window, (segment, is_flushed));
+        let walked = self.walk_and_compare(walk, &mut window, segment, is_flushed);
         window.writes_back = false;
         if is_deferred {
             self.files.date(&name, segment.modified_ms)?;
@@ -322,7 +328,7 @@ impl Examination<'_, '_> {
             None => self.repair(&broken, &mut window, seen)?,
         };
         if walked.end < window.length && !seen.is_empty() {
-            // A cut must not make a sealed segment young: Kafka's retention would stop at it.
+            // A sealed segment keeps its modification time, or Kafka's retention would stop at it.
             self.files.date(&name, segment.modified_ms)?;
         }
         if !self.clean && !is_doubted {
@@ -347,8 +353,8 @@ impl Examination<'_, '_> {
         self.report.checked += walked.checked;
     }
 
-    /// Where checksums begin to matter: a clean stop leaves only the tail to doubt, a kill
-    /// everything from the last index entry at or below the recovery point on.
+    /// Returns the position from which a walk verifies checksums. After a clean stop that is the
+    /// last index entry; after a kill, the last entry before the recovery point.
     fn checked_from(
         &self,
         base: Offset,
@@ -374,14 +380,16 @@ impl Examination<'_, '_> {
         entry.map_or(Position(0), |entry| Position(u64::from(entry.position)))
     }
 
-    /// Such a segment stays even when it is empty. Without it the log would start later, and a
-    /// consumer at the old start would be out of range and skip to the end.
+    /// Whether the segment at `base` contains the log start, and so must stay even if it is empty.
+    /// Without it the log would start later, and a consumer at the old start would be out of range
+    /// and skip to the end.
     fn holds_log_start(&self, base: Offset, later: &BTreeMap<Offset, Seen>) -> bool {
         base <= self.first_offset && later.keys().next().is_some_and(|it| self.first_offset < *it)
     }
 
-    /// Removes a segment of which nothing is left. If the log starts after it, those before it go
-    /// first: they would take its place, and they were deleted, so maybe never flushed.
+    /// Removes a segment that has no valid batch left. If it begins at or before the log start, the
+    /// earlier segments are removed first. They would take over its offsets, although their records
+    /// are deleted and may never have been flushed.
     fn remove_lost(
         &mut self,
         base: Offset,
@@ -421,7 +429,7 @@ pub(super) fn names(base: Offset, segment: Seen) -> Vec<String> {
 /// A segment that was walked and stays.
 struct Kept {
     found: Found,
-    /// Offset after its last record.
+    /// The offset after the segment's last record.
     next: Offset,
     segment: Seen,
 }
@@ -438,7 +446,7 @@ fn sealed(base: Offset, next_base: Offset, segment: Seen, found: &Found) -> Seal
         modified_ms: segment.modified_ms,
         index_bytes: length(&found.index.offsets),
         time_index_bytes: length(&found.index.times),
-        // Snapshots are looked at when all segments have been.
+        // Snapshots are examined later, after all segments.
         extras: Extras { snapshot: false, txn_index: segment.txn_index_bytes.is_some() },
         log: None,
         unflushed: None,

@@ -1,4 +1,4 @@
-//! What lies in a partition's directory and is not the log's.
+//! Recognizes the files in a partition's directory that do not belong to the log.
 
 use std::collections::BTreeSet;
 
@@ -6,38 +6,39 @@ use super::files::Files;
 use super::repair::QUARANTINE_SUFFIX;
 use super::report::{OpenError, RecoveryReport};
 use crate::disk::Listed;
+use crate::format::checkpoint::EPOCHS_NAME;
 use crate::format::checksums::COPY_NAME;
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::format::{kraft_snapshot, loss_report, partition_metadata};
-use crate::log::housekeeping::{EPOCHS_NAME, TEMPORARY_SUFFIX};
+use crate::log::housekeeping::TEMPORARY_SUFFIX;
 use crate::units::{Offset, Position};
 
-/// Ends the names of the files that keep what Kafka has appended to the metadata log by mistake.
+/// The suffix of files that keep batches which Kafka has appended to the metadata log by mistake.
 pub(in crate::log) const FOREIGN_SUFFIX: &str = ".foreign";
 
 const SMALL_FILES: [&str; 2] = [partition_metadata::FILE_NAME, EPOCHS_NAME];
-/// What compressors put behind a name.
+/// The file name extensions of compression programs.
 const PACKED: [&str; 6] = ["gz", "zst", "xz", "bz2", "lz4", "zip"];
-/// Six times what Kafka lets an index grow to by default.
+/// The largest linked index that is copied: about six times Kafka's default limit for an index.
 const ALIAS_BYTES_MAX: u64 = 64 << 20;
 
-/// Whether nothing in a directory is a log's, as in a mount point that lacks its own disk.
+/// Whether a directory has no file of a log, like a mount point whose disk is not mounted.
 pub fn is_bare(listed: &[Listed]) -> bool {
     among(listed).is_ok_and(|strangers| strangers.len() == listed.len())
 }
 
-/// Whether a directory has, or may have, more than the making of a partition leaves: then none may
-/// be made in it.
+/// Whether a directory may hold more than a new, empty partition. If so, no partition may be
+/// created in it.
 pub fn has_records(listed: &[Listed]) -> bool {
     let first = SegmentFile::new(Offset(0), FileKind::Log).to_string();
     let is_new = |entry: &Listed| entry.name == first && entry.is_file && entry.length.0 == 0;
     listed.iter().any(|entry| entry.name.to_ascii_lowercase().contains(".log") && !is_new(entry))
 }
 
-/// The names that are none of the log's.
+/// Returns the names in a listing that do not belong to the log.
 ///
 /// # Errors
-/// [`OpenError::Unusable`] for one without which the log would seem to have fewer records.
+/// [`OpenError::Unusable`] for a file that cannot be ignored, because records would seem lost.
 pub(in crate::log) fn among(listed: &[Listed]) -> Result<Vec<String>, OpenError> {
     let mut strangers = Vec::new();
     for Listed { name, is_file, is_alias, .. } in listed {
@@ -69,8 +70,8 @@ pub(in crate::log) fn among(listed: &[Listed]) -> Result<Vec<String>, OpenError>
     Ok(strangers)
 }
 
-/// The compressed files that have taken a segment's place. A copy of one that was deleted since has
-/// not: the index went with that segment, and later ones are there.
+/// Returns the compressed files that have replaced a segment. A compressed copy of a deleted
+/// segment does not count; it is recognized by having no index and by later segments.
 pub fn packed_segments(listed: &[Listed]) -> BTreeSet<String> {
     let log = |name: &str| SegmentFile::parse(name).filter(|it| it.kind == FileKind::Log);
     let is_there = |file: SegmentFile| has(listed, &file.to_string());
@@ -86,8 +87,8 @@ pub fn packed_segments(listed: &[Listed]) -> BTreeSet<String> {
     listed.iter().map(|entry| &entry.name).filter(is_packed).cloned().collect()
 }
 
-/// Puts a copy in the place of each index that is a link to a file of another name. Indexes are
-/// rebuilt in place, and nothing in one tells it from somebody else's file.
+/// Replaces each index that is a link to a file of another name with a copy. Indexes are rebuilt in
+/// place, which could otherwise overwrite an unrelated file.
 pub(super) fn copy_aliases(
     files: &mut Files<'_>,
     report: &mut RecoveryReport,
@@ -101,7 +102,7 @@ pub(super) fn copy_aliases(
         let source = files.open(&entry.name)?;
         files.copy(source, Position(0), Position(entry.length.0), &copy)?;
         files.close(source)?;
-        // The time may be the sign of a cut.
+        // The modification time may be the cut sign (`CUT_SIGN_MS`).
         files.date(&copy, entry.modified_ms)?;
         files.rename(&copy, &entry.name)?;
         report.removed.push(format!("the link {}", entry.name));
@@ -109,18 +110,18 @@ pub(super) fn copy_aliases(
     files.sync_directory()
 }
 
-/// Whether [`copy_aliases`] replaces it. Here a snapshot counts as an index.
+/// Whether an entry is a linked index or snapshot, which [`copy_aliases`] replaces.
 pub(super) fn is_aliased_index(entry: &Listed) -> bool {
     let is_index = |file: SegmentFile| file.kind != FileKind::Log;
     entry.is_alias && entry.is_file && SegmentFile::parse(&entry.name).is_some_and(is_index)
 }
 
-/// A listing is sorted.
+/// Whether a listing, which is sorted, contains a name.
 pub(super) fn has(listed: &[Listed], name: &str) -> bool {
     listed.binary_search_by(|entry| entry.name.as_str().cmp(name)).is_ok()
 }
 
-/// Whether the log was writing it when it was cut short.
+/// Whether a name is that of a temporary file left by an interrupted write of the log.
 pub(super) fn is_temporary(name: &str) -> bool {
     let is_index = |it: SegmentFile| matches!(it.kind, FileKind::Index | FileKind::TimeIndex);
     name.strip_suffix(TEMPORARY_SUFFIX).is_some_and(|it| {
@@ -130,7 +131,7 @@ pub(super) fn is_temporary(name: &str) -> bool {
     })
 }
 
-/// What recovery sets aside, and what lies beside the metadata log.
+/// Whether a name is that of a known side file, such as a quarantine file or a KRaft snapshot.
 fn is_known(name: &str) -> bool {
     name.ends_with(QUARANTINE_SUFFIX)
         || name.ends_with(FOREIGN_SUFFIX)

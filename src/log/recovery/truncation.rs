@@ -10,64 +10,65 @@ use super::report::OpenError;
 use super::walk::{WINDOW_BYTES, Window};
 use super::{Opening, Recovery, Start};
 use crate::disk::{Disk, errors};
+use crate::format::checkpoint::EPOCHS_NAME;
 use crate::format::durable_points::RecoveryCheckpoint;
 use crate::format::names::{FileKind, SegmentFile};
 use crate::log::corrupt_ranges::Boundary;
 use crate::log::cursors::Cursors;
 use crate::log::epochs::LeaderEpochs;
-use crate::log::housekeeping::EPOCHS_NAME;
 use crate::log::partition::{Cause, FileName, LogSpec, PartitionLog};
 use crate::units::{ByteCount, Offset, Position, Timestamp};
 
-/// The work on the files. It needs nothing of the log, so any thread can do it.
+/// The file operations of a truncation. The job does not borrow the log, so any thread can run it.
 #[derive(Debug)]
 pub struct TruncationJob {
     pub(in crate::log) spec: LogSpec,
-    /// How many file numbers the log has given.
+    /// How many file numbers the log has already assigned.
     pub(in crate::log) files: u32,
-    /// Of the new log.
+    /// The log start offset after the truncation.
     pub(in crate::log) log_start: Offset,
-    /// `None` if the new log is empty.
+    /// The part of the log that remains; `None` if the log becomes empty.
     pub(in crate::log) kept: Option<KeptPart>,
 }
 
-/// What a truncation keeps of a log, and what was known of that log.
+/// The part of a log that a truncation keeps, and the log's state before the truncation.
 #[derive(Debug)]
 pub(in crate::log) struct KeptPart {
-    /// The batches stay that end before it.
+    /// The offset before which a batch must end to be kept.
     pub limit: Offset,
-    /// Base and size of the last segment that stays.
+    /// The base offset of the last segment that is kept. `size` is that segment's size.
     pub segment: Offset,
     pub size: ByteCount,
-    /// Where the search for the cut may begin in it.
+    /// The position in that segment at which the search for the cut begins.
     pub search_from: Position,
     pub cursors: Cursors,
     pub epochs: LeaderEpochs,
-    /// Newest first.
+    /// The log's durable points, newest first.
     pub points: Vec<Arc<RecoveryCheckpoint>>,
 }
 
 /// A log after its cut, for [`Logs::replace_truncated`](crate::log::Logs::replace_truncated).
 #[derive(Debug)]
 pub struct TruncatedLog {
-    /// Its files are open on the disk that the job was run on.
+    /// The recovered log. Its files are open on the disk that ran the job.
     pub log: PartitionLog,
     pub(in crate::log) first_file: u32,
     pub(in crate::log) keeps_records: bool,
 }
 
-/// Why a cut has failed. Recovery finds the old log, or a part of it.
+/// The reason why a truncation failed. The files then hold the old log or a prefix of it.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{error}")]
 pub struct CutError {
-    /// For [`PartitionLog::fail_truncation`].
+    /// The cause to pass to [`PartitionLog::fail_truncation`].
     pub cause: Cause,
     error: OpenError,
 }
 
 impl TruncationJob {
-    /// Blocks for several syncs. Without a durable point before the cut it reads the batch headers
-    /// of that segment, and for a cut below the high watermark it copies what stays of it.
+    /// Truncates the files and recovers the log, blocking for several syncs. Without a durable
+    /// point before the cut, it reads that segment's batch headers. For a cut below the high
+    /// watermark, it copies the part of the segment that is kept.
     ///
     /// # Errors
     /// The disk has failed, or the log is damaged before the cut, so that more is lost.
@@ -109,7 +110,7 @@ impl TruncationJob {
 }
 
 impl KeptPart {
-    /// Returns the offset after the last batch that stays.
+    /// Truncates the segments and the leader epochs. Returns the offset after the last kept batch.
     fn cut(&self, files: &mut Files<'_>) -> Result<Offset, OpenError> {
         let name = SegmentFile::new(self.segment, FileKind::Log).to_string();
         let length = files.disk.length(&files.directory, &name);
@@ -125,7 +126,7 @@ impl KeptPart {
         files.close(window.file)?;
         let was_readable = end.offset < self.cursors.high_watermark;
         Cut { segment: self.segment, end }.apply(files, was_readable)?;
-        // After the batches: a crash must not leave one whose epoch the file lacks.
+        // The epochs are truncated last: a crash must not leave a batch whose epoch the file lacks.
         let mut epochs = self.epochs.clone();
         epochs.truncate_from_end(end.offset);
         files.replace(EPOCHS_NAME, epochs.to_text().into_bytes())?;
@@ -133,7 +134,7 @@ impl KeptPart {
         if is_sound { Ok(end.offset) } else { Err(OpenError::Unusable { name, why }) }
     }
 
-    /// The end of the last batch that stays, and `false` if damage has ended the search there.
+    /// Returns the end of the last batch to keep, with `false` if damage ended the search there.
     fn search(
         &self,
         files: &mut Files<'_>,
@@ -160,8 +161,9 @@ impl KeptPart {
     }
 }
 
-/// Leaves a directory without segments and epochs; recovery then makes one at the log start. That
-/// comes last, or a crash could leave it after the old segments, as if the log had reached it.
+/// Removes all segments and epochs. Recovery creates the segment at the new log start only
+/// afterwards; otherwise a crash could leave it after the old segments, as if the log had reached
+/// it.
 fn empty(files: &mut Files<'_>, log_start: Offset) -> Result<Offset, OpenError> {
     cut::remove_all(files)?;
     files.replace(EPOCHS_NAME, LeaderEpochs::default().to_text().into_bytes())?;

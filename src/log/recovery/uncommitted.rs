@@ -1,36 +1,36 @@
-//! The tail of a replica that is not known to be committed. A start knows the high watermark only
-//! as an offset, so it reads the batch headers from there on for their positions.
+//! Rebuilds the state of a replica's batches after the high watermark. A start knows the high
+//! watermark only as an offset, so it reads the batch headers from there on for their positions.
 
 use std::collections::BTreeMap;
 
 use super::files::Files;
 use super::report::OpenError;
 use super::walk::{HEADER_WINDOW_BYTES, WINDOW_BYTES, Window};
-use crate::format::batch::{BatchHeader, HEADER_BYTES};
+use crate::format::batch::BatchHeader;
 use crate::format::index;
 use crate::format::names::{FileKind, SegmentFile};
-use crate::format::scan::{self, Scan};
 use crate::log::partition::{PartitionLog, Target};
 use crate::log::replication::Replication;
 use crate::log::segment::{IndexBytes, Largest, relative};
-use crate::units::{ByteCount, Offset, Position, ProducerId, Timestamp, u64_of};
+use crate::units::{ByteCount, Offset, Position, ProducerId, Timestamp};
 
-/// The batches from the high watermark's index entry on, as far as they were read.
+/// The state of a scan over the batches from the high watermark's index entry on.
 struct Tail {
     high_watermark: Offset,
-    /// The last end at or before the high watermark.
+    /// The last end of a batch at or before the high watermark.
     committed: Target,
-    /// There from the first end after it.
+    /// The ends of the batches after the high watermark; `None` until one is found.
     replication: Option<Box<Replication>>,
     stored: Target,
-    /// Where each producer's transactional batches began since its last marker, if it had one.
+    /// For each producer with a marker in the scan, the first transactional offset after its last
+    /// one.
     begun: BTreeMap<ProducerId, Option<Offset>>,
     /// Uncommitted markers, each with the first offset of its transaction if that is known.
     markers: Vec<(Option<Offset>, Offset)>,
 }
 
 impl PartitionLog {
-    /// Makes a log that was just recovered a replica, which shows only what lies before `offset`.
+    /// Turns a log that was just recovered into a replica with the high watermark `offset`.
     pub(super) fn replicate_from(
         &mut self,
         files: &mut Files<'_>,
@@ -59,14 +59,14 @@ impl PartitionLog {
         for (first, marker) in tail.markers {
             let aborted = self.aborted.binary_search_by_key(&marker, |it| it.last_offset);
             let first = aborted.ok().map(|it| self.aborted[it].first_offset).or(first);
-            // Where that is unknown, readers of committed records wait for the marker.
+            // If the first offset is unknown, `read_committed` consumers wait for the marker.
             self.producers.ended_unreplicated(first.unwrap_or(self.cursors.log_start), marker);
         }
         self.replication = tail.replication.or_else(|| Some(Replication::new(self.end, self.end)));
         Ok(())
     }
 
-    /// Both indexes of a segment; empty ones in place of wrong ones.
+    /// Returns both indexes of a segment, or empty ones if either is invalid.
     fn indexes_of(&self, files: &mut Files<'_>, base: Offset) -> Result<IndexBytes, OpenError> {
         let Some(sealed) = self.sealed.iter().find(|it| it.base == base) else {
             return Ok(self.active.index.clone());
@@ -88,7 +88,8 @@ impl Tail {
         Tail { high_watermark, committed: stored, replication: None, stored, begun, markers }
     }
 
-    /// Reads the headers of the segment with this end. Damage leaves the rest of it as one piece.
+    /// Reads the batch headers of the segment that ends at `end`. After damage, the rest of the
+    /// segment counts as one batch.
     fn read(
         &mut self,
         files: &mut Files<'_>,
@@ -97,7 +98,7 @@ impl Tail {
     ) -> Result<(), OpenError> {
         let file = files.open(&SegmentFile::new(end.segment, FileKind::Log).to_string())?;
         let mut window = Window::new(file, ByteCount(end.at.0));
-        let mut place = self.start_in(files, &mut window, (end.segment, index))?;
+        let mut place = self.start_in(files, &mut window, end.segment, index)?;
         if self.replication.is_none() {
             self.committed = place;
         }
@@ -116,13 +117,14 @@ impl Tail {
         files.close(file)
     }
 
-    /// The end of the last indexed batch before the high watermark, if a header confirms its entry.
-    /// Otherwise the start of the segment.
+    /// Returns where the scan of a segment begins: after the last indexed batch before the high
+    /// watermark if its header matches the entry, and otherwise at the segment's start.
     fn start_in(
         &self,
         files: &mut Files<'_>,
         window: &mut Window,
-        (segment, index): (Offset, &IndexBytes),
+        segment: Offset,
+        index: &IndexBytes,
     ) -> Result<Target, OpenError> {
         let (start, last) = (Target::base_of(segment), self.high_watermark.0.saturating_sub(1));
         let entry = relative(segment, Offset(last))
@@ -163,7 +165,8 @@ impl Tail {
 }
 
 impl Target {
-    /// The end of the batch that begins here, unless its offsets do not follow.
+    /// Returns the end of the batch that begins at this place, or `None` if its offsets go
+    /// backwards.
     fn after(self, header: &BatchHeader) -> Option<Target> {
         let last = header.last_offset().filter(|_| Some(self.next) <= header.base())?;
         let largest = match self.largest.timestamp < header.max_timestamp {
@@ -181,13 +184,5 @@ fn header_at(
     at: Position,
     ahead: u64,
 ) -> Result<Option<BatchHeader>, OpenError> {
-    let end = window.length;
-    if end <= at {
-        return Ok(None);
-    }
-    let bytes = window.get(files, at, u64_of(HEADER_BYTES), ahead)?;
-    Ok(match scan::header_at(scan::Window { bytes, at }, at, end) {
-        Scan::Batch { header, .. } => Some(header),
-        Scan::End | Scan::Invalid(_) | Scan::NeedMore { .. } => None,
-    })
+    if at < window.length { window.header_at(files, at, ahead) } else { Ok(None) }
 }

@@ -1,9 +1,9 @@
 //! What Apache Kafka 4.3.1 stored and answered, replayed.
 //!
-//! `tests/data/golden/codecs` and `timestamps-shared` hold `.log` files that it wrote: `codec-X` as a
-//! producer with codec X sent them, `to-X` made anew by `compression.type=X` from batches of every
-//! codec. `tests/data/golden/idempotent/history.txt` is one partition's history of idempotent producers,
-//! one line each:
+//! `tests/data/golden/codecs` and `timestamps-shared` hold `.log` files that it wrote: `codec-X` as
+//! a producer with codec X sent them, `to-X` made anew by `compression.type=X` from batches of
+//! every codec. `tests/data/golden/idempotent/history.txt` is one partition's history of idempotent
+//! producers, one line each:
 //!
 //! ```text
 //! append|duplicate ID EPOCH SEQUENCE RECORDS MAX_TIMESTAMP BASE_OFFSET
@@ -19,7 +19,7 @@ use bytes::BytesMut;
 use uringlog::format::batch::{BatchHeader, Codec, RecordBatch};
 use uringlog::log::config::LogConfig;
 use uringlog::log::error::AppendError;
-use uringlog::log::producers::{AppendOrigin, Producers, Verdict};
+use uringlog::log::producers::{AppendOrigin, Producers, SequenceCheck};
 use uringlog::log::validate::validate;
 use uringlog::units::{
     LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp, usize_of,
@@ -139,7 +139,7 @@ fn idempotent_producers_get_kafkas_answers() {
                 let header = header(batch);
                 assert_eq!(
                     producers.check(&header, AppendOrigin::Unverified),
-                    Ok(Verdict::New),
+                    Ok(SequenceCheck::New),
                     "{line}"
                 );
                 let header = BatchHeader { base_offset: *base, ..header };
@@ -149,7 +149,7 @@ fn idempotent_producers_get_kafkas_answers() {
             ("duplicate", [batch @ .., base]) => {
                 let header = header(batch);
                 let stored = BatchHeader { base_offset: *base, ..header };
-                let duplicate = Verdict::Duplicate {
+                let duplicate = SequenceCheck::Duplicate {
                     base_offset: stored.base().expect("positive"),
                     last_offset: stored.last_offset().expect("positive"),
                     timestamp: header.max_timestamp,

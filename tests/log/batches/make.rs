@@ -41,7 +41,7 @@ pub fn batch(codec: Codec, timestamps: &[i64]) -> RecordBatch {
     builder.build()
 }
 
-/// The same batch with another header, its CRC right.
+/// Copies a batch with a changed header and a correct CRC.
 pub fn changed(batch: &RecordBatch, change: impl FnOnce(&mut BatchHeader)) -> RecordBatch {
     let mut header = *batch.header();
     change(&mut header);

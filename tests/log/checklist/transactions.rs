@@ -26,7 +26,7 @@ fn txn_index(folder: &Folder, base: u64) -> Vec<AbortedTransaction> {
     aborted::entries(&bytes).map(|it| it.expect("an entry")).collect()
 }
 
-fn entry((id, first, last, stable): (i64, i64, i64, i64)) -> AbortedTransaction {
+fn entry(id: i64, first: i64, last: i64, stable: i64) -> AbortedTransaction {
     AbortedTransaction {
         version: 0,
         producer_id: ProducerId(id),
@@ -149,7 +149,7 @@ fn the_last_stable_offset_is_that_of_the_oldest_open_transaction() {
     assert_eq!(stable(&mut store), (9, 10));
     store.log.advance_log_start(Offset(10)).expect("below the high watermark");
     assert_eq!(stable(&mut store), (10, 10), "no lower than the log start");
-    assert_eq!(txn_index(&folder, 0), [entry((2, 5, 7, 2))]);
+    assert_eq!(txn_index(&folder, 0), [entry(2, 5, 7, 2)]);
     let end = end(&mut store, 2, false);
     // Staged, but not written: readers still wait.
     assert_eq!((end, store.log.last_stable()), (Offset(10), Offset(10)));
@@ -174,7 +174,7 @@ fn an_aborted_transaction_may_span_segments() {
     for base in &bases[..bases.len() - 1] {
         assert!(!folder.has(*base, FileKind::TxnIndex));
     }
-    assert_eq!(txn_index(&folder, last), [entry((1, 0, 7, 8))]);
+    assert_eq!(txn_index(&folder, last), [entry(1, 0, 7, 8)]);
     let found = |store: &Store<PlainDisk>, from, to| -> Vec<Ended> {
         store.log.aborted(Offset(from), Offset(to)).copied().collect()
     };
@@ -198,7 +198,7 @@ fn a_lost_index_of_transactions_is_written_again() {
     end(&mut store, 1, true);
     store.settle();
     drop(store);
-    let expected = [entry((2, 102, 106, 100))];
+    let expected = [entry(2, 102, 106, 100)];
     assert_eq!(txn_index(&folder, 100), expected);
     let file = folder.file(100, FileKind::TxnIndex);
     let right = std::fs::read(&file).expect("written");
@@ -297,7 +297,7 @@ fn an_open_transaction_survives_a_stop() {
         assert_eq!(end(&mut store, 1, false), Offset(6));
         store.settle();
         assert_eq!(store.log.last_stable(), Offset(7));
-        assert_eq!(txn_index(&folder, 0), [entry((1, 3, 6, 7))]);
+        assert_eq!(txn_index(&folder, 0), [entry(1, 3, 6, 7)]);
     }
 }
 
@@ -355,8 +355,8 @@ fn transactions_of_a_segment_that_is_cut_apart_are_in_the_files_of_its_parts() {
     let (store, report) = folder.open(KILLED);
     assert_eq!(report.damages.len(), 1, "{report}");
     assert_eq!(bases(&store), [0, 5]);
-    assert_eq!(txn_index(&folder, 0), [entry((1, 0, 2, 3))]);
-    assert_eq!(txn_index(&folder, 5), [entry((2, 3, 7, 5)), entry((3, 5, 8, 9))]);
+    assert_eq!(txn_index(&folder, 0), [entry(1, 0, 2, 3)]);
+    assert_eq!(txn_index(&folder, 5), [entry(2, 3, 7, 5), entry(3, 5, 8, 9)]);
     drop(store);
     let (store, report) = folder.open(CLEAN);
     assert!(!report.is_lossy(), "{report}");

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use uringlog::disk::Disk;
 use uringlog::disk::sim::{SimDisk, SimOptions};
-use uringlog::log::{Durability, Opening, PartitionLog};
+use uringlog::log::{Durability, OpenOptions, Opening, PartitionLog};
 use uringlog::units::{ByteCount, Offset};
 
 use crate::compaction::history::{History, Stored, config, spec};
@@ -145,7 +145,8 @@ fn recover(
     found.extend(names(&mut disk).iter().filter_map(|name| kind(name)));
     for _ in 0..history.random.below(3) {
         disk.crash_after_steps(history.random.below(60));
-        if let Err(error) = PartitionLog::open(&mut disk, spec.clone(), how, now) {
+        if let Err(error) = PartitionLog::open(&mut disk, spec.clone(), OpenOptions::new(how), now)
+        {
             assert!(disk.is_crashed(), "{error}");
         }
         disk = over(disk);
@@ -227,7 +228,7 @@ fn item_85_a_kill_at_any_step_of_a_round_loses_nothing() {
     check_kinds(&found);
 }
 
-/// The same with what was not synced lost, or part of it.
+/// A round is interrupted at each step, and some or all unsynced data is lost.
 #[test]
 fn item_85_a_power_cut_at_any_step_of_a_round_loses_nothing() {
     let mut found = BTreeSet::new();

@@ -129,7 +129,7 @@ impl Topic {
         self.store.now.0 += ROLL_MS;
     }
 
-    /// The same, with a record in the new active segment.
+    /// Rolls the log and puts a record into the new active segment.
     pub fn seal(&mut self, key: &str) {
         self.roll();
         self.put(key, Some("active"));

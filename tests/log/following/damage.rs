@@ -6,7 +6,8 @@ use uringlog::disk::sim::SimDisk;
 use uringlog::disk::{Disk, FileId, Lane, Place, Plan, PlanTag, Step};
 use uringlog::format::names::{FileKind, SegmentFile};
 use uringlog::log::{
-    Durability, LogSpec, OpenError, Opening, PartitionLog, RecoveryReport, ReplicaOpening,
+    Durability, LogSpec, OpenError, OpenOptions, Opening, PartitionLog, RecoveryReport,
+    ReplicaOpening,
 };
 use uringlog::units::{ByteCount, LeaderEpoch, Offset, Position};
 
@@ -27,11 +28,13 @@ fn stopped(tier: Durability) -> SimDisk {
 
 fn open(
     disk: &mut SimDisk,
-    (tier, how): (Durability, Opening),
+    tier: Durability,
+    how: Opening,
     is_last_copy: bool,
 ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
     let replica = ReplicaOpening { is_last_copy, ..ReplicaOpening::new(Offset::MAX) };
-    PartitionLog::recover_replica(disk, spec_of(config(tier)), (how, &[], replica), START)
+    let options = OpenOptions { replica: Some(replica), ..OpenOptions::at(how, &[]) };
+    PartitionLog::open(disk, spec_of(config(tier)), options, START)
 }
 
 fn place(name: &str) -> Place {
@@ -53,17 +56,17 @@ fn shorten(disk: &mut SimDisk, place: Place, length: ByteCount) {
 }
 
 /// The last copy is left as it is. Another replica keeps so many batches, and says so.
-fn assert_cut(mut disk: SimDisk, known: (Durability, Opening), batches: u64) -> Sim {
+fn assert_cut(mut disk: SimDisk, tier: Durability, how: Opening, batches: u64) -> Sim {
     let logs = |disk: &SimDisk| {
         let mut tree = disk.tree(Path::new("/topic-0")).expect("it is there");
         tree.retain(|path, _| path.extension().is_some_and(|it| it == "log"));
         tree
     };
     let before = logs(&disk);
-    let refused = open(&mut disk, known, true).expect_err("records would be lost");
+    let refused = open(&mut disk, tier, how, true).expect_err("records would be lost");
     assert!(matches!(refused, OpenError::Unusable { .. }), "{refused}");
     assert!(logs(&disk) == before);
-    let (log, report) = open(&mut disk, known, false).expect("it opens");
+    let (log, report) = open(&mut disk, tier, how, false).expect("it opens");
     assert!(report.is_lossy() && report.cut_at_damage.is_some(), "{report}");
     assert_eq!(log.leader_epoch(), LeaderEpoch(9));
     let mut replica = Store { log, disk, now: START };
@@ -78,7 +81,7 @@ fn nothing_is_kept_after_a_damaged_batch() {
     for tier in TIERS {
         let mut disk = stopped(tier);
         disk.flip_bit(Path::new(SEGMENT), 7 * size + 100, 1);
-        let replica = assert_cut(disk, (tier, Opening { leader_epoch_bump: true, ..KILLED }), 7);
+        let replica = assert_cut(disk, tier, Opening { leader_epoch_bump: true, ..KILLED }, 7);
         assert_eq!(replica.log.cursors().log_end, Offset(14));
         assert_eq!(replica.log.last_epoch(), Some(LeaderEpoch(1)));
     }
@@ -90,11 +93,11 @@ fn nothing_is_kept_after_a_segment_that_is_gone_or_short() {
     for how in [CLEAN, KILLED] {
         let mut disk = stopped(tier);
         run(&mut disk, [Step::Remove { place: segment(2) }]);
-        assert_cut(disk, (tier, how), 2 * PER_SEGMENT);
+        assert_cut(disk, tier, how, 2 * PER_SEGMENT);
         for length in [0, 3 * size, 3 * size + 20, (PER_SEGMENT - 1) * size] {
             let mut disk = stopped(tier);
             shorten(&mut disk, segment(1), ByteCount(length));
-            assert_cut(disk, (tier, how), PER_SEGMENT + length / size);
+            assert_cut(disk, tier, how, PER_SEGMENT + length / size);
         }
     }
 }
@@ -106,7 +109,7 @@ fn a_damaged_marker_is_not_written_anew() {
     let at: u64 = batches[..=marker].iter().map(|it| it.size().0).sum();
     let mut disk = committed(config(tier), copies(&batches)).disk.reopen();
     disk.flip_bit(Path::new(SEGMENT), at - 2, 0);
-    assert_cut(disk, (tier, KILLED), u64::try_from(marker).expect("small"));
+    assert_cut(disk, tier, KILLED, u64::try_from(marker).expect("small"));
 }
 
 #[test]
@@ -114,7 +117,7 @@ fn the_last_copy_is_opened_without_its_torn_tail() {
     let (tier, size) = (Durability::Device, stamped(0, 0, 2).size().0);
     let mut disk = stopped(tier);
     shorten(&mut disk, segment(3), ByteCount(2 * size + 20));
-    let (log, report) = open(&mut disk, (tier, KILLED), true).expect("it opens");
+    let (log, report) = open(&mut disk, tier, KILLED, true).expect("it opens");
     assert_eq!((log.cursors().log_end, report.cut_at_damage), (Offset(6 * PER_SEGMENT + 4), None));
 }
 
@@ -129,7 +132,9 @@ fn epochs_that_their_file_lacks_are_taken_from_the_batches() {
         let write = Step::Write { file, at: Position(0), parts };
         run(&mut disk, [Step::Open { file, place: place() }, write, Step::Close { file }]);
         let spec = LogSpec { leader_epoch: LeaderEpoch(20), ..spec_of(config(Durability::Device)) };
-        let opened = PartitionLog::open_replica(&mut disk, spec, (CLEAN, &[], Offset(0)), START);
+        let replica = ReplicaOpening::new(Offset(0));
+        let options = OpenOptions { replica: Some(replica), ..OpenOptions::at(CLEAN, &[]) };
+        let opened = PartitionLog::open(&mut disk, spec, options, START);
         let (log, _) = opened.expect("it opens");
         for offset in 0..log.cursors().log_end.0 {
             let epoch = LeaderEpoch(i32::try_from(offset / 10).expect("small"));

@@ -12,7 +12,7 @@ use uringlog::disk::{Disk, Plan};
 use uringlog::format::batch::{BatchHeader, Codec, HEADER_BYTES, RecordBatch};
 use uringlog::format::index::OFFSET_ENTRY_BYTES;
 use uringlog::format::{checkpoint, codec, partition_metadata};
-use uringlog::log::{AppendOrigin, LogSpec, Opening, PartitionLog};
+use uringlog::log::{AppendOrigin, LogSpec, OpenOptions, Opening, PartitionLog};
 use uringlog::units::{ByteCount, LeaderEpoch, Offset, Timestamp, TopicId};
 
 use crate::compaction::rounds::{self, MEMORY};
@@ -169,7 +169,8 @@ impl Replay {
             leader_epoch_bump: false,
         };
         self.spec.leader_epoch.0 += EPOCHS_PER_RESTART;
-        let opened = PartitionLog::open(&mut self.disk, self.spec.clone(), how, now);
+        let opened =
+            PartitionLog::open(&mut self.disk, self.spec.clone(), OpenOptions::new(how), now);
         let (log, report) = opened.expect("it opens");
         assert!(!report.is_lossy(), "{report}");
         self.log = log;

@@ -13,7 +13,9 @@ use uringlog::format::batch::RecordBatch;
 use uringlog::format::checkpoint;
 use uringlog::format::record::RecordsIter;
 use uringlog::log::producers::Marker;
-use uringlog::log::{AppendError, AppendOrigin, LogConfig, LogSpec, Opening, PartitionLog};
+use uringlog::log::{
+    AppendError, AppendOrigin, LogConfig, LogSpec, OpenOptions, Opening, PartitionLog,
+};
 use uringlog::units::{LeaderEpoch, Offset, Timestamp};
 
 use super::keep::Keep;
@@ -219,7 +221,8 @@ impl Replay {
             leader_epoch_bump: false,
         };
         self.spec.leader_epoch.0 += EPOCHS_PER_RESTART;
-        let opened = PartitionLog::open(&mut self.disk, self.spec.clone(), how, now);
+        let opened =
+            PartitionLog::open(&mut self.disk, self.spec.clone(), OpenOptions::new(how), now);
         let (log, report) = opened.expect("it opens");
         assert!(!report.is_lossy(), "{report}");
         self.log = log;

@@ -1,6 +1,6 @@
-//! What the histories have left, for a Kafka that is to be started on it (`scripts/take-back`):
-//! with `GOLDEN_KEEP` naming a folder, every partition is copied there when its history is over,
-//! beside a file of its settings.
+//! What the histories have left, for a Kafka that is to be started on it (`scripts/test
+//! take-back`): with `GOLDEN_KEEP` naming a folder, every partition is copied there when its
+//! history is over, beside a file of its settings.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;

@@ -8,7 +8,7 @@ use std::path::Path;
 use uringlog::disk::Disk;
 use uringlog::disk::plain::PlainDisk;
 use uringlog::format::checkpoint;
-use uringlog::log::{LogSpec, Opening, PartitionLog, RecoveryReport};
+use uringlog::log::{LogSpec, OpenOptions, Opening, PartitionLog, RecoveryReport};
 use uringlog::units::{LeaderEpoch, Timestamp};
 
 use super::driver::{EPOCHS_PER_RESTART, FILES_MAX, differences, files, resolve};
@@ -51,7 +51,12 @@ pub fn recover(root: &Path, keep: &Keep) -> Recovered {
     };
     let (started, stopped) = timeline.start_and_stop();
     let mut disk = PlainDisk::new(FILES_MAX, None);
-    let opened = PartitionLog::open(&mut disk, spec.clone(), how(&damaged, &name), started);
+    let opened = PartitionLog::open(
+        &mut disk,
+        spec.clone(),
+        OpenOptions::new(how(&damaged, &name)),
+        started,
+    );
     let (mut log, report) = opened.unwrap_or_else(|error| panic!("{}: {error}", root.display()));
     log.become_leader(spec.leader_epoch, started);
     settle(&mut log, &mut disk, started);

@@ -1,4 +1,4 @@
-//! Reads the batch headers and markers of a segment, and goes on after damage.
+//! Reads the batch headers and markers of a segment, and continues after damage.
 
 use crate::format::batch::{BatchHeader, HEADER_BYTES};
 use crate::format::control;
@@ -12,24 +12,36 @@ use crate::log::recovery::search::Search;
 use crate::log::recovery::walk::{HEADER_WINDOW_BYTES, WINDOW_BYTES, Window, marker_of};
 use crate::units::{ByteCount, Position, ProducerId, Sequence, u64_of};
 
-/// What comes next in a segment.
+/// The role of a batch in its producer's transaction.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum BatchKind {
+    /// The batch holds no marker. That includes control batches that are empty or of another type.
+    Data,
+    /// The batch is a commit marker.
+    Commit,
+    /// The batch is an abort marker.
+    Abort,
+}
+
+/// A batch or a damaged range of a segment.
 pub(super) enum Item {
-    /// A batch and, if it is a marker, whether it commits.
-    Batch(BatchHeader, Option<bool>),
+    /// The header and the kind of a valid batch.
+    Batch(BatchHeader, BatchKind),
     Damage(CorruptRange),
 }
 
-/// Whose checksums are computed.
+/// The batches whose checksums are verified.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Checksums {
     Markers,
     All,
 }
 
-/// Hands out the items of a segment from a boundary on, as long as `take` returns `true`.
+/// Passes the items of a segment from `reached` on to `take`, as long as it returns `true`.
 pub(super) fn read(
     files: &mut Files<'_>,
-    (span, mut reached): (Span, Boundary),
+    span: Span,
+    mut reached: Boundary,
     checksums: Checksums,
     mut take: impl FnMut(&mut Files<'_>, Item) -> Result<bool, OpenError>,
 ) -> Result<(), OpenError> {
@@ -38,13 +50,13 @@ pub(super) fn read(
     window.segment = Some(span.base);
     while reached.at < window.length {
         let from = reached;
-        let item = match good_batch(files, &mut window, (span, from), (checksums, ahead))? {
+        let item = match good_batch(files, &mut window, span, from, checksums, ahead)? {
             Some((header, end)) => {
-                // Up to this size, reading all bytes in sequence is faster than a read a header.
+                // Up to this size, reading all bytes is faster than one read for each header.
                 let is_large = WINDOW_BYTES / 8 < header.size.0 && checksums != Checksums::All;
                 ahead = if is_large { HEADER_WINDOW_BYTES } else { WINDOW_BYTES };
                 reached = end;
-                Item::Batch(header, commits(files, &mut window, from.at, &header)?)
+                Item::Batch(header, kind_of(files, &mut window, from.at, &header)?)
             }
             None => {
                 reached = end_of_damage(files, &mut window, span, from)?;
@@ -58,25 +70,25 @@ pub(super) fn read(
     files.close(file)
 }
 
-/// Where a segment begins.
-pub(super) fn start_of(span: Span) -> (Span, Boundary) {
-    (span, Boundary { at: Position(0), offset: span.base })
+/// Returns the boundary at which a segment begins.
+pub(super) fn start_of(span: Span) -> Boundary {
+    Boundary { at: Position(0), offset: span.base }
 }
 
-/// Whether the marker at a position commits; `None` if the batch holds no marker.
-pub(in crate::log::recovery) fn commits(
+/// Returns the kind of the batch at a position. Only a control batch needs a read.
+pub(in crate::log::recovery) fn kind_of(
     files: &mut Files<'_>,
     window: &mut Window,
     at: Position,
     header: &BatchHeader,
-) -> Result<Option<bool>, OpenError> {
+) -> Result<BatchKind, OpenError> {
     if !header.is_control() {
-        return Ok(None);
+        return Ok(BatchKind::Data);
     }
     Ok(match marker_of(files, window, at, header)? {
-        Some((control::COMMIT, _)) => Some(true),
-        Some((control::ABORT, _)) => Some(false),
-        _ => None,
+        Some((control::COMMIT, _)) => BatchKind::Commit,
+        Some((control::ABORT, _)) => BatchKind::Abort,
+        _ => BatchKind::Data,
     })
 }
 
@@ -90,8 +102,10 @@ pub(in crate::log::recovery) fn is_marker_like(header: &BatchHeader) -> bool {
 fn good_batch(
     files: &mut Files<'_>,
     window: &mut Window,
-    (span, Boundary { at, offset }): (Span, Boundary),
-    (checksums, ahead): (Checksums, u64),
+    span: Span,
+    Boundary { at, offset }: Boundary,
+    checksums: Checksums,
+    ahead: u64,
 ) -> Result<Option<(BatchHeader, Boundary)>, OpenError> {
     let end = window.length;
     let bytes = window.get(files, at, u64_of(HEADER_BYTES), ahead)?;
@@ -104,7 +118,7 @@ fn good_batch(
     let is_good = [offset, first, last].is_sorted()
         && last < span.end
         && (!is_checked || window.is_crc_right(files, at, &header)?)
-        && !window.is_displaced(files, (at, &header), offset)?;
+        && !window.is_displaced(files, at, &header, offset)?;
     Ok(is_good.then_some((header, Boundary { at: next, offset: last + 1 })))
 }
 

@@ -1,4 +1,4 @@
-//! Confirms the `.txnindex` of one segment against its `.log`, and writes it anew.
+//! Checks the `.txnindex` of one segment against its `.log`, and rewrites a wrong one.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,36 +17,36 @@ use crate::log::recovery::producers::{RebuiltProducers, Span, entries_of};
 use crate::log::recovery::report::{OpenError, RecoveryReport};
 use crate::units::{ByteCount, Offset, Position, byte_count};
 
-/// The work for one segment. It needs nothing of the log, so any thread can do it.
+/// The check of one segment's `.txnindex`. It does not borrow the log, so any thread can run it.
 #[derive(Clone, Debug)]
 pub struct TxnIndexCheck {
     /// The partition's directory.
     pub directory: Arc<Path>,
     /// Base offset of the segment.
     pub segment: Offset,
-    /// Where its batches end.
+    /// The end of the segment's batches.
     pub end: Boundary,
-    /// What the segment before it has left open, if that is known.
+    /// The transactions that are open at the segment's start, if they are known.
     pub open: Option<OpenTransactions>,
-    /// Whether offsets that are missing at its end may be the cleaner's work.
+    /// Whether compaction may explain offsets that are missing at the segment's end.
     pub is_compacted: bool,
 }
 
-/// What the `.log` of a segment says.
+/// The transactions of a segment according to its `.log`.
 #[derive(Debug)]
 pub struct Confirmation {
-    /// The aborted transactions that end in it.
+    /// The aborted transactions that end in the segment.
     pub aborted: Vec<Ended>,
-    /// The transactions that go on after it.
+    /// The transactions that are open at the segment's end.
     pub open: OpenTransactions,
-    /// Markers that damage has taken.
+    /// The markers that were lost to damage.
     pub lost: Vec<LostMarker>,
-    /// Whether its `.txnindex` says the same.
+    /// Whether the `.txnindex` agrees with the `.log`.
     pub is_index_right: bool,
 }
 
 impl TxnIndexCheck {
-    /// Reads the segment; writes nothing.
+    /// Reads the segment and compares its `.txnindex`. Writes nothing.
     ///
     /// # Errors
     /// A file can't be read.
@@ -63,13 +63,15 @@ impl TxnIndexCheck {
         confirm(&mut files, span, open, self.is_compacted)
     }
 
-    /// Makes the `.txnindex` what was found. `owner` is a number that nobody else has on this disk.
+    /// Writes the aborted transactions of `found` to the `.txnindex`. `owner` must be unique on
+    /// this disk.
     ///
     /// # Errors
-    /// It can't be written.
+    /// The file can't be written.
     pub fn rewrite(
         &self,
-        (disk, owner): (&mut dyn Disk, u32),
+        disk: &mut dyn Disk,
+        owner: u32,
         found: &Confirmation,
     ) -> Result<(), OpenError> {
         let mut files = Files::new(disk, self.directory.clone(), owner);
@@ -77,15 +79,15 @@ impl TxnIndexCheck {
     }
 }
 
-/// For the segment that goes on as the active one, if no durable point vouches for its index: the
-/// next point will.
+/// Checks the active segment's `.txnindex` and rewrites it if it is wrong. That is needed when no
+/// durable point covers the file, because the next point will record it as correct.
 pub(in crate::log::recovery) fn confirm_active(
     files: &mut Files<'_>,
     span: Span,
     known: &mut RebuiltProducers,
     report: &mut RecoveryReport,
 ) -> Result<(), OpenError> {
-    // Its `.log` may not even be there yet.
+    // The `.log` of an empty segment may not exist yet.
     if span.bytes == ByteCount(0) {
         return Ok(());
     }
@@ -103,8 +105,8 @@ pub(in crate::log::recovery) fn confirm_active(
     Ok(())
 }
 
-/// The transactions that are open at a segment's base: by its snapshot, as `known`, or by reading
-/// the segments since an earlier snapshot.
+/// Returns the transactions that are open at a segment's base offset. They come from the snapshot
+/// there, else from `known`, else from reading the segments since an earlier snapshot.
 pub(super) fn open_at(
     files: &mut Files<'_>,
     base: Offset,
@@ -126,16 +128,17 @@ pub(super) fn open_at(
     unread.into_iter().rev().try_fold(open, |open, span| Ok(confirm(files, span, open, true)?.open))
 }
 
-/// Reads the batches of a span. Damage on the way ends the transactions whose markers it took.
+/// Feeds a segment's batches to `tracker`, verifying all checksums. Returns the markers that were
+/// lost to damage, whose transactions it also ends in `tracker`.
 pub(super) fn track(
     files: &mut Files<'_>,
     span: Span,
     tracker: &mut Tracker,
 ) -> Result<Vec<LostMarker>, OpenError> {
     let mut lost = Vec::new();
-    batches::read(files, start_of(span), Checksums::All, |files, item| {
+    batches::read(files, span, start_of(span), Checksums::All, |files, item| {
         match item {
-            Item::Batch(header, commits) => tracker.take(&header, commits),
+            Item::Batch(header, kind) => tracker.take(&header, kind),
             Item::Damage(range) => {
                 lost.extend(pass(files, Hole::new(range, span.bytes, true), tracker)?)
             }
@@ -145,8 +148,8 @@ pub(super) fn track(
     Ok(lost)
 }
 
-/// Headers are enough to confirm a file. To refute it, every checksum is computed: the damage may
-/// be in a header.
+/// Compares a segment's `.txnindex` with its headers and markers. If they disagree, a second pass
+/// verifies every checksum, since the damage may be in a header.
 fn confirm(
     files: &mut Files<'_>,
     span: Span,
@@ -155,9 +158,9 @@ fn confirm(
 ) -> Result<Confirmation, OpenError> {
     let index = folder::read_whole(files, span.base, FileKind::TxnIndex)?;
     let (mut tracker, mut is_whole) = (Tracker::new(span.base, open.clone(), &index), true);
-    batches::read(files, start_of(span), Checksums::Markers, |_, item| {
+    batches::read(files, span, start_of(span), Checksums::Markers, |_, item| {
         match item {
-            Item::Batch(header, commits) => tracker.take(&header, commits),
+            Item::Batch(header, kind) => tracker.take(&header, kind),
             Item::Damage(_) => is_whole = false,
         }
         Ok(is_whole)
@@ -181,9 +184,8 @@ fn confirm(
     Ok(Confirmation { aborted: tracker.aborted, open: tracker.open, lost, is_index_right })
 }
 
-/// Whether a transaction has ended in the offsets that are missing before the segment at `end`,
-/// though records of it are left. The cleaner keeps a marker as long as its records, so the gap is
-/// not its work.
+/// Whether a transaction that still has records ended in the offsets that are missing before `end`.
+/// Compaction cannot explain such a gap, because it keeps a marker as long as its records.
 pub(super) fn has_lost_end(
     files: &mut Files<'_>,
     tracker: &Tracker,
@@ -199,7 +201,7 @@ pub(super) fn has_lost_end(
     let mut has_records = false;
     for span in Folder::list(files)?.spans.into_iter().filter(|it| first < it.end && it.base < end)
     {
-        batches::read(files, start_of(span), Checksums::Markers, |_, item| {
+        batches::read(files, span, start_of(span), Checksums::Markers, |_, item| {
             if let Item::Batch(header, _) = item
                 && let Some(begun) = ended.get(&header.producer_id)
             {
@@ -229,7 +231,7 @@ fn pass(
     Ok(lost)
 }
 
-/// In place: what a crash leaves of it is confirmed again.
+/// Rewrites a `.txnindex` in place. That is safe because the file is checked again after a crash.
 fn write(files: &mut Files<'_>, base: Offset, aborted: &[Ended]) -> Result<(), OpenError> {
     let bytes = entries_of(aborted);
     let length = byte_count(bytes.len());

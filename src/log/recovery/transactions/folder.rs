@@ -1,4 +1,4 @@
-//! The segments, snapshots and transaction indexes of a partition, as its folder has them now.
+//! Reads the current segments, snapshots and transaction indexes of a partition's folder.
 
 use std::collections::BTreeSet;
 
@@ -11,9 +11,9 @@ use crate::log::recovery::producers::{Span, TXN_INDEX_BYTES_MAX};
 use crate::log::recovery::report::OpenError;
 use crate::units::Offset;
 
-/// A listing.
+/// The segments and snapshots in a partition's folder.
 pub(super) struct Folder {
-    /// Oldest first. The last one has no end.
+    /// The segments, oldest first. The last one ends at `Offset::MAX`.
     pub spans: Vec<Span>,
     pub snapshots: BTreeSet<Offset>,
 }
@@ -41,7 +41,7 @@ impl Folder {
     }
 }
 
-/// All of a snapshot or a transaction index; nothing if it is missing.
+/// Reads a whole snapshot or index file. A missing file reads as empty.
 pub(in crate::log::recovery) fn read_whole(
     files: &mut Files<'_>,
     base: Offset,
@@ -53,7 +53,7 @@ pub(in crate::log::recovery) fn read_whole(
     files.read_range(&name, 0, length.0.min(TXN_INDEX_BYTES_MAX))
 }
 
-/// The open transactions of the snapshot at an offset, if that is there and whole.
+/// Returns the open transactions of the snapshot at an offset, if it exists and is valid.
 pub(super) fn snapshot(
     files: &mut Files<'_>,
     at: Offset,

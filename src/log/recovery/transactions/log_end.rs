@@ -1,7 +1,7 @@
-//! Ends the transactions that a recovered log has open although their markers were written.
+//! Ends the transactions whose markers were lost with the end of a log.
 //!
-//! The coordinator writes no marker twice once it has completed a transaction. Without one, the
-//! records would share the fate of their producer's next transaction.
+//! The coordinator does not write the markers of a completed transaction again. Without a marker,
+//! the records would be committed or aborted with their producer's next transaction.
 
 use super::folder::Folder;
 use super::lost::{Basis, CoordinatorLog, Decision, LostMarker, Question};
@@ -21,16 +21,16 @@ use crate::units::{LeaderEpoch, Offset, Timestamp, u64_of, usize_of};
 /// Whether acknowledged markers may be gone with the end of a log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EndLoss {
-    /// Nothing suggests it, so the coordinator's log is not read.
+    /// Nothing suggests a loss, so the coordinator's log is not read.
     Unlikely,
-    /// Only if the coordinator's log says so.
+    /// A marker counts as lost only if the coordinator's log says that it was written.
     Possible,
-    /// Unless the coordinator's log denies it.
+    /// A marker counts as lost unless the coordinator's log says that its transaction continues.
     Likely,
 }
 
 impl RecoveryReport {
-    /// What this recovery and the evidence say of the log's end.
+    /// Estimates from this report and the evidence whether markers were lost at the log's end.
     pub fn end_loss(&self, evidence: Evidence) -> EndLoss {
         let known_end = self.log_end + u64::from(self.has_torn_records);
         if Some(known_end) < evidence.point.max(evidence.checkpoint) {
@@ -44,12 +44,14 @@ impl RecoveryReport {
 }
 
 impl PartitionLog {
-    /// The markers to append to a log that was just opened. A transaction that the `reported`
-    /// losses have in doubt gets one in any case: the damage had no offset left for it.
+    /// Returns the markers to append to a log that was just opened. An open transaction that
+    /// `reported` lists as in doubt always gets one: the damaged range had no offset left for its
+    /// marker.
     pub(crate) fn markers_lost_at_end<'a>(
         &mut self,
         disk: &mut dyn Disk,
-        (loss, coordinator): (EndLoss, &CoordinatorLog),
+        loss: EndLoss,
+        coordinator: &CoordinatorLog,
         reported: impl Iterator<Item = &'a Loss> + Clone,
     ) -> Result<Vec<LostMarker>, OpenError> {
         if self.producers.first_unstable().is_none() {
@@ -93,8 +95,8 @@ impl PartitionLog {
         Ok(lost)
     }
 
-    /// Appends those markers, durably. The segment does not roll, even if it is full: the log moves
-    /// to its shard with only the active segment's files open.
+    /// Appends the lost markers and syncs them. The segment does not roll, even if it is full,
+    /// because the log moves to its shard with only the active segment's files open.
     pub(crate) fn append_lost_markers(
         &mut self,
         disk: &mut dyn Disk,
@@ -103,7 +105,7 @@ impl PartitionLog {
     ) -> Result<(), OpenError> {
         let epoch = self.epochs.epoch_of(self.cursors.next).unwrap_or(LeaderEpoch::NONE);
         for lost in lost {
-            self.stage(lost.batch(epoch), (Timestamp::NONE, Some(&lost.marker())), now);
+            self.stage(lost.batch(epoch), Timestamp::NONE, Some(&lost.marker()), now);
         }
         while !lost.is_empty() && self.is_dirty() {
             let finished = disk.run(self.plan_steps(true));
@@ -116,7 +118,7 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// One for each open transaction, in their order.
+    /// Returns a question for the coordinator's log about each open transaction, by producer id.
     fn questions(
         &mut self,
         disk: &mut dyn Disk,

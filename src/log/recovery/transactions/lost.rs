@@ -1,10 +1,10 @@
-//! Which transactions ended in a range of a segment that is lost, and how.
+//! Determines which transactions ended in a *hole*, a lost range of a segment, and how they ended.
 //!
-//! | witness | knows |
+//! | evidence | shows |
 //! |---|---|
-//! | the marker's checksum | all of a marker with one flipped bit |
-//! | `.txnindex` | an abort; a commit only if it is right up to there and goes on after it |
-//! | the coordinator's log | both, as far back as compaction has left it |
+//! | the marker's checksum | the whole marker, if one bit has flipped |
+//! | `.txnindex` | an abort; a commit only if it is right up to the hole and continues after it |
+//! | the coordinator's log | an abort or a commit, unless compaction has removed the record |
 //! | a later snapshot or epoch | whether the transaction had ended, but not how |
 
 use std::fmt;
@@ -38,72 +38,72 @@ pub type ReportDoubts = fn(&Path, Vec<Loss>);
 /// A transaction that was open where a partition's log has a hole.
 #[derive(Clone, Copy, Debug)]
 pub struct Question {
-    /// Whose it is.
+    /// The transaction's producer.
     pub producer_id: ProducerId,
-    /// The epoch of its records.
+    /// The producer epoch of the transaction's records.
     pub epoch: ProducerEpoch,
-    /// When the producer's last marker before it was written.
+    /// The time of the producer's last marker before the transaction.
     pub previous_marker: Option<Timestamp>,
-    /// Whether no other transaction of the producer can be missing between the two.
+    /// Whether no other transaction of the producer can be missing after that previous marker.
     pub is_adjacent: bool,
-    /// Whether it is known to have ended in the hole.
+    /// Whether the transaction is known to have ended in the hole.
     pub has_ended: bool,
     /// Epoch and time of the producer's first marker after the hole.
     pub next_marker: Option<(ProducerEpoch, Timestamp)>,
-    /// Whether the hole is only what may be missing after the log's last batch.
+    /// Whether the hole is a possible loss after the log's last batch.
     pub is_at_log_end: bool,
 }
 
-/// What the coordinator's log says.
+/// The outcome of a transaction according to the coordinator's log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Decision {
-    /// The marker was written, and is not the next one.
+    /// The transaction's marker was written, and is not the producer's next marker in the log.
     Ended {
-        /// Whether the records count.
+        /// Whether the transaction was committed.
         commits: bool,
-        /// When that was decided.
+        /// The time of the coordinator's decision.
         time: Timestamp,
     },
-    /// The next marker ends it, or the coordinator will.
+    /// The producer's next marker ends the transaction, or the coordinator has yet to end it.
     Continues,
-    /// Compaction or damage has taken the answer.
+    /// Compaction or damage has removed the transaction from the coordinator's log.
     Unknown,
 }
 
-/// Who knew how a transaction ended.
+/// The evidence for how a transaction ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Basis {
     /// The marker's checksum showed which bit had flipped.
     Checksum,
-    /// The `.txnindex`.
+    /// The `.txnindex` showed the outcome.
     Index,
-    /// `__transaction_state`.
+    /// `__transaction_state` showed the outcome.
     Coordinator,
-    /// Nobody, so it counts as aborted.
+    /// There is no evidence. The transaction is *in doubt* and counts as aborted.
     Doubt,
-    /// Nobody, and other transactions in doubt have taken the offsets that a marker could have.
-    /// The producer's next marker becomes an abort, or else one is added at the log's end.
+    /// There is no evidence, and other markers have used up the hole's offsets. The producer's next
+    /// marker becomes an abort, or else an abort is appended at the log's end.
     NoRoom,
 }
 
 /// The end of a transaction whose marker is damaged or gone.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LostMarker {
-    /// Whose transaction it was.
+    /// The transaction's producer.
     pub producer_id: ProducerId,
-    /// The epoch of its records.
+    /// The producer epoch of the transaction's records.
     pub epoch: ProducerEpoch,
-    /// Its first record, if that was looked for; else the marker.
+    /// The transaction's first offset, or the marker's offset if its checksum restored it.
     pub first_offset: Offset,
-    /// Where the marker stood, or else where the lost offsets begin.
+    /// The marker's offset if it is known, and otherwise the first lost offset.
     pub offset: Offset,
-    /// When it ended, if the coordinator's log says so.
+    /// The time at which the transaction ended, or `Timestamp::NONE` if it is unknown.
     pub time: Timestamp,
-    /// Whether the records count.
+    /// Whether the transaction was committed.
     pub commits: bool,
-    /// Who says so.
+    /// The evidence for the outcome.
     pub basis: Basis,
-    /// `false` if the producer's next marker aborts it anyway.
+    /// Whether a marker must be written; `false` if the producer's next marker aborts anyway.
     pub needs_marker: bool,
     /// The producer's next marker, if that was looked for.
     pub(super) next_marker: Option<NextMarker>,
@@ -112,32 +112,33 @@ pub struct LostMarker {
 /// Bytes or offsets of a segment that are lost.
 #[derive(Clone, Copy)]
 pub(super) struct Hole {
-    /// At the log's end it has no last offset.
+    /// The lost range. At the log's end it extends to `Offset::MAX`.
     pub range: CorruptRange,
-    /// How many markers it can have held.
+    /// The most markers that the range can have held.
     pub room: u64,
-    /// Whether acknowledged batches are known to be lost with it.
+    /// Whether the range is known to have held acknowledged batches.
     pub is_loss: bool,
 }
 
-/// What is known of one open transaction.
+/// The evidence about one transaction that is open at a hole.
 struct Case {
     producer_id: ProducerId,
     begun: Begun,
     neighbours: Neighbours,
-    /// The last offset of its entry in a `.txnindex`.
+    /// The offset of the transaction's abort marker according to a `.txnindex`.
     aborted_at: Option<Offset>,
-    /// Whether it ended in the hole, if anything but the coordinator's log tells.
+    /// Whether the transaction ended in the hole, if the partition's own files show that.
     has_ended: Option<bool>,
 }
 
 impl Hole {
-    /// A range of a `.log` of this length.
+    /// Describes a lost range of a `.log` that has `length` bytes.
     pub fn new(range: CorruptRange, length: ByteCount, is_loss: bool) -> Hole {
         let (offsets, bytes) = (range.to.offset - range.from.offset, range.to.at - range.from.at);
         let fitting = bytes.0 / MARKER_BATCH_BYTES.0;
         let is_full = fitting == offsets && bytes.0.is_multiple_of(MARKER_BATCH_BYTES.0);
-        // The file may have lost its end. Elsewhere, bytes that are left over had an offset too.
+        // A hole at the file's end may have had more bytes. Elsewhere, bytes that markers do not
+        // fill belong to a data batch, which had at least one offset.
         let is_open_ended = length.0 <= range.to.at.0;
         let room =
             if is_full || is_open_ended { offsets } else { fitting.min(offsets.saturating_sub(1)) };
@@ -146,7 +147,7 @@ impl Hole {
 }
 
 impl LostMarker {
-    /// What the loss report says of a transaction in doubt.
+    /// Returns the entry for the loss report, if the transaction is in doubt.
     pub fn loss(&self) -> Option<Loss> {
         matches!(self.basis, Basis::Doubt | Basis::NoRoom).then(|| Loss {
             kind: LossKind::InDoubt(self.producer_id),
@@ -156,20 +157,21 @@ impl LostMarker {
         })
     }
 
-    /// The marker to stand in its place. Its epochs are the lowest possible, which fence nobody.
+    /// Returns the replacement marker. It has the lowest possible epochs, so it fences no producer.
     pub(super) fn marker(&self) -> Marker {
         let LostMarker { producer_id, epoch, commits, .. } = *self;
         Marker { producer_id, epoch, raises_epoch: false, coordinator_epoch: 0, commits }
     }
 
-    /// The batch of that marker.
+    /// Returns the control batch of the replacement marker.
     pub fn batch(&self, leader_epoch: LeaderEpoch) -> RecordBatch {
         let mut batch = marker_batch(&self.marker(), self.time);
         batch.assign(self.offset, leader_epoch);
         batch
     }
 
-    /// Of a batch that was corrected by its checksum; `None` if it is no marker.
+    /// Describes the marker in a batch that was corrected by its checksum; `None` if it holds no
+    /// marker.
     pub(super) fn corrected(header: &BatchHeader, bytes: &[u8], offset: Offset) -> Option<Self> {
         let is_marker = header.is_control() && header.is_transactional();
         let record = RecordsIter::new(header, &bytes[HEADER_BYTES..]).next()?.ok()?;
@@ -188,7 +190,8 @@ impl LostMarker {
     }
 }
 
-/// The markers that a hole held, the most certain first. `tracker` has taken the batches before it.
+/// Returns the markers that a hole held, the most certain first. `tracker` must have taken the
+/// batches before the hole.
 pub(super) fn markers_in(
     files: &mut Files<'_>,
     hole: Hole,
@@ -208,8 +211,8 @@ pub(super) fn markers_in(
         (Remains::NoMarker, _) => Ok(Vec::new()),
         (Remains::MarkerSized(_), Some(marker)) => Ok(vec![marker]),
         _ => {
-            let cases = cases(files, (hole, remains), tracker)?;
-            Ok(judge_all(files.coordinator, &cases, (hole, remains), tracker))
+            let cases = cases(files, hole, remains, tracker)?;
+            Ok(judge_all(files.coordinator, &cases, hole, remains, tracker))
         }
     }
 }
@@ -217,7 +220,8 @@ pub(super) fn markers_in(
 fn judge_all(
     coordinator: Option<&CoordinatorLog>,
     cases: &[Case],
-    (hole, remains): (Hole, Remains),
+    hole: Hole,
+    remains: Remains,
     tracker: &Tracker,
 ) -> Vec<LostMarker> {
     let is_sole = remains != Remains::Unknown && cases.len() == 1;
@@ -235,7 +239,7 @@ fn judge_all(
         Some((marker, is_certain, case.neighbours.next_epoch.is_some()))
     });
     let mut judged: Vec<(LostMarker, bool, bool)> = judged.collect();
-    // Without a marker of its own, a transaction in doubt takes later records with it.
+    // Without its own marker, a transaction in doubt also aborts the producer's later records.
     judged.sort_by_key(|(it, is_certain, has_later_records)| {
         (!is_certain, !it.needs_marker, it.offset, !has_later_records)
     });
@@ -249,7 +253,8 @@ fn judge_all(
 
 fn cases(
     files: &mut Files<'_>,
-    (hole, remains): (Hole, Remains),
+    hole: Hole,
+    remains: Remains,
     tracker: &Tracker,
 ) -> Result<Vec<Case>, OpenError> {
     let (folder, open) = (Folder::list(files)?, &tracker.open);
@@ -263,7 +268,7 @@ fn cases(
         let mut case = Case { producer_id, begun, neighbours, aborted_at: None, has_ended: None };
         let by_index = case.ask_indexes(files, hole.range, tracker)?;
         let by_snapshot = case.ask_snapshot(files, &folder, hole.range)?;
-        // Zeros pass for producer 0.
+        // Zeroed bytes read as producer 0, so that id proves nothing.
         let by_name = named.filter(|it| it.0 != 0).map(|it| it == producer_id);
         let before_next =
             by_index.or(by_snapshot).filter(|it| !(*it && neighbours.has_more_damage));
@@ -274,7 +279,8 @@ fn cases(
 }
 
 impl Case {
-    /// `is_sole`: the hole has the size of a marker, and no other transaction is open.
+    /// Returns the question for the coordinator's log. `is_sole` says that the hole has the size of
+    /// one marker and that no other transaction is open.
     fn question(&self, is_sole: bool) -> Question {
         let Neighbours { previous_marker, is_adjacent, next_marker, .. } = self.neighbours;
         let (producer_id, epoch) = (self.producer_id, self.begun.epoch);
@@ -291,8 +297,9 @@ impl Case {
         }
     }
 
-    /// A transaction's records have one epoch, and its marker that or the next. A commit raises the
-    /// epoch only where each transaction has its own.
+    /// Whether the transaction ended in the hole, if the producer's later epochs show that. A
+    /// transaction's records have one epoch, and its marker has that epoch or the next. A commit
+    /// raises the epoch only under the protocol that gives each transaction its own.
     fn ask_epochs(&self) -> Option<bool> {
         let Neighbours { next_epoch, next_marker, has_more_damage, .. } = self.neighbours;
         let rise = |epoch: ProducerEpoch| i32::from(epoch.0) - i32::from(self.begun.epoch.0);
@@ -303,7 +310,8 @@ impl Case {
         }
     }
 
-    /// Looks for its entry. The entry of the producer's next marker tells whether that ends it.
+    /// Whether the transaction ended in the hole, if a `.txnindex` shows that: the entry of the
+    /// producer's next marker says which transaction it ends. Also sets `aborted_at`.
     fn ask_indexes(
         &mut self,
         files: &mut Files<'_>,
@@ -326,7 +334,8 @@ impl Case {
         Ok(of_next.map(|it| from.offset <= it.first_offset))
     }
 
-    /// The first snapshot after the hole tells, unless the producer's next marker comes before it.
+    /// Whether the transaction ended in the hole, according to the first snapshot after the hole. A
+    /// snapshot after the producer's next marker shows nothing.
     fn ask_snapshot(
         &self,
         files: &mut Files<'_>,
@@ -342,7 +351,8 @@ impl Case {
         }))
     }
 
-    /// `None` if the transaction goes on after the hole.
+    /// Combines the evidence into a lost marker. Returns `None` if the transaction continues after
+    /// the hole.
     fn judge(&self, hole: Hole, decision: Decision, is_index_right: bool) -> Option<LostMarker> {
         let lost = hole.range.from.offset..hole.range.to.offset;
         let listed_at = self.aborted_at.filter(|it| lost.contains(it));
@@ -353,13 +363,14 @@ impl Case {
             _ if listed_at.is_some() => (false, Basis::Index),
             (Some(false), _) | (None, Decision::Continues) => return None,
             (_, Decision::Ended { commits, .. }) => (commits, Basis::Coordinator),
-            // Otherwise it may have been aborted in a later hole, of which this index says nothing.
+            // A later hole may have held an abort that this index does not list, so none may
+            // follow.
             (Some(true), _) if is_unlisted && self.neighbours.follows_directly => {
                 (true, Basis::Index)
             }
             // The coordinator has yet to write the marker, and an abort would come before its own.
             (Some(true), Decision::Continues) if is_last => return None,
-            // Whichever marker is its own, it was committed.
+            // The transaction was committed, whether by a lost marker or by the next one.
             (None, _) if is_unlisted && next_commits == Some(true) => return None,
             (None, _) if !hole.is_loss => return None,
             (Some(true) | None, _) => (false, Basis::Doubt),

@@ -1,8 +1,8 @@
-//! How transactions ended, when a `.txnindex` or a marker is damaged.
+//! Determines how transactions ended when a `.txnindex` or a marker is damaged.
 //!
-//! The markers in the `.log` are the truth, and a `.txnindex` is confirmed against them. Where a
-//! marker is lost, the index is one of several witnesses. If none of them knows, the transaction
-//! counts as aborted: aborted records must never show.
+//! The markers in the `.log` are authoritative, and a `.txnindex` is checked against them. If a
+//! marker is lost, the index is one of several sources of evidence. Without evidence the
+//! transaction counts as aborted, because aborted records must never become visible.
 
 mod batches;
 
@@ -22,7 +22,8 @@ mod restore;
 
 mod log_end;
 
-pub(super) use batches::{commits, is_marker_like};
+pub use batches::BatchKind;
+pub(super) use batches::{is_marker_like, kind_of};
 pub(super) use confirm::confirm_active;
 pub use confirm::{Confirmation, TxnIndexCheck};
 pub(super) use folder::read_whole;

@@ -1,8 +1,8 @@
-//! What the producers whose transactions are open at a corrupt range wrote before and after it.
+//! Finds the batches before and after a corrupt range, for each producer with an open transaction.
 
 use std::collections::BTreeMap;
 
-use super::batches::{self, Checksums, Item, start_of};
+use super::batches::{self, BatchKind, Checksums, Item, start_of};
 use super::folder::Folder;
 use super::tracker::OpenTransactions;
 use crate::format::batch::BatchHeader;
@@ -11,7 +11,7 @@ use crate::log::recovery::files::Files;
 use crate::log::recovery::report::OpenError;
 use crate::units::{ByteCount, Offset, Position, ProducerEpoch, ProducerId, Timestamp};
 
-/// A marker that is intact.
+/// A producer's first intact marker after a corrupt range.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct NextMarker {
     pub segment: Offset,
@@ -23,25 +23,25 @@ pub(super) struct NextMarker {
     pub commits: bool,
 }
 
-/// Of one producer.
+/// One producer's nearest batches before and after a corrupt range.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Neighbours {
-    /// The time of its last marker before the transaction.
+    /// The time of the producer's last marker before the open transaction.
     pub previous_marker: Option<Timestamp>,
-    /// Whether no offset is missing between that marker and the transaction.
+    /// Whether no offset is missing between the previous marker and the transaction.
     pub is_adjacent: bool,
-    /// The epoch of its first records after the range, if they come before its next marker.
+    /// The epoch of the producer's first records after the range, if they precede its next marker.
     pub next_epoch: Option<ProducerEpoch>,
     pub next_marker: Option<NextMarker>,
-    /// Whether there is more damage before that marker, which may have ended the transaction too.
+    /// Whether more damage precedes the next marker, so that the transaction may have ended there.
     pub has_more_damage: bool,
-    /// Whether no more damage comes before its next batch.
+    /// Whether the producer's next batch comes before any further damage.
     pub follows_directly: bool,
 }
 
 pub(super) type ByProducer = BTreeMap<ProducerId, Neighbours>;
 
-/// Reads the log in both directions, as far as a marker of each producer.
+/// Reads the log in both directions from `range`, up to a marker of each producer in `open`.
 pub(super) fn find(
     files: &mut Files<'_>,
     folder: &Folder,
@@ -65,18 +65,19 @@ fn find_next(
         if left == 0 {
             break;
         }
-        let from = if span.base == range.segment { (*span, range.to) } else { start_of(*span) };
-        let mut at = from.1.at;
-        batches::read(files, from, Checksums::Markers, |_, item| {
+        let from = if span.base == range.segment { range.to } else { start_of(*span) };
+        let mut at = from.at;
+        batches::read(files, *span, from, Checksums::Markers, |_, item| {
             match item {
                 Item::Damage(range) => (has_more_damage, at) = (true, range.to.at),
-                Item::Batch(header, commits) => {
-                    let its = found.get_mut(&header.producer_id);
-                    if let Some(its) = its.filter(|it| it.next_marker.is_none()) {
-                        its.take_next((span.base, at), &header, commits);
-                        its.follows_directly |= !has_more_damage;
-                        its.has_more_damage = has_more_damage;
-                        left -= usize::from(its.next_marker.is_some());
+                Item::Batch(header, kind) => {
+                    if let Some(neighbours) = found.get_mut(&header.producer_id)
+                        && neighbours.next_marker.is_none()
+                    {
+                        neighbours.take_next(span.base, at, &header, kind);
+                        neighbours.follows_directly |= !has_more_damage;
+                        neighbours.has_more_damage = has_more_damage;
+                        left -= usize::from(neighbours.next_marker.is_some());
                     }
                     at += header.size;
                 }
@@ -105,15 +106,15 @@ pub(super) fn find_previous(
             break;
         }
         let mut next = span.base;
-        batches::read(files, start_of(*span), Checksums::Markers, |_, item| {
-            let Item::Batch(header, commits) = item else { return Ok(true) };
+        batches::read(files, *span, start_of(*span), Checksums::Markers, |_, item| {
+            let Item::Batch(header, kind) = item else { return Ok(true) };
             let Some((first, end)) = header.base().zip(header.last_offset()) else {
                 return Ok(true);
             };
             gaps.extend((next < first).then_some(next));
             next = end + 1;
-            let its = open.by_producer.get(&header.producer_id);
-            if commits.is_some() && its.is_some_and(|it| first < it.first) {
+            let begun = open.by_producer.get(&header.producer_id);
+            if kind != BatchKind::Data && begun.is_some_and(|it| first < it.first) {
                 let marker = (first, header.max_timestamp);
                 let newest = markers.entry(header.producer_id).or_insert(marker);
                 *newest = marker.max(*newest);
@@ -122,31 +123,28 @@ pub(super) fn find_previous(
         })?;
         gaps.extend((next < span.end.min(last)).then_some(next));
     }
-    // A restored marker may have no time, and then places no decision of the coordinator.
+    // A restored marker may have no time, and then cannot be matched with the coordinator's log.
     markers.retain(|_, it| it.1 != Timestamp::NONE);
     for (producer, (offset, time)) in markers {
         let between = offset..open.by_producer[&producer].first;
-        let its = found.get_mut(&producer).expect("each open transaction has an entry");
-        its.previous_marker = Some(time);
-        its.is_adjacent = !gaps.iter().any(|gap| between.contains(gap));
+        let neighbours = found.get_mut(&producer).expect("each open transaction has an entry");
+        neighbours.previous_marker = Some(time);
+        neighbours.is_adjacent = !gaps.iter().any(|gap| between.contains(gap));
     }
     Ok(())
 }
 
 impl Neighbours {
-    fn take_next(
-        &mut self,
-        (segment, at): (Offset, Position),
-        header: &BatchHeader,
-        commits: Option<bool>,
-    ) {
+    /// Records a batch of the producer that follows the corrupt range.
+    fn take_next(&mut self, segment: Offset, at: Position, header: &BatchHeader, kind: BatchKind) {
         let (epoch, time, size) = (header.producer_epoch, header.max_timestamp, header.size);
-        match commits.zip(header.base()) {
-            Some((commits, offset)) => {
+        match (kind, header.base()) {
+            (BatchKind::Commit | BatchKind::Abort, Some(offset)) => {
+                let commits = kind == BatchKind::Commit;
                 self.next_marker =
                     Some(NextMarker { segment, at, size, offset, epoch, time, commits });
             }
-            None => self.next_epoch = self.next_epoch.or(Some(epoch)),
+            (BatchKind::Data, _) | (_, None) => self.next_epoch = self.next_epoch.or(Some(epoch)),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What damaged bytes still tell about markers among them.
+//! Examines damaged bytes for evidence of a transaction marker.
 
 use crate::format::batch::{self, BatchHeader, HEADER_BYTES, LENGTH_OVERHEAD_BYTES};
 use crate::format::control::MARKER_BATCH_BYTES;
@@ -8,18 +8,18 @@ use crate::log::recovery::report::OpenError;
 use crate::log::recovery::walk::Window;
 use crate::units::{Position, ProducerId, byte_count, u64_of, usize_of};
 
-/// What a corrupt range was.
+/// The former contents of a corrupt range, as far as its bytes show them.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Remains {
-    /// One batch of records.
+    /// The range was a single data batch.
     NoMarker,
-    /// As long as one marker; with what stands in the place of its producer.
+    /// The range has the size of one marker, and this value in the producer id field.
     MarkerSized(ProducerId),
-    /// Anything.
+    /// The range may have held any batches.
     Unknown,
 }
 
-/// Looks at the bytes of a corrupt range.
+/// Classifies the bytes of a corrupt range.
 pub(super) fn examine(
     files: &mut Files<'_>,
     window: &mut Window,
@@ -47,14 +47,15 @@ pub(super) fn examine(
     Ok(if has_records { Remains::NoMarker } else { Remains::MarkerSized(header.producer_id) })
 }
 
-/// Tells the header of records from garbage. A batch of any size may be torn at a marker's length.
+/// Whether a header's record count looks like a data batch's and not like garbage. A batch of any
+/// size may be torn at the length of a marker.
 fn has_plausible_count(header: &BatchHeader) -> bool {
     let count = header.record_count;
     count == 1 || (1 < count && count - 1 == header.last_offset_delta)
 }
 
-/// The batch of a marker's size that stood at a position, if no more than one of the bits that its
-/// checksum covers has flipped. Two right batches of that size differ in at least six bits.
+/// Reconstructs the marker-sized batch at a position, if at most one checksummed bit has flipped.
+/// The result is unique, since two valid batches of that size differ in at least six bits.
 pub(super) fn correct(
     files: &mut Files<'_>,
     window: &mut Window,

@@ -1,5 +1,5 @@
-//! Writes lost markers again, over the damage at which a walk has stopped. That comes before the
-//! segment is cut and its `.txnindex` rebuilt, so a crash in between destroys no witness.
+//! Writes lost markers over the damage at which a walk has stopped. This happens before the segment
+//! is truncated and its `.txnindex` is rebuilt, so a crash in between destroys no evidence.
 
 use std::collections::BTreeMap;
 
@@ -28,13 +28,14 @@ use crate::units::{ByteCount, LeaderEpoch, Offset, Position, byte_count};
 
 type Segments = BTreeMap<Offset, Seen>;
 
-/// A marker ends with its type, a value of six bytes with its length, and a count of headers.
+/// The distance of a marker's type field from the end of its batch. The type is followed by a
+/// six-byte value with its length, and by the count of headers.
 const TYPE_FROM_END_BYTES: usize = size_of::<i16>() + 1 + 6 + 1;
 
 impl Examination<'_, '_> {
-    /// Mends a marker with a flipped bit, or adds those that are gone with the end of the file.
-    /// Returns `true` if the segment is to be walked anew.
-    pub(in crate::log::recovery) fn mend_markers(
+    /// Corrects a marker with a flipped bit, or restores markers that were lost with the end of the
+    /// file. Returns `true` if the segment must be walked again.
+    pub(in crate::log::recovery) fn repair_markers(
         &mut self,
         broken: &Broken<'_>,
         window: &mut Window,
@@ -51,7 +52,7 @@ impl Examination<'_, '_> {
         };
         let stored = Offset(header.base_offset.cast_unsigned());
         let offset = if window.get(self.files, at, MARKER_BATCH_BYTES.0, 0)?.starts_with(&bytes) {
-            // Only its offset can be wrong, which the batch after it has to bear out.
+            // Only the marker's offset can be wrong. The next batch must confirm the correction.
             let after = window.whole_batch(self.files, at + MARKER_BATCH_BYTES)?.map(|it| it.0);
             let is_flipped = (stored.0 ^ next.0).count_ones() == 1;
             let fits = after.or(broken.next_base).is_none_or(|it| it == next + 1);
@@ -70,8 +71,8 @@ impl Examination<'_, '_> {
         self.overwrite(broken, window, bytes, seen).map(|()| true)
     }
 
-    /// Writes the markers that stood between the walk's end and the next valid batch, if there is
-    /// one in the file. Returns `true` if the segment is to be walked anew.
+    /// Restores the markers that were between the walk's end and `next_batch`, or the segment's end
+    /// if there is none. Returns `true` if the segment must be walked again.
     pub(in crate::log::recovery) fn restore_markers(
         &mut self,
         broken: &Broken<'_>,
@@ -112,7 +113,7 @@ impl Examination<'_, '_> {
         if bytes.is_empty() {
             return Ok(false);
         }
-        // Once the markers stand, nothing shows that they were in doubt.
+        // Report first: once the markers are written, nothing shows that they were in doubt.
         let doubts = Vec::from_iter(lost.iter().filter_map(LostMarker::loss));
         if let Some(report) = self.files.report_doubts.filter(|_| !doubts.is_empty()) {
             report(&self.files.directory, doubts);
@@ -142,8 +143,8 @@ impl Examination<'_, '_> {
             && !self.quarantines.contains(&quarantine_name(next))
     }
 
-    /// `None` for what a crash tears as a matter of course: the coordinator has not heard that
-    /// those markers were written, and writes them again by itself.
+    /// Returns the hole at which the walk stopped, or `None` for an ordinary torn write. Markers in
+    /// a torn write were never acknowledged, so the coordinator writes them again.
     fn hole(
         &mut self,
         broken: &Broken<'_>,
@@ -189,7 +190,8 @@ impl Examination<'_, '_> {
         (bytes, next)
     }
 
-    /// Consumers end an aborted transaction only at an abort marker: an index entry would not do.
+    /// Rewrites an intact marker as an abort. An index entry alone would not do, because consumers
+    /// end an aborted transaction only at an abort marker.
     fn turn_into_abort(&mut self, marker: NextMarker, seen: &Segments) -> Result<(), OpenError> {
         let name = SegmentFile::new(marker.segment, FileKind::Log).to_string();
         let mut bytes = self.files.read_range(&name, marker.at.0, marker.size.0)?;
@@ -201,15 +203,15 @@ impl Examination<'_, '_> {
         self.files.write(file, marker.at, bytes.freeze())?;
         self.files.step(Step::Sync { file })?;
         self.files.close(file)?;
-        // The segment with the hole is dated when that is filled.
+        // `overwrite` restores the modification time of the segment with the hole.
         if let Some(later) = seen.get(&marker.segment) {
             self.files.date(&name, later.modified_ms)?;
         }
         Ok(())
     }
 
-    /// Gives a part that is split off its entries of the `.txnindex`: it may have more damage.
-    /// Returns the length of its file.
+    /// Copies the `.txnindex` entries of a segment that is split off, as evidence for further
+    /// damage in it. Returns the length of the new file, if there is one.
     pub(in crate::log::recovery) fn split_txn_index(
         &mut self,
         broken: &Broken<'_>,
@@ -220,7 +222,7 @@ impl Examination<'_, '_> {
             return Ok(length);
         }
         let index = folder::read_whole(self.files, broken.base, FileKind::TxnIndex)?;
-        // Whatever is wrong with the rest has to show in the copy too.
+        // The rest is copied unparsed, so that any damage in it shows in the copy too.
         let earlier =
             aborted::whole_entries(&index).take_while(|it| it.last_offset < new_base.to_wire());
         let rest = index[earlier.count() * aborted::ENTRY_BYTES..].to_vec();
@@ -252,7 +254,7 @@ impl Examination<'_, '_> {
         let log_bytes = ByteCount(window.length.max(at + byte_count(bytes.len())).0);
         self.files.write(window.file, at, bytes.into())?;
         self.files.step(Step::Sync { file: window.file })?;
-        // Retention goes by this time where records have none.
+        // Retention uses the modification time if the records have no timestamps.
         let name = SegmentFile::new(broken.base, FileKind::Log).to_string();
         self.files.date(&name, broken.segment.modified_ms)?;
         seen.insert(broken.base, Seen { log_bytes, ..broken.segment });

@@ -1,10 +1,12 @@
 //! Derives a segment's aborted transactions from its batches, and compares its `.txnindex`.
 //!
-//! An entry describes the log as it was when the marker came. If all of that is still there, the
-//! entry must be the derived one. If records are gone since, it only has to cover the same batches.
+//! An entry describes the log at the time of its marker. If all those records still exist, the
+//! entry must equal the derived one. If some were removed since, it only has to cover the same
+//! batches.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::batches::BatchKind;
 use crate::format::aborted;
 use crate::format::batch::BatchHeader;
 use crate::format::producer_snapshot::{self, ProducerEntry};
@@ -15,7 +17,7 @@ use crate::units::{Offset, ProducerEpoch, ProducerId};
 #[derive(Clone, Debug, Default)]
 pub struct OpenTransactions {
     pub(super) by_producer: BTreeMap<ProducerId, Begun>,
-    /// Whether they are all that were open then, each with its original first offset.
+    /// Whether no open transaction is missing, and each has its original first offset.
     is_complete: bool,
 }
 
@@ -24,15 +26,15 @@ pub struct OpenTransactions {
 pub(super) struct Begun {
     pub first: Offset,
     pub epoch: ProducerEpoch,
-    /// Its first batch in the segment that is read.
+    /// The offset of the transaction's first batch in the current segment.
     first_in_segment: Option<Offset>,
 }
 
-/// Takes the batches of one segment in their order.
+/// Follows the transactions through one segment's batches, and checks its `.txnindex` against them.
 #[derive(Debug)]
 pub struct Tracker {
     pub(super) open: OpenTransactions,
-    /// The derived entries.
+    /// The `.txnindex` entries that are derived from the batches.
     pub(super) aborted: Vec<Ended>,
     /// The offset after the last batch.
     pub(super) next: Offset,
@@ -41,7 +43,7 @@ pub struct Tracker {
     firsts: BTreeSet<Offset>,
     /// Each producer's last marker.
     markers: BTreeMap<ProducerId, Offset>,
-    /// The file's entries that no marker has met yet, by their last offsets.
+    /// The `.txnindex` entries that are not yet matched with a marker, by last offset.
     listed: BTreeMap<Offset, Ended>,
     /// The segment's base, if the transactions that were open there are known.
     known_base: Option<Offset>,
@@ -49,12 +51,12 @@ pub struct Tracker {
 }
 
 impl OpenTransactions {
-    /// Those of a `.snapshot`; `None` if it is damaged.
+    /// Reads the open transactions from a `.snapshot`. Returns `None` if it is damaged.
     pub fn of_snapshot(bytes: &[u8]) -> Option<OpenTransactions> {
         Some(OpenTransactions::of_entries(&producer_snapshot::decode(bytes).ok()?))
     }
 
-    /// Those of these producers.
+    /// Collects the open transactions of these producers.
     pub(super) fn of_entries(producers: &[ProducerEntry]) -> OpenTransactions {
         let open = producers.iter().filter_map(|it| {
             let begun = Begun { first: it.transaction?, epoch: it.epoch, first_in_segment: None };
@@ -63,24 +65,26 @@ impl OpenTransactions {
         OpenTransactions { by_producer: open.collect(), is_complete: true }
     }
 
-    /// None, at an offset before which the log is not read. Before offset 0 there is nothing.
+    /// Returns an empty set for an offset before which the log is not read. The set counts as
+    /// complete only at offset 0.
     pub fn none_known(at: Offset) -> OpenTransactions {
         OpenTransactions { by_producer: BTreeMap::new(), is_complete: at == Offset(0) }
     }
 
-    /// Where the oldest began.
+    /// Returns the first offset of the oldest open transaction.
     pub fn first(&self) -> Option<Offset> {
         self.by_producer.values().map(|it| it.first).min()
     }
 }
 
 impl Tracker {
-    /// For the segment with this base and these bytes in its `.txnindex`.
+    /// Starts tracking the segment at `base`. `index` has the contents of its `.txnindex`.
     pub fn new(base: Offset, mut open: OpenTransactions, index: &[u8]) -> Tracker {
         let listed = entries(index);
         let is_right = listed.len() * aborted::ENTRY_BYTES == index.len()
             && listed.is_sorted_by(|a, b| a.last_offset < b.last_offset);
-        // Several transactions in doubt may share an offset. Then no entry is a marker's witness.
+        // Several transactions in doubt may share an offset. Such entries are no evidence of a
+        // marker.
         let alone =
             listed.chunk_by(|a, b| a.last_offset == b.last_offset).filter(|it| it.len() == 1);
         open.by_producer.values_mut().for_each(|it| it.first_in_segment = None);
@@ -97,8 +101,8 @@ impl Tracker {
         }
     }
 
-    /// Takes a batch and, if it is a marker, whether it commits.
-    pub fn take(&mut self, header: &BatchHeader, commits: Option<bool>) {
+    /// Applies the segment's next batch.
+    pub fn take(&mut self, header: &BatchHeader, kind: BatchKind) {
         let Some((first, last)) = header.base().zip(header.last_offset()) else { return };
         self.skip_to(first);
         self.next = last + 1;
@@ -111,7 +115,7 @@ impl Tracker {
             let has_records =
                 self.open.by_producer.get(&producer).and_then(|it| it.first_in_segment);
             let has_entry = !header.has_delete_horizon() || has_records.is_some();
-            self.end(producer, last, commits == Some(false) && has_entry);
+            self.end(producer, last, kind == BatchKind::Abort && has_entry);
         } else if header.is_transactional() {
             let new = Begun { first, epoch: header.producer_epoch, first_in_segment: None };
             let begun = self.open.by_producer.entry(producer).or_insert(new);
@@ -121,13 +125,13 @@ impl Tracker {
         }
     }
 
-    /// Whether the file is right about a segment that ends at this offset.
+    /// Ends the segment at `end`, and returns whether its `.txnindex` is right.
     pub fn finish(&mut self, end: Offset) -> bool {
         self.skip_to(end);
         self.is_right && self.listed.is_empty()
     }
 
-    /// Whether the file is right about the markers before an offset, and goes on after it.
+    /// Whether the `.txnindex` is right before the hole `from..to`, and has entries after it.
     pub(super) fn is_right_across(&self, from: Offset, to: Offset) -> bool {
         let is_unexplained = |it: &Ended| {
             it.first_offset < from && !self.open.by_producer.contains_key(&it.producer_id)
@@ -138,13 +142,13 @@ impl Tracker {
             && self.listed.range(to..).next().is_some()
     }
 
-    /// The file's entries after the last batch.
+    /// Returns the `.txnindex` entries after the last batch that was applied.
     pub(super) fn listed(&self) -> impl Iterator<Item = &Ended> {
         self.listed.range(self.next..).map(|(_, it)| it)
     }
 
-    /// Whether the file has an open transaction aborted before `end`, though no batch is left. The
-    /// cleaner leaves no such gap: it keeps a marker as long as its records.
+    /// Whether the `.txnindex` has an open transaction aborted between the last batch and `end`.
+    /// Compaction cannot explain that, because it keeps a marker as long as its records.
     pub(super) fn lacks_marker(&self, end: Offset) -> bool {
         self.listed().any(|it| {
             let begun = self.open.by_producer.get(&it.producer_id);
@@ -152,7 +156,7 @@ impl Tracker {
         })
     }
 
-    /// Takes a marker that stood at an offset which is lost.
+    /// Applies a marker whose batch is lost.
     pub(super) fn take_lost(&mut self, producer_id: ProducerId, offset: Offset, commits: bool) {
         self.skip_to(offset);
         self.next = offset + 1;
@@ -182,7 +186,8 @@ impl Tracker {
         self.aborted.extend(derived);
     }
 
-    /// No batch has the offsets before this one, so no marker can refute an entry there.
+    /// Skips a gap up to `offset`. Entries within the gap are dropped, since no marker can refute
+    /// them.
     pub(super) fn skip_to(&mut self, offset: Offset) {
         if offset <= self.next {
             return;
@@ -205,7 +210,7 @@ impl Tracker {
     }
 }
 
-/// The entries of a `.txnindex` that can be entries.
+/// Decodes the entries of a `.txnindex`, skipping invalid ones.
 pub(super) fn entries(index: &[u8]) -> Vec<Ended> {
     let known = aborted::whole_entries(index).filter(|it| it.version == aborted::VERSION);
     known.filter_map(|it| Ended::of_entry(&it)).collect()

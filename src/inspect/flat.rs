@@ -12,10 +12,10 @@
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use crate::disk::log_file::{LogFile, LogFileError, read_whole};
 use crate::format::batch::MAGIC_V2;
 use crate::format::compact::{CompactError, Reader};
 use crate::format::schema::Value;
-use crate::inspect::log_file::{LogFile, LogFileError, read_whole};
 use crate::inspect::object::{long, number, object, or_null, text};
 use crate::units::u64_of;
 
@@ -163,7 +163,7 @@ pub fn run(path: &Path, out: &mut dyn Write) -> Result<(), FlatError> {
     print(path, &bytes, false, out)
 }
 
-/// The same with the file's bytes; as JSON, one object a line.
+/// Prints a flat file whose bytes are already read. JSON output has one object a line.
 ///
 /// # Errors
 /// [`FlatError`].

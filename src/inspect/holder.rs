@@ -7,12 +7,13 @@ use std::path::Path;
 use rustix::fs::{major, minor};
 
 use crate::disk::BLOCK_BYTES;
+use crate::format::root_files;
 use crate::units::u64_of;
 
 /// Says which process holds the `.lock` of a log directory. Asked without touching the file:
 /// `/proc/locks` names its inode.
 pub fn of(directory: &Path) -> Option<String> {
-    let lock = fs::metadata(directory.join(".lock")).ok()?;
+    let lock = fs::metadata(directory.join(root_files::LOCK)).ok()?;
     let locks = fs::read_to_string("/proc/locks").ok()?;
     let held = holder(&locks, lock.st_dev(), lock.st_ino())?;
     Some(format!(
@@ -20,7 +21,7 @@ pub fn of(directory: &Path) -> Option<String> {
     ))
 }
 
-/// The same of the log directory that a partition's folder lies in.
+/// Says which process holds the lock of the log directory that contains a partition's folder.
 pub fn of_partition(folder: &Path) -> Option<String> {
     of(std::path::absolute(folder).ok()?.parent()?)
 }

@@ -9,8 +9,6 @@ mod object;
 
 mod holder;
 
-mod log_file;
-
 pub mod flat;
 
 pub mod dump;

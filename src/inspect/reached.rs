@@ -6,16 +6,15 @@ use std::path::Path;
 
 use crate::broker::files::checkpoints::PartitionKey;
 use crate::broker::files::checksums::Known;
+use crate::disk::log_file::read_whole;
+use crate::format::checkpoint::{self, RECOVERY_POINTS};
 use crate::format::id::CLUSTER_METADATA_ID;
 use crate::format::journal::PartitionName;
 use crate::format::names::{DirectoryState, PartitionDirectory};
-use crate::format::{checkpoint, clean_shutdown, durable_points, partition_metadata};
-use crate::inspect::log_file::read_whole;
+use crate::format::{clean_shutdown, durable_points, partition_metadata};
 use crate::inspect::places::partition_of;
 use crate::log::recovery::Evidence;
 use crate::units::{Offset, TopicId};
-
-pub const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
 
 /// Durable points and recovery points.
 #[derive(Debug)]

@@ -101,11 +101,7 @@ fn prepare(root: &Root, options: &FoundOptions) -> Result<Founding, ConvertError
     }
     let node = options.node.unwrap_or(root.identity.node_id);
     let cluster_id = options.cluster_id.as_ref().unwrap_or(&root.identity.cluster_id).clone();
-    Ok(Founding {
-        cluster_id,
-        node,
-        records: records::of_one_broker(root, (&image, &topics), node),
-    })
+    Ok(Founding { cluster_id, node, records: records::of_one_broker(root, &image, &topics, node) })
 }
 
 fn standalone_image(root: &Root) -> Result<Image, ConvertError> {

@@ -9,12 +9,13 @@ use bytes::BytesMut;
 
 use super::root::Root;
 use crate::broker::files::directory::{PartitionKey, is_of_topic, look_into};
+use crate::broker::files::log_files::is_unwritten;
 use crate::broker::metadata::image::Topic;
+use crate::disk::log_file::{LogFile, LogFileError, read_whole};
 use crate::format::batch::RecordBatch;
 use crate::format::checkpoint::{self, LOG_STARTS, RECOVERY_POINTS};
 use crate::format::loss_report;
-use crate::inspect::image::{is_unwritten, segments_of};
-use crate::inspect::log_file::{LogFile, LogFileError, read_whole};
+use crate::inspect::image::segments_of;
 use crate::units::Offset;
 
 type Lines = std::collections::HashMap<PartitionKey, Offset>;
@@ -28,7 +29,7 @@ pub(super) fn find(root: &Root, topics: &[&Topic]) -> Vec<String> {
         for key in topic.partitions().map(|number| (topic.name.clone(), number)) {
             let folder = root.folder(&key);
             let fault = match is_of_topic(&folder, topic.id) {
-                true => hole(&folder, (topic, &key), of(&starts, &key)),
+                true => hole(&folder, topic, &key, of(&starts, &key)),
                 false => stranger(&folder, of(&points, &key)),
             };
             found.extend(fault.map(|it| format!("{}-{} {it}", key.0, key.1)));
@@ -57,7 +58,7 @@ fn stranger(folder: &Path, reached: Offset) -> Option<String> {
     })
 }
 
-fn hole(folder: &Path, (topic, key): (&Topic, &PartitionKey), start: Offset) -> Option<String> {
+fn hole(folder: &Path, topic: &Topic, key: &PartitionKey, start: Offset) -> Option<String> {
     // Without a reported loss, a gap is that of a time when the topic was compacted.
     let has_loss = folder.join(loss_report::FILE_NAME).exists();
     let is_compacted =

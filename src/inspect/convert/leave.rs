@@ -82,7 +82,7 @@ pub fn leave(options: &LeaveOptions) -> Result<Left, ConvertError> {
         );
         return Err(refused(&root.path, reason));
     }
-    let records = records::of_one_broker(&root, (&image, &kept), node);
+    let records = records::of_one_broker(&root, &image, &kept, node);
     let strays = strays(&root, &kept)?;
     if !options.is_dry_run {
         convert(&root, &records, &strays)?;

@@ -7,13 +7,11 @@ use super::root::Root;
 use crate::broker::control::metadata_log::settings_records;
 use crate::broker::metadata::features::{FEATURES, METADATA_VERSION};
 use crate::broker::metadata::image::{Image, Topic};
-use crate::format::checkpoint;
+use crate::format::checkpoint::{self, EPOCHS_NAME};
 use crate::format::kraft::{ConfigResource, MetadataRecord, PartitionRecord};
 use crate::inspect::words::plural;
 use crate::shard::losses::LossReport;
 use crate::units::{BrokerId, LeaderEpoch, PartitionId, ProducerId};
-
-const EPOCHS_NAME: &str = "leader-epoch-checkpoint";
 
 /// Producer ids that each conversion leaves out. A member's copy of the metadata may lack the last
 /// blocks, and a metadata log that has lost changes may lack many.
@@ -66,10 +64,11 @@ impl fmt::Display for Contents {
 /// from now on, and all that is not about other topics or other brokers.
 pub(super) fn of_one_broker(
     root: &Root,
-    (image, topics): (&Image, &[&Topic]),
+    image: &Image,
+    topics: &[&Topic],
     node: BrokerId,
 ) -> Vec<MetadataRecord> {
-    let mut records = Vec::from_iter(FEATURES.map(|it| feature(image, it)));
+    let mut records = Vec::from_iter(FEATURES.map(|(name, usual)| feature(image, name, usual)));
     for topic in topics {
         records.push(MetadataRecord::Topic { name: topic.name.clone(), topic_id: topic.id });
         records.extend(topic.partitions().map(|number| {
@@ -94,7 +93,7 @@ pub(super) fn of_one_broker(
 }
 
 /// A cluster's image lacks a feature that is off, and a standalone server adds one that it lacks.
-fn feature(image: &Image, (name, usual): (&str, i16)) -> MetadataRecord {
+fn feature(image: &Image, name: &str, usual: i16) -> MetadataRecord {
     let absent = if image.is_of_cluster() { 0 } else { usual };
     let level = if name == METADATA_VERSION { None } else { image.feature(name).or(Some(absent)) };
     MetadataRecord::FeatureLevel { name: name.to_owned(), level: level.unwrap_or(usual) }

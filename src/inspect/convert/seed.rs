@@ -11,14 +11,13 @@ use super::records::Contents;
 use super::root::{self, PRIVATE, Root};
 use crate::broker::files::founding::Founding;
 use crate::broker::metadata::features::SUPPORTED;
+use crate::disk::log_file::read_whole;
 use crate::format::kraft::MetadataRecord;
 use crate::format::kraft_snapshot::{Snapshot, SnapshotId};
+use crate::format::root_files::BOOTSTRAP;
 use crate::inspect::image::segments_of;
-use crate::inspect::log_file::read_whole;
 use crate::shard::now;
 use crate::units::LeaderEpoch;
-
-const BOOTSTRAP_NAME: &str = "bootstrap.checkpoint";
 
 /// What was done.
 #[derive(Clone, Debug)]
@@ -85,7 +84,7 @@ impl Controller {
 /// Those of the two that have metadata records.
 fn bootstrap_files(root: &Root) -> Result<Vec<(PathBuf, Snapshot)>, ConvertError> {
     let mut files = Vec::new();
-    for path in [root.path.join(BOOTSTRAP_NAME), first_snapshot(root)] {
+    for path in [root.path.join(BOOTSTRAP), first_snapshot(root)] {
         if path.exists() {
             let snapshot = Snapshot::decode(&read_whole(&path).map_err(failed(&path))?);
             let damaged = |why| refused(&path, format!("it is damaged ({why}); format anew"));

@@ -11,9 +11,9 @@ use crate::format::varint;
 pub enum Decoder {
     /// Each by itself.
     Plain {
-        /// Of keys.
+        /// The decoder for keys.
         key: TextDecoder,
-        /// Of values.
+        /// The decoder for values.
         value: TextDecoder,
     },
     /// As `__consumer_offsets`.

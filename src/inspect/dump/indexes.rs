@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use super::items::Item;
 use super::{DumpError, DumpOptions, Findings, Pairs, Printer};
 use super::{absolute, base_of, bytes_of, log, sibling};
+use crate::disk::log_file::{Found, LogFile, LogFileError, read_whole};
 use crate::format::index::{OFFSET_ENTRY_BYTES, OffsetEntry, TIME_ENTRY_BYTES, TimeEntry};
-use crate::inspect::log_file::{Found, LogFile, LogFileError, read_whole};
 
 /// Bytes at the end of an index that Kafka searches first (`AbstractIndex`): they are in memory.
 const WARM_BYTES: usize = 8192;
@@ -59,15 +59,15 @@ impl Index {
         let warm = WARM_BYTES / OFFSET_ENTRY_BYTES;
         let first_warm = (entries - 1).saturating_sub(warm);
         if self.offset_entry(first_warm).0 < offset {
-            return self.search((first_warm, entries - 1), offset);
+            return self.search(first_warm, entries - 1, offset);
         }
         if offset < self.offset_entry(0).0 {
             return 0;
         }
-        self.search((0, first_warm), offset)
+        self.search(0, first_warm, offset)
     }
 
-    fn search(&self, (mut low, mut high): (usize, usize), offset: i64) -> i64 {
+    fn search(&self, mut low: usize, mut high: usize, offset: i64) -> i64 {
         while low < high {
             let middle = (low + high).div_ceil(2);
             let (found, position) = self.offset_entry(middle);

@@ -25,7 +25,7 @@ pub enum Item<'a> {
     SnapshotEnd {
         /// Records before this offset are in it.
         offset: i64,
-        /// Of the last one.
+        /// The leader epoch of the snapshot's last record.
         epoch: i32,
     },
     /// A batch of format 2.
@@ -118,7 +118,7 @@ pub enum Form<'a> {
 pub enum Control {
     /// A transaction ended.
     Marker { commits: bool, coordinator_epoch: i32 },
-    /// Of KRaft: what it is called, and what it says.
+    /// A KRaft control record: its name and its contents.
     Kraft(&'static str, Value),
     /// A type that is not known.
     Unknown(i16),

@@ -32,7 +32,7 @@ pub fn reason(error: &SchemaError) -> String {
     }
 }
 
-/// The same of a field.
+/// Says why a field cannot be decoded, in the words of Kafka's generated code.
 pub fn field_reason(field: &str, error: CompactError) -> String {
     match error {
         CompactError::Truncated | CompactError::Varint(VarintError::Truncated) => "null".to_owned(),

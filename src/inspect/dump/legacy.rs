@@ -3,9 +3,9 @@
 use super::DumpError;
 use super::items::{Form, Item, OldBatchItem, RecordItem};
 use super::log::{Records, UNPACKED_BYTES_MAX, at};
+use crate::disk::log_file::{Found, LogFile, LogFileError};
 use crate::format::batch::Codec;
 use crate::format::legacy::{OldFault, OldRecord};
-use crate::inspect::log_file::{Found, LogFile, LogFileError};
 
 /// Prints the batch, and its records when they are asked for.
 ///
@@ -35,7 +35,7 @@ pub fn dump_batch(
         if is_packed && record.codec().map_err(|error| at(log, found, error))? != Codec::None {
             return Err(at(log, found, OldFault::Nested).into());
         }
-        dump_record((log, found), &record, time_label, records)?;
+        dump_record(log, found, &record, time_label, records)?;
     }
     Ok(())
 }
@@ -55,7 +55,8 @@ fn batch_item(record: &OldRecord, found: Found) -> Result<OldBatchItem, OldFault
 }
 
 fn dump_record(
-    (log, found): (&LogFile, Found),
+    log: &LogFile,
+    found: Found,
     record: &OldRecord,
     time_label: &'static str,
     records: &mut Records<'_, '_>,

@@ -7,15 +7,15 @@ use super::contents::Decoder;
 use super::items::{self, BatchItem, Control, Form, Item, RecordItem};
 use super::{DumpError, DumpOptions, Findings, Printer};
 use super::{absolute, base_of, bytes_of, java, legacy, shallow};
+use crate::disk::log_file::{Found, LogFile, LogFileError};
 use crate::format::batch::{BatchError, BatchHeader, Codec, HEADER_BYTES, MAGIC_V2};
-use crate::format::codec;
 use crate::format::compact::{CompactError, Reader};
 use crate::format::record::{RecordError, RecordView, RecordsIter};
+use crate::format::root_files::BOOTSTRAP;
 use crate::format::schema::{self, Value};
-use crate::format::{control, id};
+use crate::format::{codec, control, id};
 use crate::inspect::flat;
 use crate::inspect::holder;
-use crate::inspect::log_file::{Found, LogFile, LogFileError};
 use crate::units::{ByteCount, Sequence, u64_of, usize_of};
 
 /// Unpacked bytes of one batch, at most: what a signed number of 32 bits counts.
@@ -23,8 +23,6 @@ pub const UNPACKED_BYTES_MAX: ByteCount = ByteCount(1 << 31);
 
 /// Longest file that is tried by the flat layout, which nobody has in earnest.
 const FLAT_BYTES_MAX: u64 = 64 << 20;
-
-const BOOTSTRAP: &str = "bootstrap.checkpoint";
 
 /// Where records of a file go, whatever their format.
 pub struct Records<'a, 'b> {
@@ -171,7 +169,7 @@ fn dump_batch(
         if let Some(Err(error @ RecordError::BatchSurplus(_))) = items.peek() {
             return Err(fault(*error).into());
         }
-        dump_record(log, found, (&item, &record), records)?;
+        dump_record(log, found, &item, &record, records)?;
     }
     Ok(())
 }
@@ -227,7 +225,8 @@ pub fn at(log: &LogFile, found: Found, error: impl std::fmt::Display) -> LogFile
 fn dump_record(
     log: &LogFile,
     found: Found,
-    (batch, record): (&BatchItem, &RecordView<'_>),
+    batch: &BatchItem,
+    record: &RecordView<'_>,
     records: &mut Records<'_, '_>,
 ) -> Result<(), DumpError> {
     let header = &batch.header;
@@ -357,7 +356,7 @@ pub fn last_offset(log: &mut LogFile, found: Found) -> Result<i64, LogFileError>
     let whole = found.size.min(u64_of(HEADER_BYTES));
     let mut reader = Reader::new(log.bytes(found.at, whole)?);
     let delta = reader
-        .take(usize_of(crate::inspect::log_file::LAST_OFFSET_DELTA_AT))
+        .take(usize_of(crate::disk::log_file::LAST_OFFSET_DELTA_AT))
         .and_then(|_| reader.i32());
     Ok(found.offset.wrapping_add(delta.unwrap_or_default().into()))
 }

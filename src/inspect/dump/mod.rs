@@ -27,8 +27,8 @@ use std::path::{Path, PathBuf};
 
 use items::Item;
 
+use crate::disk::log_file::LogFileError;
 use crate::inspect::holder;
-use crate::inspect::log_file::LogFileError;
 
 /// What the command line says.
 #[derive(Clone, PartialEq, Debug)]
@@ -163,7 +163,7 @@ pub fn run(
             writeln!(complaints, "{}: {held}", path.display())?;
         }
         told = path.parent();
-        let outcome = dump(path, options, (&mut printer, &mut findings), complaints);
+        let outcome = dump(path, options, &mut printer, &mut findings, complaints);
         if outcome.is_err() {
             // What was found before the damage was printed, and belongs before the complaint.
             printer.out.flush()?;
@@ -180,7 +180,8 @@ pub fn run(
 fn dump(
     path: &Path,
     options: &DumpOptions,
-    (printer, findings): (&mut Printer<'_>, &mut Findings),
+    printer: &mut Printer<'_>,
+    findings: &mut Findings,
     complaints: &mut dyn Write,
 ) -> Result<(), DumpError> {
     printer.print(&Item::File(path))?;

@@ -19,7 +19,7 @@ pub enum RemoteFault {
     /// A state that has no name.
     #[error("state can not be null")]
     SegmentState,
-    /// The same of a partition, where Java's exception has no text.
+    /// A partition's state has no name. Java's exception for that has no text.
     #[error("null")]
     PartitionState,
     #[error("Unexpected start offset = {0}. StartOffset for a remote segment cannot be negative")]

@@ -13,8 +13,8 @@ use std::thread;
 use super::items::{BatchItem, Item};
 use super::log::{self, Records};
 use super::{DumpError, legacy};
+use crate::disk::log_file::{CRC_FROM, Found, LogFile, LogFileError, Window};
 use crate::format::batch::{HEADER_BYTES, MAGIC_V2};
-use crate::inspect::log_file::{CRC_FROM, Found, LogFile, LogFileError, Window};
 use crate::units::{u64_of, usize_of};
 
 /// Bytes of batches that one thread checks at a time, and how many batches.
@@ -29,7 +29,7 @@ const PIECE_BYTES: u64 = 256 << 10;
 
 /// Batches in a row.
 type Batches = Vec<(Found, BatchItem)>;
-/// The same with what their CRCs say.
+/// Consecutive batches with the results of their CRC checks.
 type Checked = io::Result<Batches>;
 
 /// Some batches to check, and where they go then.
@@ -79,7 +79,7 @@ fn work(file: &File, queue: &Mutex<Receiver<Job>>) {
     loop {
         let next = queue.lock().unwrap_or_else(PoisonError::into_inner).recv();
         let Ok(mut job) = next else { return };
-        let outcome = check(file, (&mut job.batches, job.window.take()), &mut piece);
+        let outcome = check(file, &mut job.batches, job.window.take(), &mut piece);
         // Nobody waits for it any more when output has failed.
         let _gone = job.back.send(outcome.map(|()| job.batches));
     }
@@ -167,7 +167,7 @@ impl Walk<'_> {
         let mut batches = std::mem::take(&mut self.next);
         let window = self.window.clone();
         if self.threads == 0 {
-            let outcome = check(self.file, (&mut batches, window), &mut self.piece);
+            let outcome = check(self.file, &mut batches, window, &mut self.piece);
             back.send(outcome.map(|()| batches)).expect("its receiver is here");
         } else {
             let job = Job { batches, window, back };
@@ -205,7 +205,7 @@ struct Piece {
 impl Piece {
     /// Bytes from a position on: as many as are at hand, one at least, none from `end` on. `last`
     /// is how far to read.
-    fn from(&mut self, file: &File, (from, end, last): (u64, u64, u64)) -> io::Result<&[u8]> {
+    fn from(&mut self, file: &File, from: u64, end: u64, last: u64) -> io::Result<&[u8]> {
         let is_here = (self.at..self.at + u64_of(self.bytes.len())).contains(&from);
         if !is_here {
             self.bytes.resize(usize_of(PIECE_BYTES.min(last - from)), 0);
@@ -221,7 +221,8 @@ impl Piece {
 /// Computes the CRCs of batches that lie one behind the other, in memory or still in the file.
 fn check(
     file: &File,
-    (batches, window): (&mut Batches, Option<Window>),
+    batches: &mut Batches,
+    window: Option<Window>,
     piece: &mut Piece,
 ) -> io::Result<()> {
     let is_whole = |found: &Found| u64_of(HEADER_BYTES) <= found.size;
@@ -241,7 +242,7 @@ fn check(
         }
         let (mut from, mut crc) = (found.at + u64_of(CRC_FROM), 0);
         while from < found.end() {
-            let bytes = piece.from(file, (from, found.end(), last))?;
+            let bytes = piece.from(file, from, found.end(), last)?;
             crc = crc32c::crc32c_append(crc, bytes);
             from += u64_of(bytes.len());
         }

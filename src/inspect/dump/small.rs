@@ -5,10 +5,10 @@ use std::path::Path;
 
 use super::items::Item;
 use super::{DumpError, Printer, java};
+use crate::disk::log_file::{LogFileError, read_whole};
 use crate::format::aborted::{self, AbortedError, AbortedTransaction};
 use crate::format::compact::CompactError;
 use crate::format::producer_snapshot::{self, SnapshotError};
-use crate::inspect::log_file::{LogFileError, read_whole};
 use crate::units::u64_of;
 
 /// Prints the producers of a snapshot; one that is damaged is told of, and no failure.
@@ -55,7 +55,7 @@ fn complaint(error: &SnapshotError) -> String {
 }
 
 /// Prints the whole entries of a transaction index, or none when one of them is of a newer version.
-/// Of a version Kafka's tool looks at the first byte only.
+/// Kafka's tool looks only at the first byte of a version.
 ///
 /// # Errors
 /// [`DumpError`].

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use crate::disk::log_file::{LogFile, LogFileError};
 use crate::format::compact::Reader;
 use crate::format::kraft_snapshot::Snapshot;
 use crate::format::names::{CLUSTER_METADATA, PartitionDirectory};
@@ -11,7 +12,6 @@ use crate::format::record::RecordsIter;
 use crate::format::schema::{METADATA, Value};
 use crate::format::varint;
 use crate::inspect::dump;
-use crate::inspect::log_file::{LogFile, LogFileError};
 
 /// `resourceType` of a topic's configs.
 const TOPIC: i64 = 2;

@@ -6,8 +6,8 @@ use super::ExplainError;
 use super::picture::grouped;
 use super::segments::{Batch, Segment, batch, warm};
 use super::time;
+use crate::disk::log_file::LogFile;
 use crate::format::index::{OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES};
-use crate::inspect::log_file::LogFile;
 use crate::units::u64_of;
 
 /// Shows where an offset is found.
@@ -32,7 +32,7 @@ pub fn offset(segments: &[Segment], offset: i64, out: &mut dyn Write) -> Result<
         segment.path.display(),
     )?;
     let from = entry(segment, offset, out)?;
-    scan(segment, (from, offset), |batch| offset <= batch.last, "3", out)
+    scan(segment, from, offset, |batch| offset <= batch.last, "3", out)
 }
 
 /// The index entry that a lookup lands on; returns its position.
@@ -64,7 +64,8 @@ fn entry(segment: &Segment, offset: i64, out: &mut dyn Write) -> Result<u64, Exp
 /// From a position to the first batch that is it.
 fn scan(
     segment: &Segment,
-    (from, target): (u64, i64),
+    from: u64,
+    target: i64,
     is_it: impl Fn(&Batch) -> bool,
     step: &str,
     out: &mut dyn Write,
@@ -139,5 +140,5 @@ pub fn timestamp(
         }
     };
     writeln!(out, "  3. index: the scan begins at position {}", grouped(from))?;
-    scan(segment, (from, i64::MIN), |batch| timestamp <= batch.max_timestamp, "4", out)
+    scan(segment, from, i64::MIN, |batch| timestamp <= batch.max_timestamp, "4", out)
 }

@@ -17,9 +17,9 @@ pub use config::of_topic as configs;
 use segments::Segment;
 
 use crate::config::{ConfigError, ServerConfig, TopicConfigError, TopicConfigs};
+use crate::disk::log_file::LogFileError;
 use crate::format::names::{PartitionDirectory, SegmentFile};
 use crate::inspect::holder;
-use crate::inspect::log_file::LogFileError;
 use crate::inspect::words::plural;
 
 /// What the command line says.
@@ -98,7 +98,7 @@ pub fn run(options: &ExplainOptions, out: &mut dyn Write) -> Result<(), ExplainE
         writeln!(out, "{held}")?;
     }
     writeln!(out)?;
-    picture::settings(&config, (known.is_some(), &options.configs), out)?;
+    picture::settings(&config, known.is_some(), &options.configs, out)?;
     if let Some(offset) = options.offset {
         writeln!(out)?;
         lookup::offset(&segments, offset, out)?;
@@ -108,9 +108,9 @@ pub fn run(options: &ExplainOptions, out: &mut dyn Write) -> Result<(), ExplainE
         lookup::timestamp(&segments, timestamp, out)?;
     }
     writeln!(out)?;
-    outlook::retention(&folder, &segments, (&config, options.now), out)?;
+    outlook::retention(&folder, &segments, &config, options.now, out)?;
     writeln!(out)?;
-    outlook::roll(&segments, (&config, options.now), out)?;
+    outlook::roll(&segments, &config, options.now, out)?;
     Ok(())
 }
 

@@ -7,10 +7,10 @@ use super::ExplainError;
 use super::picture::grouped;
 use super::segments::Segment;
 use super::time;
+use crate::disk::log_file::read_whole;
 use crate::format::checkpoint;
 use crate::format::index::{OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES};
 use crate::format::names::{CLUSTER_METADATA, PartitionDirectory};
-use crate::inspect::log_file::read_whole;
 use crate::log::LogConfig;
 use crate::log::retention::{self, RetentionView, SegmentInfo};
 use crate::units::{Offset, Timestamp, u64_of};
@@ -25,7 +25,8 @@ const TOLD_MAX: usize = 10;
 pub fn retention(
     folder: &Path,
     segments: &[Segment],
-    (config, now): (&LogConfig, i64),
+    config: &LogConfig,
+    now: i64,
     out: &mut dyn Write,
 ) -> Result<(), ExplainError> {
     writeln!(out, "Retention")?;
@@ -80,7 +81,7 @@ pub fn retention(
     if segment.first.is_none() {
         writeln!(out, "  segment {} is empty and active: it stays", segment.base)?;
     } else {
-        by_time(segment, expired.count() + 1 == segments.len(), (config, now), out)?;
+        by_time(segment, expired.count() + 1 == segments.len(), config, now, out)?;
     }
     by_size(segments, expired.count(), config, out)
 }
@@ -115,7 +116,8 @@ fn quorum(folder: &Path, out: &mut dyn Write) -> Result<bool, ExplainError> {
 fn by_time(
     segment: &Segment,
     is_active: bool,
-    (config, now): (&LogConfig, i64),
+    config: &LogConfig,
+    now: i64,
     out: &mut dyn Write,
 ) -> Result<(), ExplainError> {
     let Some(limit) = config.retention_ms else {
@@ -169,7 +171,7 @@ fn by_size(
 fn log_start(folder: &Path) -> Option<Offset> {
     let folder = std::path::absolute(folder).ok()?;
     let of = PartitionDirectory::parse(folder.file_name()?.to_str()?).ok()?;
-    let bytes = read_whole(&folder.parent()?.join("log-start-offset-checkpoint")).ok()?;
+    let bytes = read_whole(&folder.parent()?.join(checkpoint::LOG_STARTS)).ok()?;
     let lines = checkpoint::parse_offsets(&bytes).ok()?;
     let line = lines.iter().find(|it| it.topic == of.topic && it.partition == of.partition)?;
     Some(line.offset)
@@ -181,7 +183,8 @@ fn log_start(folder: &Path) -> Option<Offset> {
 /// [`ExplainError::Output`].
 pub fn roll(
     segments: &[Segment],
-    (config, now): (&LogConfig, i64),
+    config: &LogConfig,
+    now: i64,
     out: &mut dyn Write,
 ) -> Result<(), ExplainError> {
     let Some(active) = segments.last() else { return Ok(()) };

@@ -43,7 +43,7 @@ pub fn grouped(number: u64) -> String {
 /// Draws the log; the segment that was asked for is marked.
 ///
 /// # Errors
-/// Of `out`.
+/// Writing to `out` failed.
 pub fn draw(
     folder: &Path,
     segments: &[Segment],
@@ -139,10 +139,11 @@ fn shown(count: usize) -> Vec<usize> {
 /// Says by which settings the rest is reckoned.
 ///
 /// # Errors
-/// Of `out`.
+/// Writing to `out` failed.
 pub fn settings(
     config: &LogConfig,
-    (is_known, given): (bool, &BTreeMap<String, String>),
+    is_known: bool,
+    given: &BTreeMap<String, String>,
     out: &mut dyn Write,
 ) -> io::Result<()> {
     let source = if is_known {

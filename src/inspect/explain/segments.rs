@@ -5,11 +5,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::ExplainError;
+use crate::disk::log_file::{Found, LogFile, LogFileError, read_whole};
 use crate::format::batch::MAGIC_V2;
 use crate::format::index::{self, OffsetEntry, TimeEntry};
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::inspect::dump;
-use crate::inspect::log_file::{Found, LogFile, LogFileError, read_whole};
 use crate::log::retention::SegmentInfo;
 use crate::units::{ByteCount, Offset, Timestamp, u64_of};
 
@@ -20,7 +20,7 @@ pub struct Batch {
     pub size: u64,
     pub first: i64,
     pub last: i64,
-    /// Of its first record, as far as the header says it.
+    /// The timestamp of the batch's first record, according to its header.
     pub first_timestamp: i64,
     pub max_timestamp: i64,
 }

@@ -8,14 +8,14 @@ use std::path::Path;
 use super::RepairError;
 use crate::broker::files::checksums::{Known, Replacement};
 use crate::broker::files::foreign_start::noted_start;
-use crate::format::checkpoint::{self, LOG_STARTS, PartitionOffset};
+use crate::disk::log_file::read_whole;
+use crate::format::checkpoint::{
+    self, FIRST_DIRTY, HIGH_WATERMARKS, LOG_STARTS, PartitionOffset, RECOVERY_POINTS,
+};
 use crate::format::names::PartitionDirectory;
-use crate::inspect::log_file::read_whole;
-use crate::inspect::reached::RECOVERY_POINTS;
 use crate::units::Offset;
 
-const NAMES: [&str; 4] =
-    [RECOVERY_POINTS, LOG_STARTS, "replication-offset-checkpoint", "cleaner-offset-checkpoint"];
+const NAMES: [&str; 4] = [RECOVERY_POINTS, LOG_STARTS, HIGH_WATERMARKS, FIRST_DIRTY];
 
 /// A partition as it is now.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -53,7 +53,7 @@ pub fn clamp_all(
         let verdict = known.check(name, &mut bytes);
         let unconfirmed_in = (name == LOG_STARTS && !verdict.is_own).then_some(root);
         let parsed = checkpoint::parse_offsets(&bytes)
-            .map(|lines| clamped((name, unconfirmed_in), lines, repaired));
+            .map(|lines| clamped(name, unconfirmed_in, lines, repaired));
         if verdict.is_damaged {
             said.push(format!("{name}: it did not match its checksum, and is rebuilt"));
         } else if parsed.as_ref().is_ok_and(|(_, changes)| changes.is_empty()) {
@@ -88,7 +88,8 @@ pub fn clamp_all(
 /// The lines with offsets that lie in their logs, and what was changed of them. A log start
 /// beyond the end that no checksum confirms would remove all records, so the folder's is taken.
 fn clamped(
-    (name, unconfirmed_in): (&str, Option<&Path>),
+    name: &str,
+    unconfirmed_in: Option<&Path>,
     mut lines: Vec<PartitionOffset>,
     repaired: &[Repaired],
 ) -> (Vec<PartitionOffset>, Vec<String>) {

@@ -5,8 +5,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::RepairError;
+use crate::disk::log_file::{open_regular, written};
 use crate::format::names::{PartitionDirectory, SegmentFile};
-use crate::inspect::log_file::{open_regular, written};
+use crate::format::root_files;
 
 /// Whether `to` may hold a copy of `from`.
 ///
@@ -61,7 +62,7 @@ fn below(from: &Path, to: &Path, above: &mut Vec<PathBuf>) -> Result<(), RepairE
             tracing::warn!("{source:?} is no part of a log and can't be read: it is not copied");
         } else if source.is_dir() {
             below(&source, &target, above)?;
-        } else if source.file_name().is_none_or(|name| name != ".lock") {
+        } else if source.file_name().is_none_or(|name| name != root_files::LOCK) {
             file(&source, &target).map_err(failed("copy", &source))?;
         }
     }
@@ -153,7 +154,7 @@ mod tests {
         let refused = tree(&directory.path().join("a"), &directory.path().join("b"));
         assert!(matches!(refused, Err(RepairError::Io { what: "copy", .. })));
         assert_eq!(
-            crate::inspect::log_file::read_whole(&pipe).expect_err("no bytes").kind(),
+            crate::disk::log_file::read_whole(&pipe).expect_err("no bytes").kind(),
             io::ErrorKind::InvalidInput
         );
     }

@@ -7,9 +7,9 @@ use std::path::Path;
 use super::{RepairError, copy};
 use crate::broker::files::unclean_shutdown::UncleanShutdown;
 use crate::disk::dirfd::Inode;
+use crate::disk::log_file::read_whole;
 use crate::format::properties::{self, DirectoryId};
 use crate::format::{journal, journal_count};
-use crate::inspect::log_file::read_whole;
 use crate::log::{JournalError, JournalReplay};
 use crate::shard::journals::{are_journals_retired, quarantine_conflict, replay_journals};
 

@@ -17,24 +17,25 @@ use std::sync::Arc;
 
 use checkpoints::Repaired;
 
-use crate::broker::files::{member, metadata_segments, tiered};
+use crate::broker::files::{coordinator_log, member, metadata_segments, tiered};
 use crate::config::{ServerConfig, TopicConfigs};
 use crate::disk::lock::{DirectoryLock, LockError};
+use crate::disk::log_file::read_whole;
 use crate::disk::plain::{broken_link, list_directory};
 use crate::disk::{Disk, Place, Step};
+use crate::format::checkpoint::EPOCHS_NAME;
 use crate::format::loss_report::LossKind;
 use crate::format::names::{CLUSTER_METADATA, DirectoryState};
-use crate::format::{clean_shutdown, partition_metadata};
+use crate::format::{clean_shutdown, partition_metadata, root_files};
 use crate::inspect::explain;
 use crate::inspect::holder;
-use crate::inspect::log_file::read_whole;
 use crate::inspect::places::{backup_of, named, parent, partition_of, root_of};
 use crate::inspect::reached::{Reached, topic_id_of};
 use crate::log::epochs::LeaderEpochs;
-use crate::log::recovery::{CoordinatorLog, ReportDoubts, packed_segments};
+use crate::log::recovery::{CoordinatorLog, MarkerSource, OpenOptions, packed_segments};
 use crate::log::{JournalError, JournalReplay, LogSpec, OpenError, PartitionLog, RecoveryReport};
 use crate::shard::losses::LossReport;
-use crate::shard::{coordinator_log, writeback_errors};
+use crate::shard::writeback_errors;
 use crate::units::{LeaderEpoch, Offset, Timestamp, TopicId};
 
 /// Files that are open at the same time, at most.
@@ -42,7 +43,7 @@ const FILES_MAX: usize = 64;
 /// Exit status when something could not be repaired, or nothing at all.
 pub const NOT_REPAIRED: u8 = 2;
 /// What was done, as it was printed. Kafka passes over files in a log directory's root.
-pub const REPORT_FILE: &str = "repair-report.txt";
+pub const REPORT_FILE: &str = root_files::REPAIR_REPORT;
 
 /// What the command line says.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -116,8 +117,8 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// As [`Verdict`](crate::inspect::verify::Verdict) has it: 0 when nothing is lost, 1 when
-    /// something is, 2 when a partition could not be repaired.
+    /// Returns an exit status like that of `verify`: 0 when nothing is lost, 1 when something is,
+    /// and 2 when a partition could not be repaired.
     pub fn exit_status(self) -> u8 {
         match self {
             Outcome { failed: 1.., .. } => NOT_REPAIRED,
@@ -155,7 +156,7 @@ pub fn run(options: &RepairOptions, out: &mut dyn Write) -> Result<Outcome, Repa
         writeln!(report, "{}: {held}", source.display())?;
     }
     if member::is_member(&root) {
-        keep_out_of_cluster((&root, &target), lock.as_ref(), &mut report)?;
+        keep_out_of_cluster(&root, &target, lock.as_ref(), &mut report)?;
     }
     let replayed = match options.to {
         None => prepare_in_place(&root, &folders)?,
@@ -174,10 +175,17 @@ pub fn run(options: &RepairOptions, out: &mut dyn Write) -> Result<Outcome, Repa
         // The next start must look for itself: partitions may have been left as they are.
         remove(&target.join(clean_shutdown::FILE_NAME))?;
     }
-    let known = (options, &reached, if is_single { &*root } else { &*target });
+    let log_directory = if is_single { &*root } else { &*target };
     for folder in &folders {
         let lossy = outcome.lossy + usize::from(journals::settle(folder, &replayed, &mut report)?);
-        repaired.extend(repair(folder, known, &mut outcome, &mut report)?);
+        repaired.extend(repair(
+            folder,
+            options,
+            &reached,
+            log_directory,
+            &mut outcome,
+            &mut report,
+        )?);
         outcome.lossy = outcome.lossy.max(lossy);
     }
     // Beside what was saved, or beside what was made.
@@ -202,7 +210,8 @@ pub fn run(options: &RepairOptions, out: &mut dyn Write) -> Result<Outcome, Repa
 /// A replica has to equal its leader's log, and a repair leaves gaps and markers of its own. So
 /// only a copy is repaired, and that can't join. `lock` is held for a repair in place.
 fn keep_out_of_cluster(
-    (root, copy): (&Path, &Path),
+    root: &Path,
+    copy: &Path,
     lock: Option<&DirectoryLock>,
     report: &mut Vec<u8>,
 ) -> Result<(), RepairError> {
@@ -255,7 +264,9 @@ fn prepare_in_place(root: &Path, folders: &[PathBuf]) -> Result<JournalReplay, R
 /// One partition.
 fn repair(
     folder: &Path,
-    (options, reached, root): (&RepairOptions, &Reached, &Path),
+    options: &RepairOptions,
+    reached: &Reached,
+    root: &Path,
     outcome: &mut Outcome,
     out: &mut dyn Write,
 ) -> Result<Option<Repaired>, RepairError> {
@@ -269,7 +280,7 @@ fn repair(
         }
     }
     let coordinator = coordinator_log::of(root, &named(folder));
-    match open_and_close(folder, (reached, &coordinator), Timestamp(options.now)) {
+    match open_and_close(folder, reached, &coordinator, Timestamp(options.now)) {
         Ok((report, former_end)) => {
             outcome.lossy += usize::from(report.is_lossy() || former_end.is_some());
             writeln!(out, "{name}: {report}")?;
@@ -297,7 +308,8 @@ fn repair(
 /// A start that trusts nothing, and a clean stop. Also says which offsets its end has lost.
 fn open_and_close(
     folder: &Path,
-    (reached, coordinator): (&Reached, &CoordinatorLog),
+    reached: &Reached,
+    coordinator: &CoordinatorLog,
     now: Timestamp,
 ) -> Result<(RecoveryReport, Option<(Offset, Offset)>), OpenError> {
     let server = ServerConfig::defaults();
@@ -318,14 +330,15 @@ fn open_and_close(
     writeback_errors::collect(folder, evidence.checkpoint);
     let mut disk = writeback_errors::recovery_disk(FILES_MAX, None);
     // Recovery forgets an epoch that has no records.
-    let epochs = read_whole(&folder.join("leader-epoch-checkpoint")).ok();
+    let epochs = read_whole(&folder.join(EPOCHS_NAME)).ok();
     let latest = epochs.and_then(|text| LeaderEpochs::from_text(&text).ok()?.latest());
-    let coordinated = Some::<(_, ReportDoubts)>((coordinator, LossReport::report_doubts));
-    let (mut log, mut report) = PartitionLog::salvage(&mut disk, spec, coordinated, now)?;
+    let source = MarkerSource { log: coordinator, report_doubts: LossReport::report_doubts };
+    let options = OpenOptions { coordinator: Some(source), ..OpenOptions::SALVAGE };
+    let (mut log, mut report) = PartitionLog::open(&mut disk, spec, options, now)?;
     let epoch = latest.map(|it| it.epoch).max(log.epoch_of(report.log_end));
     let mut losses = LossReport::after_recovery(&mut log, &report, evidence, epoch);
-    let known = (report.end_loss(evidence), coordinator);
-    losses.end_transactions((&mut log, &mut disk), &mut report, known)?;
+    let end_loss = report.end_loss(evidence);
+    losses.end_transactions(&mut log, &mut disk, &mut report, end_loss, coordinator)?;
     let truncated = losses.added().find(|it| it.kind == LossKind::Truncated);
     let former_end = truncated.and_then(|it| it.from.zip(it.to));
     let mut plan = log.close(now);

@@ -13,13 +13,13 @@ use super::root::partition_of;
 use crate::broker::coordinators::Kind;
 use crate::coordinator::group::Offsets;
 use crate::coordinator::group::beyond_end::BeyondEnd;
+use crate::disk::log_file::{LogFile, LogFileError};
 use crate::format::batch::{BatchHeader, HEADER_BYTES, MAGIC_V2};
 use crate::format::group_records::{CommittedOffset, Key};
 use crate::format::journal::PartitionName;
 use crate::format::names::DirectoryState;
 use crate::format::record::RecordsIter;
 use crate::format::{codec, control};
-use crate::inspect::log_file::{LogFile, LogFileError};
 use crate::inspect::reached::{Reached, topic_id_of};
 use crate::units::ByteCount;
 
@@ -182,7 +182,7 @@ impl Replay {
         match value.map(CommittedOffset::decode) {
             None => self.offsets.remove(&group, &at),
             Some(Ok(committed)) if header.is_transactional() => {
-                self.offsets.commit_pending((header.producer_id, &group), at, committed);
+                self.offsets.commit_pending(header.producer_id, &group, at, committed);
             }
             Some(Ok(committed)) => self.offsets.commit(&group, at, committed),
             Some(Err(_)) => {}

@@ -10,7 +10,7 @@ use crate::format::checkpoint::{self, EpochStart};
 #[derive(Debug, Default)]
 pub struct Changes(Vec<Change>);
 
-/// Of batches from before there were leader epochs.
+/// The epoch of batches that were written before Kafka had leader epochs.
 pub const NONE: i32 = -1;
 
 /// Batches one after the other that have the same epoch.

@@ -4,8 +4,8 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::disk::log_file::LogFileError;
 use crate::format::schema::Value;
-use crate::inspect::log_file::LogFileError;
 use crate::inspect::object::{long, object, text};
 
 /// How bad it is.

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use crate::disk::log_file::{LogFile, LogFileError};
 use crate::format::batch::BatchHeader;
 use crate::format::journal::{
     self, BLOCK_BYTES, Entry, PartitionName, RECORDS_START, Record, Superblock,
 };
 use crate::format::journal_count;
-use crate::inspect::log_file::{LogFile, LogFileError};
 use crate::units::{u64_of, usize_of};
 
 /// A record that claims to be longer is damaged.

@@ -20,8 +20,6 @@ mod transactions;
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use indicatif::{ProgressBar, ProgressStyle};
@@ -29,9 +27,10 @@ use indicatif::{ProgressBar, ProgressStyle};
 use committed::Committed;
 use finding::{Finding, Kind};
 use look::Look;
-use partition::Walked;
 
 use crate::broker::files::member;
+use crate::disk::parallel;
+use crate::format::properties;
 use crate::format::schema::Value;
 use crate::inspect::object::{long, object};
 use crate::inspect::words::plural;
@@ -52,7 +51,7 @@ pub struct VerifyOptions {
 
 /// What came out.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Verdict {
+pub enum VerifyOutcome {
     /// Nothing is wrong.
     Clean,
     /// Something is.
@@ -61,13 +60,13 @@ pub enum Verdict {
     Unseen,
 }
 
-impl Verdict {
+impl VerifyOutcome {
     /// 0, 1 and 2.
     pub fn exit_status(self) -> u8 {
         match self {
-            Verdict::Clean => 0,
-            Verdict::Findings => 1,
-            Verdict::Unseen => 2,
+            VerifyOutcome::Clean => 0,
+            VerifyOutcome::Findings => 1,
+            VerifyOutcome::Unseen => 2,
         }
     }
 }
@@ -108,7 +107,7 @@ struct Counts {
 ///
 /// # Errors
 /// [`VerifyError`].
-pub fn run(options: &VerifyOptions, out: &mut dyn Write) -> Result<Verdict, VerifyError> {
+pub fn run(options: &VerifyOptions, out: &mut dyn Write) -> Result<VerifyOutcome, VerifyError> {
     let started = Instant::now();
     let mut findings = Vec::new();
     // Before the logs are listed, which may roll meanwhile: what it promises must be there.
@@ -143,18 +142,18 @@ pub fn run(options: &VerifyOptions, out: &mut dyn Write) -> Result<Verdict, Veri
         findings.extend(committed.check(looks.iter().map(|it| &it.partition)));
     }
     findings.sort_by(|a, b| (&a.path, a.position).cmp(&(&b.path, b.position)));
-    report(options, &findings, (counts, started.elapsed().as_secs_f64()), out)?;
-    Ok(verdict(&findings))
+    report(options, &findings, counts, started.elapsed().as_secs_f64(), out)?;
+    Ok(outcome_of(&findings))
 }
 
-fn verdict(findings: &[Finding]) -> Verdict {
+fn outcome_of(findings: &[Finding]) -> VerifyOutcome {
     let has = |kind| findings.iter().any(|it| it.kind == kind);
     if has(Kind::Unseen) {
-        Verdict::Unseen
+        VerifyOutcome::Unseen
     } else if has(Kind::Damage) {
-        Verdict::Findings
+        VerifyOutcome::Findings
     } else {
-        Verdict::Clean
+        VerifyOutcome::Clean
     }
 }
 
@@ -173,7 +172,7 @@ fn looks(directory: &Path, findings: &mut Vec<Finding>) -> Result<Vec<Look>, Ver
     folders.sort();
     let is_partition = |path: &PathBuf| root::partition_of(path).is_some();
     // A `server.log` beside the partitions doesn't make their directory one of them.
-    let is_root = directory.join("meta.properties").exists()
+    let is_root = directory.join(properties::FILE_NAME).exists()
         || (folders.iter().any(is_partition) && !(has_segments && is_partition(&directory.into())));
     if !is_root && has_segments {
         return Ok(vec![Look::at(directory)]);
@@ -196,22 +195,11 @@ fn walk(looks: &mut [Look], options: &VerifyOptions) {
         .collect();
     let total = looks.iter().flat_map(|it| &it.partition.segments).map(|it| it.bytes).sum();
     let progress = bar(total);
-    let next = AtomicUsize::new(0);
-    let walked: Mutex<Vec<(usize, usize, Walked)>> = Mutex::new(Vec::new());
-    std::thread::scope(|scope| {
-        for _ in 0..options.threads.min(jobs.len()) {
-            scope.spawn(|| {
-                while let Some(&(look, segment)) = jobs.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let listed = &looks[look].partition;
-                    let outcome = segment::walk(listed, segment, options.is_deep, &progress);
-                    let mut walked = walked.lock().expect("no thread panics with it");
-                    walked.push((look, segment, outcome));
-                }
-            });
-        }
+    let walked = parallel::map(jobs.iter(), options.threads, |&(look, segment)| {
+        segment::walk(&looks[look].partition, segment, options.is_deep, &progress)
     });
     progress.finish_and_clear();
-    for (look, segment, outcome) in walked.into_inner().expect("all threads are over") {
+    for ((look, segment), outcome) in jobs.into_iter().zip(walked) {
         looks[look].partition.segments[segment].walked = Some(outcome);
     }
 }
@@ -227,7 +215,8 @@ fn bar(total: u64) -> ProgressBar {
 fn report(
     options: &VerifyOptions,
     findings: &[Finding],
-    (counts, seconds): (Counts, f64),
+    counts: Counts,
+    seconds: f64,
     out: &mut dyn Write,
 ) -> io::Result<()> {
     for finding in findings {

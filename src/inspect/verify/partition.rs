@@ -10,17 +10,17 @@ use super::index::{self, Paths};
 use super::root;
 use super::transactions::{self, Event};
 use crate::disk::Listed;
+use crate::disk::log_file::{LogFile, LogFileError};
 use crate::disk::plain::list_directory;
+use crate::format::checkpoint::EPOCHS_NAME;
 use crate::format::checksums::{COPY_NAME, OffsetCopy};
 use crate::format::names::{DirectoryState, FileKind, SegmentFile, Suffix};
 use crate::format::{kraft_snapshot, partition_metadata, producer_snapshot};
-use crate::inspect::log_file::{LogFile, LogFileError};
 use crate::log::recovery::{QUARANTINE_SUFFIX, packed_segments};
 use crate::units::u64_of;
 
-const EPOCHS: &str = "leader-epoch-checkpoint";
 /// Files of a partition that belong to no segment; `quorum-state` is KRaft's.
-const KNOWN: &[&str] = &[EPOCHS, partition_metadata::FILE_NAME, "quorum-state"];
+const KNOWN: &[&str] = &[EPOCHS_NAME, partition_metadata::FILE_NAME, "quorum-state"];
 
 /// What reading a segment gave.
 #[derive(Debug, Default)]
@@ -185,7 +185,7 @@ impl Partition {
         }
         self.check_metadata(findings);
         self.check_gaps(cleaned, findings);
-        let entries = epochs::read(&self.path.join(EPOCHS), findings);
+        let entries = epochs::read(&self.path.join(EPOCHS_NAME), findings);
         let mut newest = epochs::NONE;
         for segment in &self.segments {
             if let Some(walked) = &segment.walked {

@@ -7,23 +7,20 @@ use super::finding::{Finding, Limited};
 use super::index;
 use super::partition::Partition;
 use crate::broker::files::checksums::Known;
-use crate::format::checkpoint::{self, PartitionOffset};
+use crate::format::checkpoint::{
+    self, FIRST_DIRTY, HIGH_WATERMARKS, LOG_STARTS, PartitionOffset, RECOVERY_POINTS,
+};
 use crate::format::checksums::CHECKSUMS_NAME;
 use crate::format::journal_count::KAFKA_GUARD_NAME;
 use crate::format::loss_report::Loss;
 use crate::format::names::{CLUSTER_METADATA, DirectoryState, PartitionDirectory};
+use crate::format::root_files::REMOTE_INDEXES;
 use crate::format::{clean_shutdown, journal, properties};
 use crate::inspect::holder;
 use crate::inspect::places::root_of;
-use crate::inspect::reached::{RECOVERY_POINTS, Reached};
+use crate::inspect::reached::Reached;
 use crate::shard::losses::LossReport;
 use crate::units::Offset;
-
-const LOG_STARTS: &str = "log-start-offset-checkpoint";
-const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
-const CLEANED: &str = "cleaner-offset-checkpoint";
-/// A folder of Kafka's tiered storage.
-const REMOTE_INDEXES: &str = "remote-log-index-cache";
 
 /// The files, by partition.
 #[derive(Debug)]
@@ -58,7 +55,7 @@ impl Root {
             let what = "damaged; the next start writes it anew";
             findings.push(Finding::damage(&directory.join(CHECKSUMS_NAME), None, what));
         }
-        for name in [RECOVERY_POINTS, LOG_STARTS, HIGH_WATERMARKS, CLEANED] {
+        for name in [RECOVERY_POINTS, LOG_STARTS, HIGH_WATERMARKS, FIRST_DIRTY] {
             let path = directory.join(name);
             let mut bytes = match index::read(&path) {
                 Ok(Some(bytes)) => bytes,
@@ -86,7 +83,7 @@ impl Root {
     /// Up to where the cleaner has been.
     pub fn cleaned_up_to(&self, partition: &Partition) -> Option<i64> {
         let of = partition_of(&partition.path)?;
-        let lines = self.files.get(CLEANED)?;
+        let lines = self.files.get(FIRST_DIRTY)?;
         lines.iter().find(|it| is_of(it, &of)).map(|it| it.offset.to_wire())
     }
 
@@ -129,7 +126,7 @@ impl Root {
         }
     }
 
-    /// Of a log that ends before its durable point, unless a repair has said so already.
+    /// Reports a log that ends before its durable point, unless a repair has done so already.
     fn lost_end(&self, partition: &Partition) -> Option<Finding> {
         let (path, end) = (&partition.path, partition.range().1);
         let point =

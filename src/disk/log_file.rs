@@ -116,8 +116,8 @@ pub fn open_regular(path: &Path) -> io::Result<(File, u64)> {
 
 /// Bytes read at once.
 const WINDOW_BYTES: u64 = 4 << 20;
-/// The same where batches are lent to others: small enough to be in a cache still when they are
-/// looked at.
+/// Bytes read at once when batches are lent to other threads: few enough to be still in a CPU cache
+/// when they are checked.
 const LENT_WINDOW_BYTES: u64 = 512 << 10;
 /// Largest batch that is lent. Of larger ones each head is read by itself.
 const LENT_BYTES_MAX: u64 = 64 << 10;
@@ -152,7 +152,7 @@ pub struct LogFile {
     lends: bool,
     /// Former windows, which others may still have.
     lent: Vec<Arc<Vec<u8>>>,
-    /// Of the batch that was found last.
+    /// The size of the batch that was found last.
     last_size: u64,
 }
 
@@ -323,7 +323,7 @@ impl LogFile {
         Ok((header, is_valid))
     }
 
-    /// The same without the CRC.
+    /// Reads a batch's header without checking its CRC.
     ///
     /// # Errors
     /// As [`LogFile::header`].

@@ -18,10 +18,10 @@ use rustix::process::{Flock, FlockType};
 
 use crate::disk::dirfd::OpenDirectory;
 use crate::disk::fs::{self, File};
-use crate::format::clean_shutdown;
+use crate::format::{clean_shutdown, root_files};
 
 /// The lock's file in the data directory.
-pub const LOCK_FILE: &str = ".lock";
+pub const LOCK_FILE: &str = root_files::LOCK;
 
 /// Directories that this process holds: the kernel's lock doesn't keep a process from itself. By
 /// device and inode, since a bind mount gives a directory a second path.

@@ -22,9 +22,8 @@ use rustix::fs::{FallocateFlags, OFlags, fallocate};
 use crate::disk::fs::{self, File};
 use crate::disk::plain::file_system_type;
 use crate::disk::{DiskError, errors};
+use crate::format::root_files::RESERVE;
 use crate::units::{ByteCount, Position};
-
-const FILE_NAME: &str = "uringlog-reserve";
 
 /// With less free space than so many reserves, the space is needed for records and recovery.
 const ROOM_FACTOR: u64 = 4;
@@ -149,13 +148,13 @@ impl Reserve {
             return state.given_up == 0;
         }
         match self.refill(&mut state) {
-            Ok(()) => tracing::warn!("{FILE_NAME} has its space back"),
+            Ok(()) => tracing::warn!("{RESERVE} has its space back"),
             // Somebody has removed it to free space, and the next `hold` begins anew.
             Err(error) if error.kind() == io::ErrorKind::NotFound => *state = State::default(),
             Err(error) if is_passing(&error) => return false,
             // Producers must not wait for what may never come. `hold` goes on trying.
             Err(error) => {
-                tracing::warn!("{FILE_NAME} stays smaller for now: {error}");
+                tracing::warn!("{RESERVE} stays smaller for now: {error}");
                 state.whole -= std::mem::take(&mut state.given_up);
             }
         }
@@ -228,7 +227,7 @@ impl Reserve {
     }
 
     fn path(&self) -> PathBuf {
-        self.root.join(FILE_NAME)
+        self.root.join(RESERVE)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -256,14 +255,14 @@ impl Loan {
             return false;
         }
         if state.given_up == 0 {
-            tracing::warn!("the disk is full: {FILE_NAME} makes room for {}", self.purpose);
+            tracing::warn!("the disk is full: {RESERVE} makes room for {}", self.purpose);
         }
         // Counted first, because a failed sync leaves the file shorter too.
         state.given_up += bytes;
         state.loans += usize::from(!std::mem::replace(&mut self.has_piece, true));
         self.reserve.is_given_up.store(true, Ordering::Relaxed);
         let shortened = self.reserve.shorten(state.whole - state.given_up);
-        shortened.inspect_err(|error| tracing::warn!("cannot use {FILE_NAME}: {error}")).is_ok()
+        shortened.inspect_err(|error| tracing::warn!("cannot use {RESERVE}: {error}")).is_ok()
     }
 }
 
@@ -287,16 +286,16 @@ pub fn allocate_ahead(path: &Path, at: Position, bytes: ByteCount) -> bool {
 
 /// Before a start writes anything.
 pub fn release_if_short(root: &Path) {
-    let found = fs::symlink_metadata(root.join(FILE_NAME));
+    let found = fs::symlink_metadata(root.join(RESERVE));
     if found.is_ok_and(|it| it.is_file() && free_bytes(root) / ROOM_FACTOR < it.len()) {
-        tracing::warn!("the disk is nearly full: {FILE_NAME} makes room for this start");
+        tracing::warn!("the disk is nearly full: {RESERVE} makes room for this start");
         remove(root);
     }
 }
 
 /// Where this fails, so will the next write, and say why.
 fn remove(root: &Path) {
-    let path = root.join(FILE_NAME);
+    let path = root.join(RESERVE);
     if fs::symlink_metadata(&path).is_ok_and(|it| it.is_file()) {
         let _ = fs::remove_file(path);
     }

@@ -17,10 +17,14 @@ use crate::units::{LeaderEpoch, Offset, PartitionId, u64_of};
 
 /// The file at a data directory's root that names every partition, with its recovery point.
 pub const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
-/// The one with the log starts that no segment's name says.
+/// The root's file of the log start offsets that no segment's name gives.
 pub const LOG_STARTS: &str = "log-start-offset-checkpoint";
-/// The one with the first offsets that the cleaner has not gone over.
+/// The root's file of high watermarks.
+pub const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
+/// The root's file of the first offsets that the cleaner has not compacted.
 pub const FIRST_DIRTY: &str = "cleaner-offset-checkpoint";
+/// The file in a partition's folder that holds its leader epochs.
+pub const EPOCHS_NAME: &str = "leader-epoch-checkpoint";
 
 /// The only version.
 const VERSION: &str = "0";

@@ -41,4 +41,5 @@ pub mod names;
 pub mod partition_metadata;
 pub mod producer_snapshot;
 pub mod properties;
+pub mod root_files;
 pub(crate) mod text;

@@ -1,0 +1,74 @@
+//! The names at the root of a data directory, other than partitions' folders.
+//!
+//! A file with a codec in this layer has its name beside the codec. The other names are here.
+//! [`is_own`] has the table of both kinds: add a new file to it, or a backup takes that file for
+//! the operator's.
+
+use crate::format::{
+    checkpoint, checksums, clean_shutdown, durable_points, journal, journal_count, loss_report,
+    properties,
+};
+
+/// The file that a program locks while it uses the directory.
+pub const LOCK: &str = ".lock";
+/// The first metadata of a cluster, as Kafka's storage tool writes it.
+pub const BOOTSTRAP: &str = "bootstrap.checkpoint";
+/// The folder in which Kafka's tiered storage caches indexes.
+pub const REMOTE_INDEXES: &str = "remote-log-index-cache";
+/// Kafka's temporary file for [`checkpoint::LOG_STARTS`]. The server leaves it empty, as a marker
+/// that vanishes when another program writes that checkpoint.
+pub const LOG_STARTS_MARKER: &str = "log-start-offset-checkpoint.tmp";
+/// The id of the machine's boot in which the last server became ready.
+pub const BOOT_ID: &str = "boot-id";
+/// The marker of a directory that a member of a cluster has used.
+pub const CLUSTER_MEMBER: &str = "cluster-member";
+/// A standalone server's metadata, for the controllers of a new cluster.
+pub const CLUSTER_FOUNDING: &str = "cluster-founding.checkpoint";
+/// The retention and access settings of the last server.
+pub const SETTINGS: &str = "uringlog-settings.json";
+/// The place at which the scrubber resumes an unfinished pass.
+pub const SCRUB_POSITION: &str = "scrub-position";
+/// The space that a running server holds back for a full disk.
+pub const RESERVE: &str = "uringlog-reserve";
+/// The manifest that makes a directory a backup.
+pub const BACKUP_MANIFEST: &str = "uringlog-backup.json";
+/// The report of `uringlog repair`.
+pub const REPAIR_REPORT: &str = "repair-report.txt";
+/// The file system's own folder, if the directory is a mount point.
+pub const LOST_AND_FOUND: &str = "lost+found";
+
+const OWN: &[&str] = &[
+    LOCK,
+    BOOTSTRAP,
+    REMOTE_INDEXES,
+    BOOT_ID,
+    CLUSTER_MEMBER,
+    CLUSTER_FOUNDING,
+    SETTINGS,
+    SCRUB_POSITION,
+    RESERVE,
+    BACKUP_MANIFEST,
+    REPAIR_REPORT,
+    checkpoint::RECOVERY_POINTS,
+    checkpoint::LOG_STARTS,
+    checkpoint::HIGH_WATERMARKS,
+    checkpoint::FIRST_DIRTY,
+    checksums::CHECKSUMS_NAME,
+    clean_shutdown::FILE_NAME,
+    durable_points::FILE_NAME,
+    journal_count::FILE_NAME,
+    journal_count::KAFKA_GUARD_NAME,
+    loss_report::FILE_NAME,
+    properties::FILE_NAME,
+];
+
+/// Whether a server or a tool gives this name to something at the root. Journals and temporary
+/// files count too.
+pub fn is_own(name: &str) -> bool {
+    if name.starts_with(journal_count::SETTINGS_MARKER_NAME) {
+        return true;
+    }
+    let name = [".tmp", ".new"].iter().find_map(|it| name.strip_suffix(it)).unwrap_or(name);
+    let journal = name.split_once(".damaged-").map_or(name, |(journal, _)| journal);
+    OWN.contains(&name) || journal::shard_of(journal).is_some()
+}

@@ -36,6 +36,11 @@ pub mod faults;
 
 pub mod workers;
 
+pub(crate) mod parallel;
+
+#[cfg(feature = "server")]
+pub mod log_file;
+
 pub(crate) mod pool;
 
 pub(crate) mod sparse;

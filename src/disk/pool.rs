@@ -86,6 +86,10 @@ impl<T: Send + 'static> Pool<T> {
     /// Has a thread run the job. What the job owns is dropped before its result can be reaped.
     pub(crate) fn spawn(&mut self, queue: Queue, job: impl FnOnce() -> T + Send + 'static) {
         let job = self.reporting(job);
+        self.enqueue(queue, job);
+    }
+
+    fn enqueue(&self, queue: Queue, job: Job) {
         let backlog = match queue {
             Queue::Awaited => self.awaited.clone(),
             Queue::WriteOut => self.write_out.clone(),

@@ -51,14 +51,19 @@ impl Workers {
         Workers { name, threads_max, scheduling: Scheduling::Free, pool: Arc::default() }
     }
 
-    /// The same for work that must not keep a shard from its core. The process has to be allowed
-    /// to lower a priority: a seccomp filter may kill it for that.
+    /// Creates workers for jobs that must not keep a shard from its core. The process has to be
+    /// allowed to lower a priority: a seccomp filter may kill it for that.
     pub fn low_priority(name: &'static str, threads_max: usize) -> Workers {
         Workers { name, threads_max, scheduling: Scheduling::LowPriority, pool: Arc::default() }
     }
 
     /// Has a job done; on this thread if the process may have no other.
     pub fn run(&self, job: impl FnOnce() + Send + 'static) {
+        self.run_boxed(Box::new(job));
+    }
+
+    /// This function is not generic, so that the code which starts a thread is compiled once.
+    fn run_boxed(&self, job: Job) {
         let mut state = self.pool.lock();
         if state.idle <= state.jobs.len() && state.threads < self.threads_max {
             let (pool, thread) = (self.pool.clone(), std::thread::Builder::new());
@@ -73,7 +78,7 @@ impl Workers {
             drop(state);
             return job();
         }
-        state.jobs.push_back(Box::new(job));
+        state.jobs.push_back(job);
         drop(state);
         self.pool.changed.notify_one();
     }

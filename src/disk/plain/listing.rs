@@ -5,7 +5,6 @@ use std::ffi::OsStr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::thread;
 
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, openat, readlinkat, statat};
 use rustix::io::{Errno, Result as Outcome};
@@ -14,7 +13,7 @@ use smallvec::SmallVec;
 use crate::disk::listed::Listed;
 use crate::disk::plain::read_at;
 use crate::disk::plan::DiskError;
-use crate::disk::{dirfd, errors};
+use crate::disk::{dirfd, errors, parallel};
 use crate::units::{ByteCount, Position};
 
 /// Entries that are worth a thread.
@@ -89,30 +88,17 @@ fn list(directory: &Path, part: &str) -> Outcome<Vec<Listed>> {
     Ok(listed)
 }
 
-/// What `work` makes of each share, in their order.
+/// Divides the entries among threads, and returns the results of their shares in order.
 fn in_shares<T: Sync, U: Send>(
     directory: BorrowedFd<'_>,
     all: &[T],
     work: impl Fn(BorrowedFd<'_>, &[T]) -> U + Sync,
 ) -> Vec<U> {
-    let mut shares = all.chunks(all.len().div_ceil(THREADS_MAX).max(SHARE_MIN));
-    let Some(own) = shares.next() else { return Vec::new() };
-    // With a descriptor of its own, if one is left: threads would contend for a shared one.
-    let apart = |share| {
-        let own = open(directory, Path::new("."));
+    let shares = all.chunks(all.len().div_ceil(THREADS_MAX).max(SHARE_MIN));
+    parallel::map(shares.enumerate(), THREADS_MAX, |(number, share)| {
+        // Each share has its own descriptor, if one is left: threads would contend for one.
+        let own = (0 < number).then(|| open(directory, Path::new("."))).and_then(Result::ok);
         work(own.as_ref().map_or(directory, AsFd::as_fd), share)
-    };
-    thread::scope(|scope| {
-        let begin =
-            |share| (share, thread::Builder::new().spawn_scoped(scope, move || apart(share)));
-        let others = Vec::from_iter(shares.map(begin));
-        let own = work(directory, own);
-        let others = others.into_iter().map(|(share, thread)| match thread {
-            Ok(thread) => thread.join().expect("looking doesn't panic"),
-            // The process may have no more threads.
-            Err(_) => work(directory, share),
-        });
-        std::iter::once(own).chain(others).collect()
     })
 }
 

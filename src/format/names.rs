@@ -115,6 +115,21 @@ impl Borrow<str> for TopicName {
     }
 }
 
+/// A partition, identified by its topic's name and its number.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct TopicPartition {
+    /// Its topic.
+    pub topic: TopicName,
+    /// Its number.
+    pub partition: PartitionId,
+}
+
+impl fmt::Display for TopicPartition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.topic, self.partition)
+    }
+}
+
 /// What a file of a segment holds.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum FileKind {
@@ -195,7 +210,7 @@ impl SegmentFile {
         SegmentFile { base, kind, suffix: Suffix::None }
     }
 
-    /// The same file with another suffix.
+    /// Returns this file's name with another suffix.
     pub fn with(self, suffix: Suffix) -> SegmentFile {
         SegmentFile { suffix, ..self }
     }

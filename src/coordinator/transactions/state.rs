@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::format::names::TopicName;
-use crate::units::{PartitionId, ProducerEpoch, ProducerId, Timestamp};
+pub use crate::format::names::TopicPartition;
+use crate::units::{ProducerEpoch, ProducerId, Timestamp};
 
 /// How far a transaction is.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -103,21 +103,6 @@ impl TransactionVersion {
     /// Whether every end of a transaction raises the producer's epoch.
     pub fn raises_epoch(self) -> bool {
         self == TransactionVersion::Two
-    }
-}
-
-/// A partition that a transaction writes to.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct TopicPartition {
-    /// Its topic.
-    pub topic: TopicName,
-    /// Its number.
-    pub partition: PartitionId,
-}
-
-impl std::fmt::Display for TopicPartition {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}-{}", self.topic, self.partition)
     }
 }
 

@@ -51,7 +51,7 @@ pub enum Write {
     /// Records that are part of a producer's transaction. The state doesn't know of them: should
     /// the log take them the driver replays them, with their [`Origin`].
     Transactional {
-        /// Whose transaction.
+        /// The producer of the transaction.
         producer_id: ProducerId,
         /// The producer's epoch.
         producer_epoch: ProducerEpoch,

@@ -20,7 +20,7 @@ pub fn classify(errno: i32) -> DiskError {
     }
 }
 
-/// The same for an error of the standard library, if it has an errno or wraps a [`DiskError`].
+/// Classifies an error of the standard library, if it has an errno or wraps a [`DiskError`].
 pub fn of_io(error: &std::io::Error) -> Option<DiskError> {
     error.raw_os_error().map(classify).or_else(|| error.get_ref()?.downcast_ref().copied())
 }

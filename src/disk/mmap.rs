@@ -95,8 +95,8 @@ impl Chunk {
         ChunkSlice { lease: self.lease.clone(), range }
     }
 
-    /// The same memory as an empty chunk. `None` if a slice still reads it: the last slice unmaps
-    /// it then.
+    /// Empties the chunk for reuse. Returns `None` if a slice still reads it: the last slice then
+    /// unmaps the memory.
     pub fn reuse(self) -> Option<Chunk> {
         let lease = Arc::try_unwrap(self.lease).ok()?;
         Some(Chunk { lease: Arc::new(lease), filled: 0 })
@@ -117,7 +117,7 @@ impl ChunkSlice {
         ChunkSlice { lease: self.lease, range: start + range.start..start + range.end }
     }
 
-    /// The same bytes for as long as their chunk is not evicted.
+    /// Returns a reference to these bytes that does not keep their chunk from being evicted.
     pub fn downgrade(&self) -> WeakSlice {
         WeakSlice { lease: Arc::downgrade(&self.lease), range: self.range.clone() }
     }

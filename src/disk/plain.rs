@@ -196,7 +196,7 @@ impl PlainDisk {
             }
             Step::WriteDurable { file, at, buffer } => {
                 let bytes = whole_blocks(bytes_max.min(u64_of(buffer.length())));
-                (self.write_durable((*file, *at), &buffer.bytes()[..usize_of(bytes)]), bytes)
+                (self.write_durable(*file, *at, &buffer.bytes()[..usize_of(bytes)]), bytes)
             }
             _ => unreachable!("only writes are cut"),
         };
@@ -229,12 +229,12 @@ impl PlainDisk {
             Step::WriteDirect { file, place, at, parts } => match &self.direct_bytes {
                 Some(count) => {
                     let file = self.file(*file).map_err(|error| (0, error))?;
-                    direct::write((file, place), *at, parts, count)
+                    direct::write(file, place, *at, parts, count)
                 }
                 None => self.write(*file, *at, parts, u64::MAX),
             },
             Step::WriteDurable { file, at, buffer } => {
-                self.write_durable((*file, *at), buffer.bytes())
+                self.write_durable(*file, *at, buffer.bytes())
             }
             Step::Read { file, at, bytes } => self.read(*file, *at, bytes),
             _ => self.attempt_whole(step).map_err(|error| (0, error)),
@@ -308,7 +308,8 @@ impl PlainDisk {
 
     fn write_durable(
         &self,
-        (file, at): (FileId, Position),
+        file: FileId,
+        at: Position,
         bytes: &[u8],
     ) -> Result<(), (u64, DiskError)> {
         write_durable(self.file(file).map_err(|error| (0, error))?, at, bytes)

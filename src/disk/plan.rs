@@ -247,7 +247,7 @@ pub struct PlanTag {
 /// An ordered list of steps with one outcome.
 #[derive(PartialEq, Debug)]
 pub struct Plan {
-    /// Whose plan it is.
+    /// The plan's owner and lane.
     pub tag: PlanTag,
     /// What to do, in order. Never empty when submitted.
     pub steps: Steps,

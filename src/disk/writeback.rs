@@ -113,8 +113,8 @@ impl Writeback {
     }
 }
 
-/// Of the data, of which there are `written` bytes at least. 0 if it can't be told; the sync will
-/// say why.
+/// The length of a file's data, which has at least `written` bytes. Returns 0 if the file can't be
+/// examined; the sync will report why.
 fn length_of(file: &OwnedFd, written: u64) -> u64 {
     if let Some(hole) = trailing_hole(file, written) {
         // The last block before it may be the one that is being appended to.
@@ -131,7 +131,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[derive(Clone, Copy)]
 struct Look {
     priority: WritebackPriority,
-    /// Of the file's data by now: `fdatasync` would write whole what has come meanwhile.
+    /// The current length of the file's data. `fdatasync` would write all new data at once.
     length: u64,
     appended: u64,
     passed: Duration,
@@ -188,7 +188,7 @@ mod tests {
 
     /// Where the pieces begin, in KiB, when the shard appends so many KiB to other files during
     /// each, and so many milliseconds pass.
-    fn begins(priority: WritebackPriority, tail: Range<u64>, (kib, ms): (u64, u64)) -> Vec<u64> {
+    fn begins(priority: WritebackPriority, tail: Range<u64>, kib: u64, ms: u64) -> Vec<u64> {
         let mut pieces = Pieces::of(tail.start * KIB..tail.end * KIB);
         let looks = (0..).map(|count| Look {
             priority,
@@ -202,34 +202,30 @@ mod tests {
     #[test]
     fn pieces_cover_a_tail_but_for_its_end() {
         assert_eq!(
-            begins(WritebackPriority::Awaited, 300..1600, (0, 0)),
+            begins(WritebackPriority::Awaited, 300..1600, 0, 0),
             [256, 512, 768, 1024, 1280]
         );
-        assert_eq!(begins(WritebackPriority::Awaited, 0..1024, (0, 0)), [0, 256, 512, 768]);
-        assert_eq!(begins(WritebackPriority::Full, LONG, (0, 0)).len(), 0);
+        assert_eq!(begins(WritebackPriority::Awaited, 0..1024, 0, 0), [0, 256, 512, 768]);
+        assert_eq!(begins(WritebackPriority::Full, LONG, 0, 0).len(), 0);
     }
 
     #[test]
     fn awaited_pieces_end_when_appends_outrun_them_or_are_fast_or_time_is_up() {
         let loads = [(0, 0), (128, 0), (256, 1), (512, 4), (2048, 0), (0, 10)];
         assert_eq!(
-            loads.map(|it| begins(WritebackPriority::Awaited, LONG, it).len()),
+            loads.map(|(kib, ms)| begins(WritebackPriority::Awaited, LONG, kib, ms).len()),
             [256, 9, 50, 5, 1, 5]
         );
     }
 
     #[test]
     fn other_pieces_grow_with_the_load_and_end_only_beside_a_silent_shard() {
-        assert_eq!(begins(WritebackPriority::None, LONG, (2048, 10)).len(), 256);
-        assert_eq!(begins(WritebackPriority::None, 0..4096, (2048, 1)), [0, 256, 1280, 2304]);
-        assert_eq!(begins(WritebackPriority::Behind, LONG, (2048, 10)).len(), 32);
+        assert_eq!(begins(WritebackPriority::None, LONG, 2048, 10).len(), 256);
+        assert_eq!(begins(WritebackPriority::None, 0..4096, 2048, 1), [0, 256, 1280, 2304]);
+        assert_eq!(begins(WritebackPriority::Behind, LONG, 2048, 10).len(), 32);
         assert_eq!(
-            [WritebackPriority::None, WritebackPriority::Behind].map(|it| begins(
-                it,
-                LONG,
-                (0, 10)
-            )
-            .len()),
+            [WritebackPriority::None, WritebackPriority::Behind]
+                .map(|it| begins(it, LONG, 0, 10).len()),
             [5, 5]
         );
     }

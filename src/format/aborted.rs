@@ -18,9 +18,9 @@ pub const ENTRY_BYTES: usize = 34;
 /// One aborted transaction. Offsets stand as in the file, which may be damaged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AbortedTransaction {
-    /// Of the entry; [`VERSION`].
+    /// The version of the entry's format, normally [`VERSION`].
     pub version: i16,
-    /// Whose transaction it was.
+    /// The producer of the transaction.
     pub producer_id: ProducerId,
     /// Its first record.
     pub first_offset: i64,

@@ -385,7 +385,8 @@ pub fn encode(header: &BatchHeader, payload: &[u8]) -> BytesMut {
     bytes
 }
 
-/// The same for a payload that already stands after [`HEADER_BYTES`] of room, so it is not copied.
+/// Writes a header, with length and CRC, into the first [`HEADER_BYTES`] of `bytes`. The payload
+/// already stands after that room, so it is not copied.
 ///
 /// # Panics
 /// Without that room.

@@ -29,7 +29,7 @@ const CRC_LINE_BYTES: usize = 9;
 /// were like. An offset of 0 stands for no line.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct OffsetCopy {
-    /// Whose they are.
+    /// The topic that the offsets belong to.
     pub topic: TopicId,
     /// First offset still readable.
     pub log_start: Offset,
@@ -75,7 +75,8 @@ impl OffsetCopy {
     /// The copy of these offsets, in a folder whose segments have these bases and lengths.
     pub fn new(
         topic: TopicId,
-        (log_start, first_dirty): (Option<Offset>, Option<Offset>),
+        log_start: Option<Offset>,
+        first_dirty: Option<Offset>,
         first_segment: Offset,
         segments: impl Iterator<Item = (Offset, ByteCount)>,
     ) -> OffsetCopy {
@@ -120,7 +121,7 @@ impl OffsetCopy {
 }
 
 impl Checksum {
-    /// Of a whole file.
+    /// Computes the checksum of a whole file.
     pub fn of(bytes: &[u8]) -> Checksum {
         Checksum { length: byte_count(bytes.len()), crc: crc32c::crc32c(bytes) }
     }

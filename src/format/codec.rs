@@ -42,7 +42,7 @@ const LZ4_CONTENT_SIZE: u8 = 0x08;
 const LZ4_CONTENT_CHECKSUM: u8 = 0x04;
 /// A byte that continues a length counts 255 at most, so a block can't grow by more than this.
 const LZ4_GROWTH_MAX: usize = 255;
-/// Of a block's size: it is not packed.
+/// The bit of an LZ4 block's size that marks the block as uncompressed.
 const LZ4_PLAIN_BLOCK: u32 = 1 << 31;
 /// What a gzip member begins with: magic, and deflate as its method.
 const GZIP_HEAD: [u8; 3] = [0x1f, 0x8b, 8];
@@ -108,8 +108,8 @@ pub fn decompress(
     unpacked.map(Cow::Owned).map_err(|fault| fault.of(codec, bytes_max))
 }
 
-/// The same for a record of format 0, whose producers computed the checksum of an LZ4 frame's
-/// header from other bytes than they should: it is passed over.
+/// Decompresses a record of format 0. Producers of that format computed the checksum of an LZ4
+/// frame's header over the wrong bytes, so that checksum is ignored.
 ///
 /// # Errors
 /// As [`decompress`].
@@ -251,7 +251,7 @@ fn unpack_lz4(payload: &[u8], limit: usize, checks_head: bool) -> Result<Vec<u8>
             return Err(Fault::Corrupt("the checksum of a block is wrong".into()));
         }
         let room = block_bytes_max.min(limit - out.len());
-        unpack_lz4_block((packed, is_plain), (room, block_bytes_max), &mut out)?;
+        unpack_lz4_block(packed, is_plain, room, block_bytes_max, &mut out)?;
     }
 }
 
@@ -287,8 +287,10 @@ fn lz4_word(rest: &mut &[u8]) -> Result<u32, Fault> {
 
 /// Appends a block of at most `room` bytes. One that outgrows the frame's own bound is damaged.
 fn unpack_lz4_block(
-    (packed, is_plain): (&[u8], bool),
-    (room, block_bytes_max): (usize, usize),
+    packed: &[u8],
+    is_plain: bool,
+    room: usize,
+    block_bytes_max: usize,
     out: &mut Vec<u8>,
 ) -> Result<(), Fault> {
     if is_plain {

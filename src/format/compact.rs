@@ -54,11 +54,11 @@ pub enum CompactError {
 /// How a length is encoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Prefix {
-    /// Of a classic string: 16 bits, -1 for null.
+    /// A classic string's length has 16 bits, and is -1 for null.
     Int16,
-    /// Of classic bytes or a classic array: 32 bits, -1 for null.
+    /// The length of classic bytes or of a classic array has 32 bits, and is -1 for null.
     Int32,
-    /// Of anything flexible: the length plus one as an unsigned varint, 0 for null.
+    /// Flexible versions store the length plus one as an unsigned varint, and 0 for null.
     Varint,
 }
 

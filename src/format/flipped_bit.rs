@@ -14,7 +14,7 @@ pub fn is_within_a_bit(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len() && differences.sum::<u32>() <= 1
 }
 
-/// The same for one byte.
+/// Whether two slices have equal lengths and differ in at most one byte.
 pub fn is_within_a_byte(one: &[u8], other: &[u8]) -> bool {
     let mut differences = one.iter().zip(other).filter(|(one, other)| one != other);
     one.len() == other.len() && differences.nth(1).is_none()

@@ -103,7 +103,7 @@ pub struct Superblock {
     pub directory: DirectoryId,
     /// Length of the file.
     pub length: ByteCount,
-    /// Whose journal it is.
+    /// The shard that writes the journal.
     pub shard: u32,
     /// How many journals were made with it, as in `commit-journals`; 0 from earlier releases.
     pub shards: u32,
@@ -239,7 +239,7 @@ fn is_blank(head: &[u8], at: usize) -> bool {
 /// Which partition an entry is about.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct PartitionName {
-    /// Of its topic.
+    /// The id of the partition's topic.
     pub topic: TopicId,
     /// Its number in the topic.
     pub partition: PartitionId,

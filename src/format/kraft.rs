@@ -280,8 +280,8 @@ impl MetadataRecord {
         Ok(record)
     }
 
-    /// The same for a member of a cluster, which also takes the records of Kafka 4.4 and those
-    /// that are other nodes' to obey.
+    /// Decodes a record for a member of a cluster. Unlike [`MetadataRecord::decode`], it also
+    /// accepts the records of Kafka 4.4 and those that concern only other nodes.
     ///
     /// # Errors
     /// [`KraftError`].

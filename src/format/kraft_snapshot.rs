@@ -20,9 +20,9 @@ use crate::format::schema::{self, Value};
 use crate::format::{control, stored};
 use crate::units::{BrokerId, ByteCount, LeaderEpoch, Offset, Timestamp};
 
-/// What the name of a snapshot ends in.
+/// The suffix of a snapshot's name.
 pub const SUFFIX: &str = ".checkpoint";
-/// The same while it is being written.
+/// The suffix of a snapshot that is still being written.
 pub const PART_SUFFIX: &str = ".checkpoint.part";
 
 /// Kafka reads no larger batch.

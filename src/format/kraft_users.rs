@@ -23,11 +23,11 @@ impl Eq for QuotaValue {}
 /// A quota is set or removed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct QuotaRecord {
-    /// For whom.
+    /// The entity that the quota applies to.
     pub entity: QuotaEntity,
-    /// Of what, such as `producer_byte_rate`.
+    /// The name of the quota, such as `producer_byte_rate`.
     pub key: String,
-    /// How much; `None` removes it.
+    /// The limit. `None` removes the quota.
     pub value: Option<QuotaValue>,
 }
 

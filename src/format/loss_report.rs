@@ -40,7 +40,7 @@ pub enum LossKind {
     Missing,
     /// The log ends earlier than it did. Its offsets are given again.
     Truncated,
-    /// The same, and nobody was told that these bytes were stored.
+    /// The log ends earlier than it did, but the lost bytes were never acknowledged.
     Torn,
     /// A commit journal could not be replayed to its end.
     Journal,

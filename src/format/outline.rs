@@ -4,7 +4,7 @@
 //! This pass does neither, so all of it stays in registers. It vouches for ordinary batches only,
 //! and leaves everything else to the iterator.
 
-/// Of records that are well formed, and numbered from 0 without a gap.
+/// A summary of records that are well formed, and numbered from 0 without a gap.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Outline {
     /// The least of their timestamp deltas.

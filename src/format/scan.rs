@@ -63,7 +63,7 @@ pub enum ScanFault {
 /// the window and aren't checked.
 ///
 /// # Panics
-/// When the window begins behind `at`.
+/// When the window begins after `at`.
 pub fn header_at(window: Window<'_>, at: Position, end: Position) -> Scan {
     if at >= end {
         return Scan::End;
@@ -84,10 +84,11 @@ pub fn header_at(window: Window<'_>, at: Position, end: Position) -> Scan {
     }
 }
 
-/// The same, with the whole batch in the window and its CRC and codec checked.
+/// Reads the batch at `at`, and checks its CRC and codec. It needs the whole batch in the window.
+/// Only the file's bytes before `end` count.
 ///
 /// # Panics
-/// When the window begins behind `at`.
+/// When the window begins after `at`.
 pub fn batch_at(window: Window<'_>, at: Position, end: Position) -> Scan {
     let scan = header_at(window, at, end);
     let Scan::Batch { header, .. } = scan else { return scan };

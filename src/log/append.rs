@@ -3,7 +3,7 @@
 
 use super::error::AppendError;
 use super::partition::{LogState, PartitionLog};
-use super::producers::{AppendOrigin, Marker, Verdict};
+use super::producers::{AppendOrigin, Marker, SequenceCheck};
 use super::roll;
 use super::validate::{Validated, validate};
 use crate::format::batch::{Codec, RecordBatch};
@@ -54,8 +54,8 @@ impl PartitionLog {
         }
         self.make_room(&batch, now);
         match self.producers.check(batch.header(), origin)? {
-            Verdict::New => Ok(self.stage(batch, (log_append_time, None), now)),
-            Verdict::Duplicate { base_offset, last_offset, timestamp } => Ok(Appended {
+            SequenceCheck::New => Ok(self.stage(batch, log_append_time, None, now)),
+            SequenceCheck::Duplicate { base_offset, last_offset, timestamp } => Ok(Appended {
                 base_offset,
                 last_offset,
                 log_append_time: timestamp,
@@ -87,7 +87,7 @@ impl PartitionLog {
         }
         self.make_room(&batch, now);
         self.producers.check_marker(marker)?;
-        Ok(self.stage(batch, (Timestamp::NONE, Some(marker)), now))
+        Ok(self.stage(batch, Timestamp::NONE, Some(marker), now))
     }
 
     pub(super) fn check_serving(&self) -> Result<(), AppendError> {
@@ -119,7 +119,8 @@ impl PartitionLog {
     pub(super) fn stage(
         &mut self,
         batch: RecordBatch,
-        (log_append_time, marker): (Timestamp, Option<&Marker>),
+        log_append_time: Timestamp,
+        marker: Option<&Marker>,
         now: Timestamp,
     ) -> Appended {
         let header = *batch.header();
@@ -134,14 +135,8 @@ impl PartitionLog {
         self.active.stage(batch, self.config.index_interval_bytes, now);
         self.cursors.set_next(last_offset + 1);
         self.note_batch_end();
-        Appended {
-            base_offset,
-            last_offset,
-            log_append_time,
-            log_start: self.cursors.log_start,
-            due: last_offset + 1,
-            duplicate: false,
-        }
+        let (log_start, due) = (self.cursors.log_start, last_offset + 1);
+        Appended { base_offset, last_offset, log_append_time, log_start, due, duplicate: false }
     }
 }
 

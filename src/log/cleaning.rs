@@ -100,7 +100,7 @@ impl Cleaning {
         }
     }
 
-    /// The same for an error.
+    /// Ends the round with an error at the next opportunity.
     pub fn fail(&mut self, error: CleanError) {
         if let Some(round) = &mut self.round {
             round.give_up(RoundEnd::Failed(error));
@@ -123,8 +123,8 @@ impl PartitionLog {
         // A segment that is not flushed yet is open, and may still be written to.
         let unflushed = self.unflushed().next().map_or(Offset::MAX, |segment| segment.base);
         let limit = self.last_stable().min(unflushed);
-        let offsets = (self.cleaning.first_dirty, self.cursors.log_start, limit);
-        Some(cleanable(&segments, &firsts, offsets, (&self.config, now)))
+        let (checkpoint, log_start) = (self.cleaning.first_dirty, self.cursors.log_start);
+        Some(cleanable(&segments, &firsts, checkpoint, log_start, limit, &self.config, now))
     }
 
     /// Whether the last round ended inside a segment, as it does when its map is full.
@@ -157,8 +157,7 @@ impl PartitionLog {
         let is_dirty =
             |it: &&SealedSegment| first_dirty < it.next_base && it.base < first_uncleanable;
         let dirty = self.sealed.iter().filter(is_dirty).map(SealedSegment::source).collect();
-        let range = (first_dirty, first_uncleanable);
-        let mut round = Round::new(options, range, dirty, now);
+        let mut round = Round::new(options, first_dirty, first_uncleanable, dirty, now);
         round.transactions.add(self.aborted(first_dirty, first_uncleanable).copied());
         self.cleaning.over = None;
         self.cleaning.round = Some(Box::new(round));
@@ -219,7 +218,7 @@ impl PartitionLog {
     fn next_slice(&mut self, round: &mut Round) -> Option<(Slice, Steps)> {
         loop {
             if let Some((at, length)) = round.wanted() {
-                return Some((Slice::Read, self.read_steps(round, (at, length))));
+                return Some((Slice::Read, self.read_steps(round, at, length)));
             }
             if self.end_source(round) || round.next_source() {
                 continue;
@@ -243,7 +242,7 @@ impl PartitionLog {
         round.reading.take().is_some()
     }
 
-    fn read_steps(&mut self, round: &mut Round, (at, length): (Position, u64)) -> Steps {
+    fn read_steps(&mut self, round: &mut Round, at: Position, length: u64) -> Steps {
         let mut steps = Steps::new();
         if let Some(output) = &mut round.output {
             if output.size.0 == 0 && !round.open.contains(&output.file) {
@@ -450,7 +449,8 @@ impl PartitionLog {
     pub(super) fn complete_slice(
         &mut self,
         slice: Slice,
-        (plan, result): (Plan, Result<(), StepFailure>),
+        plan: Plan,
+        result: Result<(), StepFailure>,
         now: Timestamp,
     ) -> Completed {
         let mut round = self.cleaning.round.take().expect("it stays while a plan is under way");
@@ -514,7 +514,7 @@ impl PartitionLog {
         self.aborted.retain(|it| it.last_offset < base || end <= it.last_offset);
         let at = self.aborted.partition_point(|it| it.last_offset < base);
         self.aborted.splice(at..at, output.aborted.iter().copied());
-        let segment = SealedSegment::cleaned(output, (end, modified_ms, kept));
+        let segment = SealedSegment::cleaned(output, end, modified_ms, kept);
         self.sealed.insert(from, segment);
         for target in [&mut self.end, &mut self.readable, &mut self.synced, &mut self.journaled.end]
         {
@@ -596,7 +596,9 @@ impl SealedSegment {
     /// What a round has written, synced and named.
     fn cleaned(
         output: Output,
-        (next_base, modified_ms, snapshot): (Offset, i64, bool),
+        next_base: Offset,
+        modified_ms: i64,
+        snapshot: bool,
     ) -> SealedSegment {
         SealedSegment {
             base: output.base,

@@ -75,7 +75,7 @@ impl PartitionLog {
         self.corrupt_ranges.iter().fold(offset, pass)
     }
 
-    /// The same for a position in a segment.
+    /// The first position of a segment, from `at` on, that is in no corrupt range.
     pub fn position_past_corruption(&self, segment: Offset, at: Position) -> Position {
         let pass = |at, it: &CorruptRange| if it.from.at <= at { it.to.at.max(at) } else { at };
         self.corrupt_ranges_of(segment).fold(at, pass)

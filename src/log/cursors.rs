@@ -41,14 +41,14 @@ impl Cursors {
         cursors
     }
 
-    /// The same for a log whose records from `durable_end` on are only in the page cache.
+    /// Lowers `durable_end`, for a log whose records from there on are only in the page cache.
     pub(super) fn durable_only_to(self, durable_end: Offset) -> Cursors {
         let cursors = Cursors { durable_end, ..self };
         cursors.assert_order();
         cursors
     }
 
-    /// The same for a replica whose records from `high_watermark` on may not be committed.
+    /// Lowers `high_watermark`, for a replica whose records from there on may not be committed.
     pub(super) fn shown_only_to(self, high_watermark: Offset) -> Cursors {
         let cursors = Cursors { high_watermark, ..self };
         cursors.assert_order();

@@ -136,7 +136,7 @@ impl PartitionLog {
             self.roll(now);
         }
         let marker = marker_of(&batch);
-        self.stage(batch, (Timestamp::NONE, marker.as_ref()), now);
+        self.stage(batch, Timestamp::NONE, marker.as_ref(), now);
     }
 }
 

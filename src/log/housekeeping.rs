@@ -18,12 +18,11 @@ use crate::disk::errors::is_failed_sync;
 use crate::disk::plan::{Parts, Steps};
 use crate::disk::{DiskError, FileId, Finished, Lane, Place, Plan, Step, StepFailure};
 use crate::format::batch::HEADER_BYTES;
+use crate::format::checkpoint::EPOCHS_NAME;
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::format::stored;
 use crate::units::{Offset, Position, Timestamp};
 
-/// Name of the file that holds the leader epochs.
-pub(super) const EPOCHS_NAME: &str = "leader-epoch-checkpoint";
 /// Suffix of a file that replaces another one once it is whole.
 pub(super) const TEMPORARY_SUFFIX: &str = ".tmp";
 
@@ -200,7 +199,7 @@ impl PartitionLog {
         self.retain_by(now, retention::expired)
     }
 
-    /// The same of only those before the log start, which no config has a say in.
+    /// Deletes only the segments before the log start offset, whatever the retention settings are.
     pub(crate) fn retain_readable(&mut self, now: Timestamp) -> Retained {
         self.retain_by(now, |view, _, _| retention::unreadable(view))
     }
@@ -359,11 +358,12 @@ impl PartitionLog {
 
     fn next_job(&mut self, now: Timestamp) -> Option<(Job, Steps)> {
         let unflushed = self.unflushed().find(|segment| segment.wants_flush());
-        if let Some((files, bases, has_txn_index)) = unflushed.map(|segment| {
+        if let Some((files, base, next_base, has_txn_index)) = unflushed.map(|segment| {
             let files = segment.unflushed.expect("it waits for its flush");
-            (files, (segment.base, segment.next_base), segment.extras.txn_index)
+            (files, segment.base, segment.next_base, segment.extras.txn_index)
         }) {
-            return Some((Job::Flush(bases.0), self.flush_steps(bases, files, has_txn_index)));
+            let steps = self.flush_steps(base, next_base, files, has_txn_index);
+            return Some((Job::Flush(base), steps));
         }
         if let Some(job) = self.segment_job(now) {
             return Some(job);
@@ -426,7 +426,7 @@ impl PartitionLog {
 
     /// Takes in the header that was read. One that can't be read says nothing: the segment's age
     /// hurries no round.
-    fn peeked(&mut self, base: Offset, (plan, result): (Plan, Result<(), StepFailure>)) {
+    fn peeked(&mut self, base: Offset, plan: Plan, result: Result<(), StepFailure>) {
         let done = result.map_or_else(|failure| failure.step, |()| plan.steps.len());
         self.housekeeping.close_later(opened(&plan.steps[..done]));
         let header = plan.steps.into_iter().find_map(|step| match step {
@@ -462,7 +462,8 @@ impl PartitionLog {
     /// Kafka's `flush-log` after a roll. The index files are closed: they are read on demand.
     fn flush_steps(
         &mut self,
-        (base, next_base): (Offset, Offset),
+        base: Offset,
+        next_base: Offset,
         files: SegmentFiles,
         has_txn_index: bool,
     ) -> Steps {
@@ -543,14 +544,14 @@ impl PartitionLog {
         let mut completed = Completed::default();
         match (job, result) {
             (Job::Clean(slice), result) => {
-                completed = self.complete_slice(slice, (plan, result), now);
+                completed = self.complete_slice(slice, plan, result, now);
                 let retry_at = Timestamp(now.0.saturating_add(RETRY_MS));
                 if self.is_swap_interrupted() {
                     self.housekeeping.not_before = Some(retry_at);
                 }
             }
-            (Job::IndexCheck, result) => return self.complete_index_check((plan, result), now),
-            (Job::Peek(base), result) => self.peeked(base, (plan, result)),
+            (Job::IndexCheck, result) => return self.complete_index_check(plan, result, now),
+            (Job::Peek(base), result) => self.peeked(base, plan, result),
             (Job::WriteOut { .. }, Err(failure)) => {
                 let retry_at = Timestamp(now.0.saturating_add(RETRY_MS));
                 self.housekeeping.write_out_not_before = Some(retry_at);
@@ -563,7 +564,7 @@ impl PartitionLog {
                 }
             }
             (job, Err(failure)) if failure.error == DiskError::NoSpace => {
-                completed.stopped = self.found_no_room(job, (&plan, failure), now);
+                completed.stopped = self.found_no_room(job, &plan, failure, now);
             }
             (_, Err(failure)) => {
                 // A read-only log would try again, and say so, without a pause.
@@ -601,7 +602,8 @@ impl PartitionLog {
     fn found_no_room(
         &mut self,
         job: Job,
-        (plan, failure): (&Plan, StepFailure),
+        plan: &Plan,
+        failure: StepFailure,
         now: Timestamp,
     ) -> Option<LogState> {
         if !matches!(job, Job::Rename(_)) {

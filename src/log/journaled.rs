@@ -52,7 +52,7 @@ pub(super) struct Journaled {
 }
 
 impl Journaled {
-    /// Of a log whose records all stand in its files.
+    /// Creates the state of a log whose records are all in its files.
     pub fn new(end: Target, name: Option<PartitionName>) -> Journaled {
         Journaled { name, end, last: None, tail: 0, above: None, asked: None }
     }

@@ -126,7 +126,7 @@ impl PartitionLog {
         self.locate_to(offset, ReadLimit::HighWatermark)
     }
 
-    /// The same up to a limit.
+    /// Finds where to read from `offset` on, up to `limit`.
     ///
     /// # Errors
     /// As [`PartitionLog::locate`].
@@ -176,7 +176,7 @@ impl PartitionLog {
 
     fn locate_active(&self, offset: Offset, limit: Target) -> Slice {
         let (segment, file) = (self.active.base, self.active.files.log);
-        let (at, exact) = self.start((segment, file), &self.active.index.offsets, offset);
+        let (at, exact) = self.start(segment, file, &self.active.index.offsets, offset);
         let end = limit.end_in(segment, Position(self.active.size.0));
         let slice = Slice { segment, file, at, end, exact, next_segment: None };
         self.between_corrupt_ranges(slice, offset)
@@ -188,7 +188,7 @@ impl PartitionLog {
         }
         let segment = &self.sealed[number];
         let (file, loaded) = segment.readable().expect("it was just loaded");
-        let (at, exact) = self.start((segment.base, file), &loaded.offsets, offset);
+        let (at, exact) = self.start(segment.base, file, &loaded.offsets, offset);
         let end = limit.end_in(segment.base, Position(segment.size.0));
         let next_segment = Some(segment.next_base);
         let segment = segment.base;
@@ -199,7 +199,8 @@ impl PartitionLog {
     /// The start of the batch with the offset, if it is known, or of one before it.
     fn start(
         &self,
-        (segment, file): (Offset, FileId),
+        segment: Offset,
+        file: FileId,
         offsets: &[u8],
         offset: Offset,
     ) -> (Position, bool) {
@@ -255,7 +256,7 @@ impl PartitionLog {
     /// from there on, or where the segment ends (`LocalLog#addAbortedTransactions`). In a sealed
     /// segment it is that of the second. The entries are in order, so this holds if either is
     /// wrong, and too low a bound would show aborted records.
-    pub fn offset_bound(&self, (segment, file): (Offset, FileId), to: Position) -> Offset {
+    pub fn offset_bound(&self, segment: Offset, file: FileId, to: Position) -> Offset {
         if self.open_log(segment) != Some(file) {
             // The file is from before a cleaning: too high a bound does no harm.
             return self.cursors.next;
@@ -283,7 +284,8 @@ impl PartitionLog {
     /// file unread, so whoever goes to the position checks the batch there against the offset.
     pub(crate) fn sealed_entry(
         &self,
-        (segment, file): (Offset, FileId),
+        segment: Offset,
+        file: FileId,
         limit: Position,
     ) -> Option<(Offset, Position)> {
         if segment == self.active.base {

@@ -3,9 +3,9 @@
 //! Most of them have no checksum, so a value that removes or shows records is confirmed first. A
 //! mismatch costs no record, but it shows a bad disk or a bad restore, so the operator is told.
 
-use super::housekeeping::EPOCHS_NAME;
 use super::partition::PartitionLog;
 use super::recovery::RecoveryReport;
+use crate::format::checkpoint::EPOCHS_NAME;
 use crate::format::checksums::OffsetCopy;
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::units::Offset;
@@ -64,7 +64,7 @@ impl PartitionLog {
         let first = self.sealed.front().map_or(self.active.base, |segment| segment.base);
         let first = if self.housekeeping.is_renaming() { Offset(0) } else { first };
         let segments = self.segments().map(|it| (it.base, it.size));
-        OffsetCopy::new(self.topic_id, (log_start, self.first_dirty()), first, segments)
+        OffsetCopy::new(self.topic_id, log_start, self.first_dirty(), first, segments)
     }
 
     /// After a resume.

@@ -124,7 +124,7 @@ pub(super) struct Target {
     pub next: Offset,
     pub segment: Offset,
     pub at: Position,
-    /// Of what the segment has before `at`.
+    /// The largest timestamp in the segment before `at`.
     pub largest: Largest,
 }
 
@@ -262,7 +262,7 @@ impl PartitionLog {
         self.segments_from(0)
     }
 
-    /// The same without so many of the sealed ones.
+    /// The segments after the first `passed` sealed ones, oldest first. The last one is active.
     pub(super) fn segments_from(&self, passed: usize) -> impl Iterator<Item = SegmentInfo> + '_ {
         let active = SegmentInfo {
             base: self.active.base,

@@ -39,9 +39,9 @@ const COORDINATOR_EPOCH_NONE: i32 = -1;
 const EPOCH_NONE: ProducerEpoch = ProducerEpoch(-1);
 const SEQUENCE_NONE: Sequence = Sequence(-1);
 
-/// What is to be done with a batch that breaks no rule.
+/// The result of checking a valid batch against its producer's sequence numbers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Verdict {
+pub enum SequenceCheck {
     /// Append it.
     New,
     /// It is in the log already: answer with these, write nothing.
@@ -111,7 +111,7 @@ struct Producer {
     last_offset: Offset,
     /// Time of its last batch or marker, as the log has it.
     timestamp: Timestamp,
-    /// Of the coordinator that wrote its last marker.
+    /// The epoch of the coordinator that wrote the producer's last marker.
     coordinator_epoch: i32,
     /// Whether Kafka would have forgotten it when it read the snapshot.
     is_unlisted: bool,
@@ -217,7 +217,7 @@ pub struct Producers {
 /// How the marker of a transaction came to be.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Marker {
-    /// Whose transaction ends.
+    /// The producer whose transaction ends.
     pub producer_id: ProducerId,
     /// The epoch that the marker carries.
     pub epoch: ProducerEpoch,
@@ -242,10 +242,10 @@ impl Producers {
         &self,
         header: &BatchHeader,
         origin: AppendOrigin,
-    ) -> Result<Verdict, AppendError> {
+    ) -> Result<SequenceCheck, AppendError> {
         assert!(!header.is_control(), "validation lets no control batch of a client pass");
         if header.producer_id <= ProducerId::NONE && !header.is_transactional() {
-            return Ok(Verdict::New);
+            return Ok(SequenceCheck::New);
         }
         let known = self.producers.get(&header.producer_id);
         // Kafka has forgotten the unlisted: they may begin anywhere.
@@ -255,7 +255,7 @@ impl Producers {
             return self.with_room(known);
         }
         if let Some(batch) = known.and_then(|it| it.duplicate_of(header)) {
-            return Ok(Verdict::Duplicate {
+            return Ok(SequenceCheck::Duplicate {
                 base_offset: batch.base_offset,
                 last_offset: batch.last_offset,
                 timestamp: batch.timestamp,
@@ -273,11 +273,11 @@ impl Producers {
         self.with_room(known)
     }
 
-    fn with_room(&self, known: Option<&Producer>) -> Result<Verdict, AppendError> {
+    fn with_room(&self, known: Option<&Producer>) -> Result<SequenceCheck, AppendError> {
         if known.is_none() && self.producers.len() >= PRODUCERS_MAX {
             return Err(AppendError::TooManyProducers { limit: PRODUCERS_MAX });
         }
-        Ok(Verdict::New)
+        Ok(SequenceCheck::New)
     }
 
     /// Where a producer stands; `None` when it isn't known.
@@ -356,8 +356,8 @@ impl Producers {
         self.update_with(header, None, now)
     }
 
-    /// The same, with what a marker says of the coordinator that wrote it. Returns the transaction
-    /// that a marker ends.
+    /// Remembers a batch as [`Self::update`] does, and for a marker also the epoch of the
+    /// coordinator that wrote it. Returns the transaction that a marker ends.
     pub fn update_with(
         &mut self,
         header: &BatchHeader,
@@ -534,7 +534,7 @@ pub struct ProducerState {
 /// A transaction that has records in a partition and no marker yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct OpenTransaction {
-    /// Whose it is.
+    /// The producer of the transaction.
     pub producer_id: ProducerId,
     /// Its first record.
     pub first_offset: Offset,
@@ -545,7 +545,7 @@ pub struct OpenTransaction {
 /// A transaction that a marker has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Ended {
-    /// Whose it was.
+    /// The producer of the transaction.
     pub producer_id: ProducerId,
     /// Its first record.
     pub first_offset: Offset,
@@ -690,9 +690,9 @@ mod tests {
     }
 
     impl Partition {
-        fn append(&mut self, header: BatchHeader) -> Result<Verdict, AppendError> {
+        fn append(&mut self, header: BatchHeader) -> Result<SequenceCheck, AppendError> {
             let verdict = self.producers.check(&header, AppendOrigin::Unverified)?;
-            if verdict == Verdict::New {
+            if verdict == SequenceCheck::New {
                 self.replay(header);
             }
             Ok(verdict)
@@ -707,13 +707,13 @@ mod tests {
         fn appended(headers: &[BatchHeader]) -> Partition {
             let mut partition = Partition::default();
             for header in headers {
-                assert_eq!(partition.append(*header), Ok(Verdict::New));
+                assert_eq!(partition.append(*header), Ok(SequenceCheck::New));
             }
             partition
         }
     }
 
-    fn out_of_order(expected: i32, header: BatchHeader) -> Result<Verdict, AppendError> {
+    fn out_of_order(expected: i32, header: BatchHeader) -> Result<SequenceCheck, AppendError> {
         Err(AppendError::OutOfOrderSequence {
             producer_id: ID,
             epoch: header.producer_epoch,
@@ -722,7 +722,7 @@ mod tests {
         })
     }
 
-    fn is_txn_error(result: &Result<Verdict, AppendError>) -> bool {
+    fn is_txn_error(result: &Result<SequenceCheck, AppendError>) -> bool {
         matches!(result, Err(AppendError::InvalidTxnState { .. }))
     }
 
@@ -733,7 +733,7 @@ mod tests {
             let header = batch(0, sequence, records);
             assert_eq!(partition.append(header), out_of_order(11, header));
         }
-        assert_eq!(partition.append(batch(0, 11, 1)), Ok(Verdict::New));
+        assert_eq!(partition.append(batch(0, 11, 1)), Ok(SequenceCheck::New));
         assert_eq!(partition.producers.last_sequence(ID), Some((ProducerEpoch(0), Sequence(11))));
     }
 
@@ -754,7 +754,7 @@ mod tests {
         let mut partition = Partition::appended(&[batch(1, 0, 5)]);
         let late = batch(2, 5, 1);
         assert_eq!(partition.append(late), out_of_order(0, late));
-        assert_eq!(partition.append(batch(2, 0, 1)), Ok(Verdict::New));
+        assert_eq!(partition.append(batch(2, 0, 1)), Ok(SequenceCheck::New));
         let old = AppendError::InvalidProducerEpoch {
             producer_id: ID,
             current: ProducerEpoch(2),
@@ -770,10 +770,10 @@ mod tests {
         let mut partition = Partition::appended(&[batch(0, i32::MAX - 9, 10), batch(0, 0, 3)]);
         // Inside of a batch: MAX - 1, MAX, 0, 1.
         let mut inside = Partition::appended(&[batch(0, i32::MAX - 1, 4)]);
-        assert_eq!(inside.append(batch(0, 2, 1)), Ok(Verdict::New));
+        assert_eq!(inside.append(batch(0, 2, 1)), Ok(SequenceCheck::New));
         assert_eq!(
             inside.append(batch(0, i32::MAX - 1, 4)),
-            Ok(Verdict::Duplicate {
+            Ok(SequenceCheck::Duplicate {
                 base_offset: Offset(0),
                 last_offset: Offset(3),
                 timestamp: Timestamp(1_000)
@@ -795,7 +795,7 @@ mod tests {
             let expected = if n < 2 {
                 out_of_order(14, *header)
             } else {
-                Ok(Verdict::Duplicate {
+                Ok(SequenceCheck::Duplicate {
                     base_offset: Offset(base),
                     last_offset: Offset(base + 1),
                     timestamp: Timestamp(1_000),
@@ -838,7 +838,7 @@ mod tests {
         assert!(is_txn_error(&partition.append(batch(0, 2, 1))));
         // Sent once more it is still known.
         let again = partition.append(transactional(0, 1));
-        assert!(matches!(again, Ok(Verdict::Duplicate { base_offset: Offset(1), .. })));
+        assert!(matches!(again, Ok(SequenceCheck::Duplicate { base_offset: Offset(1), .. })));
         partition.producers.expire(Timestamp(i64::MAX), 0);
         assert_eq!(partition.producers.len(), 1, "an open transaction is not forgotten");
 
@@ -850,7 +850,7 @@ mod tests {
         assert_eq!(partition.producers.last_sequence(ID), Some((ProducerEpoch(1), SEQUENCE_NONE)));
         let late = batch(1, 2, 1);
         assert_eq!(partition.append(late), out_of_order(0, late));
-        assert_eq!(partition.append(batch(1, 0, 1)), Ok(Verdict::New));
+        assert_eq!(partition.append(batch(1, 0, 1)), Ok(SequenceCheck::New));
     }
 
     #[test]
@@ -878,7 +878,7 @@ mod tests {
         let refused = partition.append(of(limit));
         assert_eq!(refused, Err(AppendError::TooManyProducers { limit: PRODUCERS_MAX }));
         let known = BatchHeader { producer_id: ProducerId(0), ..batch(0, 1, 1) };
-        assert_eq!(partition.append(known), Ok(Verdict::New), "known ones go on");
+        assert_eq!(partition.append(known), Ok(SequenceCheck::New), "known ones go on");
 
         // A replay takes it, and forgets those that wrote longest ago.
         partition.replay(of(limit));

@@ -117,7 +117,7 @@ impl Expired {
         first..first + self.judged
     }
 
-    /// The same decision without one of those segments and all later ones.
+    /// Limits the deletion by time to the segments before the one with this number.
     pub(super) fn before(self, number: usize) -> Expired {
         let by_time = self.by_time.min(number - self.judged_by_time().start);
         Expired { by_time, blocked_by: None, ..self }

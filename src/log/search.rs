@@ -53,7 +53,7 @@ impl PartitionLog {
         self.timestamp_search_from(target, Offset(0))
     }
 
-    /// The same from the segment on that holds `from`.
+    /// Like [`Self::timestamp_search`], but begins at the segment that holds `from`.
     pub(crate) fn timestamp_search_from(
         &mut self,
         target: Timestamp,

@@ -44,7 +44,7 @@ pub(super) struct Largest {
 }
 
 impl Largest {
-    /// Of a segment in which no record has a timestamp (`TimeIndex.lastEntry` of an empty one).
+    /// The value for a segment without any timestamp (`TimeIndex.lastEntry` of an empty index).
     pub fn none(base: Offset) -> Largest {
         Largest { timestamp: Timestamp::NONE, offset: base }
     }
@@ -491,14 +491,14 @@ impl ActiveSegment {
         let times = index::time_entries(&self.index.times[self.times_written..]);
         let times = times.take_while(|it| is_before(it.offset(self.base))).count();
         let offsets_end = self.offsets_written + offsets * OFFSET_ENTRY_BYTES;
-        self.entry_steps_to((offsets_end, self.times_written + times * TIME_ENTRY_BYTES), out);
+        self.entry_steps_to(offsets_end, self.times_written + times * TIME_ENTRY_BYTES, out);
     }
 
     fn entry_steps(&mut self, out: &mut Planner<'_>) {
-        self.entry_steps_to((self.index.offsets.len(), self.index.times.len()), out);
+        self.entry_steps_to(self.index.offsets.len(), self.index.times.len(), out);
     }
 
-    fn entry_steps_to(&mut self, (offsets_end, times_end): (usize, usize), out: &mut Planner<'_>) {
+    fn entry_steps_to(&mut self, offsets_end: usize, times_end: usize, out: &mut Planner<'_>) {
         let from = std::mem::replace(&mut self.offsets_written, offsets_end);
         out.entries(self.files.index, from, &self.index.offsets[from..offsets_end]);
         let from = std::mem::replace(&mut self.times_written, times_end);
@@ -603,7 +603,7 @@ pub(super) struct SealedSegment {
     pub size: ByteCount,
     pub largest: Largest,
     pub trust: IndexTrust,
-    /// Of the first batch, -1 without one; `None` while nobody has read it.
+    /// The timestamp of the first batch, or -1 without one. It is `None` until it has been read.
     pub first_timestamp: Option<Timestamp>,
     pub modified_ms: i64,
     pub index_bytes: u32,

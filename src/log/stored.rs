@@ -32,13 +32,13 @@ impl PartitionLog {
     }
 
     /// Whether a segment still has this file open: retention, the cleaner and a resume end that.
-    pub fn has_file(&self, (segment, file): (Offset, FileId)) -> bool {
+    pub fn has_file(&self, segment: Offset, file: FileId) -> bool {
         self.open_log(segment) == Some(file)
     }
 
-    /// Whether that file is also the one with the segment's name.
-    pub fn is_named(&self, log: (Offset, FileId)) -> bool {
-        self.has_file(log) && !self.is_swapping(log.0) && self.check_readable().is_ok()
+    /// Whether a segment still has this file open, and the file still has the segment's name.
+    pub fn is_named(&self, segment: Offset, file: FileId) -> bool {
+        self.has_file(segment, file) && !self.is_swapping(segment) && self.check_readable().is_ok()
     }
 
     /// The length of a sealed segment's file, once it is final.
@@ -61,16 +61,18 @@ impl PartitionLog {
     /// Index entries from a position back to `after`, each twice as far from it as the one before.
     pub(crate) fn entries_before(
         &self,
-        log: (Offset, FileId),
-        (after, at): (Position, Position),
+        segment: Offset,
+        file: FileId,
+        after: Position,
+        at: Position,
     ) -> Vec<(Offset, Position)> {
         let floor = |limit: Position| {
-            if log.0 != self.active.base {
-                return self.sealed_entry(log, limit);
+            if segment != self.active.base {
+                return self.sealed_entry(segment, file, limit);
             }
             let limit = u32::try_from(limit.0).unwrap_or(u32::MAX);
             let entry = index::floor_by_position(&self.active.index.offsets, limit)?;
-            Some((entry.offset(log.0), Position(entry.position.into())))
+            Some((entry.offset(segment), Position(entry.position.into())))
         };
         let earlier = |(_, last): &(Offset, Position)| {
             floor(Position(last.0.checked_sub(1 + at.0.saturating_sub(last.0))?))

@@ -129,7 +129,8 @@ impl Dispatcher {
     /// A limit is reached, or no descriptor is left.
     pub fn connect(
         &self,
-        (principal, peer): (Arc<str>, SocketAddr),
+        principal: Arc<str>,
+        peer: SocketAddr,
         policy: Arc<ListenerPolicy>,
         limits: &ConnectionLimits,
     ) -> Result<UnixStream, String> {

@@ -83,7 +83,7 @@ pub enum Reply {
 }
 
 impl Reply {
-    /// The same reply, as an answer if that is due by now.
+    /// Turns the reply into a ready one if its answer is complete by now.
     pub(crate) fn by_now(self) -> Reply {
         match self {
             Reply::Ready(_) | Reply::Blocking(_) => self,

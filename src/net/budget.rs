@@ -35,11 +35,11 @@ struct Inner {
     /// How many frames are waiting to be read.
     waiting: Cell<u64>,
     used: Cell<u64>,
-    /// The one turn to read on while over the limit.
+    /// The one permit to read on while over the limit.
     overdraft: Semaphore,
-    /// The same for large frames.
+    /// The one permit for a large frame to read on while over the limit.
     large: Semaphore,
-    /// The turn of small frames, where frames reserve their length.
+    /// The permit of small frames, where frames reserve their length.
     small: Semaphore,
     /// Told when bytes came free and the limit holds again.
     freed: Notify,
@@ -168,7 +168,7 @@ impl Charge<'_> {
         }
     }
 
-    /// The same for a pipelined frame, which leaves the turn to others while there is a backlog.
+    /// Waits until a pipelined frame may read on. It gives up its permit while there is a backlog.
     async fn admit_pipelined(&self) {
         self.admit().await;
         while self.budget.is_backlogged() {

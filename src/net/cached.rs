@@ -15,10 +15,10 @@ use crate::shard::ReadSlice;
 use crate::shard::runtime::Socket;
 use crate::units::{ByteCount, byte_count};
 
-/// A slice of more chunks takes several calls.
+/// The most chunks of a slice that one call sends.
 const PARTS_MAX: usize = 16;
 
-/// The same for a whole answer.
+/// The most parts of a whole answer that one call sends.
 const ANSWER_PARTS_MAX: usize = 64;
 
 /// Sends as much of an answer as is in memory and fits into the socket, with one call and no copy,

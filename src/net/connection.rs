@@ -246,10 +246,10 @@ async fn receive<S: Service>(server: &Server<S>, connection: &Connection, head: 
     let mut reader = FrameReader::new(&connection.transport, head, limit);
     while connection.info.admission() != Admission::Refused && !server.is_stopping() {
         connection.info.unmuted().await;
-        if let Some(way) = moving::better_shard(server, connection).await {
-            return moving::depart(server, connection, way, reader.into_head());
+        if let Some((shard, stream)) = moving::better_shard(server, connection).await {
+            return moving::depart(server, connection, shard, stream, reader.into_head());
         }
-        let frame = match next_frame(server, connection, &mut reader).await {
+        let (frame, held) = match next_frame(server, connection, &mut reader).await {
             Ok(Some(frame)) => frame,
             Ok(None) => break,
             Err(error) => {
@@ -260,7 +260,7 @@ async fn receive<S: Service>(server: &Server<S>, connection: &Connection, head: 
             }
         };
         connection.in_frame.set(false);
-        if !take(server, connection, frame).await {
+        if !take(server, connection, frame, held).await {
             break;
         }
     }
@@ -287,14 +287,15 @@ async fn next_frame<S: Service>(
         budget = if length <= USUAL_TOKEN_BYTES { budget } else { &server.login_budget };
     }
     let is_pipelined = |head: &[u8]| server.service.is_pipelined(head);
-    reader.frame(length, (budget, is_pipelined), progress).await.map(Some)
+    reader.frame(length, budget, is_pipelined, progress).await.map(Some)
 }
 
 /// Hands one frame to the service; `false` when the connection broke.
 async fn take<S: Service>(
     server: &Server<S>,
     connection: &Connection,
-    (frame, mut held): (BytesMut, Held),
+    frame: BytesMut,
+    mut held: Held,
 ) -> bool {
     let stats = &server.engine.core.stats;
     stats.requests.add(1);

@@ -88,7 +88,8 @@ impl FrameReader<'_> {
     pub async fn frame(
         &mut self,
         length: usize,
-        (budget, is_pipelined): (&Budget, impl Fn(&[u8]) -> bool),
+        budget: &Budget,
+        is_pipelined: impl Fn(&[u8]) -> bool,
         progress: impl Fn(bool),
     ) -> Result<(BytesMut, Held), FrameError> {
         let mut charge = budget.open(length);

@@ -26,7 +26,8 @@ pub(super) async fn better_shard<S>(
 pub(super) fn depart<S: Service>(
     server: &Server<S>,
     connection: &Connection,
-    (shard, stream): (usize, TcpStream),
+    shard: usize,
+    stream: TcpStream,
     head: Vec<u8>,
 ) {
     let service_state = Some(server.service.pack(&connection.info));

@@ -121,7 +121,7 @@ pub fn serve<S: Service>(
     service: Rc<S>,
     options: NetworkOptions,
 ) -> Serving<S> {
-    let server = Server::new(engine.clone(), (shard, dispatcher), service, options);
+    let server = Server::new(engine.clone(), shard, dispatcher, service, options);
     let admitting = server.clone();
     runtime::spawn(async move {
         while let Some(arrival) = receiver.recv().await {
@@ -171,7 +171,8 @@ impl<S: Service> Server<S> {
 
     fn new(
         engine: Engine,
-        (shard, dispatcher): (usize, Dispatcher),
+        shard: usize,
+        dispatcher: Dispatcher,
         service: Rc<S>,
         options: NetworkOptions,
     ) -> Rc<Server<S>> {
@@ -317,7 +318,7 @@ mod tests {
         let engine = Engine::start(options).expect("plain files need nothing");
         let (dispatcher, _) = Dispatcher::new(&[Watchdog::default()]);
         let service = Rc::new(AnswersEarly(RefCell::new(Some(over))));
-        Server::new(engine, (0, dispatcher), service, NetworkOptions::default())
+        Server::new(engine, 0, dispatcher, service, NetworkOptions::default())
     }
 
     /// During a stall of the disk, clients that try again after each timeout must not fill the

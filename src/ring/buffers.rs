@@ -82,7 +82,8 @@ impl Buffers {
         Some(number)
     }
 
-    /// The same for the parts of a direct write. A fixed write takes only one.
+    /// The number of the registered buffer that holds a direct write's data, if there is one. A
+    /// fixed write takes only a single part.
     pub(super) fn number_of_blocks(&self, parts: &Blocks) -> Option<u16> {
         let [part] = &parts[..] else { return None };
         self.mappings.get(&Arc::as_ptr(part.mapping()).addr()).map(|it| it.number)
@@ -96,7 +97,7 @@ impl Buffers {
         let number = u16::try_from(self.registered.len()).expect("at most BUFFERS_MAX");
         let (start, bytes) = (buffer.memory_mut().as_ptr(), buffer.capacity());
         let result = match number < BUFFERS_MAX {
-            true => self.update(ring, number, (start, bytes)),
+            true => self.update(ring, number, start, bytes),
             false => Err(table_full()),
         };
         if let Err(why) = result {
@@ -131,7 +132,7 @@ impl Buffers {
         let dropped = self.mappings.extract_if(|_, it| it.mapping.strong_count() == 0);
         for (_, pinned) in Vec::from_iter(dropped) {
             // If this fails, the pages stay pinned until the number is given again.
-            let _ = self.update(ring, pinned.number, (std::ptr::null(), 0));
+            let _ = self.update(ring, pinned.number, std::ptr::null(), 0);
             self.free.push(pinned.number);
             self.is_full = false;
         }
@@ -146,7 +147,7 @@ impl Buffers {
         }
         let charge = Charge::take(u64_of(mapping.length()))?;
         let number = self.free.last().copied().unwrap_or(BUFFERS_MAX + in_use);
-        self.update(ring, number, (mapping.start(), mapping.length()))?;
+        self.update(ring, number, mapping.start(), mapping.length())?;
         self.free.pop();
         let pinned = Pinned { mapping: Arc::downgrade(mapping), number, _charge: charge };
         self.mappings.insert(Arc::as_ptr(mapping).addr(), pinned);
@@ -158,7 +159,8 @@ impl Buffers {
         &mut self,
         ring: &IoUring,
         number: u16,
-        (start, bytes): (*const u8, usize),
+        start: *const u8,
+        bytes: usize,
     ) -> io::Result<()> {
         if !self.has_table {
             ring.submitter().register_buffers_sparse(u32::from(BUFFERS_MAX + MAPPINGS_MAX))?;

@@ -57,7 +57,8 @@ pub(crate) fn entries_bound(slot: &Slot, entries_max: usize) -> usize {
 /// Makes the next chain of a slot's plan, into `entries`; or says what is to happen instead of the
 /// step that is next.
 pub(crate) fn build(
-    (index, slot): (usize, &mut Slot),
+    index: usize,
+    slot: &mut Slot,
     means: &mut Means<'_>,
     entries: &mut Vec<Entry>,
 ) -> Result<(), OffChain> {
@@ -193,14 +194,14 @@ fn whole_entry(
     let paths = &mut slot.paths;
     Ok(match &slot.plan.steps[step] {
         Step::Create { file, place } => {
-            open_entry((*file, place), libc::O_RDWR | libc::O_CREAT, paths, means)?
+            open_entry(*file, place, libc::O_RDWR | libc::O_CREAT, paths, means)?
         }
         Step::Open { file, place } => {
             let access = if slot.read_only == Some(step) { libc::O_RDONLY } else { libc::O_RDWR };
-            open_entry((*file, place), access, paths, means)?
+            open_entry(*file, place, access, paths, means)?
         }
         Step::OpenDirect { file, place } => {
-            open_entry((*file, place), libc::O_RDWR | libc::O_DIRECT, paths, means)?
+            open_entry(*file, place, libc::O_RDWR | libc::O_DIRECT, paths, means)?
         }
         Step::Allocate { file, length } | Step::Truncate { file, length } => {
             let fixed = fixed(*file, means)?;
@@ -248,7 +249,8 @@ fn whole_entry(
 }
 
 fn open_entry(
-    (file, place): (FileId, &Place),
+    file: FileId,
+    place: &Place,
     flags: i32,
     paths: &mut Vec<(At, CString)>,
     means: &mut Means<'_>,
@@ -277,7 +279,7 @@ fn push_write(
     let rest = parts_bytes(parts) - done;
     let cut = slot.cut.filter(|(cut_step, ..)| *cut_step == step);
     let bytes_max = cut.map_or(ENTRY_BYTES_MAX, |(_, bytes, _)| bytes.min(ENTRY_BYTES_MAX));
-    let (vectors, wanted) = vectors_from(parts, (done, rest.min(bytes_max)), &mut slot.vectors);
+    let (vectors, wanted) = vectors_from(parts, done, rest.min(bytes_max), &mut slot.vectors);
     let entry = write_entry(fixed, at, vectors);
     let is_whole = wanted == rest;
     let member =
@@ -399,7 +401,8 @@ fn parts_of(steps: &[Step]) -> usize {
 /// Returns them, and how many bytes they cover.
 pub(super) fn vectors_from<'a>(
     parts: &[impl AsRef<[u8]>],
-    (done, bytes): (u64, u64),
+    done: u64,
+    bytes: u64,
     vectors: &'a mut Vec<libc::iovec>,
 ) -> (&'a [libc::iovec], u64) {
     let (from, slices) = (vectors.len(), slices_from(parts, done, bytes));
@@ -419,8 +422,8 @@ mod tests {
 
     use super::*;
     use crate::disk::{Aligned, BLOCK_BYTES, DiskError, Lane, Plan, PlanTag, StepFailure};
+    use crate::ring::outcome::{ChainOutcome, judge};
     use crate::ring::slots::Slots;
-    use crate::ring::verdict::{Verdict, judge};
     use crate::units::Position;
 
     const FILE: FileId = FileId { owner: 1, number: 1 };
@@ -440,8 +443,8 @@ mod tests {
         Step::Rename { from: place(), to: place() }
     }
 
-    /// Builds the first chain of a plan, answers it, and returns the verdict and the progress.
-    fn judged(steps: Vec<Step>, results: &[i32]) -> (Verdict, usize, u64) {
+    /// Builds the first chain of a plan, answers it, and returns the outcome and the progress.
+    fn judged(steps: Vec<Step>, results: &[i32]) -> (ChainOutcome, usize, u64) {
         let mut slots = Slots::new(1);
         let tag = PlanTag { owner: 1, lane: Lane::Append, number: 0 };
         slots.insert(Plan { tag, steps: steps.into() });
@@ -467,30 +470,30 @@ mod tests {
         };
         let slot = slots.get(0);
         let mut entries = Vec::new();
-        build((0, slot), &mut means, &mut entries).expect("no detour");
+        build(0, slot, &mut means, &mut entries).expect("no detour");
         assert_eq!(entries.len(), results.len(), "{entries:?}");
         for (member, result) in slot.members.iter_mut().zip(results) {
             member.result = Some(*result);
         }
-        let verdict = judge(slot);
-        (verdict, slot.progress.step, slot.progress.done)
+        let outcome = judge(slot);
+        (outcome, slot.progress.step, slot.progress.done)
     }
 
-    fn over(step: usize, partial: bool, error: DiskError) -> Verdict {
-        Verdict::Over(Err(StepFailure { step, partial, error }))
+    fn over(step: usize, partial: bool, error: DiskError) -> ChainOutcome {
+        ChainOutcome::Over(Err(StepFailure { step, partial, error }))
     }
 
     #[test]
     fn a_whole_chain_is_a_whole_plan() {
         let steps = vec![write(), read(), Step::Sync { file: FILE }];
-        assert_eq!(judged(steps, &[10, 10, 0]), (Verdict::Over(Ok(())), 3, 0));
+        assert_eq!(judged(steps, &[10, 10, 0]), (ChainOutcome::Over(Ok(())), 3, 0));
     }
 
     /// Pitfall H4: the rest of a short write is submitted again, and lands after the sync.
     #[test]
     fn a_short_write_goes_on_behind_what_was_written() {
         let steps = vec![rename(), write(), Step::Sync { file: FILE }];
-        assert_eq!(judged(steps, &[0, 7, CANCELED]), (Verdict::Again, 1, 7));
+        assert_eq!(judged(steps, &[0, 7, CANCELED]), (ChainOutcome::Again, 1, 7));
         assert_eq!(judged(vec![write()], &[0]).0, over(0, false, errors::input_output()));
         assert_eq!(judged(vec![read()], &[0]).0, over(0, false, DiskError::UnexpectedEnd));
     }
@@ -498,7 +501,7 @@ mod tests {
     #[test]
     fn a_passing_failure_is_tried_again_unless_it_is_a_sync() {
         let steps = vec![write(), Step::Sync { file: FILE }];
-        assert_eq!(judged(steps, &[-libc::EAGAIN, CANCELED]), (Verdict::Again, 0, 0));
+        assert_eq!(judged(steps, &[-libc::EAGAIN, CANCELED]), (ChainOutcome::Again, 0, 0));
         let steps = vec![write(), Step::Sync { file: FILE }];
         let again = DiskError::Transient(libc::EINTR);
         assert_eq!(judged(steps, &[10, -libc::EINTR]).0, over(1, true, again));
@@ -507,14 +510,14 @@ mod tests {
     #[test]
     fn the_culprit_is_found_behind_canceled_entries() {
         let steps = vec![write(), rename()];
-        let verdict = judged(steps, &[CANCELED, -libc::EINVAL]).0;
-        assert_eq!(verdict, over(0, false, DiskError::Io(libc::EINVAL)));
+        let outcome = judged(steps, &[CANCELED, -libc::EINVAL]).0;
+        assert_eq!(outcome, over(0, false, DiskError::Io(libc::EINVAL)));
     }
 
     #[test]
     fn a_sync_that_breaks_no_link_ends_its_chain() {
         let steps = vec![write(), Step::Sync { file: FILE }, rename()];
-        assert_eq!(judged(steps, &[10, 0]), (Verdict::Again, 2, 0));
+        assert_eq!(judged(steps, &[10, 0]), (ChainOutcome::Again, 2, 0));
     }
 
     fn durable(blocks: usize) -> Step {
@@ -525,16 +528,16 @@ mod tests {
 
     #[test]
     fn a_short_durable_write_goes_on_at_a_block() {
-        assert_eq!(judged(vec![durable(3)], &[12288]), (Verdict::Over(Ok(())), 1, 0));
-        assert_eq!(judged(vec![durable(3)], &[9000]), (Verdict::Again, 0, 8192));
-        assert_eq!(judged(vec![durable(3)], &[512]), (Verdict::Again, 0, 0));
+        assert_eq!(judged(vec![durable(3)], &[12288]), (ChainOutcome::Over(Ok(())), 1, 0));
+        assert_eq!(judged(vec![durable(3)], &[9000]), (ChainOutcome::Again, 0, 8192));
+        assert_eq!(judged(vec![durable(3)], &[512]), (ChainOutcome::Again, 0, 0));
         assert_eq!(judged(vec![durable(3)], &[0]).0, over(0, true, errors::input_output()));
     }
 
     #[test]
     fn a_durable_write_ends_its_chain_and_is_never_tried_again() {
-        let verdict = judged(vec![write(), durable(1), rename()], &[10, 4096]);
-        assert_eq!(verdict, (Verdict::Again, 2, 0));
+        let outcome = judged(vec![write(), durable(1), rename()], &[10, 4096]);
+        assert_eq!(outcome, (ChainOutcome::Again, 2, 0));
         let again = DiskError::Transient(libc::EAGAIN);
         assert_eq!(judged(vec![durable(1)], &[-libc::EAGAIN]).0, over(0, true, again));
     }

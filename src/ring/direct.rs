@@ -55,7 +55,7 @@ pub(super) fn push_direct(
         return Err(OffChain::Fail(errors::classify(errno)));
     }
     let (at, rest) = ((*at + ByteCount(done)).0, parts_bytes(parts) - done);
-    let (vectors, wanted) = vectors_from(parts, (done, rest.min(bytes_max)), &mut slot.vectors);
+    let (vectors, wanted) = vectors_from(parts, done, rest.min(bytes_max), &mut slot.vectors);
     let write =
         Member { wanted: Some(wanted), ..Member::new(step, Role::Operation, wanted == rest) };
     let path = path_of(place);

@@ -25,11 +25,11 @@ use crate::ring::files::FileTable;
 use crate::ring::inline::Inline;
 use crate::ring::limits;
 use crate::ring::links::Links;
+use crate::ring::outcome::{self, ChainOutcome};
 use crate::ring::read_ahead::ReadAhead;
 use crate::ring::setup::{self, FileMode, Made, RingOptions, SetupFlags};
 use crate::ring::slots::{Role, Slots, Ticket};
 use crate::ring::splice::Transfers;
-use crate::ring::verdict::{self, Verdict};
 use crate::units::{u64_of, usize_of};
 
 /// What a ring has done since it was made.
@@ -332,9 +332,9 @@ impl RingDisk {
         });
         self.counters.short_writes += u64::from(short);
         direct::count(&slot.members, &mut self.counters);
-        match verdict::judge(slot) {
-            Verdict::Again => self.continued.push_back(index),
-            Verdict::Over(result) => self.finish(index, result),
+        match outcome::judge(slot) {
+            ChainOutcome::Again => self.continued.push_back(index),
+            ChainOutcome::Over(result) => self.finish(index, result),
         }
     }
 
@@ -420,7 +420,7 @@ impl RingDisk {
             buffers: &self.buffers,
             entries_max,
         };
-        let built = chain::build((index, self.slots.get(index)), &mut means, &mut entries);
+        let built = chain::build(index, self.slots.get(index), &mut means, &mut entries);
         match built {
             Ok(()) => {
                 let slot = self.slots.get(index);

@@ -6,7 +6,7 @@
 //! written by system call. A plan with a sync or a direct write is always a chain, since it needs
 //! a worker anyway. The price: while the kernel throttles writers, the whole shard waits.
 //!
-//! The same descriptors serve reads that the page cache can answer; only the others enter the ring.
+//! Reads that the page cache can answer use system calls too; only the others enter the ring.
 
 use std::collections::VecDeque;
 use std::io::IoSliceMut;
@@ -65,7 +65,7 @@ impl Writes {
 #[derive(Default)]
 pub(super) struct Inline {
     pub(super) plans: VecDeque<Plan>,
-    /// Of files of the table, from their first such plan until they are to be closed.
+    /// Descriptors for files of the table, kept from a file's first inline plan until its close.
     descriptors: FxHashMap<FileId, Arc<OwnedFd>>,
     descriptors_max: usize,
     /// Syncs long tails of what was written here.
@@ -161,7 +161,8 @@ impl RingDisk {
     /// Writes the plans that wait for it.
     pub(super) fn run_inline(&mut self) {
         while let Some(plan) = self.inline.plans.pop_front() {
-            let result = plan.steps.iter().enumerate().try_for_each(|it| self.write_step(it));
+            let write = |(index, step)| self.write_step(index, step);
+            let result = plan.steps.iter().enumerate().try_for_each(write);
             for step in &plan.steps {
                 if let (Some(pool), Step::Write { file, at, parts }) = (&mut self.inline.pool, step)
                 {
@@ -173,7 +174,7 @@ impl RingDisk {
         }
     }
 
-    fn write_step(&self, (index, step): (usize, &Step)) -> Result<(), StepFailure> {
+    fn write_step(&self, index: usize, step: &Step) -> Result<(), StepFailure> {
         let mut retries = 0;
         while let Err((done, error)) = self.attempt(step) {
             if !errors::is_retried(step, done, error, retries) {

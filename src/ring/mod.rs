@@ -49,13 +49,13 @@ mod lend;
 mod links;
 mod off_chain;
 mod offload;
+mod outcome;
 mod pipes;
 mod read_ahead;
 mod setup;
 mod slots;
 mod splice;
 mod syscall_fallback;
-mod verdict;
 mod writeback;
 
 pub mod affinity;

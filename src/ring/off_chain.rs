@@ -21,7 +21,7 @@ impl RingDisk {
         }
     }
 
-    /// Of a step that no chain has carried out.
+    /// Takes the result of a step that ran outside any chain.
     pub(super) fn step_is_over(&mut self, index: usize, result: Result<(), DiskError>) {
         if let Err(error) = result {
             return self.fail(index, error);

@@ -54,7 +54,7 @@ pub fn is_authentic(mut mac: Der<'_>, content: &[u8], password: &str) -> Option<
     let (salt, count) = (mac.take(OCTETS)?, iterations(mac.number().unwrap_or(1))?);
     let (hash, tag) = (algorithm.digest_algorithm(), info.take(OCTETS)?);
     Some(spellings(password).iter().any(|password| {
-        let key = derive(hash, (password.as_str(), salt, count), MAC_KEY, hash.output_len());
+        let key = derive(hash, password.as_str(), salt, count, MAC_KEY, hash.output_len());
         hmac::verify(&hmac::Key::new(algorithm, &key), content, tag).is_ok()
     }))
 }
@@ -84,8 +84,9 @@ fn decrypt_bytes(mut scheme: Der<'_>, data: &[u8], password: &str) -> Option<Vec
         "1.3.6.1.4.1.42.2.19.1" => jceks_key(scheme.inside(SEQUENCE)?, data, password),
         other => {
             let mut parameters = scheme.inside(SEQUENCE)?;
-            let salted = (password, parameters.take(OCTETS)?, iterations(parameters.number()?)?);
-            let derive = |id, bytes| derive(&digest::SHA1_FOR_LEGACY_USE_ONLY, salted, id, bytes);
+            let (salt, count) = (parameters.take(OCTETS)?, iterations(parameters.number()?)?);
+            let hash = &digest::SHA1_FOR_LEGACY_USE_ONLY;
+            let derive = |id, bytes| derive(hash, password, salt, count, id, bytes);
             match other.strip_prefix("1.2.840.113549.1.12.1.")? {
                 "3" => cbc::<des::TdesEde3>(&derive(KEY, 24), &derive(IV, 8), data),
                 "5" => cbc::<rc2::Rc2>(&derive(KEY, 16), &derive(IV, 8), data),
@@ -165,7 +166,9 @@ where
 /// RFC 7292, appendix B.2.
 fn derive(
     hash: &'static digest::Algorithm,
-    (password, salt, iterations): (&str, &[u8], NonZeroU32),
+    password: &str,
+    salt: &[u8],
+    iterations: NonZeroU32,
     id: u8,
     bytes: usize,
 ) -> Vec<u8> {

@@ -10,7 +10,7 @@ const DATA: &str = "1.2.840.113549.1.7.1";
 const ENCRYPTED_DATA: &str = "1.2.840.113549.1.7.6";
 /// `[0] IMPLICIT OCTET STRING`.
 const ENCRYPTED_CONTENT: u8 = 0x80;
-/// The same in chunks, which only its place tells from `[0] EXPLICIT`.
+/// The tag of encrypted content in chunks. Only its place tells it from `[0] EXPLICIT`.
 const ENCRYPTED_CHUNKS: u8 = 0xa0;
 
 const FRIENDLY_NAME: &str = "1.2.840.113549.1.9.20";

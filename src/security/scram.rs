@@ -138,7 +138,7 @@ pub fn unescaped(name: &str) -> Option<String> {
 /// The server between its two steps.
 pub struct Challenge {
     scram: Scram,
-    /// Of the user who claims to be there.
+    /// The credential of the user that the client claims to be.
     pub credential: ScramRecord,
     /// The server's first message.
     pub message: String,
@@ -155,7 +155,8 @@ impl Challenge {
     /// Why it is refused.
     pub fn new(
         scram: Scram,
-        (first, own_nonce): (&str, &str),
+        first: &str,
+        own_nonce: &str,
         credential: impl FnOnce(&str) -> ScramRecord,
     ) -> Result<Challenge, &'static str> {
         let rest = first.strip_prefix("n,").filter(|_| first.len() <= MESSAGE_BYTES_MAX);
@@ -220,7 +221,8 @@ pub fn client_first(user: &str, nonce: &str) -> String {
 pub fn client_final(
     scram: Scram,
     password: &str,
-    (first, challenge): (&str, &str),
+    first: &str,
+    challenge: &str,
 ) -> Option<(String, String)> {
     let bare = first.strip_prefix("n,,")?;
     let [_, own_nonce] = attributes(bare, ["n=", "r="])?;
@@ -244,10 +246,11 @@ mod tests {
     fn the_exchange_of_rfc_7677() {
         let (scram, first) = (Scram::Sha256, client_first("user", "rOprNGfwEbeRWgbNEkqO"));
         let salt = BASE64.decode("W22ZaJ0SNY7soEsUEjb6gQ==").expect("base64");
-        let messages = (&*first, "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0");
-        let server = Challenge::new(scram, messages, |it| scram.credential(it, "pencil", salt));
+        let nonce = "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
+        let server =
+            Challenge::new(scram, &first, nonce, |it| scram.credential(it, "pencil", salt));
         let server = server.expect("valid");
-        let answer = |challenge: &str| client_final(scram, "pencil", (&first, challenge));
+        let answer = |challenge: &str| client_final(scram, "pencil", &first, challenge);
         let (last, expected) = answer(&server.message).expect("valid");
         assert!(last.ends_with(",p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="));
         assert_eq!(expected, "v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=");

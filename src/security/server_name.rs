@@ -38,7 +38,7 @@ const SUFFIX: &str = "-host.invalid";
 #[derive(Clone)]
 pub struct Configs {
     pub usual: Arc<ServerConfig>,
-    /// The same with [`hashing_as_sent`].
+    /// The settings for a hello with an invalid server name. They use [`hashing_as_sent`].
     pub for_invalid_names: Arc<ServerConfig>,
 }
 
@@ -67,7 +67,7 @@ pub fn as_sent(messages: &[u8]) -> Cow<'_, [u8]> {
     messages
 }
 
-/// The same cipher suites, whose hashes of the handshake see it [`as_sent`].
+/// Copies a provider, with cipher suites that hash the handshake [`as_sent`].
 pub fn hashing_as_sent(provider: &CryptoProvider) -> Arc<CryptoProvider> {
     // rustls wants suites that live for ever, so each is made once.
     static MADE: Mutex<Vec<SupportedCipherSuite>> = Mutex::new(Vec::new());

@@ -184,7 +184,7 @@ impl TlsSettings {
     }
 
     fn keys(&self) -> Result<Keys, SettingError> {
-        let setting = one_source(&self.keys, ["ssl.keystore.location", "ssl.keystore.key"])?;
+        let setting = one_source(&self.keys, "ssl.keystore.location", "ssl.keystore.key")?;
         let identities = self.keys.identities(self.key_password.as_deref());
         let keys = identities.and_then(|it| Keys::new(it).map_err(|why| self.keys.fault(&why)));
         keys.map_err(|why| SettingError::new(setting, why))
@@ -247,7 +247,8 @@ fn suite_name(suite: &rustls::SupportedCipherSuite) -> String {
 /// Which of the two settings gives the store.
 fn one_source(
     store: &Store,
-    [file, text]: [&'static str; 2],
+    file: &'static str,
+    text: &'static str,
 ) -> Result<&'static str, SettingError> {
     match (store.files.is_empty(), store.inline.is_empty()) {
         (false, true) => Ok(file),
@@ -260,7 +261,7 @@ fn one_source(
 }
 
 fn read_trusted(store: &Store) -> Result<Trusted, SettingError> {
-    let setting = one_source(store, ["ssl.truststore.location", "ssl.truststore.certificates"])?;
+    let setting = one_source(store, "ssl.truststore.location", "ssl.truststore.certificates")?;
     store.trusted().map_err(|why| SettingError::new(setting, why))
 }
 
@@ -370,7 +371,7 @@ async fn shake_hands(mut stream: TcpStream, configs: Configs) -> io::Result<TlsS
 /// A client's handshake.
 ///
 /// # Errors
-/// Of the kind `InvalidData`, with the likely cause.
+/// An error of the kind `InvalidData` that names the likely cause.
 pub async fn connect(
     stream: TcpStream,
     host: &str,

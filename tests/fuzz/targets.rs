@@ -1,4 +1,4 @@
-//! Seeded fuzzing of whatever reads bytes from outside; docs/dev/testing.md has the targets.
+//! Seeded fuzzing of whatever reads bytes from outside; tests/fuzz/README.md has the targets.
 
 // The means.
 mod dice;

@@ -27,7 +27,7 @@ impl GroupCoordinator {
             -1 => Timestamp::NONE,
             retention => Timestamp(now.0.saturating_add(retention)),
         };
-        let accepted = match self.accept(&group, commit.offsets, (now, expire_timestamp)) {
+        let accepted = match self.accept(&group, commit.offsets, now, expire_timestamp) {
             Ok(accepted) => accepted,
             Err(error) => return GroupOutput::answer(ticket, Answer::Commit(Err(error))),
         };
@@ -44,8 +44,7 @@ impl GroupCoordinator {
     fn committing(&mut self, commit: &Commit, now: Timestamp) -> Result<Arc<str>, GroupError> {
         let Identity { group, member, instance, generation } = &commit.identity;
         if let Some(known) = self.consumers.get(group.as_str()) {
-            let offsets = (commit.knows_group_errors, commit.offsets.as_slice());
-            self.check_commit(known, &commit.identity, offsets)?;
+            self.check_commit(known, &commit.identity, commit.knows_group_errors, &commit.offsets)?;
             return Ok(known.id.clone());
         }
         let Some(known) = self.group(group) else {
@@ -83,7 +82,8 @@ impl GroupCoordinator {
         &self,
         group: &str,
         offsets: Vec<NewOffset>,
-        (now, expire_timestamp): (Timestamp, Timestamp),
+        now: Timestamp,
+        expire_timestamp: Timestamp,
     ) -> Result<Accepted, GroupError> {
         let mut accepted = Accepted::default();
         let mut size = BatchSize::default();
@@ -140,7 +140,7 @@ impl GroupCoordinator {
         // Kafka keeps no topic ids of these.
         let without_id = |offset| NewOffset { topic_id: TopicId::ZERO, ..offset };
         let offsets = commit.offsets.into_iter().map(without_id).collect();
-        let accepted = match self.accept(&group, offsets, (now, Timestamp::NONE)) {
+        let accepted = match self.accept(&group, offsets, now, Timestamp::NONE) {
             Ok(accepted) => accepted,
             Err(error) => return refused(error),
         };
@@ -170,7 +170,7 @@ impl GroupCoordinator {
                     GroupError::StaleMemberEpoch => GroupError::IllegalGeneration,
                     error => error,
                 };
-                self.check_commit(known, identity, (true, offsets)).map_err(older)?;
+                self.check_commit(known, identity, true, offsets).map_err(older)?;
             }
             return Ok(known.id.clone());
         }
@@ -308,7 +308,7 @@ struct Accepted {
     /// In the order of the request.
     outcomes: Vec<Result<(), GroupError>>,
     offsets: Vec<(Partition, CommittedOffset)>,
-    /// The same for the log.
+    /// The accepted offsets as records for the log.
     records: Vec<Record>,
 }
 

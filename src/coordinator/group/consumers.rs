@@ -167,7 +167,7 @@ impl GroupCoordinator {
         let outcome =
             self.consumer_transition(&beat.group, now, out, |transition| transition.leave(beat));
         if outcome.ok_or(GroupError::GroupIdNotFound)?? {
-            self.take_out(&beat.group, &[beat.member.as_str().into()], (now, out));
+            self.take_out(&beat.group, &[beat.member.as_str().into()], now, out);
         }
         let (member, epoch) = (beat.member.clone(), beat.epoch);
         Ok(Beat { member, epoch, interval_ms: 0, assignment: None })
@@ -189,7 +189,7 @@ impl GroupCoordinator {
             });
             let joined = joined.expect("the group was looked up");
             if had_others && joined.is_ok() && self.may_become_classic(&join.group, &[]) {
-                self.downgrade(&join.group, &[], (now, &mut output));
+                self.downgrade(&join.group, &[], now, &mut output);
             }
             joined
         } else {
@@ -216,7 +216,7 @@ impl GroupCoordinator {
             transition.leavers(&leave.members)
         });
         let (outcomes, ids) = left.expect("the group was looked up");
-        self.take_out(&leave.group, &ids, (now, out));
+        self.take_out(&leave.group, &ids, now, out);
         outcomes
     }
 
@@ -226,13 +226,14 @@ impl GroupCoordinator {
         &mut self,
         group: &str,
         ids: &[Arc<str>],
-        (now, out): (Timestamp, &mut GroupOutput),
+        now: Timestamp,
+        out: &mut GroupOutput,
     ) {
         if ids.is_empty() {
             return;
         }
         if self.may_become_classic(group, ids) {
-            self.downgrade(group, ids, (now, out));
+            self.downgrade(group, ids, now, out);
         } else {
             self.consumer_transition(group, now, out, |transition| transition.fence(ids));
         }
@@ -243,11 +244,12 @@ impl GroupCoordinator {
         &mut self,
         group: &str,
         member: &Arc<str>,
-        (now, out): (Timestamp, &mut GroupOutput),
+        now: Timestamp,
+        out: &mut GroupOutput,
     ) {
         let is_there = self.consumers.get(group).is_some_and(|it| it.member(member).is_some());
         if is_there {
-            self.take_out(group, std::slice::from_ref(member), (now, out));
+            self.take_out(group, std::slice::from_ref(member), now, out);
         }
     }
 
@@ -261,7 +263,8 @@ impl GroupCoordinator {
         &self,
         group: &ConsumerGroup,
         identity: &Identity,
-        (has_epochs, offsets): (bool, &[NewOffset]),
+        has_epochs: bool,
+        offsets: &[NewOffset],
     ) -> Result<(), GroupError> {
         let Identity { member, generation, .. } = identity;
         if *generation < 0 && group.is_empty() {

@@ -84,7 +84,8 @@ impl GroupCoordinator {
         &mut self,
         name: &str,
         leaving: &[Arc<str>],
-        (now, out): (Timestamp, &mut GroupOutput),
+        now: Timestamp,
+        out: &mut GroupOutput,
     ) {
         self.consumer_transition(name, now, out, |transition| transition.stop_timers());
         let group = self.consumers.remove(name).expect("it was looked up");

@@ -10,7 +10,7 @@ use crate::coordinator::group::classic::{ClassicGroup, Timer, Transition, group_
 use crate::coordinator::group::consumer;
 use crate::coordinator::group::consumer::{Change, ConsumerGroup, partitions};
 use crate::coordinator::group::error::GroupError;
-use crate::coordinator::group::offsets::Offsets;
+use crate::coordinator::group::offsets::{Offsets, Partition};
 use crate::coordinator::group::progress::LoadedOffset;
 use crate::coordinator::group::request::{Identity, Join, Request};
 use crate::coordinator::group::settings::{GroupContext, GroupSettings};
@@ -193,7 +193,7 @@ impl GroupCoordinator {
                 let committed = entry.value.map(CommittedOffset::decode).transpose()?;
                 let group: Arc<str> = group.as_str().into();
                 let partition = (topic.as_str().into(), partition);
-                self.take_offset((group, partition), committed, entry.origin);
+                self.take_offset(group, partition, committed, entry.origin);
             }
             Key::Group(group) => {
                 let group: Arc<str> = group.as_str().into();
@@ -258,7 +258,8 @@ impl GroupCoordinator {
 
     fn take_offset(
         &mut self,
-        (group, partition): (Arc<str>, (Arc<str>, i32)),
+        group: Arc<str>,
+        partition: Partition,
         committed: Option<CommittedOffset>,
         origin: Origin,
     ) {
@@ -270,7 +271,7 @@ impl GroupCoordinator {
         match origin {
             Origin::Own => self.offsets.commit(&group, partition, committed),
             Origin::Transaction(producer_id) => {
-                self.offsets.commit_pending((producer_id, &group), partition, committed);
+                self.offsets.commit_pending(producer_id, &group, partition, committed);
             }
         }
     }
@@ -445,18 +446,18 @@ impl Coordinator for GroupCoordinator {
         while let Some(timer) = self.timers.take_due(now) {
             match timer {
                 Timer::Session(group, member) if self.consumers.contains_key(&group) => {
-                    self.member_is_late(&group, &member, (now, &mut output));
+                    self.member_is_late(&group, &member, now, &mut output);
                 }
                 Timer::Revoke(group, member) => {
                     let event = |transition: &mut consumer::Transition<'_>| {
                         transition.has_not_revoked(&member)
                     };
                     if self.consumer_transition(&group, now, &mut output, event) == Some(true) {
-                        self.member_is_late(&group, &member, (now, &mut output));
+                        self.member_is_late(&group, &member, now, &mut output);
                     }
                 }
                 Timer::Rejoin(group, member) | Timer::Resync(group, member) => {
-                    self.member_is_late(&group, &member, (now, &mut output));
+                    self.member_is_late(&group, &member, now, &mut output);
                 }
                 Timer::Session(group, member) => {
                     self.transition(&group, now, &mut output, |transition| {

@@ -41,7 +41,8 @@ impl Offsets {
     /// A producer has committed an offset for a group as part of its transaction.
     pub fn commit_pending(
         &mut self,
-        (producer_id, group): (ProducerId, &Arc<str>),
+        producer_id: ProducerId,
+        group: &Arc<str>,
         partition: Partition,
         committed: CommittedOffset,
     ) {

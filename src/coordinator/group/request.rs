@@ -130,9 +130,9 @@ pub struct Identity {
 pub struct Sync {
     /// Who.
     pub identity: Identity,
-    /// What the member believes to be the group's; from version 5 on.
+    /// The protocol type that the member believes the group has, from version 5 on.
     pub protocol_type: Option<String>,
-    /// The same.
+    /// The protocol that the member believes the group has chosen, from version 5 on.
     pub protocol: Option<String>,
     /// By member; only the leader's count.
     pub assignments: Vec<(String, Bytes)>,

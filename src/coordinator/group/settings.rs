@@ -28,7 +28,7 @@ pub struct GroupSettings {
     pub retention_ms: i64,
     /// `offsets.retention.check.interval.ms`.
     pub retention_check_ms: i64,
-    /// Of the consumer protocol.
+    /// The settings of the consumer protocol.
     pub consumer: ConsumerSettings,
     /// Largest batch that one event may write: `max.message.bytes` of the topic, which beats this
     /// as soon as the partition is there.

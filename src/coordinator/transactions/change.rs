@@ -17,7 +17,7 @@ pub struct Change {
 }
 
 impl Change {
-    /// Whose it is.
+    /// The transactional id that changes.
     pub fn id(&self) -> &TransactionalId {
         &self.id
     }
@@ -43,7 +43,7 @@ impl Change {
 /// A decided transaction: every partition is to get the marker, then the last change is written.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MarkersDue {
-    /// Whose transaction.
+    /// The id of the transaction.
     pub id: TransactionalId,
     /// Who produced; the epoch is the marker's.
     pub marked: Producer,

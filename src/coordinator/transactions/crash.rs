@@ -147,7 +147,7 @@ impl World {
             (0..3).filter(|_| self.random.one_in(2)).map(|it| partition("t", it)).collect();
         let key: TransactionalId = id.into();
         let version = self.version;
-        match self.coordinator.add_partitions((&key, producer), &wanted, version, self.now) {
+        match self.coordinator.add_partitions(&key, producer, &wanted, version, self.now) {
             Ok(Outcome::Change(change)) => self.work.push_back(Work::Write(change)),
             Ok(Outcome::Answer(Added)) => {}
             Ok(Outcome::NeedsProducerId) => panic!("partitions take no producer id"),

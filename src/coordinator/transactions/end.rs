@@ -90,7 +90,7 @@ impl Entry {
         }
     }
 
-    /// The same with version 2.
+    /// Ends a transaction under transaction version 2, which raises the producer's epoch.
     fn end_raising(
         &mut self,
         request: &End,
@@ -136,7 +136,7 @@ impl Entry {
         i32::from(self.now.epoch.0) == i32::from(producer.epoch.0) + 1
     }
 
-    /// The same, when the epochs were used up and the producer got a new id.
+    /// Whether the request repeats the one that used up the epochs and gave the producer a new id.
     fn has_new_id_since(&self, producer: Producer) -> bool {
         self.now.previous_producer_id == producer.id
             && producer.epoch == LAST_EPOCH

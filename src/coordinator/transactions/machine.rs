@@ -218,7 +218,7 @@ impl Transactions {
                 }
             },
             Request::AddPartitions { id, producer, partitions, version } => {
-                match self.add_partitions((&id, producer), &partitions, version, now)? {
+                match self.add_partitions(&id, producer, &partitions, version, now)? {
                     Outcome::Answer(Added) => {}
                     Outcome::Change(change) => drop(self.carry_out(&change, now, output)),
                     Outcome::NeedsProducerId => unreachable!("partitions take no producer id"),
@@ -226,7 +226,7 @@ impl Transactions {
                 Answer::Added
             }
             Request::Verify { id, producer, partitions } => {
-                Answer::Verified(self.verify_partitions((&id, producer), &partitions)?)
+                Answer::Verified(self.verify_partitions(&id, producer, &partitions)?)
             }
             Request::End { request, fresh } => match self.end(&request, fresh, now)? {
                 Outcome::NeedsProducerId => Answer::NeedsProducerId,

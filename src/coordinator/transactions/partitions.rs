@@ -22,7 +22,8 @@ impl Transactions {
     /// [`Refused`].
     pub fn add_partitions(
         &mut self,
-        (id, producer): (&TransactionalId, Producer),
+        id: &TransactionalId,
+        producer: Producer,
         partitions: &BTreeSet<TopicPartition>,
         version: TransactionVersion,
         now: Timestamp,
@@ -59,7 +60,8 @@ impl Transactions {
     /// [`Refused`].
     pub fn verify_partitions(
         &mut self,
-        (id, producer): (&TransactionalId, Producer),
+        id: &TransactionalId,
+        producer: Producer,
         partitions: &BTreeSet<TopicPartition>,
     ) -> Result<BTreeSet<TopicPartition>, Refused> {
         let entry = self.entry(id)?;

@@ -29,7 +29,7 @@ const VALUE_VERSION: i16 = 1;
 /// A record that was read back.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Record {
-    /// Whose it is.
+    /// The transactional id, which is the record's key.
     pub id: TransactionalId,
     /// What it says; nothing when the id was forgotten.
     pub transaction: Option<Transaction>,

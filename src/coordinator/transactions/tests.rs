@@ -93,7 +93,7 @@ impl Desk {
     ) -> Result<(), Refused> {
         let partitions: BTreeSet<_> = partitions.iter().cloned().collect();
         let id: TransactionalId = ID.into();
-        let added = self.coordinator.add_partitions((&id, producer), &partitions, version, NOW)?;
+        let added = self.coordinator.add_partitions(&id, producer, &partitions, version, NOW)?;
         if let Outcome::Change(change) = added {
             assert_eq!(self.write(&change), None);
         }
@@ -260,18 +260,18 @@ fn partitions_are_verified_against_the_open_transaction() {
     let (mut desk, it) = Desk::begun(TransactionVersion::Zero);
     let id: TransactionalId = ID.into();
     let asked: BTreeSet<_> = [partition("a", 0), partition("a", 1)].into();
-    let mut verify = |producer| desk.coordinator.verify_partitions((&id, producer), &asked);
+    let mut verify = |producer| desk.coordinator.verify_partitions(&id, producer, &asked);
     assert_eq!(verify(it), Ok([partition("a", 0)].into()));
     assert_eq!(verify(producer(1, 1)), Err(Refused::Fenced));
     assert_eq!(verify(producer(2, 0)), Err(Refused::Mapping));
     let due = desk.decide(it, true, TransactionVersion::Zero).expect("allowed").expect("written");
-    let verified = desk.coordinator.verify_partitions((&id, it), &asked);
+    let verified = desk.coordinator.verify_partitions(&id, it, &asked);
     assert_eq!(verified, Err(Refused::Concurrent));
     desk.finish(&due);
-    let verified = desk.coordinator.verify_partitions((&id, it), &asked);
+    let verified = desk.coordinator.verify_partitions(&id, it, &asked);
     assert_eq!(verified, Ok(BTreeSet::new()));
     let unknown: TransactionalId = "other".into();
-    let verified = desk.coordinator.verify_partitions((&unknown, it), &asked);
+    let verified = desk.coordinator.verify_partitions(&unknown, it, &asked);
     assert_eq!(verified, Err(Refused::Mapping));
 }
 

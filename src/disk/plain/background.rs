@@ -94,7 +94,7 @@ impl PlainDisk {
                 faults.sleep(delay);
             }
             let result =
-                carry_out(&plan.steps[index], file, (&writeback, tail), direct_bytes.as_deref());
+                carry_out(&plan.steps[index], file, &writeback, tail, direct_bytes.as_deref());
             (plan, index, result)
         });
     }
@@ -119,7 +119,8 @@ fn is_parking(plan: &Plan) -> bool {
 fn carry_out(
     step: &Step,
     file: Option<Arc<OwnedFd>>,
-    (writeback, tail): (&Writeback, Range<u64>),
+    writeback: &Writeback,
+    tail: Range<u64>,
     direct_bytes: Option<&AtomicU64>,
 ) -> Result<(), (u64, DiskError)> {
     let file = || file.as_deref().ok_or((0, errors::not_open()));
@@ -133,7 +134,7 @@ fn carry_out(
             Step::WriteDurable { at, buffer, .. } => write_durable(file()?, *at, buffer.bytes()),
             Step::WriteDirect { place, at, parts, .. } => {
                 let count = direct_bytes.expect("buffered writes are not handed off");
-                direct::write((file()?, place), *at, parts, count)
+                direct::write(file()?, place, *at, parts, count)
             }
             _ => whole(writeback.sync(file()?, tail.clone())),
         };

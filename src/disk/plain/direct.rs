@@ -29,7 +29,8 @@ impl PlainDisk {
 /// is another file by now, writes all of them to `file`. A failure says how many bytes were written
 /// before it.
 pub(super) fn write(
-    (file, place): (&OwnedFd, &Place),
+    file: &OwnedFd,
+    place: &Place,
     at: Position,
     parts: &Blocks,
     count: &AtomicU64,

@@ -82,7 +82,7 @@ impl SimDisk {
         let sync_fails = self.random.one_in(self.options.sync_fails_one_in);
         if write_fails || sync_fails {
             // When only the sync failed, the device had all of it, and reads see that.
-            self.files.tear_durable(node, (at, bytes), !write_fails, &mut self.random);
+            self.files.tear_durable(node, at, bytes, !write_fails, &mut self.random);
             return Outcome::failed(errors::input_output());
         }
         self.files.write_durable(node, at, bytes);
@@ -92,7 +92,7 @@ impl SimDisk {
     /// The power fails during a durable write: each sector of it is old or new.
     pub(super) fn tear_durable(&mut self, step: &Step) {
         if let Ok((node, at, bytes)) = self.target(step) {
-            self.files.tear_durable(node, (at, bytes), false, &mut self.random);
+            self.files.tear_durable(node, at, bytes, false, &mut self.random);
         }
     }
 

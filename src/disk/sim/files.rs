@@ -289,7 +289,8 @@ impl SimFiles {
     pub(crate) fn tear_durable(
         &mut self,
         node: Node,
-        (at, bytes): (u64, &[u8]),
+        at: u64,
+        bytes: &[u8],
         is_seen: bool,
         random: &mut Random,
     ) {

@@ -116,7 +116,8 @@ impl Registrations {
         Ok(())
     }
 
-    /// Of one topic, or of all for an empty name (`TopicDelta#maybeClearElr`).
+    /// Clears the eligible leader replicas of one topic, or of all topics if the name is empty
+    /// (`TopicDelta#maybeClearElr`).
     fn clear_eligible(&mut self, topic: &str) {
         let topics = self.topics.values_mut();
         let named = topics.filter(|(name, _)| topic.is_empty() || name.as_str() == topic);

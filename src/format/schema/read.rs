@@ -21,7 +21,7 @@ impl Schema {
         Ok(value)
     }
 
-    /// The same for a record at the front of bytes: whatever is behind it is left.
+    /// Reads one record as [`Self::decode`] does, and leaves the bytes after it in the reader.
     ///
     /// # Errors
     /// [`SchemaError`].

@@ -32,7 +32,7 @@ impl Value {
         fields.iter().find(|field| field.0 == name).map(|field| &field.1)
     }
 
-    /// The same, to be changed.
+    /// Returns a mutable reference to a struct's field of this name.
     pub fn get_mut(&mut self, name: &str) -> Option<&mut Value> {
         let Value::Struct(fields) = self else { return None };
         fields.iter_mut().find(|field| field.0 == name).map(|field| &mut field.1)

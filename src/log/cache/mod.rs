@@ -98,7 +98,7 @@ pub struct CachedSuffix {
     parts: SmallVec<[ChunkSlice; 2]>,
 }
 
-/// The same for a reader that may wait: its chunks can be evicted meanwhile.
+/// A [`CachedSuffix`] for a reader that may wait: its chunks can be evicted meanwhile.
 #[derive(Clone, Debug, Default)]
 pub struct WeakSuffix {
     parts: Vec<(Range<Position>, WeakSlice)>,
@@ -135,7 +135,7 @@ impl LogCache {
     }
 
     /// Takes an empty chunk for the bytes from `to` on.
-    pub fn add(&mut self, to: Location, (serial, mut chunk): (u64, Chunk), limits: CacheLimits) {
+    pub fn add(&mut self, to: Location, serial: u64, mut chunk: Chunk, limits: CacheLimits) {
         let Location { segment, file, at } = to;
         chunk.skip(usize_of((at - block_start(at)).0));
         self.extents.push_back(Extent { serial, segment, file, range: at..at, chunk });
@@ -195,7 +195,8 @@ impl LogCache {
         may_go.then(|| self.extents.pop_front().expect("it was just seen").chunk)
     }
 
-    /// The same for any chunk but the newest, which the next batch continues.
+    /// Evicts the oldest chunk if its file has all its bytes. The newest chunk always stays,
+    /// because the next batch continues it.
     pub fn evict_full(&mut self) -> Option<Chunk> {
         let newest = self.extents.back()?.serial;
         self.evict(newest.checked_sub(1)?)
@@ -270,7 +271,7 @@ impl CachedSuffix {
         })
     }
 
-    /// The same bytes for as long as they are not evicted.
+    /// Returns a reference to these bytes that does not keep them from being evicted.
     pub fn downgrade(&self) -> WeakSuffix {
         let parts = self.parts.iter().scan(self.start, |end, part| {
             let start = std::mem::replace(end, *end + byte_count(part.len()));
@@ -325,7 +326,7 @@ mod tests {
         let (mut cache, mut at) = (LogCache::new(target(range.start)), range.start);
         while at < range.end {
             let chunk = Chunk::new(CHUNK_BYTES, &Arc::default()).expect("a few pages");
-            cache.add(location(at), (at, chunk), LIMITS);
+            cache.add(location(at), at, chunk, LIMITS);
             at += u64_of(cache.append(location(at), &bytes_of(at..range.end)));
         }
         cache

@@ -311,7 +311,7 @@ impl PartitionLog {
     }
 }
 
-/// Of segments by base and the lengths of `.log`, `.index` and `.timeindex`.
+/// The CRC of segments' base offsets and the lengths of their `.log`, `.index` and `.timeindex`.
 pub(super) fn sealed_crc(segments: impl Iterator<Item = [u64; 4]>) -> u32 {
     segments.fold(0, |crc, it| crc32c::crc32c_append(crc, it.map(u64::to_be_bytes).as_flattened()))
 }

@@ -47,8 +47,11 @@ impl Cleanable {
 pub fn cleanable(
     segments: &[SegmentInfo],
     first_timestamps: &[Timestamp],
-    (checkpoint, log_start, last_stable): (Option<Offset>, Offset, Offset),
-    (config, now): (&LogConfig, Timestamp),
+    checkpoint: Option<Offset>,
+    log_start: Offset,
+    last_stable: Offset,
+    config: &LogConfig,
+    now: Timestamp,
 ) -> Cleanable {
     let (active, sealed) = segments.split_last().expect("a log has an active segment");
     let end = active.next_base;
@@ -106,8 +109,8 @@ mod tests {
     fn of(checkpoint: Option<u64>, stable: u64, change: impl FnOnce(&mut LogConfig)) -> Cleanable {
         let mut config = LogConfig::defaults(Durability::PageCache);
         change(&mut config);
-        let offsets = (checkpoint.map(Offset), Offset(0), Offset(stable));
-        cleanable(&segments(), &FIRSTS, offsets, (&config, Timestamp(10_000)))
+        let (checkpoint, now) = (checkpoint.map(Offset), Timestamp(10_000));
+        cleanable(&segments(), &FIRSTS, checkpoint, Offset(0), Offset(stable), &config, now)
     }
 
     #[test]
@@ -142,8 +145,8 @@ mod tests {
         config.compaction_lag_min_ms = 1_000;
         let (size, largest_timestamp) = (ByteCount(0), Timestamp::NONE);
         all[0] = SegmentInfo { size, largest_timestamp, modified_ms: 9_999, ..all[0] };
-        let offsets = (None, Offset(0), Offset(40));
-        let found = cleanable(&all, &FIRSTS, offsets, (&config, Timestamp(10_000)));
+        let now = Timestamp(10_000);
+        let found = cleanable(&all, &FIRSTS, None, Offset(0), Offset(40), &config, now);
         assert_eq!((found.first_uncleanable, found.dirty), (Offset(30), ByteCount(200)));
     }
 

@@ -86,9 +86,9 @@ impl LastOfProducers for Producers {
 pub struct Seen {
     /// Bytes of unpacked records.
     pub unpacked: u64,
-    /// Records that came by.
+    /// The number of records that were examined.
     pub records: u64,
-    /// Of them, those that stay.
+    /// The number of records that were kept.
     pub kept: u64,
     /// Records without a key, which no compacted log may have.
     pub keyless: u64,
@@ -249,7 +249,8 @@ fn empty(header: &BatchHeader) -> BytesMut {
     batch::encode(&header, &[])
 }
 
-/// The same batch with these records only. Times count from the first record, or from the horizon.
+/// Rebuilds a batch with only the kept records. Timestamps count from the first record, or from the
+/// delete horizon.
 fn rewrite(
     header: &BatchHeader,
     codec: Codec,

@@ -44,13 +44,14 @@ impl OffsetMap {
         OffsetMap { words: vec![0; slots * SLOT_WORDS], used: 0, used_max, secret, latest: None }
     }
 
-    /// The same for a range of so many offsets, which can't have more keys: no more memory than
-    /// they need.
+    /// Creates a map for a range of `offsets` offsets. The range can't have more keys than offsets,
+    /// so the map takes no more memory than those need.
     ///
     /// # Panics
     /// As [`OffsetMap::new`].
     pub fn for_offsets(
-        (offsets, memory): (u64, ByteCount),
+        offsets: u64,
+        memory: ByteCount,
         load_thousandths: u64,
         secret: (u64, u64),
     ) -> OffsetMap {

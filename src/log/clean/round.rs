@@ -189,7 +189,8 @@ impl Round {
     /// A round over `[from, upper)`, whose first pass reads these segments.
     pub fn new(
         options: RoundOptions,
-        (from, upper): (Offset, Offset),
+        from: Offset,
+        upper: Offset,
         dirty: VecDeque<Source>,
         now: Timestamp,
     ) -> Round {

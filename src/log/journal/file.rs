@@ -83,9 +83,9 @@ pub enum JournalError {
     OtherDirectory {
         /// The journal.
         path: PathBuf,
-        /// Whose it is.
+        /// The directory that the journal belongs to.
         found: DirectoryId,
-        /// Who asks.
+        /// The directory that is being opened.
         own: DirectoryId,
     },
     /// It was copied over from its neighbour.
@@ -97,7 +97,7 @@ pub enum JournalError {
     OtherShard {
         /// The journal.
         path: PathBuf,
-        /// Whose it is.
+        /// The shard that the journal belongs to.
         found: u32,
     },
     /// Shards that had a journal have none now.
@@ -109,7 +109,7 @@ pub enum JournalError {
     Missing {
         /// The data directory.
         directory: PathBuf,
-        /// Whose is missing.
+        /// The shard whose journal is missing.
         shard: u32,
         /// How many there were.
         shards: u32,
@@ -201,7 +201,8 @@ fn cause(error: OpenError) -> (String, DiskError) {
 /// [`JournalError::Disk`]; those that were made by then stay, and hold nothing.
 pub fn make(
     disk: &mut dyn Disk,
-    (owner, root): (u32, &Arc<Path>),
+    owner: u32,
+    root: &Arc<Path>,
     wanted: Wanted,
     nonce: &mut dyn FnMut() -> u64,
 ) -> Result<Vec<Superblock>, JournalError> {
@@ -280,7 +281,7 @@ fn make_one(
 ///
 /// # Errors
 /// [`JournalError::Disk`].
-pub fn retire(disk: &mut dyn Disk, (owner, root): (u32, &Arc<Path>)) -> Result<(), JournalError> {
+pub fn retire(disk: &mut dyn Disk, owner: u32, root: &Arc<Path>) -> Result<(), JournalError> {
     let mut files = Files::new(disk, root.clone(), owner);
     forget_count(&mut files).map_err(|error| JournalError::disk(root, error))
 }

@@ -47,7 +47,7 @@ pub(super) struct Holders {
 
 impl Holders {
     /// A record has so many bytes of `owner`, up to `end`.
-    pub fn note(&mut self, owner: u32, sequence: u64, (end, bytes): (Offset, u64)) {
+    pub fn note(&mut self, owner: u32, sequence: u64, end: Offset, bytes: u64) {
         let holder = self.by_owner.entry(owner).or_default();
         holder.bytes += bytes;
         if SYNC_BYTES <= holder.bytes && self.listed.insert(owner) {
@@ -179,9 +179,9 @@ mod tests {
     #[test]
     fn a_log_needs_its_records_until_its_files_are_synced() {
         let mut holders = Holders::default();
-        holders.note(1, 10, (Offset(5), 1));
-        holders.note(2, 11, (Offset(50), 1));
-        holders.note(1, 12, (Offset(9), 1));
+        holders.note(1, 10, Offset(5), 1);
+        holders.note(2, 11, Offset(50), 1);
+        holders.note(1, 12, Offset(9), 1);
         assert_eq!((holders.first(), holders.oldest()), (Some(10), Some(1)));
         holders.segments_synced(1, Offset(4));
         assert_eq!(holders.first(), Some(10));
@@ -189,7 +189,7 @@ mod tests {
         assert_eq!(holders.first(), Some(11), "the newest entry stands alone");
         holders.sync_begins(1);
         assert_eq!((holders.oldest(), holders.syncing()), (Some(2), 1));
-        holders.note(1, 13, (Offset(12), 1));
+        holders.note(1, 13, Offset(12), 1);
         holders.segments_synced(1, Offset(9));
         assert_eq!(holders.first(), Some(11), "what came later has a mark of its own");
         holders.sync_ended(1, true);
@@ -204,7 +204,7 @@ mod tests {
     fn marks_stay_few() {
         let mut holders = Holders::default();
         for sequence in 0..1000 {
-            holders.note(1, sequence, (Offset(sequence + 1), 1));
+            holders.note(1, sequence, Offset(sequence + 1), 1);
             if sequence % 10 == 0 {
                 holders.sync_begins(1);
                 holders.sync_ended(1, true);
@@ -219,8 +219,8 @@ mod tests {
     #[test]
     fn what_cannot_be_synced_is_not_asked_again() {
         let mut holders = Holders::default();
-        holders.note(1, 1, (Offset(1), 1));
-        holders.note(2, 2, (Offset(1), 1));
+        holders.note(1, 1, Offset(1), 1);
+        holders.note(2, 2, Offset(1), 1);
         holders.sync_begins(1);
         holders.sync_ended(1, false);
         assert_eq!((holders.oldest(), holders.first()), (Some(2), Some(1)));
@@ -231,10 +231,10 @@ mod tests {
     #[test]
     fn many_bytes_are_synced_early() {
         let mut holders = Holders::default();
-        holders.note(1, 1, (Offset(1), SYNC_BYTES - 1));
+        holders.note(1, 1, Offset(1), SYNC_BYTES - 1);
         assert_eq!(holders.heaviest(), None);
-        holders.note(2, 2, (Offset(1), SYNC_BYTES));
-        holders.note(1, 3, (Offset(2), 1));
+        holders.note(2, 2, Offset(1), SYNC_BYTES);
+        holders.note(1, 3, Offset(2), 1);
         assert_eq!(holders.heaviest(), Some(2));
         holders.sync_begins(2);
         assert_eq!(holders.heaviest(), Some(1));
@@ -246,7 +246,7 @@ mod tests {
     fn heavy_logs_are_listed_once() {
         let mut holders = Holders::default();
         for sequence in 0..100 {
-            holders.note(1, sequence, (Offset(sequence + 1), SYNC_BYTES));
+            holders.note(1, sequence, Offset(sequence + 1), SYNC_BYTES);
             // As above an eighth, where nobody asks for the heaviest.
             holders.sync_begins(1);
             holders.sync_ended(1, true);

@@ -313,7 +313,7 @@ impl Journal {
         };
         let plan = log.plan_journaled(&mut record, writes_behind);
         self.building.members.push(log.number());
-        self.holders.note(log.number(), self.next, (log.cursors().next, u64_of(bytes)));
+        self.holders.note(log.number(), self.next, log.cursors().next, u64_of(bytes));
         self.counters.plans += 1;
         self.counters.copied += u64_of(bytes);
         plan

@@ -41,7 +41,7 @@ impl Logs {
         &self.entries[&number].log
     }
 
-    /// The same for operations that stage nothing, such as reads. Others use [`Logs::change`].
+    /// Returns a log for operations that stage nothing, such as reads. Others use [`Logs::change`].
     pub fn log_mut(&mut self, number: u32) -> &mut PartitionLog {
         &mut self.entries.get_mut(&number).expect("the log was inserted").log
     }
@@ -56,7 +56,7 @@ impl Logs {
         self.journal.as_ref()
     }
 
-    /// The same for a change, which the end of this turn acts on.
+    /// Returns the journal for a change, which the end of this turn acts on.
     pub fn journal_mut(&mut self) -> Option<&mut Journal> {
         self.is_begun = true;
         self.journal.as_mut()

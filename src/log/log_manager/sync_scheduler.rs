@@ -91,7 +91,8 @@ struct Due {
     /// Whether it is due without its indexes, too.
     is_due: bool,
     wants_indexes: bool,
-    /// Of its `.log`; none if that is synced already, or has much to sync.
+    /// The number of rationed syncs that its `.log` needs: none if that file is synced already, or
+    /// has much to sync.
     rationed_syncs: u64,
     /// Whether its point is only to be noted for now.
     may_ride: bool,
@@ -112,7 +113,7 @@ impl Logs {
         let rate = policy.syncs_per_second * if is_idle { IDLE_FACTOR } else { 1 };
         let passed_ms = uptime_ms - std::mem::replace(&mut self.scheduler.looked_ms, uptime_ms);
         let is_over_limit = self.grant(policy.unsynced_max) || policy.bytes <= self.tail_bytes();
-        let due = self.due(policy, uptime_ms, (is_idle, is_over_limit));
+        let due = self.due(policy, uptime_ms, is_idle, is_over_limit);
         let (riders, due) = due.into_iter().partition::<Vec<_>, _>(|it| it.may_ride);
         for Due { number, .. } in riders {
             self.change(number, |log| log.note_checkpoint(false));
@@ -185,8 +186,13 @@ impl Logs {
         }
     }
 
-    fn due(&mut self, policy: SyncPolicy, uptime_ms: u64, state: (bool, bool)) -> Vec<Due> {
-        let (is_idle, is_over_limit) = state;
+    fn due(
+        &mut self,
+        policy: SyncPolicy,
+        uptime_ms: u64,
+        is_idle: bool,
+        is_over_limit: bool,
+    ) -> Vec<Due> {
         let index_wait_ms = if is_idle { 0 } else { policy.interval_ms * INDEX_INTERVALS };
         let due = self.entries.iter_mut().filter_map(|(number, entry)| {
             if entry.since.is_riding {

@@ -152,7 +152,7 @@ impl Logs {
             };
             cache.serials += 1;
             cache.chunks.push_back(Handout { serial: cache.serials, number, since: now });
-            entry(entries, number).log.cache.add(to, (cache.serials, chunk), cache.pool.limits());
+            entry(entries, number).log.cache.add(to, cache.serials, chunk, cache.pool.limits());
         }
     }
 

@@ -63,10 +63,10 @@ fn old_messages() {
     let _alone = counting::alone();
     Target { name: "old_messages", slice: 10_000, long: 3_000_000, heap: CODEC_HEAP }.run(|case| {
         let (magic, codec) = (case.dice.pick(&[0, 1]), case.dice.pick(&CODECS[..4]));
-        let inner = (0..4).flat_map(|at| records::message((magic, Codec::None), at, b"value"));
+        let inner = (0..4).flat_map(|at| records::message(magic, Codec::None, at, b"value"));
         let inner = Vec::from_iter(inner);
         let valid =
-            records::message((magic, codec), 3, &records::pack(&mut case.dice, codec, &inner));
+            records::message(magic, codec, 3, &records::pack(&mut case.dice, codec, &inner));
         let read = |bytes: &[u8]| {
             let taken = stored::take(&mut BytesMut::from(bytes), UNPACKED_MAX);
             taken.inspect(|it| assert!(bytes[16] == 2 || is_readable(it))).is_ok()
@@ -77,7 +77,7 @@ fn old_messages() {
             records::spoil_log(&mut case.dice, &mut inner);
             let packed = records::pack(&mut case.dice, codec, &inner);
             let offset = if case.dice.one_in(2) { 3 } else { case.dice.edge(8) };
-            let outer = records::message((magic, codec), offset, &packed);
+            let outer = records::message(magic, codec, offset, &packed);
             case.execute(&outer, |_| read(&outer));
         }
     });

@@ -65,7 +65,8 @@ fn streams() {
     Target { name: "streams", slice: 400, long: 10_000, heap: BROKER_HEAP }.run(|case| {
         let cut = case.dice.below(20);
         case.mutants(&one.repeat(3), mutate::bytes, |it| {
-            session.pour(it.split_at(cut.min(it.len())))
+            let (first, second) = it.split_at(cut.min(it.len()));
+            session.pour(first, second)
         });
     });
 }

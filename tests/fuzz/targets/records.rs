@@ -64,7 +64,7 @@ pub fn pack(dice: &mut Dice, codec: Codec, plain: &[u8]) -> Vec<u8> {
 }
 
 /// A message of format 0 or 1.
-pub fn message((magic, codec): (u8, Codec), offset: i64, value: &[u8]) -> Vec<u8> {
+pub fn message(magic: u8, codec: Codec, offset: i64, value: &[u8]) -> Vec<u8> {
     let mut bytes = offset.to_be_bytes().to_vec();
     bytes.put_u64(0);
     bytes.extend([magic, codec.attribute() as u8]);

@@ -17,7 +17,7 @@ use uringlog::format::{durable_points, journal_count};
 use uringlog::log::clean::{OffsetMap, RoundOptions};
 use uringlog::log::producers::Marker;
 use uringlog::log::{
-    CleanupPolicy, Located, LogSpec, LogState, Opening, PartitionLog, TimestampSearch,
+    CleanupPolicy, Located, LogSpec, LogState, OpenOptions, Opening, PartitionLog, TimestampSearch,
 };
 use uringlog::units::{Position, ProducerEpoch, ProducerId, Sequence};
 use uringlog::{
@@ -63,7 +63,7 @@ pub fn history(dice: &mut Dice) -> (LogSpec, Tree) {
     let (spec, mut old) = (spec(dice), Tree::new());
     if dice.one_in(4) {
         let messages =
-            (0..6).flat_map(|at| records::message((u8::from(2 < at), Codec::None), at, b"v"));
+            (0..6).flat_map(|at| records::message(u8::from(2 < at), Codec::None, at, b"v"));
         old.insert(format!("{FOLDER}/{:020}.log", 0).into(), messages.collect());
     }
     let mut running = Running::open(disk_with(&old), &spec, false);
@@ -152,7 +152,7 @@ fn disk_with(tree: &Tree) -> SimDisk {
 
 fn recover(dice: &mut Dice, spec: &LogSpec, tree: &Tree) -> Option<Running> {
     let (mut disk, root) = (disk_with(tree), Arc::from(Path::new("/")));
-    uringlog::log::journal::replay(&mut disk, (8, &root), (DIRECTORY, 1), 6).ok()?;
+    uringlog::log::journal::replay(&mut disk, 8, &root, DIRECTORY, 1, 6).ok()?;
     let frames =
         tree.get(Path::new(durable_points::FILE_NAME)).and_then(|it| durable_points::frames(it));
     let points = Vec::from_iter(frames.into_iter().flatten().filter_map(|it| it.1));
@@ -162,7 +162,8 @@ fn recover(dice: &mut Dice, spec: &LogSpec, tree: &Tree) -> Option<Running> {
         _ => None,
     });
     let how = Opening { clean: dice.one_in(2), recovery_point, log_start, leader_epoch_bump: true };
-    let (log, _) = PartitionLog::open_at(&mut disk, spec.clone(), (how, &points), THEN).ok()?;
+    let (log, _) =
+        PartitionLog::open(&mut disk, spec.clone(), OpenOptions::at(how, &points), THEN).ok()?;
     Some(Running { log, disk, now: THEN })
 }
 
@@ -170,7 +171,8 @@ impl Running {
     fn open(mut disk: SimDisk, spec: &LogSpec, clean: bool) -> Running {
         let how =
             Opening { clean, recovery_point: None, log_start: None, leader_epoch_bump: false };
-        let (log, _) = PartitionLog::open(&mut disk, spec.clone(), how, THEN).expect("it opens");
+        let (log, _) = PartitionLog::open(&mut disk, spec.clone(), OpenOptions::new(how), THEN)
+            .expect("it opens");
         Running { log, disk, now: THEN }
     }
 
@@ -200,8 +202,12 @@ impl Running {
             log_start: None,
             leader_epoch_bump: false,
         };
-        let again =
-            PartitionLog::open_at(&mut self.disk, spec.clone(), (how, point.as_slice()), THEN);
+        let again = PartitionLog::open(
+            &mut self.disk,
+            spec.clone(),
+            OpenOptions::at(how, point.as_slice()),
+            THEN,
+        );
         let (end, end_again) = (self.log.cursors().log_end, again.expect("it opens").0.cursors());
         // The empty segment behind the very last offset is not kept.
         assert!(end_again.log_end == end || end == Offset::MAX, "{end_again:?}, not {end}");
@@ -247,7 +253,7 @@ impl Running {
             if let Ok(Located::Slice(slice)) = self.log.locate(offset) {
                 assert!(slice.at <= slice.end, "{slice:?}");
                 let end = self.log.align_end(&slice, slice.at, slice.at + ByteCount(300));
-                self.log.offset_bound((slice.segment, slice.file), end);
+                self.log.offset_bound(slice.segment, slice.file, end);
             }
         }
         let time = Timestamp(THEN.0 + dice.below(5_000) as i64);

@@ -153,7 +153,7 @@ fn give_up(why: &str) {
 fn finding(why: &str) -> String {
     let Current { target, seed, input } = &*lock(&CURRENT);
     let input = input.escape_ascii();
-    format!("{why}\ninput: b\"{input}\"\nagain: FUZZ_SEED={seed} scripts/fuzz 0 {target}")
+    format!("{why}\ninput: b\"{input}\"\nagain: FUZZ_SEED={seed} scripts/dev/fuzz 0 {target}")
 }
 
 /// The innermost lines of this repository on the stack.

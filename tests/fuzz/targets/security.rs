@@ -100,11 +100,11 @@ fn key_stores() {
 fn login_texts() {
     let _alone = counting::alone();
     let credential = Scram::Sha256.credential("a,b", "secret", b"salt".to_vec());
-    let begin = |first: &str| Challenge::new(Scram::Sha256, (first, "own"), |_| credential.clone());
+    let begin = |first: &str| Challenge::new(Scram::Sha256, first, "own", |_| credential.clone());
     let first = scram::client_first("a,b", "nonce");
     let challenge = begin(&first).expect("valid");
     let (last, _) =
-        scram::client_final(Scram::Sha256, "secret", (&first, &challenge.message)).expect("valid");
+        scram::client_final(Scram::Sha256, "secret", &first, &challenge.message).expect("valid");
     type Parser<'a> = &'a dyn Fn(&str) -> bool;
     let parsers: [(&str, Parser<'_>); 3] = [
         (&first, &|it| begin(it).is_ok()),

@@ -97,7 +97,7 @@ impl Session {
     }
 
     /// Sends bytes as they are, in two parts, and says whether anything came back before the end.
-    pub fn pour(&self, (first, second): (&[u8], &[u8])) -> bool {
+    pub fn pour(&self, first: &[u8], second: &[u8]) -> bool {
         let mut stream = self.connect();
         // The broker may have closed it already.
         let _ = stream.write_all(first).and_then(|()| stream.write_all(second));

@@ -94,11 +94,11 @@ impl Mixed {
         let free: Vec<i32> = numbers(count).filter(is_free).collect();
         for partition in free {
             let taker = self.least(topic);
-            self.give(taker, (topic, partition));
+            self.give(taker, topic, partition);
         }
     }
 
-    fn give(&mut self, taker: usize, (topic, partition): (TopicId, i32)) {
+    fn give(&mut self, taker: usize, topic: TopicId, partition: i32) {
         self.assigned[taker].entry(topic).or_default().insert(partition);
         self.sizes[taker] += 1;
     }
@@ -117,7 +117,7 @@ impl Mixed {
                 self.assigned[most].remove(&topic);
             }
             self.sizes[most] -= 1;
-            self.give(least, (topic, partition));
+            self.give(least, topic, partition);
             moved += 1;
         }
         moved

@@ -19,7 +19,7 @@ use crate::units::TopicId;
 pub enum Assignor {
     /// As many partitions for everybody, and as few moves as that allows.
     Uniform,
-    /// Of each topic a range, so that partitions of the same number come together.
+    /// Gives each member a range of each topic, so that partitions of one number come together.
     Range,
 }
 

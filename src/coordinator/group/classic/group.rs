@@ -224,7 +224,7 @@ impl ClassicGroup {
         }
     }
 
-    /// The same for the log.
+    /// Encodes the group's state as a record for the log.
     pub fn as_record(&self) -> Record {
         group_record(&self.id, &self.record())
     }
@@ -340,7 +340,9 @@ impl ClassicGroup {
     pub fn update(
         &mut self,
         id: &str,
-        (protocols, rebalance_timeout_ms, session_timeout_ms): (Vec<(String, Bytes)>, i32, i32),
+        protocols: Vec<(String, Bytes)>,
+        rebalance_timeout_ms: i32,
+        session_timeout_ms: i32,
         joining: Ticket,
     ) -> Option<Ticket> {
         let member = self.members.get_mut(id).expect("it was looked up");

@@ -144,9 +144,11 @@ impl Transition<'_> {
     }
 
     fn join_again(&mut self, ticket: Ticket, id: &str, join: Join) {
-        let changed = (join.protocols, join.rebalance_timeout_ms, join.session_timeout_ms);
+        let Join { protocols, rebalance_timeout_ms, session_timeout_ms, .. } = join;
+        let earlier =
+            self.group.update(id, protocols, rebalance_timeout_ms, session_timeout_ms, ticket);
         // The client has given up waiting for its earlier join.
-        if let Some(before) = self.group.update(id, changed, ticket) {
+        if let Some(before) = earlier {
             self.refuse_join(before, id, GroupError::RebalanceInProgress);
         }
     }

@@ -82,8 +82,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// The same for a record of the log. Compaction may have left a member's assignment ahead of
-    /// the only record of the member itself, if that was written again later.
+    /// Applies a change that was read from the log. Compaction may have left a member's assignment
+    /// ahead of the only record of the member itself, if that was written again later.
     pub fn replay(&mut self, change: Change) {
         if let Change::Current(id, Some(_)) = &change
             && !self.members.contains_key(id)

@@ -108,11 +108,11 @@ impl Transition<'_> {
         let assignment = (beat.epoch == 0 || is_full(beat) || has_changed)
             .then(|| listed(&without_epochs(&member.assigned)));
         let settings = &self.settings.consumer;
-        let of_all = (settings.heartbeat_interval_ms, settings.heartbeat_interval_bounds);
+        let bounds = settings.heartbeat_interval_bounds;
         Ok(Beat {
             member: id.to_string(),
             epoch: member.epoch,
-            interval_ms: self.own(OWN_HEARTBEAT_INTERVAL, of_all),
+            interval_ms: self.own(OWN_HEARTBEAT_INTERVAL, settings.heartbeat_interval_ms, bounds),
             assignment,
         })
     }

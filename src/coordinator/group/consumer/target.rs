@@ -48,8 +48,9 @@ impl Transition<'_> {
 
     fn is_too_young(&self, last: TargetEpoch) -> bool {
         let settings = &self.settings.consumer;
-        let of_all = (settings.assignment_interval_ms, settings.assignment_interval_bounds);
-        let interval_ms = i64::from(self.own(OWN_ASSIGNMENT_INTERVAL, of_all));
+        let bounds = settings.assignment_interval_bounds;
+        let interval_ms =
+            i64::from(self.own(OWN_ASSIGNMENT_INTERVAL, settings.assignment_interval_ms, bounds));
         let since = last.timestamp.0;
         since != 0 && interval_ms != 0 && self.now.0 < since.saturating_add(interval_ms)
     }

@@ -54,12 +54,12 @@ impl Transition<'_> {
     fn session_timeout_ms(&self) -> i32 {
         let ConsumerSettings { session_timeout_ms, session_timeout_bounds, .. } =
             self.settings.consumer;
-        self.own(OWN_SESSION_TIMEOUT, (session_timeout_ms, session_timeout_bounds))
+        self.own(OWN_SESSION_TIMEOUT, session_timeout_ms, session_timeout_bounds)
     }
 
     /// A setting of the group: what was set for it, or else what counts for all groups. One that
     /// was set when the bounds were others counts as the nearest within (`GroupConfig#evaluate`).
-    pub(super) fn own(&self, name: &str, (of_all, (least, most)): (i32, Bounds)) -> i32 {
+    pub(super) fn own(&self, name: &str, of_all: i32, (least, most): Bounds) -> i32 {
         let own = self.topics.group_config(&self.group.id, name);
         own.map_or(of_all, |own| own.clamp(least, most))
     }

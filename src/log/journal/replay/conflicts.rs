@@ -10,6 +10,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::place::OpenJournal;
 use super::scan::Stored;
 use super::source::Source;
 use crate::disk::{Disk, FileId, Step};
@@ -98,9 +99,9 @@ impl Kept {
         let mut head = head.map_err(failed)?;
         Superblock::correct(&mut head);
         let superblock = Superblock::newest(&head).map_err(|_| damaged())?;
-        let journal = (files.open(file_name).map_err(failed)?, path.clone());
-        let mut source =
-            Source::scan(files, journal, (superblock, length), true).map_err(failed)?;
+        let journal =
+            OpenJournal { file: files.open(file_name).map_err(failed)?, path: path.clone() };
+        let mut source = Source::scan(files, journal, superblock, length, true).map_err(failed)?;
         let (mut first, mut count) = (None, 0);
         source.each_part(files, |_, entries| {
             for entry in entries.into_values().flatten() {
@@ -125,7 +126,7 @@ pub(super) fn keep(
         return Ok(());
     }
     let (root, journal, superblock) =
-        (files.directory.clone(), source.journal.0, source.superblock);
+        (files.directory.clone(), source.journal.file, source.superblock);
     let failed = |error| JournalError::disk(&root, error);
     let mut writers = BTreeMap::new();
     for conflict in conflicts {
@@ -231,7 +232,7 @@ fn move_to_folder(files: &mut Files<'_>, conflict: &Conflict) -> Result<String, 
     let listed = files.list().map_err(failed)?;
     let name = free_quarantine_name(first, |name| listed.iter().any(|it| it.name == name));
     let (file, journal, mut end) =
-        (files.create(&name).map_err(failed)?, source.journal.0, Position(0));
+        (files.create(&name).map_err(failed)?, source.journal.file, Position(0));
     source.each_part(files, |files, entries| {
         for entry in entries.into_values().flatten().filter(|it| first <= it.first) {
             let batches = entry.batches(files, journal).map_err(failed)?;

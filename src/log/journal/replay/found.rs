@@ -26,7 +26,7 @@ pub(super) struct Found {
 #[derive(Clone, Copy)]
 pub(super) struct Head {
     pub superblock: Superblock,
-    /// Of the file.
+    /// The length of the journal's file.
     pub length: ByteCount,
     /// Whether it is not counted and its round has no first record: the rest need not be read.
     pub is_retired: bool,
@@ -45,7 +45,7 @@ impl Found {
         shards.sort_unstable();
         let counted = listed.iter().find(|entry| entry.name == journal_count::FILE_NAME);
         let count = match counted {
-            Some(entry) => count(files, entry.length, (own, &shards))?,
+            Some(entry) => count(files, entry.length, own, &shards)?,
             None => 0,
         };
         let is_there = |shard: &u32| shards.iter().any(|(it, _)| it == shard);
@@ -132,7 +132,8 @@ fn head(
 fn count(
     files: &mut Files<'_>,
     length: ByteCount,
-    (own, journals): (DirectoryId, &[(u32, ByteCount)]),
+    own: DirectoryId,
+    journals: &[(u32, ByteCount)],
 ) -> Result<u32, JournalError> {
     let name = journal_count::FILE_NAME;
     let bytes = files.read_range(name, 0, length.0.min(journal_count::BYTES_MAX));

@@ -9,13 +9,13 @@ use std::path::Path;
 
 use super::place::Foreign;
 use crate::format::batch::Codec;
+use crate::format::checkpoint::EPOCHS_NAME;
 use crate::format::kraft::{ClusterRecord, MetadataRecord};
 use crate::format::kraft_snapshot::SnapshotId;
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::format::record::RecordsIter;
 use crate::format::scan::{self, Scan, Window};
 use crate::format::{batch, journal_count};
-use crate::log::housekeeping::EPOCHS_NAME;
 use crate::log::recovery::OpenError;
 use crate::log::recovery::files::Files;
 use crate::log::recovery::strangers::FOREIGN_SUFFIX;

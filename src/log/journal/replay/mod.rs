@@ -39,6 +39,7 @@ pub(super) use conflicts::advice;
 pub use conflicts::{Conflict, quarantine};
 use folders::Folders;
 use found::{Found, Head};
+use place::OpenJournal;
 use placing::Attempt;
 use source::Source;
 
@@ -48,7 +49,7 @@ const HOLES_NAMED_MAX: usize = 8;
 /// What became of one journal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replayed {
-    /// Whose it was.
+    /// The shard that wrote the journal.
     pub shard: u32,
     /// Records that a replay had to look at.
     pub records: u64,
@@ -161,8 +162,10 @@ impl fmt::Display for JournalReplay {
 /// [`JournalError`]. Nothing is lost by it: replaying again begins anew.
 pub fn replay(
     disk: &mut dyn Disk,
-    (owner, root): (u32, &Arc<Path>),
-    (directory, shards): (DirectoryId, u32),
+    owner: u32,
+    root: &Arc<Path>,
+    directory: DirectoryId,
+    shards: u32,
     nonce: u64,
 ) -> Result<JournalReplay, JournalError> {
     let mut files = Files::new(disk, root.clone(), owner);
@@ -181,7 +184,8 @@ pub fn replay(
 /// As [`replay`]'s: one is missing, or another's.
 pub fn are_retired(
     disk: &mut dyn Disk,
-    (owner, root): (u32, &Arc<Path>),
+    owner: u32,
+    root: &Arc<Path>,
     directory: DirectoryId,
 ) -> Result<bool, JournalError> {
     let mut files = Files::new(disk, root.clone(), owner);
@@ -212,7 +216,7 @@ impl Run {
             }
             head.await_late_writes(files)?;
             let file = files.open(&file_name(head.superblock.shard)).map_err(failed)?;
-            let one = self.one(files, (file, *head), found.is_counted, &mut report.conflicts)?;
+            let one = self.one(files, file, *head, found.is_counted, &mut report.conflicts)?;
             report.journals.push(one);
             files.close(file).map_err(failed)?;
         }
@@ -280,13 +284,15 @@ impl Run {
     fn one(
         &self,
         files: &mut Files<'_>,
-        (file, Head { superblock, length, .. }): (FileId, Head),
+        file: FileId,
+        Head { superblock, length, .. }: Head,
         is_counted: bool,
         all_conflicts: &mut Vec<Conflict>,
     ) -> Result<Replayed, JournalError> {
         let failed = |error| JournalError::disk(&self.root, error);
         let path = self.root.join(file_name(superblock.shard));
-        let source = Source::scan(files, (file, path.clone()), (superblock, length), is_counted);
+        let journal = OpenJournal { file, path: path.clone() };
+        let source = Source::scan(files, journal, superblock, length, is_counted);
         let mut source = source.map_err(failed)?;
         if source.scanned.is_superseded {
             return Err(JournalError::Superblock { path, error: SuperblockError::Checksum });
@@ -315,7 +321,7 @@ impl Run {
     ) -> Result<(), JournalError> {
         let failed = |error| JournalError::disk(&self.root, error);
         let Kept { mut source, name, first, count } = Kept::open(files, file_name)?;
-        let (file, path) = source.journal.clone();
+        let OpenJournal { file, path } = source.journal.clone();
         let folders = Folders::of(files, &[name.partition].into()).map_err(failed)?;
         let folder = folders.find(name, &path)?.map(Path::to_owned);
         if folder.is_some() {

@@ -32,7 +32,11 @@ pub(super) struct Partition {
 }
 
 /// The open journal that entries come from.
-pub(super) type Journal = (FileId, PathBuf);
+#[derive(Clone)]
+pub(super) struct OpenJournal {
+    pub file: FileId,
+    pub path: PathBuf,
+}
 
 /// A batch that is not the journal's, and has the place or the offsets of an entry.
 #[derive(Clone, Copy)]
@@ -57,8 +61,8 @@ struct OpenLog {
 /// Files that were written to, to be synced. Many are written before the first is synced: where a
 /// sync commits a transaction of the file system, that one brings most of the others along.
 pub(super) struct Written {
-    /// Whose entries they have.
-    journal: Journal,
+    /// The journal that the written entries came from.
+    journal: OpenJournal,
     logs: Vec<OpenLog>,
     syncing: Vec<OpenLog>,
     /// The files whose sync has failed.
@@ -66,7 +70,7 @@ pub(super) struct Written {
 }
 
 impl Written {
-    pub fn new(journal: Journal) -> Written {
+    pub fn new(journal: OpenJournal) -> Written {
         Written { journal, logs: Vec::new(), syncing: Vec::new(), failed: Vec::new() }
     }
 
@@ -96,7 +100,7 @@ impl Written {
             let log = &logs[usize_of(plan.tag.number - 1)];
             self.failed.extend(result.err().map(|it| (log.path.clone(), it.error)));
             let closed = files.close(log.file);
-            closed.map_err(|error| JournalError::replay(&self.journal.1, &log.path, error))?;
+            closed.map_err(|error| JournalError::replay(&self.journal.path, &log.path, error))?;
         }
         Ok(())
     }
@@ -113,11 +117,13 @@ impl Piece<'_> {
     fn reaches(
         &self,
         files: &mut Files<'_>,
-        (source, journal): &Journal,
+        journal: &OpenJournal,
         offset: Offset,
     ) -> Result<bool, JournalError> {
         let last = self.entries.last().expect("a piece has entries");
-        let batches = last.batches(files, *source).map_err(|it| JournalError::disk(journal, it))?;
+        let batches = last
+            .batches(files, journal.file)
+            .map_err(|it| JournalError::disk(&journal.path, it))?;
         let (mut at, mut base) = (0, None);
         while let Some(header) = header_at(&batches, at, Position(last.length.0)) {
             (at, base) = (at + usize_of(header.size.0), header.base());
@@ -163,10 +169,11 @@ impl Partition {
         &self,
         files: &mut Files<'_>,
         entries: &[&Stored],
-        (report, written): (&mut Replayed, &mut Written),
+        report: &mut Replayed,
+        written: &mut Written,
     ) -> Result<Option<Foreign>, JournalError> {
         let root = std::mem::replace(&mut files.directory, self.directory.clone());
-        let put = self.put_all(files, entries, (report, &written.journal));
+        let put = self.put_all(files, entries, report, &written.journal);
         files.directory = root;
         let (logs, foreign) = put?;
         written.logs.extend(logs);
@@ -180,12 +187,13 @@ impl Partition {
         &self,
         files: &mut Files<'_>,
         entries: &[&Stored],
-        (report, from @ (_, journal)): (&mut Replayed, &Journal),
+        report: &mut Replayed,
+        journal: &OpenJournal,
     ) -> Result<(Vec<OpenLog>, Option<Foreign>), JournalError> {
-        let failed = |error| JournalError::replay(journal, &self.directory, error);
+        let failed = |error| JournalError::replay(&journal.path, &self.directory, error);
         let listed = files.list().map_err(failed)?;
         if let Err(error) = strangers::among(&listed) {
-            let (journal, partition) = (journal.to_owned(), self.directory.to_path_buf());
+            let (journal, partition) = (journal.path.clone(), self.directory.to_path_buf());
             let why = format!("can't be opened ({error})");
             return Err(JournalError::Unplaced { journal, partition, why });
         }
@@ -221,14 +229,14 @@ impl Partition {
                     })
                 }
             };
-            let foreign = match log.overtaken(files, from, &piece, &filled)? {
+            let foreign = match log.overtaken(files, journal, &piece, &filled)? {
                 // A repair without the journal has split the segment: it must not grow back.
                 Some(_) if was_repaired => {
                     report.holes.push(self.hole(&piece));
                     continue;
                 }
-                None => self.put(files, log, &piece, (report, from))?,
-                rolled => log.first_other(files, from, &piece)?.or(rolled),
+                None => self.put(files, log, &piece, report, journal)?,
+                rolled => log.first_other(files, journal, &piece)?.or(rolled),
             };
             if foreign.is_some() {
                 return Ok((open.into_values().collect(), foreign));
@@ -246,7 +254,8 @@ impl Partition {
         files: &mut Files<'_>,
         log: &mut OpenLog,
         piece: &Piece<'_>,
-        (report, (source, journal)): (&mut Replayed, &Journal),
+        report: &mut Replayed,
+        journal: &OpenJournal,
     ) -> Result<Option<Foreign>, JournalError> {
         let at = piece.entries[0].at;
         if log.length < at.0 {
@@ -257,17 +266,18 @@ impl Partition {
         let mut found = BytesMut::zeroed(usize_of(have));
         if 0 < have {
             let read = files.read(log.file, at, found);
-            found = read.map_err(|error| JournalError::replay(journal, &log.path, error))?;
+            found = read.map_err(|error| JournalError::replay(&journal.path, &log.path, error))?;
         }
         // Written again even where it is there: after a failed sync the page cache shows what the
         // device may lack, and no later sync would bring it there.
         let mut whole = BytesMut::with_capacity(usize_of(piece.bytes));
         for data in piece.entries {
-            let batches = data.batches(files, *source);
-            let batches = batches.map_err(|error| JournalError::disk(journal, error))?;
+            let batches = data.batches(files, journal.file);
+            let batches = batches.map_err(|error| JournalError::disk(&journal.path, error))?;
             let old = &found[whole.len().min(found.len())..];
-            let other = log.other_batch(files, (old, &batches), data);
-            let other = other.map_err(|error| JournalError::replay(journal, &log.path, error))?;
+            let other = log.other_batch(files, old, &batches, data);
+            let other =
+                other.map_err(|error| JournalError::replay(&journal.path, &log.path, error))?;
             if other.is_some() {
                 return Ok(other);
             }
@@ -279,7 +289,7 @@ impl Partition {
             whole.extend_from_slice(&batches);
         }
         let put = files.write(log.file, at, whole.freeze());
-        put.map_err(|error| JournalError::replay(journal, &log.path, error))?;
+        put.map_err(|error| JournalError::replay(&journal.path, &log.path, error))?;
         log.length = log.length.max(at.0 + piece.bytes);
         Ok(None)
     }
@@ -291,7 +301,7 @@ impl OpenLog {
     fn overtaken(
         &self,
         files: &mut Files<'_>,
-        journal: &Journal,
+        journal: &OpenJournal,
         piece: &Piece<'_>,
         filled: &BTreeSet<Offset>,
     ) -> Result<Option<Foreign>, JournalError> {
@@ -308,17 +318,17 @@ impl OpenLog {
     fn first_other(
         &mut self,
         files: &mut Files<'_>,
-        (source, journal): &Journal,
+        journal: &OpenJournal,
         piece: &Piece<'_>,
     ) -> Result<Option<Foreign>, JournalError> {
         let (length, path) = (self.length, self.path.clone());
-        let failed = |error| JournalError::replay(journal, &path, error);
+        let failed = |error| JournalError::replay(&journal.path, &path, error);
         for data in piece.entries.iter().filter(|it| it.at.0 < length) {
-            let batches = data.batches(files, *source);
-            let batches = batches.map_err(|error| JournalError::disk(journal, error))?;
+            let batches = data.batches(files, journal.file);
+            let batches = batches.map_err(|error| JournalError::disk(&journal.path, error))?;
             let found = BytesMut::zeroed(batches.len().min(usize_of(length - data.at.0)));
             let found = files.read(self.file, data.at, found).map_err(failed)?;
-            let other = self.other_batch(files, (&found, &batches), data).map_err(failed)?;
+            let other = self.other_batch(files, &found, &batches, data).map_err(failed)?;
             if other.is_some() {
                 return Ok(other);
             }
@@ -332,7 +342,8 @@ impl OpenLog {
     fn other_batch(
         &self,
         files: &mut Files<'_>,
-        (found, wanted): (&[u8], &[u8]),
+        found: &[u8],
+        wanted: &[u8],
         data: &Stored,
     ) -> Result<Option<Foreign>, OpenError> {
         let segment = data.segment;

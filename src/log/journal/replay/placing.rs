@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::conflicts::Conflict;
 use super::folders::Folders;
-use super::place::{Foreign, Journal, Partition, Written};
+use super::place::{Foreign, OpenJournal, Partition, Written};
 use super::records::Entries;
 use super::scan::Stored;
 use super::source::Source;
@@ -25,7 +25,7 @@ pub(super) enum Attempt {
 }
 
 struct Placing {
-    journal: Journal,
+    journal: OpenJournal,
     attempt: Attempt,
     conflicts: Vec<Conflict>,
 }
@@ -54,7 +54,7 @@ impl Placing {
         mut entries: Entries<'_>,
         report: &mut Replayed,
     ) -> Result<(), JournalError> {
-        let (mut written, journal) = (Written::new(self.journal.clone()), &self.journal.1);
+        let (mut written, journal) = (Written::new(self.journal.clone()), &self.journal.path);
         for conflict in &self.conflicts {
             entries.remove(&conflict.name);
         }
@@ -67,7 +67,7 @@ impl Placing {
                 report.deleted += u64_of(entries.len());
                 continue;
             };
-            match self.one(files, folder, entries, (report, &mut written))? {
+            match self.one(files, folder, entries, report, &mut written)? {
                 None => placed.push((folder, entries)),
                 Some(Foreign { offset, .. }) => {
                     let (file, folder) = (journal.clone(), Some(folder.to_owned()));
@@ -84,7 +84,7 @@ impl Placing {
                 "{}: a sync has failed; the records are written again",
                 folder.display()
             );
-            self.one(files, folder, entries, (&mut Replayed::nothing(0), &mut written))?;
+            self.one(files, folder, entries, &mut Replayed::nothing(0), &mut written)?;
         }
         let Some((log, error)) = written.sync(files)?.pop() else { return Ok(()) };
         let (journal, what) = (journal.clone(), "sync a file".to_owned());
@@ -96,13 +96,14 @@ impl Placing {
         files: &mut Files<'_>,
         folder: &Path,
         entries: &[&Stored],
-        (report, written): (&mut Replayed, &mut Written),
+        report: &mut Replayed,
+        written: &mut Written,
     ) -> Result<Option<Foreign>, JournalError> {
         let (partition, holes) = (Partition { directory: folder.into() }, report.holes.len());
-        let Some(foreign) = partition.apply(files, entries, (report, written))? else {
+        let Some(foreign) = partition.apply(files, entries, report, written)? else {
             return Ok(None);
         };
-        let failed = |error| JournalError::replay(&self.journal.1, folder, error);
+        let failed = |error| JournalError::replay(&self.journal.path, folder, error);
         if self.attempt == Attempt::Again
             || entries[0].name.topic != CLUSTER_METADATA_ID
             || !kafka_start::undo(files, folder, foreign).map_err(failed)?
@@ -116,6 +117,6 @@ impl Placing {
             foreign.offset
         );
         report.holes.truncate(holes);
-        partition.apply(files, entries, (report, written))
+        partition.apply(files, entries, report, written)
     }
 }

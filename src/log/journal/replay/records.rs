@@ -119,7 +119,7 @@ mod tests {
                 memory[60] ^= 1;
             }
             if let Some(record) = Record::parse(&memory, GENERATION) {
-                scanned.take(record, (&memory, Position(0)));
+                scanned.take(record, &memory, Position(0));
             }
         }
         scanned

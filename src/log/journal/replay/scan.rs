@@ -63,7 +63,8 @@ enum Batches {
 /// Reads the first `length` bytes of an open journal.
 pub(super) fn scan(
     files: &mut Files<'_>,
-    (file, length): (FileId, ByteCount),
+    file: FileId,
+    length: ByteCount,
     Superblock { generation: own, .. }: Superblock,
 ) -> Result<Scanned, OpenError> {
     let (mut scanned, mut window) = (Scanned::default(), Window::new(file, length));
@@ -89,7 +90,7 @@ pub(super) fn scan(
         if record.header.generation != own {
             return Ok(Scanned { is_superseded: true, ..scanned });
         }
-        scanned.take(record, (bytes, at));
+        scanned.take(record, bytes, at);
         at += ByteCount(record.padded_length());
     }
     // A damaged record leaves a gap, which is reported. The newest one would pass for a torn write.
@@ -102,13 +103,14 @@ pub(super) fn scan(
             && record.entries().all(has_whole_batches)
         {
             scanned.is_corrected = true;
-            scanned.take(record, (&bytes, at));
+            scanned.take(record, &bytes, at);
         }
     }
     Ok(scanned)
 }
 
-/// Of a long record that is torn, some bit may fit the checksum by chance. The batches' own don't.
+/// Whether an entry's batches are intact. In a long torn record, flipping some bit may satisfy the
+/// record's checksum by chance, but not the batches' own checksums.
 fn has_whole_batches(entry: Entry<'_>) -> bool {
     let Entry::Data(Data { mut bytes, .. }) = entry else { return true };
     while let Ok(header) = stored::header(bytes) {
@@ -122,7 +124,7 @@ fn has_whole_batches(entry: Entry<'_>) -> bool {
 
 impl Scanned {
     /// Takes in the record that `bytes` begin with, and that stands at `at`.
-    pub fn take(&mut self, record: Record<'_>, (bytes, at): (&[u8], Position)) {
+    pub fn take(&mut self, record: Record<'_>, bytes: &[u8], at: Position) {
         let header = record.header;
         if self.newest.is_none_or(|newest| newest.sequence <= header.sequence) {
             self.newest = Some(header);

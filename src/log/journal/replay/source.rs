@@ -1,7 +1,7 @@
 //! A journal that is open and scanned, as the source of the entries that are to be put in place.
 
 use super::parts::Part;
-use super::place::Journal;
+use super::place::OpenJournal;
 use super::records::{Entries, live_entries, usable};
 use super::scan::{Scanned, scan};
 use crate::format::journal::Superblock;
@@ -12,7 +12,7 @@ use crate::log::recovery::walk::Window;
 use crate::units::{ByteCount, u64_of};
 
 pub(super) struct Source {
-    pub journal: Journal,
+    pub journal: OpenJournal,
     pub superblock: Superblock,
     pub scanned: Scanned,
     /// How many records count.
@@ -28,14 +28,15 @@ impl Source {
     /// Scans a file of this length. If it `must_be_whole`, a missing end counts as damage.
     pub fn scan(
         files: &mut Files<'_>,
-        journal: Journal,
-        (superblock, length): (Superblock, ByteCount),
+        journal: OpenJournal,
+        superblock: Superblock,
+        length: ByteCount,
         must_be_whole: bool,
     ) -> Result<Source, OpenError> {
         let is_cut = must_be_whole && length < superblock.length;
-        let (file, length) = (journal.0, length.min(superblock.length));
+        let (file, length) = (journal.file, length.min(superblock.length));
         let (mut scanned, mut window) =
-            (scan(files, (file, length), superblock)?, Window::new(file, length));
+            (scan(files, file, length, superblock)?, Window::new(file, length));
         let whole = usable(&scanned, is_cut);
         let (records, damaged) = (u64_of(whole.records.len()), whole.damaged);
         let parts = scanned.parts(files, &mut window, damaged)?;
@@ -52,7 +53,7 @@ impl Source {
         let mut all_rolled_back = 0;
         for part in self.parts.clone() {
             let loaded = self.scanned.load(files, &mut self.window, part);
-            loaded.map_err(|error| JournalError::disk(&self.journal.1, error))?;
+            loaded.map_err(|error| JournalError::disk(&self.journal.path, error))?;
             let (entries, rolled_back) = live_entries(&usable(&self.scanned, self.is_cut));
             all_rolled_back += rolled_back;
             if !entries.is_empty() {

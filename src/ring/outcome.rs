@@ -1,4 +1,4 @@
-//! From the completions of a chain to what follows: on with the plan, or its outcome.
+//! Decides from the completions of a chain whether its plan goes on or is over.
 
 use rustix::io::Errno;
 
@@ -7,17 +7,17 @@ use crate::disk::errors;
 use crate::disk::{DiskError, Step, StepFailure};
 use crate::ring::slots::{Member, Role, Slot};
 
-/// What follows from the completions of a whole chain.
+/// The state of a plan after all completions of its chain.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Verdict {
+pub(crate) enum ChainOutcome {
     /// The plan goes on from the slot's progress.
     Again,
-    /// It is over.
+    /// The plan has ended with this result.
     Over(Result<(), StepFailure>),
 }
 
 /// Judges a chain whose completions are all in. Moves the slot's progress.
-pub(crate) fn judge(slot: &mut Slot) -> Verdict {
+pub(crate) fn judge(slot: &mut Slot) -> ChainOutcome {
     for index in 0..slot.members.len() {
         let member = slot.members[index];
         let result = member.result.expect("all completions are in");
@@ -28,7 +28,7 @@ pub(crate) fn judge(slot: &mut Slot) -> Verdict {
             Err(_) if is_direct_refused(step, &member, -result) => {
                 assert_rest_is_canceled(slot, index);
                 slot.buffered = Some(member.step);
-                return Verdict::Again;
+                return ChainOutcome::Again;
             }
             Err(_) if errors::is_fine(step, -result) => advance(slot),
             Err(_) => {
@@ -58,7 +58,11 @@ pub(crate) fn judge(slot: &mut Slot) -> Verdict {
             }
         }
     }
-    if slot.progress.step < slot.plan.steps.len() { Verdict::Again } else { Verdict::Over(Ok(())) }
+    if slot.progress.step < slot.plan.steps.len() {
+        ChainOutcome::Again
+    } else {
+        ChainOutcome::Over(Ok(()))
+    }
 }
 
 /// Whether a direct write should go through the page cache instead. Whatever keeps the name from
@@ -81,16 +85,16 @@ fn moved(step: &Step, member: &Member, bytes: u64) -> u64 {
 }
 
 /// A step of which a part is done goes on; one that gets no block through again and again fails.
-fn again(slot: &mut Slot, member: &Member, moved: u64) -> Verdict {
+fn again(slot: &mut Slot, member: &Member, moved: u64) -> ChainOutcome {
     if moved == 0 {
         slot.retries += 1;
     }
     if slot.retries <= errors::TRANSIENT_RETRIES_MAX {
-        return Verdict::Again;
+        return ChainOutcome::Again;
     }
     let step = &slot.plan.steps[member.step];
     let done = slot.progress.done;
-    Verdict::Over(Err(errors::failure(member.step, step, done, errors::input_output())))
+    ChainOutcome::Over(Err(errors::failure(member.step, step, done, errors::input_output())))
 }
 
 /// The promise of a plan, checked: nothing behind a failure ran. Other members of the same step are
@@ -110,13 +114,13 @@ fn advance(slot: &mut Slot) {
 }
 
 /// A write or read that moved nothing: the end of the file, or a device that takes no more.
-fn ended(slot: &Slot) -> Verdict {
+fn ended(slot: &Slot) -> ChainOutcome {
     let step = &slot.plan.steps[slot.progress.step];
     let error = match step {
         Step::Read { .. } => DiskError::UnexpectedEnd,
         _ => errors::input_output(),
     };
-    Verdict::Over(Err(errors::failure(slot.progress.step, step, slot.progress.done, error)))
+    ChainOutcome::Over(Err(errors::failure(slot.progress.step, step, slot.progress.done, error)))
 }
 
 /// The errno behind a failed member. An entry that the kernel finds fault with before the chain
@@ -128,17 +132,17 @@ fn cause(slot: &Slot, index: usize) -> i32 {
     failures.find(|result| *result != canceled).map_or(-canceled, |result| -result)
 }
 
-fn failed(slot: &mut Slot, errno: i32) -> Verdict {
+fn failed(slot: &mut Slot, errno: i32) -> ChainOutcome {
     let (index, done) = (slot.progress.step, slot.progress.done);
     let step = &slot.plan.steps[index];
     let error = errors::classify(errno);
     let is_denied = matches!((step, error), (Step::Open { .. }, DiskError::Denied(_)));
     if is_denied && slot.read_only.replace(index) != Some(index) {
-        return Verdict::Again;
+        return ChainOutcome::Again;
     }
     if errors::is_retried(step, done, error, slot.retries) {
         slot.retries += 1;
-        return Verdict::Again;
+        return ChainOutcome::Again;
     }
-    Verdict::Over(Err(errors::failure(index, step, done, error)))
+    ChainOutcome::Over(Err(errors::failure(index, step, done, error)))
 }

@@ -34,6 +34,6 @@ fn the_table_of_apaches_faults_names_the_mutants_that_exist() {
         |text: &str| BTreeSet::from_iter(pattern.find_iter(text).map(|it| it.as_str().to_owned()));
     let files = fs::read_dir(root.join("tests/data/mutants")).expect("they are there").flatten();
     let names = Vec::from_iter(files.map(|it| it.file_name().to_string_lossy().into_owned()));
-    let page = fs::read_to_string(root.join("docs/dev/testing.md")).expect("text");
+    let page = fs::read_to_string(root.join("tests/data/mutants/README.md")).expect("text");
     assert_eq!(prefixes(&page), prefixes(&names.join(" ")));
 }

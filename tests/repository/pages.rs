@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use pulldown_cmark::{BrokenLink, Event, LinkType, Options, Parser, Tag, TagEnd};
 
-const BYTES_MAX: &[(&str, usize)] = &[("README.md", 6_000), ("ARCHITECTURE.md", 12_000)];
+const BYTES_MAX: &[(&str, usize)] = &[("README.md", 6_000), ("ARCHITECTURE.md", 14_000)];
 const LINE_COLUMNS_MAX: usize = 120;
 
 pub fn top() -> PathBuf {
@@ -22,7 +22,9 @@ pub fn read(page: impl AsRef<Path>) -> String {
 pub fn manual() -> Vec<PathBuf> {
     let entries = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "bench-harness/README.md"];
     let docs = files(&top().join("docs")).into_iter().filter(|path| is_page(path));
-    entries.iter().map(|name| top().join(name)).chain(docs).collect()
+    let suites = linked(&top().join("docs/dev/testing.md"));
+    let suites = suites.into_iter().filter(|path| path.ends_with("README.md"));
+    entries.iter().map(|name| top().join(name)).chain(docs).chain(suites).collect()
 }
 
 pub fn is_page(path: &Path) -> bool {

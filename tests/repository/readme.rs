@@ -145,7 +145,7 @@ fn check_command(words: &[String]) -> Result<(), String> {
         let is_crate = top().join(path).join("Cargo.toml").exists();
         return is_crate.then_some(()).ok_or(format!("{path} is no crate"));
     }
-    // tests/install/run tries this one.
+    // tests/system/packaging/install/run tries this one.
     if words == ["cargo", "install", "--locked", "--git", "URL"] {
         return Ok(());
     }

@@ -161,7 +161,7 @@ fn nothing_strays_at_the_root() {
     assert_eq!(self::strays("src/a.rs\n.note\nnote/b"), [".note", "note"]);
 }
 
-/// Of paths, one a line, where those begin that belong nowhere.
+/// The first components of those paths, one a line, that are not under an entry of [`ROOT`].
 fn strays(paths: &str) -> Vec<&str> {
     let tops = paths.lines().filter_map(|it| it.split('/').next());
     tops.filter(|top| !ROOT.contains(top)).collect()
@@ -193,6 +193,8 @@ fn every_rule_finds_its_violation() {
         ("src/disk/plan.rs", "async fn f() {}\n", "pure"),
         ("src/wire/a.rs", "let a = b as usize;\n", "as"),
         ("src/wire/a.rs", "let a = b.unwrap();\n", "unwrap"),
+        ("src/wire/a.rs", "    /// Of a batch.\n", "subject"),
+        ("src/shard/a.rs", "use crate::coordinator::group;\n", "don't know each other"),
         ("src/wire/a.rs", &long, "columns"),
         ("src/wire/a.rs", &format!("fn f() {{\n{body}}}\n"), "function"),
         ("src/elsewhere/a.rs", "", "no layer"),
@@ -266,6 +268,10 @@ fn words(place: &str, line: &str) -> Vec<String> {
         for word in IMPURE_WORDS.iter().filter(|it| code.contains(**it)) {
             found.push(format!("`{word}` in the pure core"));
         }
+    }
+    let doc = ["/// ", "//! "].iter().find_map(|it| line.trim_start().strip_prefix(it));
+    if doc.is_some_and(|it| it.starts_with("Of ") || it.starts_with("The same")) {
+        found.push("a doc comment names its subject".to_owned());
     }
     if code.contains(".unwrap()") {
         found.push("`unwrap`: say with `expect` what makes it safe".to_owned());

@@ -48,6 +48,8 @@
 
 pub mod units;
 
+mod sorting;
+
 pub mod format;
 
 pub mod disk;

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::error::{BackupError, failed};
+use crate::sorting::DynSort;
 
 /// The names in a folder, sorted. One that isn't UTF-8 is no name of a log.
 pub fn names(folder: &Path) -> Result<Vec<String>, BackupError> {
@@ -15,7 +16,7 @@ pub fn names(folder: &Path) -> Result<Vec<String>, BackupError> {
         let name = entry.map_err(failed("list", folder))?.file_name();
         names.push(name.to_string_lossy().into_owned());
     }
-    names.sort();
+    names.dyn_sort();
     Ok(names)
 }
 

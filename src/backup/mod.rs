@@ -75,6 +75,7 @@ use crate::broker::files::settings_record::{self, SettingsRecord};
 use crate::disk::parallel;
 use crate::format::properties::{self, MetaProperties};
 use crate::shard::now;
+use crate::sorting::DynSort;
 use crate::units::{BrokerId, Offset, Timestamp};
 
 /// How often the backup begins anew because the source has changed under it.
@@ -212,7 +213,7 @@ impl Job<'_> {
         }?;
         self.destination.switch(&self.options.directory)?;
         let mut warnings = self.warnings.into_inner().unwrap_or_else(PoisonError::into_inner);
-        warnings.sort();
+        warnings.dyn_sort();
         warnings.extend(self.destination.made_parent.as_ref().map(|it| {
             format!(
                 "{} did not exist and was made; is the path right, and its disk mounted?",
@@ -343,7 +344,7 @@ impl Job<'_> {
             manifest.partitions.insert(name, entry);
             reports.extend(report);
         }
-        reports.sort_by(|one, other| one.key.cmp(&other.key));
+        reports.dyn_sort_by(|one, other| one.key.cmp(&other.key));
         let root = DataDirectory::open(&stage, self.identity.node_id, None, now())?;
         if self.is_member {
             // A replica's last records may not be committed, and too low a line does no harm.

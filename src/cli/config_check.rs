@@ -11,6 +11,7 @@ use super::serve;
 use crate::broker::listeners::{Listeners, certificates};
 use crate::config::{ClusterConfig, ConfigFault, ListenerConfig, Origin, Review, ServerConfig};
 use crate::server::memory;
+use crate::sorting::DynSort;
 
 /// Prints what is obeyed, ignored and refused.
 ///
@@ -49,7 +50,7 @@ fn try_listeners(Review { config, notes, faults }: &mut Review) {
         faults.extend(listeners.and_then(|_| certificates::of_http(config)).err());
         let clients = config.cluster.iter().flat_map(|it| [&it.to_controllers, &it.to_leaders]);
         faults.extend(clients.filter_map(|it| it.security().err()));
-        faults.sort_by(|one, other| one.origin().cmp(&other.origin()));
+        faults.dyn_sort_by(|one, other| one.origin().cmp(&other.origin()));
     }
 }
 
@@ -59,7 +60,7 @@ fn text(Review { config, notes, faults }: &Review, output: Output) -> String {
     let ignored = ignored.map(|(origin, name, why)| (origin, &**name, format!("ignored: {why}")));
     let mut rows: Vec<_> = obeyed.chain(ignored).collect();
     rows.retain(|(origin, ..)| faults.iter().all(|fault| fault.origin() != Some(origin)));
-    rows.sort();
+    rows.dyn_sort();
     let mut table = Table::new(&[left("FROM"), left("SETTING"), left("EFFECT")]);
     for (origin, name, effect) in &rows {
         let from = line(origin).map_or(origin.to_string(), |line| format!("line {line}"));

@@ -21,6 +21,7 @@ use crate::server::memory;
 use crate::shard::journals::{JournalProbe, try_journal};
 use crate::shard::write_behind::{NoDirectWrites, check_direct_writes};
 use crate::shard::{JournalMode, NoJournal};
+use crate::sorting::DynSort;
 
 pub use findings::{RingFeature, RingFindings};
 pub use mounts::{Mount, mount_of};
@@ -422,7 +423,7 @@ fn time_syncs(directory: &Path) -> io::Result<Vec<Duration>> {
         file.sync_data()?;
         times.push(before.elapsed());
     }
-    times.sort_unstable();
+    times.dyn_sort();
     Ok(times)
 }
 

@@ -10,6 +10,7 @@ use super::command::CommandError;
 use super::output::{Cell, Table, left, right};
 use super::{time, topic};
 use crate::client::{Asker, Client, ClientError, TopicPartition, timestamp};
+use crate::sorting::DynSort;
 
 /// What one partition has.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -54,7 +55,7 @@ async fn wanted(
             }
         }
     }
-    wanted.sort();
+    wanted.dyn_sort();
     Ok(wanted)
 }
 

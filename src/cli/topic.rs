@@ -18,6 +18,7 @@ use crate::client::{
 };
 use crate::format::names::TopicName;
 use crate::query::time;
+use crate::sorting::DynSort;
 use crate::wire::error::ErrorCode;
 
 /// Runs one action and prints what it has to say.
@@ -166,7 +167,7 @@ async fn list<W: Write>(
 ) -> Result<(), CommandError> {
     let mut topics = client.metadata(None).await?.topics;
     topics.retain(|topic| internal || !is_internal(&topic.name));
-    topics.sort_by(|one, other| one.name.cmp(&other.name));
+    topics.dyn_sort_by(|one, other| one.name.cmp(&other.name));
     output.show(out, &topics_table(&topics), &topics.iter().map(summary).collect())
 }
 

@@ -19,6 +19,7 @@ use crate::client::{ClientError, Connection};
 use crate::config::read_password;
 use crate::security::protocol::Mechanism;
 use crate::security::scram::{self, Scram};
+use crate::sorting::DynSort;
 use crate::wire::StrBytes;
 use crate::wire::error::ErrorCode;
 
@@ -133,7 +134,7 @@ async fn list(server: &Server, out: &mut impl Write) -> Result<(), CommandError>
     let mut rows = Vec::from_iter(answer.results.iter().flat_map(|result| {
         result.credential_infos.iter().map(|it| (&*result.user, name(it.mechanism), it.iterations))
     }));
-    rows.sort_unstable();
+    rows.dyn_sort();
     let mut table = Table::new(&[left("USER"), left("MECHANISM"), right("ITERATIONS")]);
     let mut all = Vec::new();
     for (user, mechanism, iterations) in rows {

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use crate::client::{AbortedTransaction, last_offset};
 use crate::format::batch::BatchHeader;
+use crate::sorting::DynSort;
 
 /// Tells the batches of one answer apart, in their order.
 #[derive(Clone, Debug)]
@@ -21,7 +22,7 @@ pub(crate) struct Aborted {
 impl Aborted {
     pub(crate) fn new(told: &[AbortedTransaction]) -> Aborted {
         let mut later = told.to_vec();
-        later.sort_by_key(|one| std::cmp::Reverse(one.first_offset));
+        later.dyn_sort_by_key(|one| std::cmp::Reverse(one.first_offset));
         Aborted { later, open: BTreeSet::new() }
     }
 

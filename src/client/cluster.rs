@@ -20,6 +20,7 @@ use super::login;
 use super::produce::check_topic;
 use super::security::Security;
 use super::silence;
+use crate::sorting::DynSort;
 use crate::units::TopicId;
 use crate::wire::StrBytes;
 use crate::wire::error::ErrorCode;
@@ -244,7 +245,7 @@ impl Client {
         if state.has_several_brokers {
             let mut others = Vec::from_iter(state.brokers.values().cloned());
             others.retain(|it| !all.contains(it));
-            others.sort();
+            others.dyn_sort();
             all.extend(others);
         }
         all
@@ -338,7 +339,7 @@ impl Client {
         };
         let Some(address) = address else {
             let mut ids: Vec<i32> = self.state().brokers.keys().copied().collect();
-            ids.sort_unstable();
+            ids.dyn_sort();
             let text = format!("the cluster has no broker {id}, but {ids:?}");
             return Err(ClientError::Argument(text));
         };
@@ -383,7 +384,7 @@ impl Client {
         }
         let mut addresses = self.addresses();
         // The one whose connection has ended may take long to refuse another.
-        addresses.sort_by_key(|it| (self.connected(it).is_none(), Some(it) == asked.as_ref()));
+        addresses.dyn_sort_by_key(|it| (self.connected(it).is_none(), Some(it) == asked.as_ref()));
         let mut failed = None;
         for address in addresses {
             match self.connection_to(&address).await {
@@ -637,7 +638,7 @@ impl From<&MetadataResponseTopic> for Topic {
                 in_sync: partition.isr_nodes.iter().map(|node| node.0).collect(),
             })
             .collect();
-        partitions.sort_by_key(|partition| partition.index);
+        partitions.dyn_sort_by_key(|partition| partition.index);
         Topic {
             name: answer.name.as_deref().map(|name| name.to_string()).unwrap_or_default(),
             id: TopicId(answer.topic_id.into_bytes()),

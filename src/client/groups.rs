@@ -24,6 +24,7 @@ use super::connection::Connection;
 use super::error::ClientError;
 use super::member::protocol;
 use super::resources::only;
+use crate::sorting::DynSort;
 use crate::wire::StrBytes;
 use crate::wire::error::ErrorCode;
 
@@ -175,7 +176,7 @@ impl Client {
         for broker in &cluster.brokers {
             all.extend(self.groups_at(broker.id).await?);
         }
-        all.sort_by(|one, other| one.id.cmp(&other.id));
+        all.dyn_sort_by(|one, other| one.id.cmp(&other.id));
         all.dedup_by(|one, other| one.id == other.id);
         Ok(all)
     }
@@ -280,7 +281,7 @@ impl Client {
         let (code, mut committed) = read_committed(answer);
         ClientError::check(code, || format!("ask for the offsets of group {group:?}"))?;
         committed.retain(|one| one.offset >= 0);
-        committed.sort_by(|one, other| one.at.cmp(&other.at));
+        committed.dyn_sort_by(|one, other| one.at.cmp(&other.at));
         Ok(committed)
     }
 

@@ -9,6 +9,7 @@ use super::cluster::{Client, join_address};
 use super::connection::Connection;
 use super::error::ClientError;
 use super::groups::{TopicPartition, text};
+use crate::sorting::DynSort;
 use crate::wire::versions::api;
 
 /// A cluster and its brokers.
@@ -88,7 +89,7 @@ impl Client {
                 fenced: broker.is_fenced,
             })
             .collect();
-        brokers.sort_by_key(|broker| broker.id);
+        brokers.dyn_sort_by_key(|broker| broker.id);
         let id = Some(answer.cluster_id.to_string()).filter(|id| !id.is_empty());
         Ok(ClusterDescription { id, controller: answer.controller_id.0, brokers })
     }
@@ -103,7 +104,7 @@ impl Client {
             fenced: false,
         };
         let mut brokers: Vec<_> = cluster.brokers.iter().map(node).collect();
-        brokers.sort_by_key(|broker| broker.id);
+        brokers.dyn_sort_by_key(|broker| broker.id);
         Ok(ClusterDescription { id: cluster.id, controller: cluster.controller, brokers })
     }
 

@@ -19,6 +19,7 @@ use super::cluster_admin::milliseconds;
 use super::connection::Connection;
 use super::error::ClientError;
 use super::groups::{TopicPartition, text};
+use crate::sorting::DynSort;
 use crate::wire::error::WireError;
 use crate::wire::versions::api;
 
@@ -122,7 +123,7 @@ impl Client {
             sensitive: one.is_sensitive,
         };
         let mut settings: Vec<_> = result.configs.iter().map(setting).collect();
-        settings.sort_by(|one, other| one.name.cmp(&other.name));
+        settings.dyn_sort_by(|one, other| one.name.cmp(&other.name));
         Ok(settings)
     }
 

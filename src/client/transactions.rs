@@ -15,6 +15,7 @@ use super::connection::Connection;
 use super::error::ClientError;
 use super::groups::{CoordinatorKind, TopicPartition, text};
 use super::resources::only;
+use crate::sorting::DynSort;
 use crate::wire::error::ErrorCode;
 
 const NOT_FOUND: i16 = ErrorCode::TransactionalIdNotFound.to_wire();
@@ -90,7 +91,7 @@ impl Client {
         }
         // Some have moved on between the two requests.
         all.retain(|it| states.is_empty() || states.contains(&it.state.as_str()));
-        all.sort_by(|one, other| one.id.cmp(&other.id));
+        all.dyn_sort_by(|one, other| one.id.cmp(&other.id));
         all.dedup_by(|one, other| one.id == other.id);
         Ok(all)
     }
@@ -166,7 +167,7 @@ impl Client {
             coordinator_epoch: it.coordinator_epoch,
             first_offset: it.current_txn_start_offset,
         }));
-        open.sort_by_key(|it| it.first_offset);
+        open.dyn_sort_by_key(|it| it.first_offset);
         Ok(open)
     }
 
@@ -217,7 +218,7 @@ fn description(
     for it in &state.topics {
         partitions.extend(it.partitions.iter().map(|at| TopicPartition::new(&it.topic, *at)));
     }
-    partitions.sort();
+    partitions.dyn_sort();
     Ok(TransactionDescription {
         id,
         state: state.transaction_state.to_string(),

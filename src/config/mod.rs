@@ -90,6 +90,7 @@ use crate::log::SyncPolicy;
 use crate::log::config::Durability;
 use crate::ring::Writes;
 use crate::shard::{CleanerOptions, JournalMode, JournalOptions};
+use crate::sorting::DynSort;
 use crate::units::{BrokerId, ByteCount};
 use mode::Mode;
 use source::{Given, SyntaxError};
@@ -434,7 +435,7 @@ impl ServerConfig {
         faults.extend(config.contradictions());
         faults.extend(config.rest_faults());
         faults.extend(config.unreachable().filter(|fault| fault.origin() != without_host.as_ref()));
-        faults.sort_by(|one, other| one.origin().cmp(&other.origin()));
+        faults.dyn_sort_by(|one, other| one.origin().cmp(&other.origin()));
         notes.warnings.extend(config.shadowed());
         notes.warnings.extend(security::idle(&config));
         notes.warnings.extend(authorizer::doubt(&config));

@@ -7,6 +7,7 @@ use super::server_settings::of;
 use super::table::Setting;
 use super::value::{Kind, items};
 use super::{ConfigFault, HostPort, ListenerConfig, ServerConfig, Values};
+use crate::sorting::DynSort;
 use crate::units::usize_of;
 
 pub(super) const ADDRESS: &str = "uringlog.rest";
@@ -165,7 +166,7 @@ impl ServerConfig {
             return (named, encrypting(named).map(|_| named));
         }
         let mut numbers = Vec::from_iter(0..self.listeners.len());
-        numbers.sort_by_key(|it| std::cmp::Reverse(self.strictness(&self.listeners[*it])));
+        numbers.dyn_sort_by_key(|it| std::cmp::Reverse(self.strictness(&self.listeners[*it])));
         let first = numbers.first().copied().unwrap_or_default();
         (first, numbers.into_iter().find(|it| encrypting(*it).is_some()))
     }

@@ -14,6 +14,7 @@ use super::{
 };
 use crate::log::config::Durability;
 use crate::security::PEM_AS_PATH;
+use crate::sorting::DynSort;
 
 const OPEN_PLACEHOLDER: &str =
     "its placeholder names none of config.providers; write the value, or use the environment";
@@ -86,7 +87,7 @@ pub(super) fn sift(
                     listeners=PLAINTEXT://:9092";
         notes.warnings.push(text.to_owned());
     }
-    obeyed.sort_by_key(|setting| setting.origin.rank());
+    obeyed.dyn_sort_by_key(|setting| setting.origin.rank());
     (obeyed, faults)
 }
 

@@ -9,6 +9,7 @@
 //! Big-endian, 46 bytes an entry. Only the last batch of a producer is kept.
 
 use crate::format::compact::{CompactError, Reader};
+use crate::sorting::DynSort;
 use crate::units::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp, u64_of};
 
 const VERSION: i16 = 1;
@@ -194,7 +195,7 @@ fn java_order(entries: &mut [ProducerEntry], most: usize) {
     while buckets < BUCKETS_OF_TREES && is_crowded(entries, buckets) {
         buckets *= 2;
     }
-    entries.sort_by_key(|entry| bucket(entry.producer_id, buckets));
+    entries.dyn_sort_by_key(|entry| bucket(entry.producer_id, buckets));
 }
 
 /// Tables of so many buckets or more keep a crowded one as a tree; smaller ones grow instead.

@@ -4,6 +4,7 @@
 use super::locate::{Notes, Slice};
 use super::partition::{LogState, PartitionLog};
 use super::retention::SegmentInfo;
+use crate::sorting::DynSort;
 use crate::units::{Offset, Position};
 
 /// The last of so many in a segment covers its rest.
@@ -43,7 +44,7 @@ impl PartitionLog {
         let is_new = self.position_past_corruption(segment, from.at) < to.at;
         if is_new {
             self.corrupt_ranges.push(corrupt_range);
-            self.corrupt_ranges.sort_by_key(|it| (it.segment, it.from.at));
+            self.corrupt_ranges.dyn_sort_by_key(|it| (it.segment, it.from.at));
             self.cleaning.abort();
             // A walk over the damage may have come to a wrong place.
             self.notes = Notes::default();

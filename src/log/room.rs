@@ -15,6 +15,7 @@ use super::segment::{ActiveSegment, Beginning};
 use crate::disk::plan::{Parts, Steps};
 use crate::disk::{Disk, DiskError, Lane, Place, Plan, Step};
 use crate::format::names::{FileKind, SegmentFile};
+use crate::sorting::DynSort;
 use crate::units::{ByteCount, Position, Timestamp, u64_of};
 
 /// Less than this isn't worth a recovery.
@@ -152,7 +153,7 @@ impl PartitionLog {
 fn begin_segment(files: &mut Files<'_>, end: Target) -> Result<Vec<SegmentFile>, OpenError> {
     let mut listed = files.list()?;
     listed.retain(|it| !it.is_directory);
-    listed.sort_by(|one, other| other.name.cmp(&one.name));
+    listed.dyn_sort_by(|one, other| other.name.cmp(&one.name));
     let log_of = |base| SegmentFile::new(base, FileKind::Log);
     let mut old = Vec::new();
     for entry in listed {

@@ -17,6 +17,7 @@ use crate::coordinator::group::progress::LoadedOffset;
 use crate::monitor::census::State;
 use crate::monitor::exposition::Exposition;
 use crate::monitor::survey::{Row, Survey, Topics, row_of};
+use crate::sorting::DynSort;
 use crate::units::{Offset, PartitionId, TopicId};
 
 /// The name under which operators filter these lines.
@@ -88,7 +89,7 @@ impl Tracker {
                 suspects.unopened.extend((!is_open(row)).then_some((row.topic.id, row.number)));
             }
         });
-        suspects.unopened.sort_unstable();
+        suspects.unopened.dyn_sort();
         suspects.unopened.dedup();
         suspects
     }

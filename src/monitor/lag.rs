@@ -8,6 +8,7 @@ use crate::coordinator::group::progress::{Progress, TopicProgress};
 use crate::monitor::census::State;
 use crate::monitor::diagnosis::{Group, LogOffsets, Member, Partition, Transaction};
 use crate::monitor::survey::{Row, Survey, Topics, row_of};
+use crate::sorting::DynSort;
 use crate::units::{Offset, Timestamp};
 
 /// A group with its lag.
@@ -35,7 +36,7 @@ pub fn of_groups<'a>(survey: &'a Survey, topics: &'a Topics<'a>) -> Vec<GroupLag
     for (_, is_up, census) in survey.censuses() {
         groups.extend(census.groups.iter().map(|it| GroupLag::of(it, is_up, topics)));
     }
-    groups.sort_by_key(|it| &it.progress.group);
+    groups.dyn_sort_by_key(|it| &it.progress.group);
     groups
 }
 

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use twox_hash::XxHash3_64;
 
 use crate::format::text::steers;
+use crate::sorting::DynSort;
 
 /// As long as a topic's name may be; a group's may have 32 KiB.
 const NAME_BYTES_MAX: usize = 249;
@@ -19,7 +20,7 @@ pub fn highest<T, R: Ord>(
 ) -> (Vec<T>, usize) {
     let (mut kept, mut all) = (Vec::new(), 0);
     let trim = |kept: &mut Vec<(R, T)>| {
-        kept.sort_by(|one, other| other.0.cmp(&one.0));
+        kept.dyn_sort_by(|one, other| other.0.cmp(&one.0));
         kept.truncate(limit);
     };
     for item in items {

@@ -4,6 +4,7 @@ use crate::log::Mismatch;
 use crate::monitor::exposition::Exposition;
 use crate::monitor::survey::Survey;
 use crate::shard::Partition;
+use crate::sorting::DynSort;
 
 /// Partitions that `/status` names; the others are counted.
 const PROBLEMS_MAX: usize = 5;
@@ -26,7 +27,7 @@ impl Mismatches {
 
 pub fn problems(survey: &Survey) -> Vec<String> {
     let mut all = Vec::from_iter(all(survey));
-    all.sort_by_key(|it| &it.folder);
+    all.dyn_sort_by_key(|it| &it.folder);
     let named = all.iter().take(PROBLEMS_MAX).map(|Mismatches { folder, newest, count }| {
         let others = if *count == 1 { String::new() } else { format!(" (and {} more)", count - 1) };
         format!(

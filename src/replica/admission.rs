@@ -6,6 +6,7 @@
 
 use crate::format::clean_shutdown::{EPOCH_NONE, FILE_NAME as CLEAN_MARKER};
 use crate::format::properties::{DirectoryId, MetaProperties};
+use crate::sorting::DynSort;
 use crate::units::BrokerId;
 
 /// What a data directory says about itself.
@@ -303,7 +304,7 @@ impl Applicant<'_> {
         if found.is_empty() || found.iter().any(|it| it == self.inter_broker_listener) {
             return Ok(());
         }
-        found.sort();
+        found.dyn_sort();
         found.dedup();
         Err(NotAdmitted::Listener { wanted: self.inter_broker_listener.to_owned(), found })
     }

@@ -12,6 +12,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::sorting::DynSort;
 use crate::units::{BrokerId, PartitionId, TopicId};
 
 /// The controller refuses a request with more partitions.
@@ -220,7 +221,7 @@ impl Assignments {
         let is_due = |it: &Wanted| it.again_at_ms.unwrap_or(0).max(self.paused_until_ms) <= now_ms;
         let due = self.wanted.iter().filter(|(_, it)| is_due(it));
         let mut request = Vec::from_iter(due.map(|(id, it)| (*id, it.directory)));
-        request.sort_by_key(|(_, directory)| *directory != Directory::Lost);
+        request.dyn_sort_by_key(|(_, directory)| *directory != Directory::Lost);
         request.truncate(PARTITIONS_PER_REQUEST_MAX);
         request
     }

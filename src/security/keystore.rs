@@ -15,6 +15,7 @@ use super::item::Item;
 use super::key_choice::java_rank;
 use super::x509::Certificate;
 use super::{jks, pbe, pkcs12, quoted};
+use crate::sorting::DynSort;
 use crate::units::u64_of;
 
 /// A system's whole list of authorities has a twentieth of it.
@@ -116,10 +117,10 @@ impl Store {
         if KEYS_MAX < count {
             return Err(self.fault(&format!("it has more than {KEYS_MAX} private keys")));
         }
-        keys.sort_by_key(|it| java_rank(it.0, count));
+        keys.dyn_sort_by_key(|it| java_rank(it.0, count));
         let mut all = self.parsed(&items)?;
         // A renewed certificate may stand beside the old one.
-        all.sort_by_key(|it| -it.not_after);
+        all.dyn_sort_by_key(|it| -it.not_after);
         let tried = Vec::from_iter(keys.iter().map(|it| identity(it.1, password, &all)));
         match &tried[0] {
             Err(why) if tried.iter().all(Result::is_err) => Err(self.fault(why)),

@@ -45,6 +45,7 @@ use crate::server::{memory, write_cache};
 use crate::shard::journals::{self, Journals, retire_journals};
 use crate::shard::runtime::RuntimeKind;
 use crate::shard::{EngineKind, Watchdog, now};
+use crate::sorting::DynSort;
 use crate::units::ByteCount;
 use crate::wire::topics::NodeEndpoint;
 
@@ -202,7 +203,7 @@ impl Server {
                 }
                 let log_dir = self.shared.log_dir();
                 log_dir.startup_state().unclean_shutdown.record_boot_id(log_dir.path());
-                opened.sort_by(|(one, _), (other, _)| one.cmp(other));
+                opened.dyn_sort_by(|(one, _), (other, _)| one.cmp(other));
                 return Some(opened);
             }
             if SAY_EVERY <= said.elapsed() {
@@ -353,7 +354,7 @@ impl Server {
                 Err(reason) => all.failed.push(reason.to_string()),
             }
         }
-        all.reports.sort_by(|one, other| one.key.cmp(&other.key));
+        all.reports.dyn_sort_by(|one, other| one.key.cmp(&other.key));
         // What it was writing comes before the last word.
         self.background_tasks.stop();
         let root = &self.shared.log_dir().root;

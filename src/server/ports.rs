@@ -11,6 +11,7 @@ use crate::broker::listeners::{Bound, Listeners};
 use crate::config::{ListenerConfig, canonical_host_name};
 use crate::net::ListenSocket;
 use crate::server::lifecycle::{ServerOptions, StartError};
+use crate::sorting::DynSort;
 use crate::units::BrokerId;
 use crate::wire::topics::NodeEndpoint;
 
@@ -54,7 +55,7 @@ impl Listen {
     /// It has none.
     pub fn resolve(host: &str, port: u16) -> io::Result<Listen> {
         let mut addresses: Vec<_> = (host, port).to_socket_addrs()?.map(|it| it.ip()).collect();
-        addresses.sort_unstable();
+        addresses.dyn_sort();
         addresses.dedup();
         if addresses.is_empty() {
             return Err(io::Error::other("the host has no address"));

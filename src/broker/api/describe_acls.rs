@@ -11,6 +11,7 @@ use crate::broker::api::groups::kept;
 use crate::broker::api::text;
 use crate::broker::state::BrokerShard;
 use crate::format::acl::{Acl, AclFilter, UnknownCode, unless_any};
+use crate::sorting::DynSort;
 use crate::wire::error::ErrorCode;
 
 /// Kafka's words for it.
@@ -32,7 +33,7 @@ pub fn answer(
     let acls = broker.acls();
     let candidates = acls.candidates(&filter).map(|entry| &entry.1);
     let mut found: Vec<&Acl> = candidates.filter(|acl| filter.matches(acl)).collect();
-    found.sort_unstable();
+    found.dyn_sort();
     let resources = found.chunk_by(|one, next| {
         (one.resource_type, &one.name, one.pattern)
             == (next.resource_type, &next.name, next.pattern)

@@ -29,6 +29,7 @@ use crate::broker::metadata::registration::Registration;
 use crate::broker::state::BrokerShard;
 use crate::format::acl::Operation;
 use crate::format::names::TopicName;
+use crate::sorting::DynSort;
 use crate::units::{BrokerId, TopicId, u64_of};
 use crate::wire::error::ErrorCode;
 use crate::wire::topics::NodeEndpoint;
@@ -149,7 +150,7 @@ async fn create_missing(
         is_missing.then(|| TopicName::new(name.as_str()).ok()).flatten()
     });
     let (internal, mut wanted): (Vec<_>, Vec<_>) = missing.partition(TopicName::is_internal);
-    wanted.sort();
+    wanted.dyn_sort();
     wanted.dedup();
     if broker.shared.cluster.is_some() {
         internal.into_iter().for_each(|name| automatic_topics::create_internal(broker, name));

@@ -8,6 +8,7 @@ use crate::broker::state::commands::ShardCommand;
 use crate::disk::DiskError;
 use crate::disk::reserve::Need;
 use crate::shard::Mailbox;
+use crate::sorting::DynSort;
 
 /// Writes where all partitions stand; `None` when a shard has stopped, since a file without its
 /// partitions would make them recover from the start.
@@ -30,7 +31,7 @@ fn write_reports(
         shard.send_blocking(ShardCommand::Report { answer }).ok()?;
         all.extend(answered.blocking_recv().ok()?);
     }
-    all.sort_by(|one: &PartitionReport, other| one.key.cmp(&other.key));
+    all.dyn_sort_by(|one: &PartitionReport, other| one.key.cmp(&other.key));
     Some(shared.log_dir().root.write_checkpoints(&all))
 }
 

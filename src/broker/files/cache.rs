@@ -18,6 +18,7 @@ use rustix::time::{ClockId, clock_gettime};
 use crate::disk::fs;
 use crate::disk::sparse::{is_sparse, trailing_hole};
 use crate::format::names::{FileKind, PartitionDirectory, SegmentFile, Suffix};
+use crate::sorting::DynSort;
 use crate::units::{ByteCount, u64_of};
 
 const PAUSE_MIN: Duration = Duration::from_millis(250);
@@ -84,7 +85,7 @@ fn beyond(
     mut segments: Vec<Segment>,
     budget: ByteCount,
 ) -> impl Iterator<Item = (PathBuf, NonZeroU64)> {
-    segments.sort_unstable_by_key(|it| (it.claim, it.length));
+    segments.dyn_sort_by_key(|it| (it.claim, it.length));
     let (growing, mut left) = (segments.partition_point(|it| it.claim == Claim::Growing), budget.0);
     segments.into_iter().enumerate().filter_map(move |(number, it)| {
         let kept = it.length.min(left / u64_of(growing.saturating_sub(number).max(1)));

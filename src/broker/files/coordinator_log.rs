@@ -14,6 +14,7 @@ use crate::format::codec;
 use crate::format::names::{DirectoryState, PartitionDirectory};
 use crate::format::record::RecordsIter;
 use crate::log::recovery::{Decision, Question};
+use crate::sorting::DynSort;
 use crate::units::{ByteCount, Offset, usize_of};
 
 const TOPIC: &str = "__transaction_state";
@@ -58,7 +59,7 @@ fn named(folder: &Path) -> Option<PartitionDirectory> {
 fn entries(folder: &Path) -> Vec<PathBuf> {
     let listed = fs::read_dir(folder).into_iter().flatten().flatten();
     let mut paths: Vec<PathBuf> = listed.map(|it| folder.join(it.file_name())).collect();
-    paths.sort();
+    paths.dyn_sort();
     paths
 }
 

@@ -29,6 +29,7 @@ use crate::format::properties::{self, DirectoryId, MetaProperties, MetaPropertie
 use crate::format::{clean_shutdown, flipped_bit, id, partition_metadata, root_files};
 use crate::log::Mismatch;
 use crate::log::recovery::has_records;
+use crate::sorting::DynSort;
 use crate::units::{BrokerId, Offset, Timestamp, TopicId};
 
 /// Why the directory can't be used.
@@ -637,7 +638,7 @@ pub(crate) fn subdirectories(path: &Path) -> Result<Vec<String>, DirectoryError>
             names.push(name);
         }
     }
-    names.sort();
+    names.dyn_sort();
     Ok(names)
 }
 

@@ -11,6 +11,7 @@ use crate::disk::log_file::{LogFile, LogFileError};
 use crate::format::batch::RecordBatch;
 use crate::format::kraft_snapshot::SnapshotId;
 use crate::format::names::{FileKind, SegmentFile, Suffix};
+use crate::sorting::DynSort;
 use crate::units::{ByteCount, Offset};
 
 /// The metadata snapshots and the `.log` files of a folder, each in the order of their offsets.
@@ -36,8 +37,8 @@ impl LogFiles {
             files.snapshots.extend(SnapshotId::parse(&name).map(|id| (id, folder.join(&name))));
             files.segments.extend(base_of(&name).map(|base| (base, folder.join(&name))));
         }
-        files.snapshots.sort();
-        files.segments.sort();
+        files.snapshots.dyn_sort();
+        files.segments.dyn_sort();
         Ok(files)
     }
 

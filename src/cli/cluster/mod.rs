@@ -16,6 +16,7 @@ use crate::client::apis::api_name;
 use crate::client::{
     Client, ClientError, ClusterDescription, Feature, LogDirectory, Node, TopicPartition, features,
 };
+use crate::sorting::DynSort;
 
 /// How long an answer that the command can do without is waited for.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -56,7 +57,7 @@ pub async fn run(
                 None => client.any_connection().await?,
             };
             let mut apis = connection.spoken().to_vec();
-            apis.sort_unstable();
+            apis.dyn_sort();
             output.show(out, &apis_table(&apis), &apis_json(&apis))
         }
         Action::LogDirs { broker, partitions, .. } => {
@@ -256,7 +257,7 @@ fn sizes_table(found: &Found) -> Table {
         one.partitions.iter().map(move |(at, size)| (at, *size, *broker, one.path.as_str()))
     });
     let mut rows: Vec<_> = each.collect();
-    rows.sort();
+    rows.dyn_sort();
     for (at, size, broker, path) in rows {
         table.row([
             Cell::from(at.topic.as_str()),

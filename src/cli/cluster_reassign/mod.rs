@@ -18,6 +18,7 @@ use super::command::CommandError;
 use super::output::{self, Cell, Table, left, right};
 use crate::client::{Client, Node, Topic, TopicPartition};
 use crate::inspect::words::plural;
+use crate::sorting::DynSort;
 use layout::{Layout, Racks};
 
 /// Runs the command.
@@ -62,7 +63,7 @@ async fn current(client: &Client, options: &Reassign) -> Result<Vec<Layout>, Com
         return Err(CommandError::Usage(format!("there is no topic {name}")));
     }
     topics.retain(|it| names.is_empty() || names.contains(&it.name.as_str()));
-    topics.sort_by(|one, other| one.name.cmp(&other.name));
+    topics.dyn_sort_by(|one, other| one.name.cmp(&other.name));
     let mut layouts = Vec::new();
     for Topic { name, partitions, .. } in topics {
         for it in partitions {

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use super::follower::{Chunk, Cursor, Left, Source, by_leader, follow};
 use crate::client::{Client, ClientError, ClientOptions};
+use crate::sorting::DynSort;
 use crate::wire::error::ErrorCode;
 
 /// Answers that wait to be printed.
@@ -81,7 +82,7 @@ impl Reading {
     /// Starts a task for each leader of the partitions that wait.
     async fn begin(&mut self) -> Result<(), ClientError> {
         // Those of one topic stand together in a request.
-        self.waiting.sort_unstable();
+        self.waiting.dyn_sort();
         let (groups, left) = by_leader(&self.client, &self.source.topics, &self.waiting).await;
         self.waiting.clear();
         for (connection, own) in groups {

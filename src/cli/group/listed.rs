@@ -8,6 +8,7 @@ use tokio::time::timeout;
 
 use super::lag::{self, Lag};
 use crate::client::{Client, ClientError, GroupDescription, GroupListing, GroupOffsets};
+use crate::sorting::DynSort;
 
 /// Groups in one request. With names of 32 KiB it still fits `socket.request.max.bytes`.
 const BATCH_GROUPS_MAX: usize = 1_000;
@@ -33,7 +34,7 @@ pub(in crate::cli) async fn lags(
     if let Err(silence) = found.add_groups(client, listed, wait).await {
         found.failures.push(silence);
     }
-    found.groups.sort_by(|one, other| one.0.id.cmp(&other.0.id));
+    found.groups.dyn_sort_by(|one, other| one.0.id.cmp(&other.0.id));
     // After the committed offsets, so that none seems beyond an end that has moved meanwhile.
     if let Err(error) = found.add_ends(client, wait).await {
         found.failures.push(error);

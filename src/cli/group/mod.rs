@@ -25,6 +25,7 @@ use crate::client::{
     Broker, Client, ClientError, GroupDescription, GroupListing, GroupMember, TopicPartition,
 };
 use crate::monitor::diagnosis::Diagnosis;
+use crate::sorting::DynSort;
 use crate::wire::error::ErrorCode;
 
 const NOT_FOUND: i16 = ErrorCode::GroupIdNotFound.to_wire();
@@ -288,7 +289,7 @@ fn members_table(group: &GroupDescription) -> Table {
 /// `flights:0-2,5 weather:0`
 fn short(partitions: &[TopicPartition]) -> String {
     let mut sorted = partitions.to_vec();
-    sorted.sort();
+    sorted.dyn_sort();
     let topics = sorted.chunk_by(|one, next| one.topic == next.topic);
     let topic = |own: &[TopicPartition]| {
         let runs = own.chunk_by(|one, next| one.partition + 1 == next.partition);

@@ -13,6 +13,7 @@ use crate::cli::{misspelt, time, topic};
 use crate::client::{
     Asker, Client, Committed, FoundOffset, GroupDescription, TopicPartition, timestamp,
 };
+use crate::sorting::DynSort;
 
 /// Where to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -184,7 +185,7 @@ async fn goals(
                     --all-topics";
         return Err(CommandError::Usage(text.to_owned()));
     }
-    partitions.sort();
+    partitions.dyn_sort();
     partitions.dedup();
     Ok(partitions.into_iter().map(|at| (at, goal)).collect())
 }

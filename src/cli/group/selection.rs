@@ -4,6 +4,7 @@ use std::str::FromStr;
 
 use crate::client::TopicPartition;
 use crate::format::names::TopicName;
+use crate::sorting::DynSort;
 
 /// `topic`, or `topic:0,2-4`.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -50,7 +51,7 @@ fn parse_list(list: &str) -> Result<Vec<i32>, String> {
         }
         found.extend(first..=last);
     }
-    found.sort_unstable();
+    found.dyn_sort();
     found.dedup();
     Ok(found)
 }
@@ -92,7 +93,7 @@ pub fn parse_plan(text: &str, group: &str) -> Result<Vec<(TopicPartition, i64)>,
         };
         plan.push((TopicPartition::new(topic, partition), offset));
     }
-    plan.sort();
+    plan.dyn_sort();
     if let Some(twice) = plan.windows(2).find(|pair| pair[0].0 == pair[1].0) {
         let at = &twice[0].0;
         return Err(format!("partition {} of topic {} is there twice", at.partition, at.topic));

@@ -7,6 +7,7 @@
 use console::{Style, measure_text_width};
 
 use super::printable;
+use crate::sorting::DynSort;
 
 const GAP: &str = "  ";
 /// Columns that are left of an id at least.
@@ -153,7 +154,7 @@ impl Table {
         };
         let mut ranked: Vec<_> =
             self.columns.iter().enumerate().map(|(at, column)| (at, column, full(at))).collect();
-        ranked.sort_by_key(|(_, column, _)| column.rank);
+        ranked.dyn_sort_by_key(|(_, column, _)| column.rank);
         let mut widths = vec![None; ranked.len()];
         // The last column needs no gap.
         let mut room = total.saturating_add(GAP.len());

@@ -13,6 +13,7 @@ use crate::cli::args::top::Sort;
 use crate::cli::command::CommandError;
 use crate::cli::topic::is_internal;
 use crate::client::{Asker, Client, Cluster, LogDirectory, TopicPartition, timestamp};
+use crate::sorting::DynSort;
 
 const WINDOW_MIN: Duration = Duration::from_secs(1);
 
@@ -45,7 +46,7 @@ impl ByKafka {
         let directories = self.directories(&mut problems).await;
         let mut sizes = Vec::from_iter(directories.iter().flat_map(|it| it.partitions.clone()));
         // The largest of a partition's replicas comes last, and stays.
-        sizes.sort_unstable_by_key(|(_, size)| *size);
+        sizes.dyn_sort_by_key(|(_, size)| *size);
         let sizes = BTreeMap::from_iter(sizes);
         let seconds = (now.at - before.at).as_secs_f64();
         let mut rows = Vec::from_iter(now.offsets.iter().map(|(at, end)| {
@@ -53,7 +54,7 @@ impl ByKafka {
             (at, *end, end.zip(old).map(|(end, old)| (end - old).max(0)), sizes.get(at))
         }));
         rows.retain(|(at, end, ..)| !(at.topic.starts_with("__") && *end == Some(0)));
-        rows.sort_by_key(|&(_, end, grown, size)| {
+        rows.dyn_sort_by_key(|&(_, end, grown, size)| {
             Reverse((end.is_none(), grown.filter(|_| sort == Sort::Rate), size))
         });
         let rate = |records: i64| records as f64 / seconds;

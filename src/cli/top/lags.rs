@@ -12,6 +12,7 @@ use crate::cli::group::{cause, lag, listed};
 use crate::client::Client;
 use crate::monitor::diagnosis::{Diagnosis, History};
 use crate::monitor::groups::{LAGGING_NAMED_MAX, more_lagging};
+use crate::sorting::DynSort;
 
 /// The client would try an offline partition for 30 s.
 const LAG_WAIT: Duration = Duration::from_secs(2);
@@ -59,9 +60,9 @@ impl Lags {
             rows.push((row, diagnosis.problem()));
             self.histories.insert(description.id.clone(), history);
         }
-        rows.sort_by_key(|(row, _)| Reverse(row["known_lag"].as_i64()));
+        rows.dyn_sort_by_key(|(row, _)| Reverse(row["known_lag"].as_i64()));
         let mut lagging = Vec::from_iter(rows.iter().filter(|it| it.1.is_some()));
-        lagging.sort_by_key(|(row, _)| row["members"] == 0);
+        lagging.dyn_sort_by_key(|(row, _)| row["members"] == 0);
         let more = lagging.len().saturating_sub(LAGGING_NAMED_MAX);
         lagging.truncate(LAGGING_NAMED_MAX);
         let named = Vec::from_iter(lagging.iter().filter_map(|it| it.1.clone()));

@@ -10,6 +10,7 @@ use crate::cli::args::transaction::List;
 use crate::cli::command::CommandError;
 use crate::cli::output::{self, Cell, Output, Table, Tone, left, right};
 use crate::client::{Client, ClientError, OpenTransaction, TopicPartition, TransactionDescription};
+use crate::sorting::DynSort;
 
 const HANGING: &str = "Hanging";
 const OTHER_STATES: [&str; 5] = ["Empty", "CompleteCommit", "CompleteAbort", "Dead", HANGING];
@@ -47,7 +48,9 @@ pub async fn run<W: Write>(
         }
     }
     known.retain(|_| state != Some(HANGING));
-    known.sort_by_key(|it| it.started_ms.filter(|_| coordinated::is_open(it)).unwrap_or(i64::MAX));
+    known.dyn_sort_by_key(|it| {
+        it.started_ms.filter(|_| coordinated::is_open(it)).unwrap_or(i64::MAX)
+    });
     let json = hanging.iter().map(hanging_json).chain(known.iter().map(known_json));
     output.show(out, &table(&hanging, &known), &json.collect())?;
     if scan.silent != 0 {

@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::client::TopicPartition;
+use crate::sorting::DynSort;
 
 /// How partitions are shared out.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -63,7 +64,8 @@ pub fn assign(
 ) -> Assignment {
     let mut subscribers: Vec<&Subscriber> = subscribers.iter().collect();
     // Kafka's order of members: those with a name of their own first, then by id.
-    subscribers.sort_by_key(|one| (one.instance.is_none(), one.instance.clone(), one.id.clone()));
+    subscribers
+        .dyn_sort_by_key(|one| (one.instance.is_none(), one.instance.clone(), one.id.clone()));
     match assignor {
         Assignor::Range => range(&subscribers, counts),
         Assignor::RoundRobin => round_robin(&subscribers, counts),
@@ -140,7 +142,7 @@ fn cooperative(subscribers: &[&Subscriber], counts: &BTreeMap<String, i32>) -> A
     // What changes hands is nobody's until its owner has let go of it.
     for (member, own) in &mut assignment {
         own.retain(|one| owners.get(one).is_none_or(|owner| owner == member));
-        own.sort();
+        own.dyn_sort();
     }
     assignment
 }
@@ -184,7 +186,7 @@ fn even_out(subscribers: &[&Subscriber], assignment: &mut Assignment) {
 fn uneven(subscribers: &[&Subscriber], assignment: &Assignment) -> Option<(String, usize, String)> {
     let load = |one: &Subscriber| assignment[&one.id].len();
     let mut by_load: Vec<&&Subscriber> = subscribers.iter().collect();
-    by_load.sort_by_key(|one| load(one));
+    by_load.dyn_sort_by_key(|one| load(one));
     for from in by_load.iter().rev() {
         for to in by_load.iter().take_while(|to| load(to) + 1 < load(from)) {
             let place = assignment[&from.id].iter().rposition(|one| to.topics.contains(&one.topic));

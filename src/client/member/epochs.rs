@@ -13,6 +13,7 @@ use super::link::{Link, RETRY_PAUSE, Task};
 use super::{Identity, Protocol, milliseconds};
 use crate::client::error::ClientError;
 use crate::client::groups::{TopicPartition, group_id, text};
+use crate::sorting::DynSort;
 use crate::units::TopicId;
 
 /// Pause between heartbeats of one that has just joined and was given nothing yet: the coordinator
@@ -125,7 +126,7 @@ impl Epochs {
             let Some((_, topic)) = topic else { continue };
             found.extend(one.partitions.iter().map(|number| TopicPartition::new(topic, *number)));
         }
-        found.sort();
+        found.dyn_sort();
         Ok(found)
     }
 

@@ -10,6 +10,7 @@ use crate::client::TopicPartition;
 use crate::format::consumer_protocol::{
     Assignment, NamedPartitions, Subscription, encode_assignment, encode_subscription,
 };
+use crate::sorting::DynSort;
 
 /// The version that is written; members with an older client skip what they don't know.
 const ASSIGNMENT_VERSION: i16 = 1;
@@ -17,7 +18,7 @@ const ASSIGNMENT_VERSION: i16 = 1;
 /// What a member says of itself when it joins.
 pub fn write_subscription(topics: &[String], owned: &[TopicPartition], generation: i32) -> Bytes {
     let mut topics = topics.to_vec();
-    topics.sort();
+    topics.dyn_sort();
     encode_subscription(&topics, &by_topic(owned), generation).into()
 }
 
@@ -52,7 +53,7 @@ fn by_topic(partitions: &[TopicPartition]) -> NamedPartitions {
     for one in partitions {
         topics.entry(&one.topic).or_default().push(one.partition);
     }
-    topics.values_mut().for_each(|own| own.sort_unstable());
+    topics.values_mut().for_each(|own| own.dyn_sort());
     topics.into_iter().map(|(topic, own)| (topic.to_owned(), own)).collect()
 }
 

@@ -14,6 +14,7 @@ use crate::coordinator::group::machine::{GroupCoordinator, GroupOutput};
 use crate::coordinator::group::topics::Topics;
 use crate::format::consumer_protocol::{Assignment, Subscription, encode_assignment};
 use crate::format::group_records::{ClassicMember, MemberMetadata, ModernMember};
+use crate::sorting::DynSort;
 use crate::units::Timestamp;
 
 impl GroupCoordinator {
@@ -120,7 +121,7 @@ fn modern(member: &classic::Member, group: &ClassicGroup, topics: &dyn Topics) -
     let protocol = group.protocol.clone().or(first)?;
     let subscription = Subscription::decode(&member.metadata(&protocol)).ok()?;
     let mut names = subscription.topics;
-    names.sort();
+    names.dyn_sort();
     names.dedup();
     let mut modern = Member::new(
         member.id.clone(),

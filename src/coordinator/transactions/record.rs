@@ -21,6 +21,7 @@ use crate::coordinator::transactions::state::{
 use crate::format::compact;
 use crate::format::names::TopicName;
 use crate::format::schema::{SchemaError, TRANSACTIONS, Value};
+use crate::sorting::DynSort;
 use crate::units::{PartitionId, ProducerEpoch, ProducerId, Timestamp};
 
 const KEY_TYPE: i16 = 0;
@@ -126,7 +127,7 @@ fn in_java_order<T>(mut items: Vec<T>, hash: impl Fn(&T) -> u32) -> Vec<T> {
     // It doubles when more than three quarters are full.
     let buckets = (items.len() * 4).div_ceil(3).next_power_of_two().max(BUCKETS_MIN);
     let mask = u32::try_from(buckets - 1).expect("a transaction has a bounded number");
-    items.sort_by_key(|item| {
+    items.dyn_sort_by_key(|item| {
         let hash = hash(item);
         (hash ^ (hash >> 16)) & mask
     });

@@ -4,6 +4,7 @@ use super::partitions::nullable_directories;
 use super::{CONFIG, KraftError};
 use crate::format::compact::{CompactError, Reader};
 use crate::format::properties::DirectoryId;
+use crate::sorting::DynSort;
 use crate::units::BrokerId;
 
 const REGISTER_BROKER: u32 = 0;
@@ -227,7 +228,7 @@ fn take_registration(reader: &mut Reader<'_>, version: u32) -> Result<ClusterRec
         cordoned: None,
     };
     // Kafka's snapshots have them in the order of a hash map.
-    broker.features.sort_unstable();
+    broker.features.dyn_sort();
     reader.tagged(|tag, mut field| {
         match tag {
             DIRECTORIES_TAG => {

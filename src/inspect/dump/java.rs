@@ -8,6 +8,7 @@ use crate::format::compact::CompactError;
 pub use crate::format::java_text::text;
 use crate::format::schema::SchemaError;
 use crate::format::varint::VarintError;
+use crate::sorting::DynSort;
 
 /// A path as `java.io.File` keeps it: slashes that stand for nothing are gone, dots stay.
 pub fn file(path: &Path) -> PathBuf {
@@ -92,7 +93,7 @@ impl<V: Default> HashMap<V> {
     /// All of them.
     pub fn in_order(&self) -> Vec<&(String, V)> {
         let mut entries: Vec<_> = self.entries.iter().rev().collect();
-        entries.sort_by_key(|(key, _)| spread_hash(key) & (self.buckets - 1));
+        entries.dyn_sort_by_key(|(key, _)| spread_hash(key) & (self.buckets - 1));
         entries
     }
 }

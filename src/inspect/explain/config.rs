@@ -12,6 +12,7 @@ use crate::format::record::RecordsIter;
 use crate::format::schema::{METADATA, Value};
 use crate::format::varint;
 use crate::inspect::dump;
+use crate::sorting::DynSort;
 
 /// `resourceType` of a topic's configs.
 const TOPIC: i64 = 2;
@@ -36,7 +37,7 @@ pub fn of_topic(folder: &Path) -> Option<BTreeMap<String, String>> {
 fn files(metadata: &Path) -> Option<Vec<PathBuf>> {
     let entries = fs::read_dir(metadata).ok()?;
     let mut names: Vec<PathBuf> = entries.filter_map(|it| Some(it.ok()?.path())).collect();
-    names.sort();
+    names.dyn_sort();
     let has = |path: &PathBuf, extension: &str| path.extension().is_some_and(|it| it == extension);
     let is_sound = |path: &PathBuf| fs::read(path).is_ok_and(|it| Snapshot::decode(&it).is_ok());
     let snapshot = names.iter().rfind(|path| has(path, "checkpoint") && is_sound(path)).cloned();

@@ -21,6 +21,7 @@ use crate::disk::log_file::LogFileError;
 use crate::format::names::{PartitionDirectory, SegmentFile};
 use crate::inspect::holder;
 use crate::inspect::words::plural;
+use crate::sorting::DynSort;
 
 /// What the command line says.
 #[derive(Clone, PartialEq, Debug)]
@@ -144,7 +145,7 @@ fn list(folder: &Path, out: &mut dyn Write) -> Result<(), ExplainError> {
     if partitions.iter().all(|it| it.1 == 0) {
         return Err(ExplainError::NoLog(folder.to_owned()));
     }
-    partitions.sort();
+    partitions.dyn_sort();
     let count = plural(partitions.len(), "partition");
     writeln!(out, "{count}; name one of them to have it explained:")?;
     for (name, count, bytes) in partitions {

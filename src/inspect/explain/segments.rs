@@ -11,6 +11,7 @@ use crate::format::index::{self, OffsetEntry, TimeEntry};
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::inspect::dump;
 use crate::log::retention::SegmentInfo;
+use crate::sorting::DynSort;
 use crate::units::{ByteCount, Offset, Timestamp, u64_of};
 
 /// A batch.
@@ -88,7 +89,7 @@ pub fn read(folder: &Path) -> Result<Vec<Segment>, ExplainError> {
             logs.push((base.to_wire(), path));
         }
     }
-    logs.sort();
+    logs.dyn_sort();
     logs.into_iter().map(|(base, path)| Ok(segment(base, path)?)).collect()
 }
 

@@ -36,6 +36,7 @@ use crate::log::recovery::{CoordinatorLog, MarkerSource, OpenOptions, packed_seg
 use crate::log::{JournalError, JournalReplay, LogSpec, OpenError, PartitionLog, RecoveryReport};
 use crate::shard::losses::LossReport;
 use crate::shard::writeback_errors;
+use crate::sorting::DynSort;
 use crate::units::{LeaderEpoch, Offset, Timestamp, TopicId};
 
 /// Files that are open at the same time, at most.
@@ -373,7 +374,7 @@ fn partitions(root: &Path) -> Result<Vec<PathBuf>, RepairError> {
             folders.push(path);
         }
     }
-    folders.sort();
+    folders.dyn_sort();
     Ok(folders)
 }
 

@@ -9,6 +9,7 @@ use crate::format::journal::{
     self, BLOCK_BYTES, Entry, PartitionName, RECORDS_START, Record, Superblock,
 };
 use crate::format::journal_count;
+use crate::sorting::DynSort;
 use crate::units::{u64_of, usize_of};
 
 /// A record that claims to be longer is damaged.
@@ -86,7 +87,7 @@ impl Journals {
         }
         // A start replays no older ones, even if a copy of the log lacks them.
         changes.retain(|it| tail <= it.0);
-        changes.sort_by_key(|it| it.0);
+        changes.dyn_sort_by_key(|it| it.0);
         for (_, name, first, piece) in changes {
             let Ok(first) = i64::try_from(first.0) else { continue };
             let pieces = self.0.entry(name).or_default();

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use super::finding::{Finding, Kind};
 use super::partition::Partition;
+use crate::sorting::DynSort;
 
 /// Times that a partition is looked at which doesn't stay as it is.
 const LOOKS_MAX: u32 = 6;
@@ -96,7 +97,7 @@ fn files(folder: &Path) -> Vec<FileState> {
             modified: (metadata.mtime(), metadata.mtime_nsec()),
         });
     }
-    files.sort();
+    files.dyn_sort();
     files
 }
 

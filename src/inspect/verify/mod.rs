@@ -34,6 +34,7 @@ use crate::format::properties;
 use crate::format::schema::Value;
 use crate::inspect::object::{long, object};
 use crate::inspect::words::plural;
+use crate::sorting::DynSort;
 use crate::units::u64_of;
 
 /// What the command line says.
@@ -141,7 +142,7 @@ pub fn run(options: &VerifyOptions, out: &mut dyn Write) -> Result<VerifyOutcome
     if let Some(committed) = committed {
         findings.extend(committed.check(looks.iter().map(|it| &it.partition)));
     }
-    findings.sort_by(|a, b| (&a.path, a.position).cmp(&(&b.path, b.position)));
+    findings.dyn_sort_by(|a, b| (&a.path, a.position).cmp(&(&b.path, b.position)));
     report(options, &findings, counts, started.elapsed().as_secs_f64(), out)?;
     Ok(outcome_of(&findings))
 }
@@ -169,7 +170,7 @@ fn looks(directory: &Path, findings: &mut Vec<Finding>) -> Result<Vec<Look>, Ver
             folders.push(path);
         }
     }
-    folders.sort();
+    folders.dyn_sort();
     let is_partition = |path: &PathBuf| root::partition_of(path).is_some();
     // A `server.log` beside the partitions doesn't make their directory one of them.
     let is_root = directory.join(properties::FILE_NAME).exists()

@@ -17,6 +17,7 @@ use crate::format::checksums::{COPY_NAME, OffsetCopy};
 use crate::format::names::{DirectoryState, FileKind, SegmentFile, Suffix};
 use crate::format::{kraft_snapshot, partition_metadata, producer_snapshot};
 use crate::log::recovery::{QUARANTINE_SUFFIX, packed_segments};
+use crate::sorting::DynSort;
 use crate::units::u64_of;
 
 /// Files of a partition that belong to no segment; `quorum-state` is KRaft's.
@@ -97,7 +98,7 @@ impl Partition {
                 return partition;
             }
         };
-        names.sort();
+        names.dyn_sort();
         let listed = LazyCell::new(|| list_directory(path).unwrap_or_default());
         let packed = LazyCell::new(|| packed_segments(&listed));
         let mut others = Vec::new();

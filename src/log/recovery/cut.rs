@@ -10,6 +10,7 @@ use super::files::Files;
 use super::report::{OpenError, Truncated};
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::log::corrupt_ranges::Boundary;
+use crate::sorting::DynSort;
 use crate::units::{ByteCount, Offset, Position};
 
 /// The place where a log is to end.
@@ -58,7 +59,7 @@ impl Segments {
         let listed = files.list()?.into_iter().filter(|it| !it.is_directory);
         let parsed = listed.filter_map(|it| Some((SegmentFile::parse(&it.name)?, it.length)));
         let mut all = Vec::from_iter(parsed.filter(|(file, _)| file.suffix == Suffix::None));
-        all.sort_by_key(|(file, _)| file.base);
+        all.dyn_sort_by_key(|(file, _)| file.base);
         Ok(Segments(all))
     }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use super::trend::Trend;
 use super::{Group, LogOffsets, Partition, per_second, sum};
+use crate::sorting::DynSort;
 
 /// Three times the interval at which clients commit by default.
 const PATIENCE_MIN_MS: i64 = 15_000;
@@ -138,7 +139,7 @@ impl History {
                 tracks.push(track);
             }
         }
-        tracks.sort_by(|one, other| one.key().cmp(&other.key()));
+        tracks.dyn_sort_by(|one, other| one.key().cmp(&other.key()));
         self.tracks = tracks;
         self.readers.retain(|id, _| changes.contains_key(&**id));
         for (id, change) in changes {

@@ -10,6 +10,7 @@ use crate::format::stored;
 use crate::log::{PartitionLog, SegmentInfo, TimestampScan, TimestampSearch};
 use crate::shard::partition::Partition;
 use crate::shard::slice::FilePin;
+use crate::sorting::DynSort;
 use crate::units::{Offset, Position, Timestamp};
 
 impl Partition {
@@ -67,7 +68,7 @@ impl Partition {
         let log_start = self.cell.log().cursors().log_start;
         let mut segments: Vec<_> =
             self.cell.log().segments().filter(|it| log_start < it.next_base).collect();
-        segments.sort_by_key(|it| Reverse(it.largest_timestamp));
+        segments.dyn_sort_by_key(|it| Reverse(it.largest_timestamp));
         let mut largest = Timestamp::NONE;
         for SegmentInfo { base, largest_timestamp: bound, .. } in segments {
             // Only a segment that has lost the record of its bound is walked whole.

@@ -2,6 +2,7 @@
 
 use super::{Body, Call, api, check_limit};
 use crate::format::properties::DirectoryId;
+use crate::sorting::DynSort;
 use crate::units::{BrokerId, PartitionId, TopicId};
 use crate::wire::error::{ErrorCode, WireError};
 use crate::wire::frame::FRAME_BYTES_MAX;
@@ -51,7 +52,7 @@ impl Call for AssignReplicasToDirs<'_> {
         writer.i32(self.broker.0);
         writer.i64(self.broker_epoch);
         let mut sorted = self.assignments.to_vec();
-        sorted.sort_unstable_by_key(|it| (it.directory.0, it.topic, it.partition));
+        sorted.dyn_sort_by_key(|it| (it.directory.0, it.topic, it.partition));
         let topic = |writer: &mut Writer, run: &[Assignment]| {
             writer.raw(&run[0].topic.0);
             writer.list(run, |writer, it| writer.partition_id(it.partition));

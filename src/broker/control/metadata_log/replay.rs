@@ -21,6 +21,7 @@ use crate::format::record::RecordsIter;
 use crate::format::{codec, flipped_batch, root_files};
 use crate::log::Mismatch;
 use crate::shard::Partition;
+use crate::sorting::DynSort;
 use crate::units::{ByteCount, LeaderEpoch, Offset};
 
 /// How much of the log is read at a time when it is replayed.
@@ -114,7 +115,7 @@ impl Replay {
         let records = snapshot.values.iter().map(|it| Ok((self.decode(offset, it)?, it)));
         let mut records = records.collect::<Result<Vec<_>, MetadataError>>()?;
         // In Kafka's snapshots a topic's partitions stand in the order of a hash map.
-        records.sort_by_key(|(record, _)| match record {
+        records.dyn_sort_by_key(|(record, _)| match record {
             MetadataRecord::Topic { .. } => (1, 0),
             MetadataRecord::Partition(partition) => (2, partition.partition.0),
             MetadataRecord::Config { .. } => (3, 0),

@@ -8,6 +8,7 @@ use crate::format::flipped_batch;
 use crate::format::kraft_snapshot::{PART_SUFFIX, SUFFIX, Snapshot, SnapshotId};
 use crate::log::Mismatch;
 use crate::shard::now;
+use crate::sorting::DynSort;
 use crate::units::{ByteCount, Offset, byte_count};
 
 /// What Kafka calls a snapshot that waits for its removal.
@@ -28,7 +29,7 @@ pub fn newest(
     end_max: Offset,
 ) -> io::Result<(Vec<Sound>, Vec<Mismatch>)> {
     let mut ids = Vec::from_iter(names(directory)?.iter().filter_map(|it| SnapshotId::parse(it)));
-    ids.sort();
+    ids.dyn_sort();
     let (mut sound, mut damaged) = (Vec::new(), Vec::new());
     for id in ids.into_iter().rev().filter(|it| it.end <= end_max) {
         if sound.len() == count {

@@ -7,6 +7,7 @@ use crate::broker::metadata::image::{Image, Overrides};
 use crate::format::kraft::{ConfigResource, MetadataRecord, Registrations};
 use crate::format::kraft_snapshot::{Quorum, Snapshot};
 use crate::format::kraft_users::{QuotaRecord, QuotaValue};
+use crate::sorting::DynSort;
 use crate::units::{BrokerId, ProducerId};
 
 /// Cheap to clone, so that another thread can make a snapshot of it.
@@ -61,7 +62,7 @@ fn features(image: &Image) -> impl Iterator<Item = MetadataRecord> {
     let mut features = Vec::from_iter(image.features().clone());
     // A cluster's image has that one from the control records.
     features.retain(|(name, _)| !image.is_of_cluster() || name != KRAFT_VERSION);
-    features.sort_by_key(|(name, _)| name != METADATA_VERSION);
+    features.dyn_sort_by_key(|(name, _)| name != METADATA_VERSION);
     features.into_iter().map(|(name, level)| MetadataRecord::FeatureLevel { name, level })
 }
 

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 
 use super::{Subscribers, numbers};
 use crate::coordinator::group::consumer::Partitions;
+use crate::sorting::DynSort;
 use crate::units::TopicId;
 
 /// Rounds over all topics; each about halves what is out of balance.
@@ -49,7 +50,7 @@ impl Mixed {
             }
         }
         let mut order: Vec<TopicId> = takers.keys().copied().collect();
-        order.sort_by(|a, b| {
+        order.dyn_sort_by(|a, b| {
             let share = |topic: &TopicId| {
                 let takers = u64::try_from(takers[topic].len()).expect("a count fits 64 bits");
                 (u64::from(subscribers.partitions[topic]), takers)

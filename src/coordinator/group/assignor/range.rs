@@ -6,12 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Subscribers, numbers};
 use crate::coordinator::group::consumer::Partitions;
+use crate::sorting::DynSort;
 use crate::units::{TopicId, usize_of};
 
 pub fn assign(subscribers: &Subscribers<'_>) -> Vec<Partitions> {
     let members = &subscribers.members;
     let mut order: Vec<usize> = (0..members.len()).collect();
-    order.sort_by_key(|index| {
+    order.dyn_sort_by_key(|index| {
         let member = &members[*index];
         (member.instance.is_none(), member.instance.unwrap_or(member.id))
     });

@@ -13,6 +13,7 @@ use crate::coordinator::group::error::GroupError;
 use crate::coordinator::group::request::{Identity, Join, Sync};
 use crate::format::consumer_protocol::{Subscription, encode_assignment};
 use crate::format::group_records::{ClassicMember, ModernMember};
+use crate::sorting::DynSort;
 use crate::units::TopicId;
 
 impl Transition<'_> {
@@ -205,7 +206,7 @@ impl Transition<'_> {
 
 fn said(join: &Join, subscription: &Subscription) -> ModernMember {
     let mut topics = subscription.topics.clone();
-    topics.sort();
+    topics.dyn_sort();
     topics.dedup();
     ModernMember {
         instance: join.instance.clone(),

@@ -9,6 +9,7 @@ use crate::coordinator::group::error::GroupError;
 use crate::coordinator::group::request::{Client, ConsumerHeartbeat};
 use crate::coordinator::group::settings::OWN_HEARTBEAT_INTERVAL;
 use crate::format::group_records::{ModernMember, TEXT_BYTES_MAX};
+use crate::sorting::DynSort;
 
 /// Epoch of a member that leaves.
 const EPOCH_LEAVE: i32 = -1;
@@ -181,7 +182,7 @@ impl Transition<'_> {
         let known = self.group.member(id).map(|it| it.said.clone());
         let before = known.unwrap_or_else(nothing);
         let topics = beat.topics.clone().map(|mut topics| {
-            topics.sort();
+            topics.dyn_sort();
             topics.dedup();
             topics
         });

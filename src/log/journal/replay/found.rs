@@ -8,6 +8,7 @@ use crate::format::properties::DirectoryId;
 use crate::format::{flipped_bit, journal_count};
 use crate::log::journal::JournalError;
 use crate::log::recovery::files::Files;
+use crate::sorting::DynSort;
 use crate::units::{ByteCount, u64_of};
 
 /// All journals, in the order of their shards.
@@ -42,7 +43,7 @@ impl Found {
             .filter(|entry| entry.is_file)
             .filter_map(|entry| Some((shard_of(&entry.name)?, entry.length)))
             .collect();
-        shards.sort_unstable();
+        shards.dyn_sort();
         let counted = listed.iter().find(|entry| entry.name == journal_count::FILE_NAME);
         let count = match counted {
             Some(entry) => count(files, entry.length, own, &shards)?,

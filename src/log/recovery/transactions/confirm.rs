@@ -15,6 +15,7 @@ use crate::log::producers::Ended;
 use crate::log::recovery::files::Files;
 use crate::log::recovery::producers::{RebuiltProducers, Span, entries_of};
 use crate::log::recovery::report::{OpenError, RecoveryReport};
+use crate::sorting::DynSort;
 use crate::units::{ByteCount, Offset, Position, byte_count};
 
 /// The check of one segment's `.txnindex`. It does not borrow the log, so any thread can run it.
@@ -220,7 +221,7 @@ fn pass(
     tracker: &mut Tracker,
 ) -> Result<Vec<LostMarker>, OpenError> {
     let mut lost = lost::markers_in(files, hole, tracker)?;
-    lost.sort_by_key(|it| it.offset);
+    lost.dyn_sort_by_key(|it| it.offset);
     let (mut next, end) = (hole.range.from.offset, hole.range.to.offset);
     for marker in lost.iter_mut().filter(|it| it.needs_marker) {
         marker.offset = marker.offset.max(next).min(Offset(end.0 - 1));

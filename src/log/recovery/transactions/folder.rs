@@ -9,6 +9,7 @@ use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::log::recovery::files::Files;
 use crate::log::recovery::producers::{Span, TXN_INDEX_BYTES_MAX};
 use crate::log::recovery::report::OpenError;
+use crate::sorting::DynSort;
 use crate::units::Offset;
 
 /// The segments and snapshots in a partition's folder.
@@ -32,7 +33,7 @@ impl Folder {
                 _ => {}
             }
         }
-        folder.spans.sort_by_key(|it| it.base);
+        folder.spans.dyn_sort_by_key(|it| it.base);
         let mut end = Offset::MAX;
         for span in folder.spans.iter_mut().rev() {
             span.end = std::mem::replace(&mut end, span.base);

@@ -25,6 +25,7 @@ use crate::log::producers::Marker;
 use crate::log::recovery::files::Files;
 use crate::log::recovery::report::OpenError;
 use crate::log::recovery::walk::Window;
+use crate::sorting::DynSort;
 use crate::units::{
     ByteCount, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp, usize_of,
 };
@@ -240,7 +241,7 @@ fn judge_all(
     });
     let mut judged: Vec<(LostMarker, bool, bool)> = judged.collect();
     // Without its own marker, a transaction in doubt also aborts the producer's later records.
-    judged.sort_by_key(|(it, is_certain, has_later_records)| {
+    judged.dyn_sort_by_key(|(it, is_certain, has_later_records)| {
         (!is_certain, !it.needs_marker, it.offset, !has_later_records)
     });
     // Where the certain markers fill the hole, the other transactions went on after it.

@@ -50,6 +50,8 @@ pub mod units;
 
 mod sorting;
 
+mod tasks;
+
 pub mod format;
 
 pub mod disk;

@@ -21,6 +21,7 @@ use super::produce::check_topic;
 use super::security::Security;
 use super::silence;
 use crate::sorting::DynSort;
+use crate::tasks;
 use crate::units::TopicId;
 use crate::wire::StrBytes;
 use crate::wire::error::ErrorCode;
@@ -419,7 +420,7 @@ impl Client {
 
     fn watch(&self) {
         if self.inner.given.is_none() && !std::mem::replace(&mut self.state().is_watched, true) {
-            tokio::spawn(silence::watch(WeakClient(Arc::downgrade(&self.inner))));
+            tasks::spawn(silence::watch(WeakClient(Arc::downgrade(&self.inner))));
         }
     }
 

@@ -25,6 +25,7 @@ use super::login::Session;
 use super::read_ahead::ReadAhead;
 use super::security::{Credentials, Security};
 use crate::security::tls::{self, explain};
+use crate::tasks;
 use crate::units::usize_of;
 use crate::wire::StrBytes;
 use crate::wire::control::{self, Answer, Ask};
@@ -484,9 +485,9 @@ impl Inner {
         let (sent, waiting) = mpsc::unbounded_channel();
         let permits = Arc::new(Semaphore::new(options.in_flight_max.max(1)));
         let ending = Ending::default();
-        let writer = tokio::spawn(write_requests(write, requests, sent, Arc::clone(&ending)));
+        let writer = tasks::spawn(write_requests(write, requests, sent, Arc::clone(&ending)));
         let reading = read_answers(read, waiting, receiving, permits.clone(), ending.clone());
-        let reader = tokio::spawn(reading);
+        let reader = tasks::spawn(reading);
         Inner {
             address: address.to_owned(),
             client_id: StrBytes::from_string(options.client_id.clone()),

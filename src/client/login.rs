@@ -7,13 +7,14 @@ use kafka_protocol::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
 };
 use tokio::sync::{Mutex, OwnedMutexGuard};
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::task::JoinHandle;
 
 use super::connection::Connection;
 use super::error::ClientError;
 use super::security::Credentials;
 use crate::security::protocol::Mechanism;
 use crate::security::scram::{self, Scram};
+use crate::tasks;
 use crate::wire::error::ErrorCode;
 
 /// A login that has to be repeated.
@@ -66,7 +67,7 @@ impl Session {
 
     /// In a task, so that a caller who gives up leaves no login half done.
     fn renew(mut turn: SessionGuard) -> JoinHandle<Result<SessionGuard, ClientError>> {
-        tokio::spawn(async move { turn.log_in().await.map(|()| turn) })
+        tasks::spawn(async move { turn.log_in().await.map(|()| turn) })
     }
 
     async fn log_in(&mut self) -> Result<(), ClientError> {
@@ -106,7 +107,7 @@ impl Session {
         let challenge = self.token(first.clone()).await?.auth_bytes;
         let prove =
             move || scram::client_final(scram, &password, &first, str::from_utf8(&challenge).ok()?);
-        let proved = spawn_blocking(prove).await.ok().flatten();
+        let proved = tasks::spawn_blocking(prove).await.ok().flatten();
         let (proof, expected) = proved.ok_or_else(|| self.failure("the challenge is unsound"))?;
         let last = self.token(proof).await?;
         if last.auth_bytes != expected {

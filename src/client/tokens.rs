@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use tokio::sync::Mutex;
-use tokio::task::spawn_blocking;
 
 use super::error::ClientError;
 use crate::security::http::{Endpoint, Failure, Post};
 use crate::security::tls::{SettingError, TlsSettings};
 use crate::security::{jwt, quoted, unix_seconds};
+use crate::tasks;
 
 const URL: &str = "sasl.oauthbearer.token.endpoint.url";
 const URLENCODE: &str = "sasl.oauthbearer.header.urlencode";
@@ -111,7 +111,7 @@ impl Tokens {
         let (started, mut pause) = (Instant::now(), self.pause);
         loop {
             let request = self.request.clone();
-            let fetched = spawn_blocking(move || request.0.fetch(Some(&request.1))).await;
+            let fetched = tasks::spawn_blocking(move || request.0.fetch(Some(&request.1))).await;
             let Failure { why, is_transient, body } = match fetched.map_err(|it| it.to_string())? {
                 Ok(text) => return Ok(text),
                 Err(failure) => failure,

@@ -16,6 +16,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 
 use crate::security::tls::ServerTls;
+use crate::tasks;
 
 /// The name under which operators filter these lines.
 const LOGGER: &str = "uringlog::broker::monitor::connections";
@@ -39,7 +40,7 @@ pub async fn accept(listener: TcpListener, tls: Option<Arc<ServerTls>>, router: 
         if open.len() == HTTP_CONNECTIONS_MAX {
             open.pop_front().expect("it is full").abort();
         }
-        open.push_back(tokio::spawn(greet(stream, peer, tls.clone(), router.clone())));
+        open.push_back(tasks::spawn(greet(stream, peer, tls.clone(), router.clone())));
         tokio::task::yield_now().await;
     }
 }

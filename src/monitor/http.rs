@@ -19,6 +19,7 @@ use crate::monitor::lock::{Access, Lock};
 use crate::monitor::window::Windows;
 use crate::monitor::{Monitor, connections, logins, metrics, replicas, status};
 use crate::security::tls::ServerTls;
+use crate::tasks;
 
 /// The name under which operators filter these lines.
 const LOGGER: &str = "uringlog::broker::monitor::http";
@@ -89,7 +90,7 @@ pub fn serve(
         for (_, listener) in listeners {
             listener.set_nonblocking(true)?;
             let listener = tokio::net::TcpListener::from_std(listener)?;
-            tokio::spawn(connections::accept(listener, tls.clone(), router.clone()));
+            tasks::spawn(connections::accept(listener, tls.clone(), router.clone()));
         }
         // A sender that is gone means stop as well.
         let _ = stop.await;

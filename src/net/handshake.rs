@@ -10,6 +10,7 @@ use crate::net::accept::{Arrival, Dispatcher};
 use crate::net::listener_policy::PeerState;
 use crate::net::transport::TlsSession;
 use crate::security::quoted;
+use crate::tasks;
 
 /// A new connection, and the shard that its socket wants for it. Bounded by `max.connections`.
 pub(super) type Handshakes = mpsc::UnboundedSender<(Arrival, Option<usize>)>;
@@ -20,7 +21,7 @@ pub(super) fn start(dispatcher: Dispatcher) -> io::Result<Handshakes> {
     let (sender, mut receiver) = mpsc::unbounded_channel();
     let work = async move {
         while let Some((arrival, shard)) = receiver.recv().await {
-            tokio::spawn(greet(dispatcher.clone(), arrival, shard));
+            tasks::spawn(greet(dispatcher.clone(), arrival, shard));
         }
     };
     std::thread::Builder::new()

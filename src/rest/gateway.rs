@@ -18,6 +18,7 @@ use crate::client::Security;
 pub use crate::config::RestLimits as Limits;
 use crate::monitor::rest::RestTraffic;
 use crate::server::in_process::InProcess;
+use crate::tasks;
 
 /// The most threads that decompress, parse and encode. A host with fewer cores gets one per core.
 pub(super) const COMPUTE_THREADS_MAX: usize = 4;
@@ -175,7 +176,7 @@ impl Gateway {
             let _permit = permit;
             work()
         };
-        match tokio::task::spawn_blocking(counted).await.map_err(|it| it.try_into_panic()) {
+        match tasks::spawn_blocking(counted).await.map_err(|it| it.try_into_panic()) {
             Ok(outcome) => outcome,
             Err(Ok(panic)) => std::panic::resume_unwind(panic),
             // The runtime is ending, and this task with it.

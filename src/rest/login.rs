@@ -25,6 +25,7 @@ use crate::security::principal::ANONYMOUS;
 use crate::security::scram::{self, Scram};
 use crate::security::{quoted, unix_seconds};
 use crate::server::in_process::InProcess;
+use crate::tasks;
 
 /// The capacity of the login cache. A full cache is cleared.
 const LOGINS_KEPT_MAX: usize = 4096;
@@ -152,8 +153,7 @@ impl Logins {
         }
         let broker = self.broker.clone();
         let verifying = move || (verify(&broker, &credentials, peer), permit);
-        let (verified, permit) =
-            tokio::task::spawn_blocking(verifying).await.map_err(|_| busy())?;
+        let (verified, permit) = tasks::spawn_blocking(verifying).await.map_err(|_| busy())?;
         let verified = verified.map(|login| self.keep(digest, login));
         drop(permit);
         let reason = match verified {

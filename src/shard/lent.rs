@@ -11,6 +11,7 @@ use rustix::io::{ReadWriteFlags, preadv2};
 use tokio::sync::Semaphore;
 
 use crate::disk::{DiskError, plain};
+use crate::tasks;
 use crate::units::{Position, byte_count};
 
 /// Reads of the whole process that wait for the disk at a time.
@@ -32,7 +33,7 @@ pub async fn read(
     let rest = move || {
         plain::read_at(&file, at + byte_count(cached), &mut buffer[cached..]).map(|()| buffer)
     };
-    tokio::task::spawn_blocking(rest).await.expect("a read doesn't panic").map_err(|it| it.1)
+    tasks::spawn_blocking(rest).await.expect("a read doesn't panic").map_err(|it| it.1)
 }
 
 #[cfg(test)]

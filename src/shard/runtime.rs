@@ -14,6 +14,7 @@ use std::future::Future;
 use std::io;
 use std::net::{Shutdown, SocketAddr};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
+use std::pin::Pin;
 use std::rc::Rc;
 
 use bytes::{Buf, Bytes};
@@ -82,6 +83,8 @@ pub fn run<F: Future>(kind: RuntimeKind, main: F) -> io::Result<F::Output> {
 
 /// Starts a task on the thread's runtime.
 pub fn spawn<F: Future<Output = ()> + 'static>(task: F) {
+    // Boxed futures share one copy of tokio's task machinery.
+    let task: Pin<Box<dyn Future<Output = ()>>> = Box::pin(task);
     tokio::task::spawn_local(task);
 }
 

@@ -17,6 +17,7 @@ const TOPS: &[&str] = &[
 const LAYERS: &[&str] = &[
     "units",
     "sorting",
+    "tasks",
     "format",
     "disk",
     "log",
@@ -84,6 +85,7 @@ const IMPURE_WORDS: &[&str] = &[
     "Instant::now",
     "async fn",
     "tokio",
+    "crate::tasks",
     "rustix",
     "io_uring",
     "libc::",

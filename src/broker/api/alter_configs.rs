@@ -28,6 +28,7 @@ use crate::broker::state::{BrokerShard, Shared};
 use crate::config::ServerConfig;
 use crate::format::acl::Operation;
 use crate::format::kraft::ConfigResource;
+use crate::tasks;
 use crate::wire::cluster::AlteredResource;
 use crate::wire::error::ErrorCode;
 
@@ -191,7 +192,7 @@ async fn try_listeners(
         shared.listeners.reload();
         shared.listeners.check(&before, &shared.config.changed(&all, &own))
     };
-    let checked = tokio::task::spawn_blocking(check).await.expect("it doesn't panic");
+    let checked = tasks::spawn_blocking(check).await.expect("it doesn't panic");
     checked.map_err(|fault| Refusal::new(ErrorCode::InvalidRequest, fault.to_string()))
 }
 

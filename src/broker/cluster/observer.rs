@@ -16,7 +16,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until};
 
 pub use applier::{Applier, Published};
@@ -30,6 +29,7 @@ use crate::config::{MetadataLogConfig, ServerConfig};
 use crate::format::names::CLUSTER_METADATA;
 use crate::format::properties::DirectoryId;
 use crate::replica::observer::{self as pure, Action, Settings, Trouble};
+use crate::tasks;
 use crate::units::BrokerId;
 
 /// A failover takes less, and is not worth a warning.
@@ -178,7 +178,8 @@ impl Observer {
         let (cluster_id, ids) = identity::ask(controllers, known, limit).await?;
         controllers.note_cluster_id(&cluster_id);
         let directory = self.directory.clone();
-        if let Ok(Some((applier, last))) = spawn_blocking(move || local_log::read(&directory)).await
+        if let Ok(Some((applier, last))) =
+            tasks::spawn_blocking(move || local_log::read(&directory)).await
         {
             self.machine = pure::Observer::resume(self.settings, applier.end(), last);
             self.applier = applier;
@@ -201,7 +202,7 @@ impl Observer {
                 Action::Discard => self.applier = Applier::default(),
                 Action::Load(id, snapshot) => {
                     let older = std::mem::take(&mut self.applier);
-                    let loading = spawn_blocking(move || older.replaced_by(id, snapshot));
+                    let loading = tasks::spawn_blocking(move || older.replaced_by(id, snapshot));
                     self.applier = loading.await.map_err(|_| ObserverError::Interrupted)??;
                     self.store.iter_mut().for_each(Store::lose_track);
                 }

@@ -22,6 +22,7 @@ use crate::broker::state::commands::{Applied, ControllerCommand, Phase, ShardCom
 use crate::format::properties::DirectoryId;
 use crate::replica::lifecycle::State;
 use crate::shard::{Inbox, Mailbox};
+use crate::tasks;
 use crate::wire::error::ErrorCode;
 
 /// How often the start looks whether clients may come.
@@ -171,7 +172,7 @@ impl<'a> Publisher<'a> {
     async fn checkpoint(&self) -> Result<(), Refusal> {
         let (shared, shards) = (self.shared.clone(), self.shards.to_vec());
         let write = move || checkpoint_files::write_with_reserve(&shared, &shards);
-        let written = tokio::task::spawn_blocking(write).await.ok().flatten();
+        let written = tasks::spawn_blocking(write).await.ok().flatten();
         let stopping =
             || Refusal::new(ErrorCode::BrokerNotAvailable, "the broker is being stopped");
         written

@@ -21,6 +21,7 @@ use crate::broker::state::openings::Id;
 use crate::broker::state::replicas::Past;
 use crate::disk::{DiskError, fs};
 use crate::shard::{EngineError, Inbox, Partition, runtime};
+use crate::tasks;
 use crate::units::{ByteCount, Offset, PartitionId, TopicId};
 
 /// New partitions of one change that its answer waits for. Each takes five syncs; the others are
@@ -279,7 +280,7 @@ impl BrokerShard {
         if self.shard == 0 && !Arc::ptr_eq(old, &new) && !is_alike() {
             let config = self.config();
             let follow = move || shared.listeners.follow(&config, &new);
-            tokio::task::spawn_blocking(follow).await.expect("it doesn't panic");
+            tasks::spawn_blocking(follow).await.expect("it doesn't panic");
         }
     }
 

@@ -14,6 +14,7 @@ use crate::security::jwt::{Claims, TokenError};
 use crate::security::principal::ANONYMOUS;
 use crate::security::scram::{self, Challenge, Scram};
 use crate::security::{quoted, unix_seconds};
+use crate::tasks;
 
 const INVALID_TOKEN: &str = r#"{"status":"invalid_token"}"#;
 
@@ -142,7 +143,7 @@ fn bearer(message: &str) -> Option<(Option<String>, &str)> {
 async fn verify(jwks: Arc<Jwks>, token: String) -> Result<Claims, TokenError> {
     static TURN: Semaphore = Semaphore::const_new(1);
     let _turn = TURN.acquire().await;
-    let verified = tokio::task::spawn_blocking(move || jwks.verify(&token)).await;
+    let verified = tasks::spawn_blocking(move || jwks.verify(&token)).await;
     verified.unwrap_or(Err(TokenError::Malformed))
 }
 

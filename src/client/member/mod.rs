@@ -32,6 +32,7 @@ use self::rounds::Rounds;
 use super::cluster::{Client, ClientOptions};
 use super::error::ClientError;
 use super::groups::{Committed, TopicPartition, check_commit, commit_topics, group_id, text};
+use crate::tasks;
 
 /// Happenings that wait to be looked at.
 const HAPPENINGS_MAX: usize = 8;
@@ -161,7 +162,7 @@ impl Member {
         let (sender, happenings) = mpsc::channel(HAPPENINGS_MAX);
         let (leaving, leave) = oneshot::channel();
         let link = link::Link::new(own, options.clone(), Arc::clone(&identity), sender);
-        let task = tokio::spawn(match options.protocol {
+        let task = tasks::spawn(match options.protocol {
             Protocol::Classic(_) => link::run(Rounds::new(link), leave).boxed(),
             Protocol::Consumer(_) => link::run(Epochs::new(link), leave).boxed(),
         });

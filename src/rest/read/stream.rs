@@ -16,6 +16,7 @@ use super::reader::Reader;
 use super::refusal;
 use super::shape::{self, Shape};
 use crate::rest::error::RestError;
+use crate::tasks;
 
 /// The maximum wait of one fetch. New partitions and revoked rights are noticed between fetches.
 pub const WAIT: Duration = Duration::from_secs(2);
@@ -36,7 +37,7 @@ pub fn body(
     ended: impl Future<Output = RestError> + Send + 'static,
 ) -> Body {
     let (sender, receiver) = mpsc::channel(1);
-    tokio::spawn(async move {
+    tasks::spawn(async move {
         let sent = tokio::select! {
             sent = send(reader, shape, &sender) => sent,
             error = ended => Err(error),

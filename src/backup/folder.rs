@@ -18,7 +18,6 @@ use super::manifest::{self, Entry, Piece};
 use super::source::Partition;
 use super::{Job, files, inventory};
 use crate::broker::files::checkpoints::{Folder, PartitionReport};
-use crate::broker::files::coordinator_log;
 use crate::broker::metadata::image::Overrides;
 use crate::config::{ServerConfig, TopicConfigs};
 use crate::disk::Disk;
@@ -32,6 +31,7 @@ use crate::log::recovery::{CoordinatorLog, Evidence, MarkerSource};
 use crate::log::{
     LogConfig, LogSpec, OpenError, OpenOptions, Opening, PartitionLog, RecoveryReport,
 };
+use crate::shard::coordinator_log;
 use crate::shard::losses::LossReport;
 use crate::shard::now;
 use crate::units::{ByteCount, LeaderEpoch, Offset, TopicId};

@@ -1,5 +1,6 @@
 //! Which partition of an internal topic a group or a transactional id belongs to.
 
+use crate::format::java_text::java_hash;
 use crate::units::PartitionId;
 
 /// The partition of a key among `count`: Java's `String.hashCode`, made positive as Kafka does
@@ -10,12 +11,6 @@ use crate::units::PartitionId;
 pub fn partition_for(key: &str, count: u32) -> PartitionId {
     let positive = java_hash(key).checked_abs().unwrap_or(0);
     PartitionId(positive.unsigned_abs() % count)
-}
-
-/// Over the UTF-16 units of the text, wrapping around.
-pub(crate) fn java_hash(text: &str) -> i32 {
-    text.encode_utf16()
-        .fold(0, |hash: i32, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
 }
 
 #[cfg(test)]

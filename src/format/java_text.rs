@@ -1,4 +1,4 @@
-//! Strings whose bytes are no UTF-8, as Java shows them.
+//! Strings as Java treats them: their hash, and bytes that are no UTF-8.
 
 use std::borrow::Cow;
 
@@ -35,6 +35,12 @@ fn surrogate(bytes: &[u8]) -> Option<usize> {
         [0xed, 0xa0..=0xbf, ..] => Some(2),
         _ => None,
     }
+}
+
+/// Java's `String.hashCode`: over the UTF-16 units of the text, wrapping around.
+pub(crate) fn java_hash(text: &str) -> i32 {
+    text.encode_utf16()
+        .fold(0, |hash: i32, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use crate::broker::background::{syncs, truncations};
 use crate::broker::cluster::{fetcher, healing, lagging};
 use crate::broker::control::controller::{Controller, ControllerError};
 use crate::broker::control::{apply, opener};
-use crate::broker::files::{capacity, coordinator_log};
+use crate::broker::files::capacity;
 use crate::broker::state::commands::{Closed, ControllerCommand, ShardCommand};
 use crate::broker::state::peers::{self, Message};
 use crate::broker::state::{BrokerShard, Links, Shared};
@@ -211,7 +211,6 @@ impl Shards {
 async fn run(start: ShardStart, channel: Rc<Channel<Message>>) -> Result<Closed, EngineError> {
     let engine = Engine::start(start.engine)?;
     engine.core.background.reserve.get_or_init(|| start.shared.log_dir().reserve.clone());
-    engine.core.ask_coordinator.get_or_init(|| |folder| Box::new(coordinator_log::beside(folder)));
     if start.shared.config.has_sync_pool {
         engine.core.sync_in_pool();
     }

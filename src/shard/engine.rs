@@ -41,7 +41,6 @@ use crate::shard::stats::{ShardStats, Stats};
 use crate::shard::storage::{Aside, EngineKind, Storage};
 use crate::shard::truncation::Truncations;
 use crate::shard::turn;
-use crate::shard::txn_indexes::AskCoordinator;
 use crate::shard::write_behind::{self, WriteBehind};
 use crate::shard::writeback_errors;
 use crate::units::{ByteCount, LeaderEpoch, PartitionId, Position, Timestamp, TopicId};
@@ -176,8 +175,6 @@ pub(crate) struct Core {
     pub(super) recheck_allowance: RefCell<Allowance>,
     /// Without it, a loss raises the epoch of the log alone.
     pub raise_epoch: OnceCell<RaiseEpoch>,
-    /// Set by a broker. Without it, lost markers are judged by the partition's own files alone.
-    pub ask_coordinator: OnceCell<AskCoordinator>,
     /// Held from [`Engine::open_directory`] until [`Engine::close`].
     lock: RefCell<Option<DirectoryLock>>,
 }
@@ -232,7 +229,6 @@ impl Engine {
             checkers: Workers::new("checks", CHECKS_MAX),
             recheck_allowance: RefCell::default(),
             raise_epoch: OnceCell::new(),
-            ask_coordinator: OnceCell::new(),
             lock: RefCell::default(),
         });
         if let Some(journal) = core.options.journal.clone() {

@@ -8,6 +8,7 @@
 mod background_tasks;
 mod channel;
 mod cleaner;
+pub(crate) mod coordinator_log;
 mod create;
 pub(crate) mod damage;
 mod embed;

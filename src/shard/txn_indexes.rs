@@ -2,14 +2,12 @@
 //!
 //! Another thread reads the segment. Only the reader or the cleaner that needs it waits.
 
-use std::path::Path;
-
 use tokio::sync::{OwnedMutexGuard, oneshot};
 
 use crate::disk::errors;
 use crate::disk::plain::PlainDisk;
 use crate::format::loss_report::Loss;
-use crate::log::recovery::{Confirmation, CoordinatorLog, LostMarker, TxnIndexCheck};
+use crate::log::recovery::{Confirmation, LostMarker, TxnIndexCheck};
 use crate::log::{OpenError, PartitionLog};
 use crate::shard::engine::on;
 use crate::shard::losses::LossReport;
@@ -24,9 +22,6 @@ pub(super) const CONFIRMATIONS_MAX: usize = 2;
 
 /// Files that one confirmation has open.
 const FILES_MAX: usize = 4;
-
-/// Gives a reader of the transaction coordinator's log for the partition in a folder.
-pub(crate) type AskCoordinator = fn(&Path) -> Box<CoordinatorLog>;
 
 impl Partition {
     /// [`Partition::locate`] for a reader of committed records: no batch from `stable` on, which is
@@ -145,8 +140,8 @@ impl Partition {
         check: &TxnIndexCheck,
         cuts: u64,
     ) -> Result<Confirmation, ReadError> {
-        let (work, ask) = (check.clone(), self.core.ask_coordinator.get().copied());
-        let found = match on(&self.core.confirmers, move || run(&work, ask)).await {
+        let work = check.clone();
+        let found = match on(&self.core.confirmers, move || run(&work)).await {
             Ok(found) => found,
             Err(OpenError::Disk { error, .. }) => return Err(ReadError::Disk(error)),
             Err(_) => return Err(ReadError::Disk(errors::input_output())),
@@ -176,7 +171,7 @@ impl Partition {
     }
 }
 
-fn run(check: &TxnIndexCheck, ask: Option<AskCoordinator>) -> Result<Confirmation, OpenError> {
-    let coordinator = ask.map(|ask| ask(&check.directory));
-    check.run(&mut PlainDisk::new(FILES_MAX, None), coordinator.as_deref())
+fn run(check: &TxnIndexCheck) -> Result<Confirmation, OpenError> {
+    let coordinator = super::coordinator_log::beside(&check.directory);
+    check.run(&mut PlainDisk::new(FILES_MAX, None), Some(&coordinator))
 }

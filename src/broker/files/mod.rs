@@ -28,8 +28,6 @@ pub(crate) mod log_files;
 
 pub mod metadata_segments;
 
-pub(crate) mod coordinator_log;
-
 pub mod recovery_checkpoints;
 
 pub(crate) mod unclean_shutdown;

@@ -1,8 +1,8 @@
 //! Changes on their way to the log, and what is due when they have got there.
 
-use crate::coordinator::transactions::record::Record;
-use crate::coordinator::transactions::state::{State, TopicPartition, Transaction};
 use crate::coordinator::transactions::{Entry, Producer, TransactionalId, Transactions};
+use crate::format::transaction_records::Record;
+use crate::format::transaction_state::{State, TopicPartition, Transaction};
 use crate::log::producers::Marker;
 use crate::units::{LeaderEpoch, ProducerEpoch, ProducerId, Timestamp};
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::tests::{partition, settings};
 use super::*;
-use crate::coordinator::transactions::state::TopicPartition;
+use crate::format::transaction_state::TopicPartition;
 use crate::units::LeaderEpoch;
 
 const IDS: [&str; 3] = ["alpha", "beta", "gamma"];

@@ -13,11 +13,11 @@
 //! Before version 2 the epoch stays, and the end that a transaction had is answered again.
 
 use crate::coordinator::transactions::change::Change;
-use crate::coordinator::transactions::state::{
-    State, Transaction, TransactionVersion, is_exhausted, raised,
-};
 use crate::coordinator::transactions::{
     Entry, Outcome, Producer, Refused, TransactionalId, Transactions,
+};
+use crate::format::transaction_state::{
+    State, Transaction, TransactionVersion, is_exhausted, raised,
 };
 use crate::units::{ProducerEpoch, ProducerId, Timestamp};
 

@@ -4,10 +4,10 @@
 //! id and epoch goes on after an error (KIP-360): it must be the newest. A transaction that is
 //! still open is aborted first, and the client asks again.
 
-use crate::coordinator::transactions::state::{State, Transaction, is_exhausted, raised};
 use crate::coordinator::transactions::{
     Entry, Outcome, Producer, Refused, TransactionalId, Transactions,
 };
+use crate::format::transaction_state::{State, Transaction, is_exhausted, raised};
 use crate::units::{ProducerEpoch, ProducerId, Timestamp};
 
 const EPOCH_NONE: ProducerEpoch = ProducerEpoch(-1);

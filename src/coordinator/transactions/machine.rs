@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use crate::coordinator::transactions::record::Record;
-use crate::coordinator::transactions::state::{TopicPartition, Transaction, TransactionVersion};
 use crate::coordinator::transactions::{
     Added, Change, End, Ended, Filter, Init, Listed, MarkersDue, Outcome, Producer, Refused,
     Settings, TransactionalId, Transactions,
 };
 use crate::coordinator::{self, Coordinator, Entry, Output, ReplayError, Ticket, Write};
+use crate::format::transaction_records::Record;
+use crate::format::transaction_state::{TopicPartition, Transaction, TransactionVersion};
 use crate::units::{ProducerId, Sequence, Timestamp};
 
 /// Tombstones that go into one batch, in bytes of their keys.

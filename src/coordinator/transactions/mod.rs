@@ -24,10 +24,6 @@
 //! `TransactionStateManager`. With transaction version 2 (KIP-890) every end of a transaction
 //! raises the producer's epoch, so that nothing of an ended transaction can be taken for the next.
 
-mod state;
-
-mod record;
-
 mod change;
 
 mod init;
@@ -42,8 +38,6 @@ mod view;
 
 mod machine;
 
-mod history;
-
 #[cfg(test)]
 mod crash;
 
@@ -51,23 +45,20 @@ mod crash;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 pub use change::{Change, MarkersDue};
 pub use end::{End, Ended};
-pub use history::Inquiry;
 pub use init::Init;
 pub use machine::{Answer, Effect, Request};
 pub use partitions::Added;
-pub use record::{LoadError, Record};
-pub use state::{State, TopicPartition, Transaction, TransactionVersion};
 pub use view::{Described, Filter, Listed};
 
 use crate::coordinator::transactions::machine::Timers;
+pub use crate::format::transaction_records::{LoadError, Record};
+pub use crate::format::transaction_state::{
+    State, TopicPartition, Transaction, TransactionVersion, TransactionalId,
+};
 use crate::units::{ProducerEpoch, ProducerId, Timestamp};
-
-/// A transactional id. Cheap to clone.
-pub type TransactionalId = Arc<str>;
 
 /// Transactional ids that one partition of `__transaction_state` may have, about 50 MB. Kafka has
 /// no limit; ids that nobody uses go after `transactional.id.expiration.ms`.

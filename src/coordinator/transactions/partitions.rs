@@ -3,12 +3,12 @@
 
 use std::collections::BTreeSet;
 
-use crate::coordinator::transactions::record;
-use crate::coordinator::transactions::state::{State, TopicPartition, TransactionVersion};
 use crate::coordinator::transactions::{
     Outcome, Producer, Refused, TRANSACTION_BYTES_MAX, TRANSACTION_PARTITIONS_MAX, TransactionalId,
     Transactions,
 };
+use crate::format::transaction_records;
+use crate::format::transaction_state::{State, TopicPartition, TransactionVersion};
 use crate::units::Timestamp;
 
 /// The answer to a partition that was added.
@@ -40,8 +40,8 @@ impl Transactions {
         let mut to = entry.now.next(State::Ongoing);
         to.partitions.extend(partitions.iter().cloned());
         if TRANSACTION_PARTITIONS_MAX < to.partitions.len()
-            || TRANSACTION_BYTES_MAX < record::value_bytes_max(&to)
-                && TRANSACTION_BYTES_MAX < record::encode_value(&to).len()
+            || TRANSACTION_BYTES_MAX < transaction_records::value_bytes_max(&to)
+                && TRANSACTION_BYTES_MAX < transaction_records::encode_value(&to).len()
         {
             return Err(Refused::TooManyPartitions);
         }

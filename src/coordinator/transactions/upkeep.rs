@@ -1,8 +1,8 @@
 //! What the coordinator does by itself: transactions that are open for too long are aborted, ids
 //! that nobody uses are forgotten.
 
-use crate::coordinator::transactions::state::State;
 use crate::coordinator::transactions::{Change, Entry, Outcome, TransactionalId, Transactions};
+use crate::format::transaction_state::State;
 use crate::units::{ProducerId, Timestamp};
 
 /// Ids that are forgotten in one go.

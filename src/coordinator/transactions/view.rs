@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::coordinator::transactions::state::{State, Transaction};
 use crate::coordinator::transactions::{Refused, TransactionalId, Transactions};
+use crate::format::transaction_state::{State, Transaction};
 use crate::units::{ProducerId, Timestamp};
 
 /// What DescribeTransactions says of an id.

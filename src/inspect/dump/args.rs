@@ -15,7 +15,7 @@ pub struct Dump {
     /// Files of a Kafka log directory: .log, .checkpoint, .index, .timeindex, .snapshot, .txnindex.
     #[arg(value_name = "FILE", required_unless_present = "files")]
     pub paths: Vec<PathBuf>,
-    /// The same, as kafka-dump-log takes them.
+    /// The files as one list, as kafka-dump-log takes them.
     #[arg(long, value_name = "FILE,...", value_delimiter = ',')]
     pub files: Vec<PathBuf>,
     /// Print the records of batches, too; what they hold as well.

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use checkpoints::Repaired;
 
-use crate::broker::files::{coordinator_log, member, metadata_segments, tiered};
+use crate::broker::files::{member, metadata_segments, tiered};
 use crate::config::{ServerConfig, TopicConfigs};
 use crate::disk::lock::{DirectoryLock, LockError};
 use crate::disk::log_file::read_whole;
@@ -34,6 +34,7 @@ use crate::inspect::reached::{Reached, topic_id_of};
 use crate::log::epochs::LeaderEpochs;
 use crate::log::recovery::{CoordinatorLog, MarkerSource, OpenOptions, packed_segments};
 use crate::log::{JournalError, JournalReplay, LogSpec, OpenError, PartitionLog, RecoveryReport};
+use crate::shard::coordinator_log;
 use crate::shard::losses::LossReport;
 use crate::shard::writeback_errors;
 use crate::sorting::DynSort;

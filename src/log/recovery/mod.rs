@@ -82,7 +82,7 @@ pub use report::{Damage, Gap, OpenError, RecoveryReport, Truncated};
 pub use scrub::{Observer, Scrub};
 pub use strangers::{has_records, is_bare, packed_segments};
 pub use transactions::{
-    Basis, BatchKind, Confirmation, CoordinatorLog, Decision, EndLoss, LostMarker,
+    Basis, BatchKind, Confirmation, CoordinatorLog, Decision, EndLoss, Inquiry, LostMarker,
     OpenTransactions, Question, ReportDoubts, Tracker, TxnIndexCheck,
 };
 pub(super) use truncation::KeptPart;

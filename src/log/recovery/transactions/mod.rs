@@ -16,6 +16,8 @@ mod neighbours;
 
 mod lost;
 
+mod inquiry;
+
 mod confirm;
 
 mod restore;
@@ -27,6 +29,7 @@ pub(super) use batches::{is_marker_like, kind_of};
 pub(super) use confirm::confirm_active;
 pub use confirm::{Confirmation, TxnIndexCheck};
 pub(super) use folder::read_whole;
+pub use inquiry::Inquiry;
 pub use log_end::EndLoss;
 pub use lost::{Basis, CoordinatorLog, Decision, LostMarker, Question, ReportDoubts};
 pub use tracker::{OpenTransactions, Tracker};

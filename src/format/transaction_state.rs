@@ -1,9 +1,13 @@
-//! What is remembered of a transactional id.
+//! The state of a transactional id, as a record of `__transaction_state` holds it.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 pub use crate::format::names::TopicPartition;
 use crate::units::{ProducerEpoch, ProducerId, Timestamp};
+
+/// A transactional id. Cheap to clone.
+pub type TransactionalId = Arc<str>;
 
 /// How far a transaction is.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -137,13 +141,13 @@ pub struct Transaction {
 const LAST_USABLE_EPOCH: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
 
 /// Whether the epochs of a producer id are used up.
-pub(super) fn is_exhausted(epoch: ProducerEpoch) -> bool {
+pub(crate) fn is_exhausted(epoch: ProducerEpoch) -> bool {
     LAST_USABLE_EPOCH <= epoch
 }
 
 impl Transaction {
     /// That of an id that is new to the coordinator, before its first record.
-    pub(super) fn new(producer_id: ProducerId, timeout_ms: i32, now: Timestamp) -> Transaction {
+    pub(crate) fn new(producer_id: ProducerId, timeout_ms: i32, now: Timestamp) -> Transaction {
         Transaction {
             producer_id,
             previous_producer_id: ProducerId::NONE,
@@ -160,12 +164,12 @@ impl Transaction {
     }
 
     /// Where each change starts from: what is now, with the present producer id as the former one.
-    pub(super) fn next(&self, state: State) -> Transaction {
+    pub(crate) fn next(&self, state: State) -> Transaction {
         Transaction { state, previous_producer_id: self.producer_id, ..self.clone() }
     }
 }
 
 /// One more, or the largest.
-pub(super) fn raised(epoch: ProducerEpoch) -> ProducerEpoch {
+pub(crate) fn raised(epoch: ProducerEpoch) -> ProducerEpoch {
     ProducerEpoch(epoch.0.saturating_add(1))
 }

@@ -6,14 +6,15 @@ use std::path::{Path, PathBuf};
 
 use bytes::BytesMut;
 
-use crate::broker::files::log_files::LogFiles;
-use crate::coordinator::transactions::{Inquiry, Record, TopicPartition};
 use crate::disk::fs;
 use crate::format::batch::{BatchHeader, HEADER_BYTES, RecordBatch};
 use crate::format::codec;
-use crate::format::names::{DirectoryState, PartitionDirectory};
+use crate::format::names::{
+    DirectoryState, FileKind, PartitionDirectory, SegmentFile, Suffix, TopicPartition,
+};
 use crate::format::record::RecordsIter;
-use crate::log::recovery::{Decision, Question};
+use crate::format::transaction_records::Record;
+use crate::log::recovery::{Decision, Inquiry, Question};
 use crate::sorting::DynSort;
 use crate::units::{ByteCount, Offset, usize_of};
 
@@ -64,8 +65,12 @@ fn entries(folder: &Path) -> Vec<PathBuf> {
 }
 
 fn read_folder(folder: &Path, inquiries: &mut [Inquiry<'_>]) {
+    let is_log = |path: &PathBuf| {
+        let file = path.file_name().and_then(|it| SegmentFile::parse(it.to_str()?));
+        file.is_some_and(|it| (it.kind, it.suffix) == (FileKind::Log, Suffix::None))
+    };
     let mut next = Offset(0);
-    for (_, path) in LogFiles::list(folder).unwrap_or_default().segments {
+    for path in entries(folder).into_iter().filter(is_log) {
         if read_segment(&path, &mut next, inquiries).is_err() {
             inquiries.iter_mut().for_each(Inquiry::note_gap);
         }

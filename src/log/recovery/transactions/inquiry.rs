@@ -4,7 +4,7 @@
 //! a lost marker is found by its place between the producer's intact ones. Decisions and markers
 //! carry the times of one clock. With transaction version 2 a commit is also known by its epoch.
 
-use crate::coordinator::transactions::state::{State, TopicPartition, Transaction};
+use crate::format::transaction_state::{State, TopicPartition, Transaction};
 use crate::log::recovery::{Decision, Question};
 use crate::units::Timestamp;
 

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use crate::broker::control::metadata_log::{MetadataError, Replay};
 use crate::broker::files::log_files::{LogFiles, SegmentReader, base_of};
 use crate::broker::metadata::image::Image;
-use crate::disk::log_file::{LogFileError, read_whole};
+use crate::disk::log_file::{LogFile, LogFileError, read_whole};
 use crate::format::kraft_snapshot::{Snapshot, SnapshotId};
 use crate::format::loss_report;
 use crate::format::names::CLUSTER_METADATA;
@@ -114,7 +114,7 @@ fn replay_from(
         return Err(LogFileError::corrupt(path, what));
     }
     for (_, path) in segments.unwrap_or_default() {
-        let mut reader = SegmentReader::open(path, ByteCount(u64::MAX))?;
+        let mut reader = SegmentReader::new(LogFile::open(path)?, ByteCount(u64::MAX));
         while let Some(batch) = reader.next_batch()? {
             if batch.header().last_offset().is_none_or(|last| from <= last) {
                 replay.take(&batch).map_err(|error| refused(path, error))?;

@@ -1,9 +1,9 @@
 //! Histories of partitions that Apache Kafka 4.3.1 wrote, repeated: every file of the folder is
 //! compared byte for byte at every copy that was taken; and directories that were damaged, opened.
 //!
-//! `tests/data/golden/kafka` has an archive for each case: what a single broker left, unpacked by what
-//! its `case.toml` says, copies of its log directory at several moments, and what its own dump tool
-//! printed of them. Further archives of the same form are taken from the directory named in
+//! `tests/data/golden/kafka` has an archive for each case: what a single broker left, unpacked by
+//! what its `case.toml` says, copies of its log directory at several moments, and what its own dump
+//! tool printed of them. Further archives of the same form are taken from the directory named in
 //! `GOLDEN_DIR`. Each case prints a line.
 
 mod compacted;

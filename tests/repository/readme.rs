@@ -145,6 +145,12 @@ fn check_command(words: &[String]) -> Result<(), String> {
         let is_crate = top().join(path).join("Cargo.toml").exists();
         return is_crate.then_some(()).ok_or(format!("{path} is no crate"));
     }
+    if program == "PYTHONPATH=tests"
+        && let [_python, _flag, module, ..] = rest
+    {
+        let file = top().join("tests").join(module.replace('.', "/") + ".py");
+        return file.exists().then_some(()).ok_or(format!("{module} is no module"));
+    }
     // tests/system/packaging/install/run tries this one.
     if words == ["cargo", "install", "--locked", "--git", "URL"] {
         return Ok(());

@@ -240,6 +240,7 @@ fn check(path: &Path, text: &str, errors: &mut Vec<String>) {
     }
     if DATA_DIRECTORY_PLACES.iter().any(|it| place.starts_with(it)) {
         for (index, line) in text.lines().take_while(|it| *it != "#[cfg(test)]").enumerate() {
+            let line = line.split("fs::with_path(").next().unwrap_or_default();
             for word in BY_PATH_WORDS.iter().filter(|it| line.contains(**it)) {
                 say(index + 1, format!("`{word}` goes by path: use `disk::fs`"));
             }

@@ -149,14 +149,7 @@ impl MetadataLog {
     ) -> Result<(MetadataLog, Option<Opened>), MetadataError> {
         refuse_conflict(shared)?;
         let (topic, settings) = (TopicName::cluster_metadata(), shared.config.metadata_log);
-        let key = (topic.clone(), PARTITION);
-        let spec = PartitionSpec {
-            topic,
-            partition: PARTITION,
-            topic_id: CLUSTER_METADATA_ID,
-            config: config(&settings),
-            leader_epoch: LeaderEpoch(0),
-        };
+        let (key, spec) = ((topic, PARTITION), partition_spec(config(&settings)));
         let begin = || {
             let shared = shared.clone();
             engine.spawn_blocking(move || shared.log_dir().root.begin())
@@ -312,6 +305,16 @@ impl MetadataLog {
         }
         self.allocate(ByteCount(0));
         self.snapshots.begin(self.state.clone());
+    }
+}
+
+fn partition_spec(config: LogConfig) -> PartitionSpec {
+    PartitionSpec {
+        topic: TopicName::cluster_metadata(),
+        partition: PARTITION,
+        topic_id: CLUSTER_METADATA_ID,
+        config,
+        leader_epoch: LeaderEpoch(0),
     }
 }
 

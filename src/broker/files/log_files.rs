@@ -49,9 +49,9 @@ impl LogFiles {
 }
 
 impl SegmentReader {
-    /// Opens a segment, in which a batch above `batch_bytes_max` counts as torn.
-    pub fn open(path: &Path, batch_bytes_max: ByteCount) -> Result<SegmentReader, LogFileError> {
-        Ok(SegmentReader { log: LogFile::open(path)?, at: 0, batch_bytes_max, is_torn: false })
+    /// Reads a segment, in which a batch above `batch_bytes_max` counts as torn.
+    pub fn new(log: LogFile, batch_bytes_max: ByteCount) -> SegmentReader {
+        SegmentReader { log, at: 0, batch_bytes_max, is_torn: false }
     }
 
     /// The next batch; `None` at the end of the written bytes, and at a torn batch.

@@ -180,14 +180,8 @@ pub fn run(options: &RepairOptions, out: &mut dyn Write) -> Result<Outcome, Repa
     let log_directory = if is_single { &*root } else { &*target };
     for folder in &folders {
         let lossy = outcome.lossy + usize::from(journals::settle(folder, &replayed, &mut report)?);
-        repaired.extend(repair(
-            folder,
-            options,
-            &reached,
-            log_directory,
-            &mut outcome,
-            &mut report,
-        )?);
+        let one = repair(folder, options, &reached, log_directory, &mut outcome, &mut report)?;
+        repaired.extend(one);
         outcome.lossy = outcome.lossy.max(lossy);
     }
     // Beside what was saved, or beside what was made.

@@ -9,6 +9,7 @@ use super::applier::Applier;
 use crate::broker::control::metadata_log::snapshot_files;
 use crate::broker::files::log_files::{LogFiles, SegmentReader};
 use crate::disk::fs;
+use crate::disk::log_file::LogFile;
 use crate::format::batch::BatchHeader;
 use crate::units::{ByteCount, Offset};
 
@@ -24,7 +25,10 @@ pub(super) fn read(directory: &Path) -> Option<(Applier, BatchHeader)> {
     }
     let start = applier.end().offset;
     let files = LogFiles::list(directory).ok()?;
-    let open = |path| fs::with_path(path, |it| SegmentReader::open(&it, BATCH_BYTES_MAX)).ok();
+    let open = |path| {
+        let log = fs::with_path(path, |it| LogFile::open(&it)).ok()?;
+        Some(SegmentReader::new(log, BATCH_BYTES_MAX))
+    };
     let readers = files.segments_from(start)?.iter().map_while(|(_, path)| open(path));
     let batches = readers.flat_map(|mut it| std::iter::from_fn(move || it.next_batch().ok()?));
     let (mut next, mut last) = (Some(start), None);

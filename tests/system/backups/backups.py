@@ -207,7 +207,7 @@ def body(arguments):
 
 
 if __name__ == "__main__":
-    PARSER = argparse.ArgumentParser(description=__doc__)
+    PARSER = argparse.ArgumentParser("scripts/test backups", description=__doc__)
     PARSER.add_argument("--binary", required=True, type=Path, help="uringlog's binary")
     PARSER.add_argument("--engine", default="auto")
     PARSER.add_argument("--durability", default="device")

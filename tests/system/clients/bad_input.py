@@ -422,7 +422,10 @@ def dead_clients(steps):
         steps.note(f"a transaction's time of {timeout} ms", code)
     _, producer, epoch = raw.init_producer(one, name, 1_000)
     steps.note("a partition joins", raw.add_partition(one, name, producer, epoch, "plain", 0))
-    batch = lambda: record_batch.single(b"left", now_ms(), producer, epoch, next(numbers), True)  # noqa: E731
+
+    def batch():
+        return record_batch.single(b"left", now_ms(), producer, epoch, next(numbers), True)
+
     numbers = count()
     leader = steps.leader("plain", record_batch.single(b"x", now_ms()))
     steps.note("a batch", raw.produce(leader, "plain", 0, batch(), name)[0])

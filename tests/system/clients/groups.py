@@ -197,7 +197,8 @@ class Checks:
         wait_for(report, f"{way}: members live through a kill", members, 2 * count)
         for one in members:
             one.end()
-        report.equal(f"{way}: committed at last", self.ends(group, topic), [3 * each] * 6)
+        if not report.equal(f"{way}: committed at last", self.ends(group, topic), [3 * each] * 6):
+            report.step(f"the members' errors: {[one.errors for one in members]}")
         self.delete(way, group, topic)
         report.step(f"{way}: shared, left, killed, deleted")
 

@@ -108,6 +108,8 @@ def body(arguments):
     wanted = PER_KILL * arguments.kills
     report.check("the client found the server between kills", len(acknowledged) >= wanted)
     report.step(f"{sent} records sent, {len(acknowledged)} acknowledged, {arguments.kills} kills")
+    # In a cluster the first client still knows the leaders from before the kills.
+    client = Confluent(arguments.bootstrap)
     ends = {partition: client.bounds(topic, partition)[1] for partition in range(PARTITIONS)}
     received = client.read(topic, {partition: "earliest" for partition in ends}, ends)
     found = {(record.partition, offset): record.value for record, offset in received}

@@ -1,6 +1,6 @@
 # For `promtool test rules`. Each case is an hour of two brokers: exactly one alert fires for "ill",
 # and none ever does for "well", which comes close.
-rule_files: [../../packaging/monitoring/alerts.yml]
+rule_files: [../../../packaging/monitoring/alerts.yml]
 evaluation_interval: 1m
 tests:
   - interval: 1m

@@ -1,5 +1,5 @@
 # For `promtool test rules`, in the manner of alerts_test.yml.
-rule_files: [../../packaging/monitoring/cluster-alerts.yml]
+rule_files: [../../../packaging/monitoring/cluster-alerts.yml]
 evaluation_interval: 1m
 tests:
   - interval: 1m

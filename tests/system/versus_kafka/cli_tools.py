@@ -548,7 +548,9 @@ def run_version(tools, commands, options):
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser = argparse.ArgumentParser(
+        "scripts/test cli-tools", description=__doc__, formatter_class=argparse.RawTextHelpFormatter
+    )
     parser.add_argument("--binary", type=Path, default=lib.ROOT / "target/release/uringlog")
     parser.add_argument("--engine", default="auto")
     parser.add_argument("--shards", metavar="N,...", default=[1, 2, 4], help="numbers of shards (1,2,4)",

@@ -519,7 +519,10 @@ def body(arguments):
 
 if __name__ == "__main__":
     PARSER = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+        prog="scripts/test take-back",
+        description=__doc__,
+        epilog="With --acls as the first argument, ACLs go to uringlog and back instead.",
+        formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     PARSER.add_argument("--binary", required=True, help="uringlog's binary")
     PARSER.add_argument("--engine", default="uring")

@@ -191,7 +191,7 @@ def table():
 def main():
     # An ending from outside must still stop the broker.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser = argparse.ArgumentParser("scripts/test conformance", description=__doc__.splitlines()[0])
     names = [it.NAME for it in suites.ALL]
     parser.add_argument("suites", nargs="*", metavar="SUITE", help=", ".join(names))
     parser.add_argument("--binary", required=True)

@@ -63,8 +63,8 @@ fn segments_are_written_directly_by_few_threads() {
     for (mount, (partitions, value_bytes, requests)) in mounts.iter().cycle().zip(loads) {
         let launch = launch("uring", mount).set("journal.bytes=67108864");
         let broker = started(&launch, partitions);
-        // Threads of the start end after a few idle seconds.
-        wait::until("the start is over", || threads(&broker) <= 12);
+        // Threads of the start end after a few idle seconds. The load adds up to six ring workers.
+        wait::until("the start is over", || threads(&broker) <= 10);
         let bytes = pipeline(&broker, partitions, value_bytes, requests);
         assert!(threads(&broker) <= 16, "{value_bytes}: {} threads", threads(&broker));
         broker.await_written();

@@ -45,7 +45,7 @@ class Member:
 
     def __init__(self, bootstrap, group, topics, settings):
         self.read, self.errors, self.assigned, self.rebalances = [], [], set(), 0
-        self.is_ended = threading.Event()
+        self.is_ended, self.is_committing = threading.Event(), threading.Event()
         classic = {"session.timeout.ms": SESSION_MS, "heartbeat.interval.ms": 500}
         is_classic = settings["group.protocol"] == "classic"
         self.consumer = Consumer(
@@ -86,6 +86,8 @@ class Member:
         while not self.is_ended.is_set():
             message = self.consumer.poll(0.1)
             if message is None:
+                if self.is_committing.is_set():
+                    self.consumer.commit(asynchronous=True)
                 continue
             if message.error():
                 self.errors.append(message.error().code())
@@ -195,6 +197,10 @@ class Checks:
         self.kill()
         produce(self.bootstrap, topic, count, 2 * count)
         wait_for(report, f"{way}: members live through a kill", members, 2 * count)
+        # A member can read on before it has found its coordinator again, so it commits before it closes.
+        for one in members:
+            one.is_committing.set()
+        lib.wait_until(lambda: self.ends(group, topic) == [3 * each] * 6, "commits after a kill", 60)
         for one in members:
             one.end()
         if not report.equal(f"{way}: committed at last", self.ends(group, topic), [3 * each] * 6):

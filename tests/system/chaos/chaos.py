@@ -327,10 +327,12 @@ class Chaos:
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="scripts/test chaos")
+    parser = argparse.ArgumentParser(
+        prog="scripts/test chaos", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--binary")
     parser.add_argument("--stock", action="store_true")
-    parser.add_argument("--memory", type=int, metavar="MIB", help="see small_memory.py")
+    parser.add_argument("--memory", type=int, metavar="MIB", help="in a cgroup of this size; needs root")
     parser.add_argument("--minutes", type=float, default=60)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--shards", type=int, default=4)

@@ -13,6 +13,7 @@ use crate::support::client::Client;
 use crate::support::files::names;
 use crate::support::hosts;
 use crate::support::process::{Broker, Launch};
+use crate::support::size::sized;
 use crate::support::wait;
 
 /// What this test calls the value of a tombstone.
@@ -180,7 +181,7 @@ fn survive(host: &str, launch: Launch) {
     let mut broker = slow.start();
     broker.connect().create("topic", 1, COMPACTED);
     let mut sent = Sent::default();
-    for kill in 0..4_u64 {
+    for kill in 0..sized(2, 4) {
         let mut client = broker.connect();
         for _ in 0..40 {
             sent.round(&mut client);

@@ -13,6 +13,7 @@ use uringlog::server::{EngineChoice, Listen, Server, ServerOptions};
 use crate::support::client::{Client, FETCH, PRODUCE, fetch_request, only, produce_request};
 use crate::support::load::Random;
 use crate::support::process::{Broker, Launch};
+use crate::support::size::sized;
 use crate::support::{ENGINES, batch, hosts, wait};
 
 const TOPIC: &str = "topic";
@@ -358,22 +359,22 @@ fn more_batches_than_a_mailbox_holds_arrive_in_order() {
 }
 
 #[test]
-fn one_connection_asks_for_ten_thousand_partitions_of_sixteen_shards() {
-    const PARTITIONS: i32 = 10_000;
-    // Making them takes 50,000 syncs, which are not what is tried here.
+fn one_connection_asks_for_thousands_of_partitions_of_sixteen_shards() {
+    let count: u16 = sized(2_000, 10_000);
+    // Making them takes five syncs each, which are not what is tried here.
     let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
     let directory = directory.expect("a directory");
     let launch = Launch::at("uring", directory.path()).shards(16).journal(false);
     let broker = launch.with(&["--durability", "page-cache"]).start();
     let mut client = broker.connect();
-    client.create(TOPIC, PARTITIONS, &[]);
+    client.create(TOPIC, count.into(), &[]);
     client
-        .post(&produce_all(PARTITIONS, |it| batch::of(&[it.to_string()])), PRODUCE)
+        .post(&produce_all(count.into(), |it| batch::of(&[it.to_string()])), PRODUCE)
         .expect("sent");
-    assert_eq!(produced(&mut client), vec![(0, 0); 10_000]);
-    client.post(&fetch_all((0..PARTITIONS).map(|it| (it, 0)), 1 << 20), FETCH).expect("sent");
+    assert_eq!(produced(&mut client), vec![(0, 0); count.into()]);
+    client.post(&fetch_all((0..i32::from(count)).map(|it| (it, 0)), 1 << 20), FETCH).expect("sent");
     let partitions = fetched(&mut client);
-    assert_eq!(partitions.len(), 10_000);
+    assert_eq!(partitions.len(), usize::from(count));
     for (number, partition) in partitions.iter().enumerate() {
         let records = batch::records(partition.records.as_deref().unwrap_or_default());
         assert_eq!(records, [(0, number.to_string().into_bytes())]);

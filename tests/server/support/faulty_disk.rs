@@ -27,7 +27,7 @@ impl FaultyDisk {
         let (below, at) = (directory(), directory());
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/server/support/faulty_disk.py");
         let mut command = Command::new("unshare");
-        command.args(["--mount", "python3", script]).args([below.path(), at.path()]);
+        command.args(["--mount", "python3", "-S", script]).args([below.path(), at.path()]);
         let holder = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
         let mut holder = holder.expect("unshare (util-linux) is needed");
         let answers = BufReader::new(holder.stdout.take().expect("it is piped")).lines();

@@ -66,7 +66,8 @@ impl Launch {
     pub fn without_io_uring(engine: &str) -> Launch {
         let manifest = env!("CARGO_MANIFEST_DIR");
         let filter = format!("{manifest}/tests/server/support/without_io_uring.py");
-        Launch::new(engine).wrapped(["python3".to_owned(), filter])
+        // With -S, Python skips the installed packages, which can take most of its start.
+        Launch::new(engine).wrapped(["python3", "-S", &filter])
     }
 
     /// With a commit journal, whatever the probe at the start measures, or without.

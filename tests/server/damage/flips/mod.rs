@@ -18,6 +18,7 @@ use bits::Flip;
 use history::{STATES, directory};
 
 use crate::support::ENGINES;
+use crate::support::size::sized;
 
 /// The result of a check. An error says in words what is wrong.
 type CheckResult<T = ()> = Result<T, String>;
@@ -62,6 +63,7 @@ fn without_a_flip_retention_and_compaction_leave_what_the_model_says() {
 #[test]
 fn no_flip_costs_a_sound_record() {
     let aimed = AIMED.iter().map(|it| Flip::parse(it));
-    let sample = || sweep::into_cases(aimed.chain(bits::one_of_each_kind(1)).collect());
+    let others = || bits::one_of_each_kind(1).into_iter().step_by(sized(3, 1));
+    let sample = || sweep::into_cases(aimed.chain(others()).collect());
     sweep::run(&sweep::chosen().unwrap_or_else(sample));
 }

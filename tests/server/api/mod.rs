@@ -1,4 +1,4 @@
-//! What requests and their responses mean, on a healthy server.
+//! Tests of requests and their responses on a healthy server.
 
 pub mod admin;
 mod batches;

@@ -1,4 +1,4 @@
-//! What an operator sees: metrics, the status page, `top` and the log.
+//! Tests of the metrics, the status page, `top` and the log.
 
 mod group_offsets;
 mod lag;

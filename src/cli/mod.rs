@@ -69,14 +69,16 @@ mod version;
 use args::{Command, CommandLine};
 pub use version::Version;
 
-pub use crate::inspect::{dump, explain, flat, repair, time, verify};
+pub use crate::inspect::{dump, explain, flat, repair, verify};
+#[doc(hidden)]
+pub use crate::query::time;
 
 /// Runs the command that the process was started with.
 pub fn main() -> ExitCode {
     main_of(Version::default())
 }
 
-/// The same in a program that knows its commit.
+/// Runs the command line for a program that supplies its own version and commit.
 pub fn main_of(version: Version) -> ExitCode {
     let line = CommandLine::read(version, std::env::args_os()).unwrap_or_else(|error| error.exit());
     let log_levels = match &line.command {

@@ -6,8 +6,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::client::AbortedTransaction;
+use crate::client::{AbortedTransaction, last_offset};
 use crate::format::batch::BatchHeader;
+use crate::sorting::DynSort;
 
 /// Tells the batches of one answer apart, in their order.
 #[derive(Clone, Debug)]
@@ -21,13 +22,13 @@ pub(crate) struct Aborted {
 impl Aborted {
     pub(crate) fn new(told: &[AbortedTransaction]) -> Aborted {
         let mut later = told.to_vec();
-        later.sort_by_key(|one| std::cmp::Reverse(one.first_offset));
+        later.dyn_sort_by_key(|one| std::cmp::Reverse(one.first_offset));
         Aborted { later, open: BTreeSet::new() }
     }
 
     /// Whether the batch is not to be shown. Control batches never are.
     pub(crate) fn is_hidden(&mut self, header: &BatchHeader) -> bool {
-        let last = header.base_offset.saturating_add(i64::from(header.last_offset_delta));
+        let last = last_offset(header);
         while let Some(begun) = self.later.pop_if(|one| one.first_offset <= last) {
             self.open.insert(begun.producer_id);
         }

@@ -1,8 +1,11 @@
 //! A client of a whole cluster: connections, leaders, and another try when they change.
 
 use std::collections::HashMap;
+use std::future::poll_fn;
 use std::io;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -17,6 +20,8 @@ use super::login;
 use super::produce::check_topic;
 use super::security::Security;
 use super::silence;
+use crate::sorting::DynSort;
+use crate::tasks;
 use crate::units::TopicId;
 use crate::wire::StrBytes;
 use crate::wire::error::ErrorCode;
@@ -164,7 +169,7 @@ impl Client {
         Client::connect_secured(bootstrap, options, Security::default()).await
     }
 
-    /// The same with TLS and a login on every connection.
+    /// Connects like [`Client::connect`], with TLS and a login on every connection.
     ///
     /// # Errors
     /// As [`Client::connect`].
@@ -241,7 +246,7 @@ impl Client {
         if state.has_several_brokers {
             let mut others = Vec::from_iter(state.brokers.values().cloned());
             others.retain(|it| !all.contains(it));
-            others.sort();
+            others.dyn_sort();
             all.extend(others);
         }
         all
@@ -261,13 +266,7 @@ impl Client {
     /// # Errors
     /// [`ClientError`]; that a topic is unknown is said by its own error code.
     pub async fn metadata(&self, topics: Option<&[&str]>) -> Result<Cluster, ClientError> {
-        let mut tries = self.tries("asking for metadata".to_owned());
-        loop {
-            match tries.limited(self.try_metadata(topics)).await {
-                Ok(cluster) => return Ok(cluster),
-                Err(error) => tries.pause(error).await?,
-            }
-        }
+        self.retried("asking for metadata".to_owned(), move || self.try_metadata(topics)).await
     }
 
     async fn try_metadata(&self, topics: Option<&[&str]>) -> Result<Cluster, ClientError> {
@@ -341,7 +340,7 @@ impl Client {
         };
         let Some(address) = address else {
             let mut ids: Vec<i32> = self.state().brokers.keys().copied().collect();
-            ids.sort_unstable();
+            ids.dyn_sort();
             let text = format!("the cluster has no broker {id}, but {ids:?}");
             return Err(ClientError::Argument(text));
         };
@@ -386,7 +385,7 @@ impl Client {
         }
         let mut addresses = self.addresses();
         // The one whose connection has ended may take long to refuse another.
-        addresses.sort_by_key(|it| (self.connected(it).is_none(), Some(it) == asked.as_ref()));
+        addresses.dyn_sort_by_key(|it| (self.connected(it).is_none(), Some(it) == asked.as_ref()));
         let mut failed = None;
         for address in addresses {
             match self.connection_to(&address).await {
@@ -421,7 +420,7 @@ impl Client {
 
     fn watch(&self) {
         if self.inner.given.is_none() && !std::mem::replace(&mut self.state().is_watched, true) {
-            tokio::spawn(silence::watch(WeakClient(Arc::downgrade(&self.inner))));
+            tasks::spawn(silence::watch(WeakClient(Arc::downgrade(&self.inner))));
         }
     }
 
@@ -450,50 +449,29 @@ impl Client {
         self.inner.state.lock().expect("nothing panics while it holds the lock")
     }
 
-    /// Tries until there is success, a failure that no other try can mend, or no time left.
-    pub(super) async fn retried<T, F>(
+    /// Repeats `attempt` until it succeeds, fails permanently, or the call's time is over.
+    pub(super) fn retried<T: Send, F>(
         &self,
         what: String,
-        attempt: impl Fn() -> F,
-    ) -> Result<T, ClientError>
+        attempt: impl Fn() -> F + Sync,
+    ) -> impl Future<Output = Result<T, ClientError>>
     where
-        F: Future<Output = Result<T, ClientError>>,
+        F: Future<Output = Result<T, ClientError>> + Send,
     {
-        let mut tries = self.tries(what);
-        loop {
-            match tries.limited(attempt()).await {
-                Ok(result) => return Ok(result),
-                Err(error) => tries.pause(error).await?,
-            }
-        }
+        self.tries(what).run(Retry::Always, attempt)
     }
 
-    /// The same where another broker may take the work over. A broker that is alone is asked once,
-    /// and an unknown topic is never waited for.
-    pub(super) async fn retried_elsewhere<T, F>(
+    /// Repeats `attempt` only if another broker may take the work over. A broker that is alone is
+    /// asked once, and an unknown topic is never waited for.
+    pub(super) fn retried_elsewhere<T: Send, F>(
         &self,
         what: String,
-        attempt: impl Fn() -> F,
-    ) -> Result<T, ClientError>
+        attempt: impl Fn() -> F + Sync,
+    ) -> impl Future<Output = Result<T, ClientError>>
     where
-        F: Future<Output = Result<T, ClientError>>,
+        F: Future<Output = Result<T, ClientError>> + Send,
     {
-        let mut tries = self.tries(what);
-        loop {
-            let error = match attempt().await {
-                Ok(result) => return Ok(result),
-                Err(error) => error,
-            };
-            if error.code() == Some(ErrorCode::UnknownTopicOrPartition) || !error.is_retriable() {
-                return Err(error);
-            }
-            // The attempt may not have asked who the brokers are.
-            let _ = tries.limited(self.try_metadata(Some(&[]))).await;
-            if !self.has_several_brokers() {
-                return Err(error);
-            }
-            tries.pause(error).await?;
-        }
+        self.tries(what).run(Retry::Elsewhere, attempt)
     }
 
     pub(super) fn tries(&self, what: String) -> Tries<'_> {
@@ -522,7 +500,67 @@ pub(super) struct Tries<'a> {
     last: String,
 }
 
+/// The policies of [`Client::retried`] and [`Client::retried_elsewhere`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Retry {
+    Always,
+    Elsewhere,
+}
+
+/// Polls a call's current try, or starts the next one if the last has ended.
+type PollTry<'a> = dyn FnMut(&mut Context<'_>) -> Poll<Result<(), ClientError>> + Send + 'a;
+
 impl Tries<'_> {
+    /// Hides the types of a call without allocating, so that [`Tries::repeat`] is compiled once.
+    async fn run<T: Send, F>(
+        self,
+        retry: Retry,
+        attempt: impl Fn() -> F + Sync,
+    ) -> Result<T, ClientError>
+    where
+        F: Future<Output = Result<T, ClientError>> + Send,
+    {
+        let (mut current, mut value) = (pin!(None::<F>), None);
+        let mut poll = |context: &mut Context<'_>| {
+            if current.is_none() {
+                current.set(Some(attempt()));
+            }
+            let started = current.as_mut().as_pin_mut().expect("a try has been started");
+            let outcome = ready!(started.poll(context));
+            current.set(None);
+            value = Some(outcome?);
+            Poll::Ready(Ok(()))
+        };
+        self.repeat(retry, &mut poll).await?;
+        Ok(value.expect("the last try has succeeded"))
+    }
+
+    /// The retry loop. A timeout is not retriable, so a try that it has cut off is never resumed.
+    async fn repeat(mut self, retry: Retry, poll: &mut PollTry<'_>) -> Result<(), ClientError> {
+        loop {
+            let attempt = poll_fn(&mut *poll);
+            let outcome = match retry {
+                Retry::Always => self.limited(attempt).await,
+                Retry::Elsewhere => attempt.await,
+            };
+            let Err(error) = outcome else { return Ok(()) };
+            // Boxed, or every call's future would need room for these rare steps.
+            if retry == Retry::Elsewhere && !Box::pin(self.may_succeed_elsewhere(&error)).await {
+                return Err(error);
+            }
+            Box::pin(self.pause(error)).await?;
+        }
+    }
+
+    async fn may_succeed_elsewhere(&self, error: &ClientError) -> bool {
+        if error.code() == Some(ErrorCode::UnknownTopicOrPartition) || !error.is_retriable() {
+            return false;
+        }
+        // The try may not have asked who the brokers are.
+        let _ = self.limited(self.client.try_metadata(Some(&[]))).await;
+        self.client.has_several_brokers()
+    }
+
     /// Waits before the next try, if there may be one after `error`.
     pub(super) async fn pause(&mut self, error: ClientError) -> Result<(), ClientError> {
         if !error.is_retriable()
@@ -601,7 +639,7 @@ impl From<&MetadataResponseTopic> for Topic {
                 in_sync: partition.isr_nodes.iter().map(|node| node.0).collect(),
             })
             .collect();
-        partitions.sort_by_key(|partition| partition.index);
+        partitions.dyn_sort_by_key(|partition| partition.index);
         Topic {
             name: answer.name.as_deref().map(|name| name.to_string()).unwrap_or_default(),
             id: TopicId(answer.topic_id.into_bytes()),

@@ -5,17 +5,9 @@
 
 pub(crate) mod words;
 
-pub mod time;
-
-pub mod bounds;
-
-pub mod record_json;
-
 mod object;
 
 mod holder;
-
-mod log_file;
 
 pub mod flat;
 

@@ -4,6 +4,7 @@
 use super::locate::{Notes, Slice};
 use super::partition::{LogState, PartitionLog};
 use super::retention::SegmentInfo;
+use crate::sorting::DynSort;
 use crate::units::{Offset, Position};
 
 /// The last of so many in a segment covers its rest.
@@ -43,7 +44,7 @@ impl PartitionLog {
         let is_new = self.position_past_corruption(segment, from.at) < to.at;
         if is_new {
             self.corrupt_ranges.push(corrupt_range);
-            self.corrupt_ranges.sort_by_key(|it| (it.segment, it.from.at));
+            self.corrupt_ranges.dyn_sort_by_key(|it| (it.segment, it.from.at));
             self.cleaning.abort();
             // A walk over the damage may have come to a wrong place.
             self.notes = Notes::default();
@@ -75,7 +76,7 @@ impl PartitionLog {
         self.corrupt_ranges.iter().fold(offset, pass)
     }
 
-    /// The same for a position in a segment.
+    /// The first position of a segment, from `at` on, that is in no corrupt range.
     pub fn position_past_corruption(&self, segment: Offset, at: Position) -> Position {
         let pass = |at, it: &CorruptRange| if it.from.at <= at { it.to.at.max(at) } else { at };
         self.corrupt_ranges_of(segment).fold(at, pass)

@@ -12,48 +12,48 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::activity::{Phase, Watched};
+use super::activity::{Phase, Transport, Watched};
 use super::admission::Peer;
 use super::error::RestError;
 use super::gateway::{Shared, Stage};
 use super::login::Login;
 use crate::security::tls::HANDSHAKE_RECORD;
 
-/// A request's line and headers; more is answered with 431.
+/// The size limit of a request's line and headers. A larger request gets a 431.
 const REQUEST_HEAD_BYTES_MAX: usize = 64 << 10;
 
-/// What hyper buffers in each direction.
+/// The size limit of hyper's buffer in each direction.
 const BUFFER_BYTES_MAX: usize = 128 << 10;
 
-/// How long the rest of a refused request is waited for between two pieces.
+/// The timeout of each read while the rest of a refused request is discarded.
 const DRAIN_SILENCE_MAX: Duration = Duration::from_secs(2);
-/// How long a stop waits for input that crosses the last response.
+/// During shutdown, the time to wait for input that was sent before the last response arrived.
 const STOP_SILENCE_MAX: Duration = Duration::from_millis(200);
 const DRAIN_PIECE_BYTES: usize = 64 << 10;
 
-/// Serves the connection to its end.
+/// Performs the TLS handshake, if the port has TLS, and serves the connection until it closes.
 pub(super) async fn serve(stream: TcpStream, mut peer: Peer) {
     // Without either it is only slower, or a reader whose host is gone is noticed later.
     let _ = stream.set_nodelay(true);
     let _ = rustix::net::sockopt::set_socket_keepalive(&stream, true);
     let shared = peer.gateway.shared.clone();
     let Shared { broker, logins, .. } = &*shared;
-    let Some((tls, policy)) = broker.tls() else { return converse(stream, |it| it, peer).await };
+    let Some((tls, policy)) = broker.tls() else { return converse(Box::new(stream), peer).await };
     let mut first = [HANDSHAKE_RECORD];
     if stream.peek(&mut first).await.is_ok() && first != [HANDSHAKE_RECORD] {
         peer.identity = Err(RestError::bad_request("this port speaks TLS; use https://"));
-        return converse(stream, |it| it, peer).await;
+        return converse(Box::new(stream), peer).await;
     }
     let why = match tls.accept(stream).await {
         Ok(None) => return,
         // As on a SASL listener, the user counts and never the certificate.
         Ok(Some(stream)) if logins.are_demanded() => {
-            return converse(stream, |it| it.get_ref().0, peer).await;
+            return converse(Box::new(stream), peer).await;
         }
         Ok(Some(stream)) => match tls.principal(stream.get_ref().1) {
             Ok(principal) => {
                 peer.identity = peer.identity.map(|_| Login::lasting(&principal));
-                return converse(stream, |it| it.get_ref().0, peer).await;
+                return converse(Box::new(stream), peer).await;
             }
             Err(why) => why,
         },
@@ -63,13 +63,9 @@ pub(super) async fn serve(stream: TcpStream, mut peer: Peer) {
     logins.complain(|| format!("{}: TLS handshake failed at the REST port: {why}", peer.address));
 }
 
-async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
-    stream: S,
-    socket: fn(&S) -> &TcpStream,
-    peer: Peer,
-) {
+async fn converse(stream: Box<dyn Transport>, peer: Peer) {
     let peer = Arc::new(peer);
-    let mut watched = Watched { stream, socket, activity: peer.activity.clone() };
+    let mut watched = Watched { stream, activity: peer.activity.clone() };
     let outcome = exchange(&mut watched, peer.clone()).await;
     if let Err(error) = &outcome {
         tracing::debug!(peer = %peer.address, %error, "a connection to the REST port ended");
@@ -87,11 +83,8 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
     let _ = timeout(peer.gateway.limits.receive_timeout, draining).await;
 }
 
-/// Answers requests until either side ends. At a stop the request in progress is the last.
-async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
-    watched: &mut Watched<S>,
-    peer: Arc<Peer>,
-) -> Result<(), hyper::Error> {
+/// Serves requests until either side closes. During shutdown the request in progress is the last.
+async fn exchange(watched: &mut Watched, peer: Arc<Peer>) -> Result<(), hyper::Error> {
     let stopping = peer.gateway.stopping();
     // Whoever comes during the stop is told 503 instead of being closed without a word.
     let is_late = *peer.gateway.shared.stage.borrow() == Stage::Stopping;
@@ -113,8 +106,8 @@ async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     connection.await
 }
 
-/// Closing a socket with unread bytes resets the connection, and a client that is still sending
-/// would never see its last response.
+/// Reads and discards input. Closing a socket with unread bytes resets the connection, and a client
+/// that is still sending would never see its last response.
 async fn drain(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), mut silence_max: Duration) {
     // It may have been shut down already.
     let _ = stream.shutdown().await;

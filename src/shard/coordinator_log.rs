@@ -6,13 +6,16 @@ use std::path::{Path, PathBuf};
 
 use bytes::BytesMut;
 
-use crate::coordinator::transactions::{Inquiry, Record, TopicPartition};
 use crate::disk::fs;
 use crate::format::batch::{BatchHeader, HEADER_BYTES, RecordBatch};
 use crate::format::codec;
-use crate::format::names::{DirectoryState, FileKind, PartitionDirectory, SegmentFile, Suffix};
+use crate::format::names::{
+    DirectoryState, FileKind, PartitionDirectory, SegmentFile, Suffix, TopicPartition,
+};
 use crate::format::record::RecordsIter;
-use crate::log::recovery::{Decision, Question};
+use crate::format::transaction_records::Record;
+use crate::log::recovery::{Decision, Inquiry, Question};
+use crate::sorting::DynSort;
 use crate::units::{ByteCount, Offset, usize_of};
 
 const TOPIC: &str = "__transaction_state";
@@ -45,7 +48,7 @@ pub(crate) fn of(root: &Path, folder: &Path) -> impl Fn(&[Question]) -> Vec<Deci
     }
 }
 
-/// The same for a partition that lies in its data directory.
+/// Answers questions about the partition in `folder`, whose parent is the data directory.
 pub(crate) fn beside(folder: &Path) -> impl Fn(&[Question]) -> Vec<Decision> + use<> {
     of(folder.parent().unwrap_or(folder), folder)
 }
@@ -57,7 +60,7 @@ fn named(folder: &Path) -> Option<PartitionDirectory> {
 fn entries(folder: &Path) -> Vec<PathBuf> {
     let listed = fs::read_dir(folder).into_iter().flatten().flatten();
     let mut paths: Vec<PathBuf> = listed.map(|it| folder.join(it.file_name())).collect();
-    paths.sort();
+    paths.dyn_sort();
     paths
 }
 

@@ -24,7 +24,7 @@ use crate::format::names::TopicName;
 use crate::format::partition_metadata;
 use crate::log::recovery::Evidence;
 use crate::log::{
-    Cause, Durability, LogConfig, LogSpec, LogState, Logs, OpenError, Opening, PartitionLog,
+    Cause, Durability, LogConfig, LogSpec, LogState, Logs, OpenOptions, Opening, PartitionLog,
     RecoveryReport,
 };
 use crate::ring::{RingDisk, RingOptions, SendError, Writes, limits};
@@ -179,8 +179,6 @@ pub(crate) struct Core {
     lock: RefCell<Option<DirectoryLock>>,
 }
 
-type Opened = (PartitionLog, RecoveryReport);
-
 /// A splice in flight: its socket stays open until the ring is done with it.
 struct Sending {
     _socket: Rc<OwnedFd>,
@@ -279,19 +277,20 @@ impl Engine {
         spec: PartitionSpec,
         opening: Opening,
     ) -> Result<(Partition, RecoveryReport), EngineError> {
-        self.open_with(spec, |disk, spec| PartitionLog::open(disk, spec, opening, now()))
+        self.open_with(spec, OpenOptions::new(opening))
     }
 
     pub(super) fn open_with(
         &self,
         spec: PartitionSpec,
-        open: impl FnOnce(&mut dyn Disk, LogSpec) -> Result<Opened, OpenError>,
+        options: OpenOptions<'_>,
     ) -> Result<(Partition, RecoveryReport), EngineError> {
         if self.core.is_stopped() {
             return Err(EngineError::Stopped);
         }
         let (number, spec, directory) = self.core.name(spec);
-        let (log, report) = self.core.blocking(number, |disk| open(disk, spec))?;
+        let (log, report) =
+            self.core.blocking(number, |disk| PartitionLog::open(disk, spec, options, now()))?;
         let cell = self.core.add(number, log, directory);
         Ok((Partition::new(self.core.clone(), cell), report))
     }

@@ -36,7 +36,7 @@ impl Partition {
         at_least_one: bool,
     ) -> Result<Option<ReadSlice>, ReadError> {
         loop {
-            let slice = self.locate_before(offsets, bytes_max, at_least_one).await?;
+            let slice = self.locate_before(offsets.0, offsets.1, bytes_max, at_least_one).await?;
             let Some(slice) = slice else { return Ok(None) };
             let segment = slice.pin().expect("a slice of this partition").segment;
             if self.cell.log().unconfirmed_for(segment).is_none() {
@@ -121,7 +121,7 @@ impl Partition {
         if !found.is_index_right && !self.core.is_stopped() {
             // The shard waits for this rare write, so that no deletion or swap can come between.
             let owner = self.core.next_number();
-            let rewritten = self.core.blocking(owner, |disk| check.rewrite((disk, owner), &found));
+            let rewritten = self.core.blocking(owner, |disk| check.rewrite(disk, owner, &found));
             self.cell.log_mut().note_txn_index(segment, rewritten);
         }
         self.cell.log_mut().confirm_txn_index(segment, found);
@@ -171,13 +171,7 @@ impl Partition {
     }
 }
 
-#[cfg(feature = "server")]
 fn run(check: &TxnIndexCheck) -> Result<Confirmation, OpenError> {
     let coordinator = super::coordinator_log::beside(&check.directory);
     check.run(&mut PlainDisk::new(FILES_MAX, None), Some(&coordinator))
-}
-
-#[cfg(not(feature = "server"))]
-fn run(check: &TxnIndexCheck) -> Result<Confirmation, OpenError> {
-    check.run(&mut PlainDisk::new(FILES_MAX, None), None)
 }

@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 
 use bytes::BytesMut;
 use uringlog::broker::authorization::decide::{Resource, Rights};
-use uringlog::broker::config::AuthorizerConfig;
 use uringlog::broker::control::metadata_log::Replay;
 use uringlog::broker::metadata::features;
 use uringlog::broker::metadata::image::Image;
 use uringlog::broker::metadata::registration::Role;
+use uringlog::config::AuthorizerConfig;
 use uringlog::format::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 use uringlog::format::batch::{Codec, RecordBatch};
 use uringlog::format::kraft::{ClusterRecord, MetadataRecord};
@@ -22,7 +22,7 @@ use uringlog::units::{BrokerId, ByteCount, LeaderEpoch, Offset, PartitionId, Tim
 const VERSIONS: [&str; 2] = ["4.3.1", "4.4.0"];
 
 fn sample(version: &str) -> PathBuf {
-    Path::new("tests/samples").join(format!("metadata-{version}"))
+    Path::new("tests/data/samples").join(format!("metadata-{version}"))
 }
 
 /// Applies the sample's batches that begin in a range of offsets.

@@ -16,6 +16,8 @@ const TOPS: &[&str] = &[
 /// Ground floor first. A layer may use the layers before it, and nothing after.
 const LAYERS: &[&str] = &[
     "units",
+    "sorting",
+    "tasks",
     "format",
     "disk",
     "log",
@@ -27,7 +29,11 @@ const LAYERS: &[&str] = &[
     "client",
     "shard",
     "net",
+    "config",
     "broker",
+    "monitor",
+    "server",
+    "query",
     "inspect",
     "backup",
     "ingest",
@@ -36,8 +42,6 @@ const LAYERS: &[&str] = &[
 ];
 /// The modules of `broker`, lowest layer first. Each may use those before it, and nothing after.
 const BROKER_MODULES: &[&str] = &[
-    // Configuration and metadata.
-    "config",
     "metadata",
     // A shard's state.
     "files",
@@ -57,9 +61,6 @@ const BROKER_MODULES: &[&str] = &[
     "api",
     "login",
     "service",
-    // Monitoring and start.
-    "monitor",
-    "start",
 ];
 /// Where `unsafe` may appear at all.
 const UNSAFE_PLACES: &[&str] = &[
@@ -69,7 +70,7 @@ const UNSAFE_PLACES: &[&str] = &[
     "bench-harness/src/sys/",
     "bench-harness/benches/wake.rs",
     // Allocators that count.
-    "tests/memory/counting.rs",
+    "tests/fuzz/counting.rs",
     "tests/server/wire/allocations.rs",
 ];
 /// The pure core: no clock, file, thread, random number or async.
@@ -84,6 +85,7 @@ const IMPURE_WORDS: &[&str] = &[
     "Instant::now",
     "async fn",
     "tokio",
+    "crate::tasks",
     "rustix",
     "io_uring",
     "libc::",
@@ -106,7 +108,8 @@ const DATA_DIRECTORY_PLACES: &[&str] = &[
 const BY_PATH_WORDS: &[&str] =
     &["std::fs", "std::{fs", "File::open(", "File::create", ".exists()", "rustix::fs::open("];
 /// Layers that stand one above the other and still don't know each other.
-const STRANGERS: &[(&str, &str)] = &[("ring", "log")];
+const STRANGERS: &[(&str, &str)] =
+    &[("ring", "log"), ("wire", "coordinator"), ("shard", "coordinator"), ("rest", "inspect")];
 /// What stands at the root of the repository.
 const ROOT: &[&str] = &[
     ".ci",
@@ -161,7 +164,7 @@ fn nothing_strays_at_the_root() {
     assert_eq!(self::strays("src/a.rs\n.note\nnote/b"), [".note", "note"]);
 }
 
-/// Of paths, one a line, where those begin that belong nowhere.
+/// The first components of those paths, one a line, that are not under an entry of [`ROOT`].
 fn strays(paths: &str) -> Vec<&str> {
     let tops = paths.lines().filter_map(|it| it.split('/').next());
     tops.filter(|top| !ROOT.contains(top)).collect()
@@ -177,9 +180,13 @@ fn every_rule_finds_its_violation() {
         ("src/log/a.rs", "use crate::ring::Ring;\n", "may not use"),
         ("src/ring/a.rs", "use crate::log::Cursors;\n", "don't know each other"),
         ("src/broker/state/a.rs", "use crate::broker::control::opener;\n", "may not use"),
-        ("src/broker/files/a.rs", "use crate::broker::{\n    config, state,\n};\n", "may not use"),
+        (
+            "src/broker/files/a.rs",
+            "use crate::broker::{\n    metadata, state,\n};\n",
+            "may not use",
+        ),
         ("src/broker/files/a.rs", "use super::super::state::Shared;\n", "may not use"),
-        ("src/broker/service.rs", "fn f() { super::start::g() }\n", "may not use"),
+        ("src/broker/login.rs", "fn f() { super::service::g() }\n", "may not use"),
         ("src/broker/api/a.rs", "use crate::broker::Server;\n", "re-export"),
         ("src/broker/api/a.rs", "impl BrokerShard {\n    pub fn f() {}\n}\n", "method"),
         ("src/broker/elsewhere.rs", "", "no layer"),
@@ -189,6 +196,8 @@ fn every_rule_finds_its_violation() {
         ("src/disk/plan.rs", "async fn f() {}\n", "pure"),
         ("src/wire/a.rs", "let a = b as usize;\n", "as"),
         ("src/wire/a.rs", "let a = b.unwrap();\n", "unwrap"),
+        ("src/wire/a.rs", "    /// Of a batch.\n", "subject"),
+        ("src/shard/a.rs", "use crate::coordinator::group;\n", "don't know each other"),
         ("src/wire/a.rs", &long, "columns"),
         ("src/wire/a.rs", &format!("fn f() {{\n{body}}}\n"), "function"),
         ("src/elsewhere/a.rs", "", "no layer"),
@@ -231,6 +240,7 @@ fn check(path: &Path, text: &str, errors: &mut Vec<String>) {
     }
     if DATA_DIRECTORY_PLACES.iter().any(|it| place.starts_with(it)) {
         for (index, line) in text.lines().take_while(|it| *it != "#[cfg(test)]").enumerate() {
+            let line = line.split("fs::with_path(").next().unwrap_or_default();
             for word in BY_PATH_WORDS.iter().filter(|it| line.contains(**it)) {
                 say(index + 1, format!("`{word}` goes by path: use `disk::fs`"));
             }
@@ -262,6 +272,10 @@ fn words(place: &str, line: &str) -> Vec<String> {
         for word in IMPURE_WORDS.iter().filter(|it| code.contains(**it)) {
             found.push(format!("`{word}` in the pure core"));
         }
+    }
+    let doc = ["/// ", "//! "].iter().find_map(|it| line.trim_start().strip_prefix(it));
+    if doc.is_some_and(|it| it.starts_with("Of ") || it.starts_with("The same")) {
+        found.push("a doc comment names its subject".to_owned());
     }
     if code.contains(".unwrap()") {
         found.push("`unwrap`: say with `expect` what makes it safe".to_owned());

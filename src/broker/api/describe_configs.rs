@@ -20,11 +20,11 @@ use kafka_protocol::messages::describe_configs_response::{
 use crate::broker::api::caller::Caller;
 use crate::broker::api::text;
 use crate::broker::authorization::Resource;
-use crate::broker::config::{self, ConfigSource, Described, MemoryUse, Synonym};
 use crate::broker::metadata::alterations::{self, kind};
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::log_levels::LogLevels;
 use crate::broker::state::BrokerShard;
+use crate::config::{self, ConfigSource, Described, MemoryUse, Synonym};
 use crate::format::acl::Operation;
 use crate::format::kraft::ConfigResource;
 use crate::format::names::TopicName;
@@ -97,7 +97,8 @@ fn is_wanted(resource: &DescribeConfigsResource, name: &str) -> bool {
 pub(super) fn authorize(
     caller: Caller<'_>,
     operation: Operation,
-    (kind, name): (i8, &str),
+    kind: i8,
+    name: &str,
 ) -> Result<(), Refusal> {
     let resource = match kind {
         kind::TOPIC => Resource::Topic(name),
@@ -114,7 +115,7 @@ fn entries(
 ) -> Result<Vec<Described>, Refusal> {
     let invalid = |message: String| Refusal::new(ErrorCode::InvalidRequest, message);
     let name = resource.resource_name.as_str();
-    authorize(caller, Operation::DescribeConfigs, (resource.resource_type, name))?;
+    authorize(caller, Operation::DescribeConfigs, resource.resource_type, name)?;
     let image = broker.image();
     let set = |resource| image.settings().configs(&resource).cloned().unwrap_or_default();
     match resource.resource_type {
@@ -220,8 +221,8 @@ fn describe(entry: &Described, request: &DescribeConfigsRequest) -> DescribeConf
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::broker::config::ServerConfig;
     use crate::broker::metadata::image::Overrides;
+    use crate::config::ServerConfig;
 
     fn retention(server: &ServerConfig, own: Option<&str>) -> (i8, Vec<(&'static str, i8)>) {
         let own = own.map(|value| ("retention.ms".to_owned(), value.to_owned()));

@@ -29,6 +29,7 @@ use crate::broker::metadata::registration::Registration;
 use crate::broker::state::BrokerShard;
 use crate::format::acl::Operation;
 use crate::format::names::TopicName;
+use crate::sorting::DynSort;
 use crate::units::{BrokerId, TopicId, u64_of};
 use crate::wire::error::ErrorCode;
 use crate::wire::topics::NodeEndpoint;
@@ -58,7 +59,7 @@ pub async fn answer(
     }
     let image = broker.image();
     let topology = Topology::of(&broker.shared, &image, caller.connection.policy().number);
-    let view = (topology, version);
+    let view = View { topology, version };
     let is_visible =
         |it: &&Arc<Topic>| caller.may(Operation::Describe, Resource::Topic(it.name.as_str()));
     let mut topics: Vec<_> = match wanted {
@@ -84,7 +85,11 @@ pub async fn answer(
 }
 
 /// What the client sees of the brokers, and the version of its request.
-type View<'a> = (Topology<'a>, i16);
+#[derive(Clone, Copy)]
+struct View<'a> {
+    topology: Topology<'a>,
+    version: i16,
+}
 
 /// Which topics a request wants to see.
 enum Wanted {
@@ -145,7 +150,7 @@ async fn create_missing(
         is_missing.then(|| TopicName::new(name.as_str()).ok()).flatten()
     });
     let (internal, mut wanted): (Vec<_>, Vec<_>) = missing.partition(TopicName::is_internal);
-    wanted.sort();
+    wanted.dyn_sort();
     wanted.dedup();
     if broker.shared.cluster.is_some() {
         internal.into_iter().for_each(|name| automatic_topics::create_internal(broker, name));
@@ -210,7 +215,7 @@ fn describe(view: View<'_>, topic: &Arc<Topic>) -> MetadataResponseTopic {
 }
 
 fn describe_partition<'a>(
-    (topology, version): View<'a>,
+    View { topology, version }: View<'a>,
     partition: &'a Registration,
 ) -> MetadataResponsePartition {
     let replicas = topology.replicas(partition);

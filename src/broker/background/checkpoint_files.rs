@@ -8,6 +8,7 @@ use crate::broker::state::commands::ShardCommand;
 use crate::disk::DiskError;
 use crate::disk::reserve::Need;
 use crate::shard::Mailbox;
+use crate::sorting::DynSort;
 
 /// Writes where all partitions stand; `None` when a shard has stopped, since a file without its
 /// partitions would make them recover from the start.
@@ -30,11 +31,12 @@ fn write_reports(
         shard.send_blocking(ShardCommand::Report { answer }).ok()?;
         all.extend(answered.blocking_recv().ok()?);
     }
-    all.sort_by(|one: &PartitionReport, other| one.key.cmp(&other.key));
+    all.dyn_sort_by(|one: &PartitionReport, other| one.key.cmp(&other.key));
     Some(shared.log_dir().root.write_checkpoints(&all))
 }
 
-/// The same for a client that waits, as in DeleteRecords, which is how a full disk is freed.
+/// Writes the checkpoint files for a client that waits, with space from the reserve if needed.
+/// DeleteRecords must be able to free a full disk.
 pub fn write_with_reserve(
     shared: &Shared,
     shards: &[Mailbox<ShardCommand>],

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use crate::broker::cluster::fault::ClusterFault;
 use crate::broker::cluster::observer::{Observed, Observer};
-use crate::broker::config::{ClusterConfig, ServerConfig};
 use crate::broker::metadata::features::SUPPORTED;
 use crate::broker::metadata::image::Image;
 use crate::client::{ControllerClient, Controllers};
+use crate::config::{ClusterConfig, ServerConfig};
 use crate::format::kraft::BrokerRegistration;
 use crate::replica::admission::{
     Applicant, BrokerFacts, ClusterFacts, DirectoryFacts, NotAdmitted,
@@ -69,7 +69,8 @@ pub(super) fn facts(id: &str, image: &Image) -> ClusterFacts {
 /// Reads the metadata log up to its high watermark, and waits for controllers if it has to.
 pub(super) async fn observe(
     observer: &mut Observer,
-    (applicant, directory): (&Applicant<'_>, &DirectoryFacts),
+    applicant: &Applicant<'_>,
+    directory: &DirectoryFacts,
     ms: u64,
 ) -> Result<Observed, ClusterFault> {
     let (began, mut reasons) = (Instant::now(), Reasons::default());

@@ -22,6 +22,7 @@ use crate::broker::state::commands::{Applied, ControllerCommand, Phase, ShardCom
 use crate::format::properties::DirectoryId;
 use crate::replica::lifecycle::State;
 use crate::shard::{Inbox, Mailbox};
+use crate::tasks;
 use crate::wire::error::ErrorCode;
 
 /// How often the start looks whether clients may come.
@@ -79,7 +80,7 @@ impl<'a> Publisher<'a> {
             let (shown, epoch) =
                 (self.shown.lock().await.clone(), self.agent.membership.broker_epoch());
             let own = shown.as_ref().and_then(|it| it.broker(self.shared.node));
-            let is_running = self.agent.standing().lifecycle.state() == State::Running;
+            let is_running = self.agent.state().lifecycle.state() == State::Running;
             if is_running && own.is_some_and(|it| it.epoch == epoch && !it.is_fenced) {
                 return;
             }
@@ -171,7 +172,7 @@ impl<'a> Publisher<'a> {
     async fn checkpoint(&self) -> Result<(), Refusal> {
         let (shared, shards) = (self.shared.clone(), self.shards.to_vec());
         let write = move || checkpoint_files::write_with_reserve(&shared, &shards);
-        let written = tokio::task::spawn_blocking(write).await.ok().flatten();
+        let written = tasks::spawn_blocking(write).await.ok().flatten();
         let stopping =
             || Refusal::new(ErrorCode::BrokerNotAvailable, "the broker is being stopped");
         written

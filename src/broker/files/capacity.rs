@@ -3,7 +3,7 @@
 //! That limits speed, not the number of partitions: further files are closed and opened again
 //! ([`crate::disk::reopening`]).
 
-use crate::broker::config::{MemoryUse, ServerConfig};
+use crate::config::{MemoryUse, ServerConfig};
 use crate::ring::{RingOptions, limits};
 use crate::shard::{EngineKind, OPENINGS_MAX};
 use crate::units::usize_of;
@@ -20,7 +20,7 @@ const LENT_FILES_MAX: usize = 4096;
 
 /// One partition may be in the opening for so many descriptors; it takes about five.
 const OPENING_SHARE: usize = 32;
-/// Of a shard: one for the start's backlog, and one for whoever is asked for.
+/// The fewest concurrent openings of a shard: one for the start's backlog, and one for requests.
 const OPENINGS_MIN: usize = 2;
 
 /// What a shard needs to get on at all: its journal, and the files of one step.

@@ -24,6 +24,8 @@ pub mod member;
 
 pub mod settings_record;
 
+pub(crate) mod log_files;
+
 pub mod metadata_segments;
 
 pub mod recovery_checkpoints;

@@ -19,17 +19,17 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::broker::config::{Access, Retention};
 use crate::broker::files::directory::{DirectoryError, replace};
 use crate::broker::files::member::BACKUP_MANIFEST_NAME;
 use crate::broker::files::unclean_shutdown;
+use crate::config::{Access, Retention};
 use crate::disk::fs;
 use crate::format::journal_count::SETTINGS_MARKER_NAME;
 use crate::format::names::CLUSTER_METADATA;
-use crate::format::text;
+use crate::format::{root_files, text};
 
 /// Name of the file.
-pub const FILE_NAME: &str = "uringlog-settings.json";
+pub const FILE_NAME: &str = root_files::SETTINGS;
 
 /// Names of the file and of its marker.
 pub const NAMES: [&str; 2] = [FILE_NAME, SETTINGS_MARKER_NAME];

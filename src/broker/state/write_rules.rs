@@ -8,9 +8,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use crate::broker::authorization::decide::{Resource, Rights};
-use crate::broker::config::TopicConfigs;
 use crate::broker::metadata::image::Overrides;
 use crate::broker::state::BrokerShard;
+use crate::config::TopicConfigs;
 use crate::format::acl::Operation;
 use crate::format::names::TopicName;
 use crate::log::LogConfig;
@@ -48,9 +48,8 @@ impl BrokerShard {
             return WriteRules::Unavailable;
         }
         let (image, server) = (self.image(), &self.shared.config);
-        let may = |operation, topic: &TopicName| {
-            self.allows(operation, topic.as_str(), (principal, peer))
-        };
+        let may =
+            |operation, topic: &TopicName| self.allows(operation, topic.as_str(), principal, peer);
         if !may(Operation::Write, name) {
             return WriteRules::Denied;
         }
@@ -73,7 +72,8 @@ impl BrokerShard {
         &self,
         operation: Operation,
         topic: &str,
-        (principal, address): (&Arc<str>, IpAddr),
+        principal: &Arc<str>,
+        address: IpAddr,
     ) -> bool {
         let image = self.image();
         self.shared.config.authorizer.as_ref().is_none_or(|config| {

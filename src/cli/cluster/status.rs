@@ -6,10 +6,10 @@ use std::io::Write;
 use serde_json::Value;
 
 use super::look::Look;
-use crate::broker::monitor::placement::{self, Condition, Placement, Replica, TROUBLES};
 use crate::cli::command::CommandError;
 use crate::cli::output::{self, Cell, Output, Table, Tone, left, right};
 use crate::client::Client;
+use crate::monitor::placement::{self, Condition, Placement, Replica, TROUBLES};
 
 /// Partitions in the table without `--all`.
 const ROWS_DEFAULT: usize = 20;
@@ -17,7 +17,8 @@ const ROWS_DEFAULT: usize = 20;
 pub async fn run(
     client: &Client,
     shows_all: bool,
-    (output, out): (&Output, &mut impl Write),
+    output: &Output,
+    out: &mut impl Write,
 ) -> Result<(), CommandError> {
     let mut look = Look::take(client).await?;
     let unserved = look.unserved(client).await;

@@ -18,6 +18,7 @@ use super::command::CommandError;
 use super::output::{self, Cell, Table, left, right};
 use crate::client::{Client, Node, Topic, TopicPartition};
 use crate::inspect::words::plural;
+use crate::sorting::DynSort;
 use layout::{Layout, Racks};
 
 /// Runs the command.
@@ -49,7 +50,7 @@ pub async fn run(options: &Reassign, out: &mut impl Write) -> Result<(), Command
     }
     progress::wait(&client, &layouts).await?;
     if let Some(wanted) = options.min_isr {
-        min_isr::raise(&client, &settings, (wanted.into(), options.topic.is_empty())).await?;
+        min_isr::raise(&client, &settings, wanted.into(), options.topic.is_empty()).await?;
     }
     output.line(out, &summary(&layouts, &racks, options), &json)
 }
@@ -62,7 +63,7 @@ async fn current(client: &Client, options: &Reassign) -> Result<Vec<Layout>, Com
         return Err(CommandError::Usage(format!("there is no topic {name}")));
     }
     topics.retain(|it| names.is_empty() || names.contains(&it.name.as_str()));
-    topics.sort_by(|one, other| one.name.cmp(&other.name));
+    topics.dyn_sort_by(|one, other| one.name.cmp(&other.name));
     let mut layouts = Vec::new();
     for Topic { name, partitions, .. } in topics {
         for it in partitions {

@@ -21,10 +21,11 @@ use super::args::clients::Deletion;
 use super::command::CommandError;
 use super::output::{self, Cell, Output, Table, Tone, left, right};
 use super::{args, misspelt};
-use crate::broker::monitor::diagnosis::Diagnosis;
 use crate::client::{
     Broker, Client, ClientError, GroupDescription, GroupListing, GroupMember, TopicPartition,
 };
+use crate::monitor::diagnosis::Diagnosis;
+use crate::sorting::DynSort;
 use crate::wire::error::ErrorCode;
 
 const NOT_FOUND: i16 = ErrorCode::GroupIdNotFound.to_wire();
@@ -43,8 +44,8 @@ pub async fn run(action: &args::Group, out: &mut impl Write) -> Result<(), Comma
     let output = server.output();
     let client = server.server.connect().await?;
     match action {
-        Action::List { state, .. } => list(&client, state.as_deref(), (&output, out)).await,
-        Action::Describe { groups, .. } => describe(&client, groups, (&output, out)).await,
+        Action::List { state, .. } => list(&client, state.as_deref(), &output, out).await,
+        Action::Describe { groups, .. } => describe(&client, groups, &output, out).await,
         Action::Members { group, .. } => {
             let found = find(&client, group).await?;
             if !output.json {
@@ -56,7 +57,7 @@ pub async fn run(action: &args::Group, out: &mut impl Write) -> Result<(), Comma
                 &members_json(&found, &brokers(&client).await?),
             )
         }
-        Action::Reset(options) => reset::run(&client, options, (&output, out)).await,
+        Action::Reset(options) => reset::run(&client, options, &output, out).await,
         Action::Delete { groups, deletion, .. } => {
             for group in groups {
                 match deletion.dry_run {
@@ -77,7 +78,7 @@ pub async fn run(action: &args::Group, out: &mut impl Write) -> Result<(), Comma
                 false => client.delete_offsets(group, &partitions).await,
             };
             let deleted = misspelt::advised(&client, group, deleted).await?;
-            show_deleted(group, &deleted, *deletion, (&output, out))
+            show_deleted(group, &deleted, *deletion, &output, out)
         }
     }
 }
@@ -128,7 +129,8 @@ fn coordinator_id(group: &GroupDescription, brokers: &[Broker]) -> Option<i32> {
 async fn list<W: Write>(
     client: &Client,
     state: Option<&str>,
-    (output, out): (&Output, &mut W),
+    output: &Output,
+    out: &mut W,
 ) -> Result<(), CommandError> {
     let mut groups = client.list_groups().await?;
     groups.retain(|one| state.is_none_or(|state| one.state.eq_ignore_ascii_case(state)));
@@ -211,7 +213,8 @@ fn groups_json(groups: &[(GroupListing, Total)], brokers: &[Broker]) -> Value {
 async fn describe<W: Write>(
     client: &Client,
     names: &[String],
-    (output, out): (&Output, &mut W),
+    output: &Output,
+    out: &mut W,
 ) -> Result<(), CommandError> {
     let mut groups = Vec::new();
     if names.is_empty() {
@@ -286,7 +289,7 @@ fn members_table(group: &GroupDescription) -> Table {
 /// `flights:0-2,5 weather:0`
 fn short(partitions: &[TopicPartition]) -> String {
     let mut sorted = partitions.to_vec();
-    sorted.sort();
+    sorted.dyn_sort();
     let topics = sorted.chunk_by(|one, next| one.topic == next.topic);
     let topic = |own: &[TopicPartition]| {
         let runs = own.chunk_by(|one, next| one.partition + 1 == next.partition);
@@ -328,7 +331,8 @@ fn show_deleted<W: Write>(
     group: &str,
     deleted: &[(TopicPartition, i16)],
     deletion: Deletion,
-    (output, out): (&Output, &mut W),
+    output: &Output,
+    out: &mut W,
 ) -> Result<(), CommandError> {
     for (at, code) in deleted {
         ClientError::check(*code, || {

@@ -7,6 +7,7 @@
 use console::{Style, measure_text_width};
 
 use super::printable;
+use crate::sorting::DynSort;
 
 const GAP: &str = "  ";
 /// Columns that are left of an id at least.
@@ -23,12 +24,12 @@ pub struct Column {
 }
 
 impl Column {
-    /// The same, left out where there is no room; the highest rank goes first.
+    /// Lets the column be left out where there is no room. The highest rank is left out first.
     pub const fn optional(self, rank: u8) -> Column {
         Column { rank, ..self }
     }
 
-    /// The same, for generated ids and for paths, which can do without their middle.
+    /// Lets the column's cells lose their middle, which suits generated ids and paths.
     pub const fn shortened(self) -> Column {
         Column { is_shortened: true, ..self }
     }
@@ -67,7 +68,7 @@ pub struct Cell {
 }
 
 impl Cell {
-    /// The same with this tone.
+    /// Sets the cell's tone.
     pub fn toned(self, tone: Tone) -> Cell {
         Cell { tone, ..self }
     }
@@ -153,7 +154,7 @@ impl Table {
         };
         let mut ranked: Vec<_> =
             self.columns.iter().enumerate().map(|(at, column)| (at, column, full(at))).collect();
-        ranked.sort_by_key(|(_, column, _)| column.rank);
+        ranked.dyn_sort_by_key(|(_, column, _)| column.rank);
         let mut widths = vec![None; ranked.len()];
         // The last column needs no gap.
         let mut room = total.saturating_add(GAP.len());

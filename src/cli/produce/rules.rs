@@ -5,7 +5,7 @@ use crate::client::{Client, ConfigEntry};
 use crate::format::batch::HEADER_BYTES;
 use crate::format::record::{self, NewRecord};
 use crate::ingest::{Cause, RECORD_BYTES_MAX};
-use crate::inspect::time::utc;
+use crate::query::time::utc;
 use crate::units::Timestamp;
 
 /// Kafka's default of `max.message.bytes`.
@@ -18,7 +18,7 @@ const PAST: &str = "message.timestamp.before.max.ms";
 #[derive(Default)]
 pub(super) struct Rules {
     topic: String,
-    /// Of a batch, before compression.
+    /// The size limit of a batch, before compression.
     pub bytes_max: Option<usize>,
     /// Whether the topic is compacted.
     pub needs_keys: bool,

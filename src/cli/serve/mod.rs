@@ -19,16 +19,16 @@ use self::stop::stop;
 use super::logging::{self, say};
 use super::{Version, args};
 use crate::broker::cluster::fault::ClusterFault;
-use crate::broker::config::{ADDRESS_DEFAULT, ConfigError, HostPort, ServerConfig};
 use crate::broker::metadata::log_levels::LogLevels;
-use crate::broker::monitor::lock::TokenError;
-use crate::broker::start::memory;
-use crate::broker::start::ports::Listen;
-use crate::broker::start::server::{Server, ServerOptions};
-use crate::broker::{StartError, StopError};
+use crate::config::{ADDRESS_DEFAULT, ConfigError, HostPort, ServerConfig};
 use crate::format::properties;
+use crate::monitor::lock::TokenError;
 use crate::rest::RestPort;
 use crate::ring::limits;
+use crate::server::lifecycle::{Server, ServerOptions};
+use crate::server::memory;
+use crate::server::ports::Listen;
+use crate::server::{StartError, StopError};
 
 /// Why serving ends with a failure.
 #[derive(Debug, thiserror::Error)]
@@ -129,7 +129,7 @@ pub fn run(
         rest.iter().for_each(RestPort::say_ready);
         announce(&server, &config, is_new);
     }
-    stop(server, (http, rest), orders.next())
+    stop(server, http, rest, orders.next())
 }
 
 /// The data directory in full: `--dir`, or the configuration's, or `data`.

@@ -3,9 +3,9 @@
 use super::http_port::HttpPort;
 use super::signals::Order;
 use super::{ServeError, systemd};
-use crate::broker::{Server, StopError};
 use crate::cli::logging::say;
 use crate::rest::RestPort;
+use crate::server::{Server, StopError};
 
 /// Operators know these lines under the logger of the command.
 const LOGGER: &str = "uringlog::cli::serve";
@@ -13,7 +13,8 @@ const LOGGER: &str = "uringlog::cli::serve";
 /// Stops everything, and says how that went.
 pub fn stop(
     server: Server,
-    (http, rest): (Option<HttpPort>, Option<RestPort>),
+    http: Option<HttpPort>,
+    rest: Option<RestPort>,
     order: Order,
 ) -> Result<(), ServeError> {
     systemd::notify("STOPPING=1\nSTATUS=closing partitions");

@@ -8,10 +8,11 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::Query;
-use crate::broker::monitor::diagnosis::{Diagnosis, History};
-use crate::broker::monitor::groups::{LAGGING_NAMED_MAX, more_lagging};
 use crate::cli::group::{cause, lag, listed};
 use crate::client::Client;
+use crate::monitor::diagnosis::{Diagnosis, History};
+use crate::monitor::groups::{LAGGING_NAMED_MAX, more_lagging};
+use crate::sorting::DynSort;
 
 /// The client would try an offline partition for 30 s.
 const LAG_WAIT: Duration = Duration::from_secs(2);
@@ -37,7 +38,8 @@ impl Lags {
         &mut self,
         client: &Client,
         query: &Query,
-        (status, problems): (&mut Value, &mut Vec<String>),
+        status: &mut Value,
+        problems: &mut Vec<String>,
     ) {
         let all = client.list_groups().await.inspect_err(|it| problems.push(it.to_string()));
         let mut found = listed::lags(client, &all.unwrap_or_default(), LAG_WAIT).await;
@@ -58,9 +60,9 @@ impl Lags {
             rows.push((row, diagnosis.problem()));
             self.histories.insert(description.id.clone(), history);
         }
-        rows.sort_by_key(|(row, _)| Reverse(row["known_lag"].as_i64()));
+        rows.dyn_sort_by_key(|(row, _)| Reverse(row["known_lag"].as_i64()));
         let mut lagging = Vec::from_iter(rows.iter().filter(|it| it.1.is_some()));
-        lagging.sort_by_key(|(row, _)| row["members"] == 0);
+        lagging.dyn_sort_by_key(|(row, _)| row["members"] == 0);
         let more = lagging.len().saturating_sub(LAGGING_NAMED_MAX);
         lagging.truncate(LAGGING_NAMED_MAX);
         let named = Vec::from_iter(lagging.iter().filter_map(|it| it.1.clone()));

@@ -1,8 +1,8 @@
 //! Changes on their way to the log, and what is due when they have got there.
 
-use crate::coordinator::transactions::record::Record;
-use crate::coordinator::transactions::state::{State, TopicPartition, Transaction};
 use crate::coordinator::transactions::{Entry, Producer, TransactionalId, Transactions};
+use crate::format::transaction_records::Record;
+use crate::format::transaction_state::{State, TopicPartition, Transaction};
 use crate::log::producers::Marker;
 use crate::units::{LeaderEpoch, ProducerEpoch, ProducerId, Timestamp};
 
@@ -17,7 +17,7 @@ pub struct Change {
 }
 
 impl Change {
-    /// Whose it is.
+    /// The transactional id that changes.
     pub fn id(&self) -> &TransactionalId {
         &self.id
     }
@@ -43,7 +43,7 @@ impl Change {
 /// A decided transaction: every partition is to get the marker, then the last change is written.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MarkersDue {
-    /// Whose transaction.
+    /// The id of the transaction.
     pub id: TransactionalId,
     /// Who produced; the epoch is the marker's.
     pub marked: Producer,

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use crate::coordinator::transactions::record::Record;
-use crate::coordinator::transactions::state::{TopicPartition, Transaction, TransactionVersion};
 use crate::coordinator::transactions::{
     Added, Change, End, Ended, Filter, Init, Listed, MarkersDue, Outcome, Producer, Refused,
     Settings, TransactionalId, Transactions,
 };
 use crate::coordinator::{self, Coordinator, Entry, Output, ReplayError, Ticket, Write};
+use crate::format::transaction_records::Record;
+use crate::format::transaction_state::{TopicPartition, Transaction, TransactionVersion};
 use crate::units::{ProducerId, Sequence, Timestamp};
 
 /// Tombstones that go into one batch, in bytes of their keys.
@@ -218,7 +218,7 @@ impl Transactions {
                 }
             },
             Request::AddPartitions { id, producer, partitions, version } => {
-                match self.add_partitions((&id, producer), &partitions, version, now)? {
+                match self.add_partitions(&id, producer, &partitions, version, now)? {
                     Outcome::Answer(Added) => {}
                     Outcome::Change(change) => drop(self.carry_out(&change, now, output)),
                     Outcome::NeedsProducerId => unreachable!("partitions take no producer id"),
@@ -226,7 +226,7 @@ impl Transactions {
                 Answer::Added
             }
             Request::Verify { id, producer, partitions } => {
-                Answer::Verified(self.verify_partitions((&id, producer), &partitions)?)
+                Answer::Verified(self.verify_partitions(&id, producer, &partitions)?)
             }
             Request::End { request, fresh } => match self.end(&request, fresh, now)? {
                 Outcome::NeedsProducerId => Answer::NeedsProducerId,

@@ -16,11 +16,12 @@ use std::path::{Path, PathBuf};
 pub use config::of_topic as configs;
 use segments::Segment;
 
-use crate::broker::config::{ConfigError, ServerConfig, TopicConfigError, TopicConfigs};
+use crate::config::{ConfigError, ServerConfig, TopicConfigError, TopicConfigs};
+use crate::disk::log_file::LogFileError;
 use crate::format::names::{PartitionDirectory, SegmentFile};
 use crate::inspect::holder;
-use crate::inspect::log_file::LogFileError;
 use crate::inspect::words::plural;
+use crate::sorting::DynSort;
 
 /// What the command line says.
 #[derive(Clone, PartialEq, Debug)]
@@ -98,7 +99,7 @@ pub fn run(options: &ExplainOptions, out: &mut dyn Write) -> Result<(), ExplainE
         writeln!(out, "{held}")?;
     }
     writeln!(out)?;
-    picture::settings(&config, (known.is_some(), &options.configs), out)?;
+    picture::settings(&config, known.is_some(), &options.configs, out)?;
     if let Some(offset) = options.offset {
         writeln!(out)?;
         lookup::offset(&segments, offset, out)?;
@@ -108,9 +109,9 @@ pub fn run(options: &ExplainOptions, out: &mut dyn Write) -> Result<(), ExplainE
         lookup::timestamp(&segments, timestamp, out)?;
     }
     writeln!(out)?;
-    outlook::retention(&folder, &segments, (&config, options.now), out)?;
+    outlook::retention(&folder, &segments, &config, options.now, out)?;
     writeln!(out)?;
-    outlook::roll(&segments, (&config, options.now), out)?;
+    outlook::roll(&segments, &config, options.now, out)?;
     Ok(())
 }
 
@@ -144,7 +145,7 @@ fn list(folder: &Path, out: &mut dyn Write) -> Result<(), ExplainError> {
     if partitions.iter().all(|it| it.1 == 0) {
         return Err(ExplainError::NoLog(folder.to_owned()));
     }
-    partitions.sort();
+    partitions.dyn_sort();
     let count = plural(partitions.len(), "partition");
     writeln!(out, "{count}; name one of them to have it explained:")?;
     for (name, count, bytes) in partitions {

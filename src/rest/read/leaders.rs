@@ -1,7 +1,7 @@
-//! A reader's fetches in a cluster: at most one at each leader, and the first answer counts.
+//! Runs a reader's fetches in a cluster, at most one per leader, and returns the first response.
 //!
-//! The others stay under way for the next call. No cursor of theirs moves meanwhile, since only an
-//! answer moves one.
+//! The other fetches stay in flight for the next call. Their offsets stay valid, because only a
+//! partition's own response moves its cursor.
 
 use std::collections::{BTreeMap, HashSet};
 use std::task::Poll;
@@ -10,16 +10,14 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
-use crate::client::{
-    Client, ClientError, Connection, FetchFrom, FetchLimits, Fetched, decode_fetched, encode_fetch,
-};
+use crate::client::{Client, ClientError, FetchFrom, FetchLimits, Fetched};
 
-/// How long after its wait an answer is overdue, and the leaders are looked up again.
+/// The time beyond a fetch's maximum wait after which the leaders are looked up again.
 const GRACE: Duration = Duration::from_secs(3);
 
 type Answer = Result<Vec<Fetched>, ClientError>;
 
-/// The fetches that are under way.
+/// A reader's fetches in flight.
 #[derive(Default)]
 pub struct Leaders {
     fetches: Vec<Fetch>,
@@ -32,13 +30,14 @@ struct Fetch {
 }
 
 impl Leaders {
-    /// The next answer about any of these partitions; empty if none came in time. With `is_large`
-    /// only one leader is asked, since memory is reserved for one answer.
+    /// Returns the next response for any of these partitions, or an empty one after a timeout. With
+    /// `is_large` only one leader is asked, since memory is reserved for one response.
     pub async fn fetch(
         &mut self,
         client: &Client,
         from: Vec<FetchFrom>,
-        (limits, is_large): (FetchLimits, bool),
+        limits: FetchLimits,
+        is_large: bool,
     ) -> Answer {
         let mut idle = self.idle(client, from).await?;
         if let Some(answer) = self.first_answer().now_or_never() {
@@ -49,7 +48,7 @@ impl Leaders {
             let partitions = from.iter().map(|it| it.partition).collect();
             let (client, leader) = (client.clone(), address.clone());
             let answer =
-                async move { ask(&client.connection_to(&leader).await?, &from, limits).await };
+                async move { client.connection_to(&leader).await?.fetch(&from, limits).await };
             self.fetches.push(Fetch { address, partitions, answer: answer.boxed() });
         }
         let wait = Duration::from_millis(limits.wait_max_ms.unsigned_abs().into());
@@ -59,8 +58,8 @@ impl Leaders {
         })
     }
 
-    /// The leaders without a fetch, in the order of their first partitions. Drops the fetches whose
-    /// partitions have another leader by now.
+    /// Groups the partitions by leader, in order, and leaves out leaders with a fetch in flight.
+    /// Drops the fetches whose partitions have changed their leader.
     async fn idle(
         &mut self,
         client: &Client,
@@ -87,7 +86,7 @@ impl Leaders {
         Ok(idle)
     }
 
-    /// Of the fetch that has been under way the longest, if several are answered.
+    /// Waits for any fetch's response. If several are ready, the oldest fetch wins.
     fn first_answer(&mut self) -> impl Future<Output = Answer> {
         std::future::poll_fn(move |context| {
             for at in 0..self.fetches.len() {
@@ -99,12 +98,4 @@ impl Leaders {
             Poll::Pending
         })
     }
-}
-
-/// One fetch.
-pub async fn ask(connection: &Connection, from: &[FetchFrom], limits: FetchLimits) -> Answer {
-    let request = encode_fetch(connection, from, limits)?;
-    let version = request.header.version;
-    let body = connection.send(request).await?.body().await?;
-    decode_fetched(connection, version, body)
 }

@@ -5,13 +5,13 @@ use super::progress::{Cursor, Progress};
 use super::reader::check_count;
 use super::request::{Begin, Wanted};
 use super::{last, refusal};
-use crate::client::{Asker, Client, Isolation, Topic, TopicPartition, timestamp};
-use crate::inspect::bounds::{From, Until, in_range, offset_hint};
-use crate::inspect::time::{self, When};
+use crate::client::{Asker, Client, Topic, TopicPartition, timestamp};
+use crate::query::bounds::{From, Until, in_range, offset_hint, unit_hint};
+use crate::query::time::{self, When};
 use crate::rest::error::RestError;
 use crate::rest::place::find_topic;
 
-/// The progress before the first record.
+/// Resolves the request's bounds to offsets, and returns the reader's initial progress.
 pub async fn locate(
     context: &Context,
     client: &Client,
@@ -22,10 +22,7 @@ pub async fn locate(
     let partitions = partitions(&topic, wanted)?;
     check_count(context.shape, partitions.len())?;
     let lookups = Lookups { client, partitions: &partitions };
-    let reader = match wanted.isolation {
-        Isolation::ReadUncommitted => Asker::Consumer,
-        Isolation::ReadCommitted => Asker::Committed,
-    };
+    let reader = Asker::of(wanted.isolation);
     // The ends come first: a record that a search by time doesn't find then lies after them.
     let ends = lookups.offsets(timestamp::LATEST, reader).await?;
     let nexts = match &wanted.begin {
@@ -61,16 +58,16 @@ pub async fn locate(
     let mut progress = Progress { topic_id: topic.id.0, partition, since, before, left, cursors };
     if let Begin::Last(count) = wanted.begin {
         let starts = lookups.offsets(timestamp::EARLIEST, reader).await?;
-        last::rewind((context, client), &mut progress, &starts, (count, wanted.isolation)).await?;
+        last::rewind(context, client, &mut progress, &starts, count, wanted.isolation).await?;
     }
     Ok(progress)
 }
 
-/// The times that select records. `1h` stays the same time when a stream is resumed.
+/// Resolves the time filters `since` and `before`. A relative time such as `1h` keeps its first
+/// value when a stream is resumed.
 fn times(wanted: &Wanted, now: i64) -> Result<(Option<i64>, Option<i64>), RestError> {
-    let begin = if let Begin::Each(From::Time(when)) = wanted.begin { Some(when) } else { None };
-    let end = if let Some(Until::Time(when)) = wanted.until { Some(when) } else { None };
-    if let Some(hint) = begin.into_iter().chain(end).find_map(When::unit_hint) {
+    let from = if let Begin::Each(from) = wanted.begin { Some(from) } else { None };
+    if let Some(hint) = unit_hint(from, wanted.until) {
         return Err(refusal::bad(hint));
     }
     let (since, earlier) = match &wanted.begin {
@@ -92,7 +89,7 @@ fn times(wanted: &Wanted, now: i64) -> Result<(Option<i64>, Option<i64>), RestEr
     Ok((since, before))
 }
 
-/// The partitions to read, once it is clear that the topic has all that the request names.
+/// Returns the partitions to read. Fails if the request names one that the topic lacks.
 fn partitions(topic: &Topic, wanted: &Wanted) -> Result<Vec<TopicPartition>, RestError> {
     let mut named = Vec::from_iter(wanted.partition);
     match &wanted.begin {
@@ -127,13 +124,14 @@ impl Lookups<'_> {
         found.into_iter().map(|(_, it)| Ok(it?.offset)).collect()
     }
 
-    /// The offset that is `named` for each partition, if it has it, or else its oldest.
+    /// Returns each partition's `named` offset, or its log start offset if none is named. Fails for
+    /// an offset out of range.
     async fn checked(&self, named: impl Fn(i32) -> Option<i64>) -> Result<Vec<i64>, RestError> {
         let starts = self.offsets(timestamp::EARLIEST, Asker::Consumer).await?;
         let ends = self.offsets(timestamp::LATEST, Asker::Consumer).await?;
         let check = |((at, start), end): ((&TopicPartition, i64), i64)| {
             let offset = named(at.partition).unwrap_or(start);
-            in_range(offset, at.partition, (start, end)).map_err(|why| {
+            in_range(offset, at.partition, start, end).map_err(|why| {
                 if offset < start {
                     refusal::gone(format!("{why}; the records before were deleted"))
                 } else if let Some(hint) = offset_hint(offset) {

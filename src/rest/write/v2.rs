@@ -1,4 +1,4 @@
-//! The body of Confluent's v2 and v1: `{"records":[{"key":K,"value":V,"partition":N}]}`.
+//! Parses Confluent's v2 and v1 bodies: `{"records":[{"key":K,"value":V,"partition":N}]}`.
 
 use axum::http::StatusCode;
 use serde::Deserialize;
@@ -15,14 +15,16 @@ use crate::units::u64_of;
 
 const EXAMPLE: &str = r#"{"records":[{"value":...}]}"#;
 
-/// Clients may send the fields for schemas with any type.
+/// The body's outer object. Other fields are ignored, since clients send schema fields with any
+/// media type.
 #[derive(Deserialize)]
 struct Envelope<'a> {
     #[serde(borrow)]
     records: Option<&'a RawValue>,
 }
 
-/// An event that is not wrapped in `value` would otherwise be stored as null.
+/// One element of `records`. Unknown fields are refused, or an event that is not wrapped in `value`
+/// would be stored as null.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Element<'a> {
@@ -33,10 +35,11 @@ struct Element<'a> {
     partition: Option<i32>,
 }
 
-/// Adds the records of a body, and returns the partition of each.
+/// Adds the records of a v2 body to the batcher, and returns the partition of each.
 pub fn parse(
     body: &[u8],
-    (embedded, may_be_empty): (Embedded, bool),
+    embedded: Embedded,
+    may_be_empty: bool,
     parameters: &Parameters,
     batcher: &mut Batcher<'_>,
 ) -> Result<Vec<i32>, RestError> {
@@ -59,7 +62,7 @@ pub fn parse(
     let headers = parameters.headers();
     let (mut partitions, mut key, mut value) = (Vec::new(), Vec::new(), Vec::new());
     let options = embedded::options(batcher.to);
-    each_record(records, (&options, lines_before), batcher, |batcher, parsed| {
+    each_record(records, &options, lines_before, batcher, |batcher, parsed| {
         let line = parsed.line;
         batcher.memory.charge_scratch(2 * parsed.value.len())?;
         let element: Element<'_> = embedded::object(parsed.value, line, r#"{"value":...}"#)?;
@@ -67,8 +70,8 @@ pub fn parse(
             line,
             partition: element.partition.or(parameters.partition),
             timestamp: parameters.timestamp,
-            key: embedded.decode(element.key, &mut key, (line, "the key"))?.or(parameters.key()),
-            value: embedded.decode(element.value, &mut value, (line, "the value"))?,
+            key: embedded.decode(element.key, &mut key, line, "the key")?.or(parameters.key()),
+            value: embedded.decode(element.value, &mut value, line, "the value")?,
             headers: &headers,
         })?;
         batcher.memory.push(&mut partitions, partition)

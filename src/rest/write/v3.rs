@@ -1,7 +1,7 @@
-//! The body of Confluent's v3: record objects, one after the other.
+//! Parses Confluent's v3 bodies, which are a sequence of record objects.
 //!
-//! Confluent's proxy answers each as it arrives, and puts errors inside a 200. Here the body is one
-//! request like any other: it is stored or refused whole, once it has ended.
+//! Confluent's proxy responds to each record as it arrives, and puts errors inside a 200. This port
+//! waits for the end of the body, and then stores or refuses it as a whole.
 
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -15,14 +15,15 @@ use crate::security::quoted;
 use crate::units::Timestamp;
 
 const EXAMPLE: &str = r#"{"value":{"type":"JSON","data":...}}"#;
-/// The shortest header has 12 bytes in JSON, and about ten times as many in the lists below.
+/// The memory per byte of a record's JSON headers. The shortest header has 12 bytes, and needs
+/// about ten times as many once parsed.
 const HEADER_GROWTH_MAX: usize = 16;
 
-/// What the answer says of a record beside its offset.
+/// The data that the response reports for a record, apart from its offset.
 pub struct Summary {
     pub partition: i32,
     pub timestamp: Timestamp,
-    /// The type and the bytes of the key.
+    /// The key's encoding and its size in bytes.
     pub key: Option<(Embedded, usize)>,
     pub value: Option<(Embedded, usize)>,
 }
@@ -61,12 +62,12 @@ struct Data<'a> {
 /// A header's name and value.
 type OwnedHeader = (String, Option<Vec<u8>>);
 
-/// Adds the records of a body.
+/// Adds the records of a v3 body to the batcher, and returns a summary of each.
 pub fn parse(body: &[u8], batcher: &mut Batcher<'_>) -> Result<Vec<Summary>, RestError> {
     let (mut summaries, mut key, mut value) = (Vec::new(), Vec::new(), Vec::new());
     let options = embedded::options(batcher.to);
-    each_record(body, (&options, 0), batcher, |batcher, parsed| {
-        let summary = add(&parsed, (&mut key, &mut value), batcher)?;
+    each_record(body, &options, 0, batcher, |batcher, parsed| {
+        let summary = add(&parsed, &mut key, &mut value, batcher)?;
         batcher.memory.push(&mut summaries, summary)
     })?;
     if summaries.is_empty() {
@@ -77,7 +78,7 @@ pub fn parse(body: &[u8], batcher: &mut Batcher<'_>) -> Result<Vec<Summary>, Res
     Ok(summaries)
 }
 
-/// Confluent's name of a type.
+/// Confluent's name for an encoding, as in the field `type`.
 pub fn type_name(embedded: Embedded) -> &'static str {
     match embedded {
         Embedded::Json => "JSON",
@@ -88,7 +89,8 @@ pub fn type_name(embedded: Embedded) -> &'static str {
 
 fn add(
     parsed: &Parsed<'_>,
-    (key_buffer, value_buffer): (&mut Vec<u8>, &mut Vec<u8>),
+    key_buffer: &mut Vec<u8>,
+    value_buffer: &mut Vec<u8>,
     batcher: &mut Batcher<'_>,
 ) -> Result<Summary, RestError> {
     let line = parsed.line;
@@ -98,8 +100,8 @@ fn add(
     let owned = element.headers.map(|it| headers(it, line)).transpose()?.unwrap_or_default();
     let headers: Vec<Header<'_>> =
         owned.iter().map(|(name, value)| (name.as_bytes(), value.as_deref())).collect();
-    let key = data(element.key, key_buffer, (line, "the key"))?;
-    let value = data(element.value, value_buffer, (line, "the value"))?;
+    let key = data(element.key, key_buffer, line, "the key")?;
+    let value = data(element.value, value_buffer, line, "the value")?;
     let timestamp = element.timestamp.map(|it| time(it, line)).transpose()?;
     let partition = batcher.push(&Record {
         line,
@@ -120,7 +122,8 @@ fn add(
 fn data<'b>(
     json: Option<&RawValue>,
     buffer: &'b mut Vec<u8>,
-    (line, what): (u64, &str),
+    line: u64,
+    what: &str,
 ) -> Result<Option<(Embedded, &'b [u8])>, RestError> {
     let Some(json) = json else { return Ok(None) };
     let example = r#"{"type":"JSON","data":...}"#;
@@ -128,7 +131,7 @@ fn data<'b>(
     let name = kind.as_ref().map_or("", |it| &*it.0);
     let kinds = [Embedded::Json, Embedded::Base64, Embedded::Text];
     match kinds.into_iter().find(|it| type_name(*it).eq_ignore_ascii_case(name)) {
-        Some(kind) => Ok(kind.decode(data, buffer, (line, what))?.map(|bytes| (kind, bytes))),
+        Some(kind) => Ok(kind.decode(data, buffer, line, what)?.map(|bytes| (kind, bytes))),
         None if kind.is_none() && data.is_none() => Ok(None),
         None if kind.is_none() => Err(RestError::bad_request(format!(
             "line {line}: {what} has no type; write it as {example}"
@@ -149,8 +152,8 @@ fn headers(json: &RawValue, line: u64) -> Result<Vec<OwnedHeader>, RestError> {
     let header = |json: &RawValue| -> Result<OwnedHeader, RestError> {
         let NamedValue { name, value } = embedded::object(json.get().as_bytes(), line, example)?;
         let mut buffer = Vec::new();
-        let place = (line, "the value of a header");
-        let is_present = Embedded::Base64.decode(value, &mut buffer, place)?.is_some();
+        let what = "the value of a header";
+        let is_present = Embedded::Base64.decode(value, &mut buffer, line, what)?.is_some();
         Ok((name, is_present.then_some(buffer)))
     };
     listed.into_iter().map(header).collect()

@@ -18,9 +18,10 @@ use crate::format::kraft::MetadataRecord;
 use crate::format::kraft_snapshot::{Snapshot, SnapshotId};
 use crate::format::names::CLUSTER_METADATA;
 use crate::format::record::RecordsIter;
-use crate::format::{codec, flipped_batch};
+use crate::format::{codec, flipped_batch, root_files};
 use crate::log::Mismatch;
 use crate::shard::Partition;
+use crate::sorting::DynSort;
 use crate::units::{ByteCount, LeaderEpoch, Offset};
 
 /// How much of the log is read at a time when it is replayed.
@@ -98,7 +99,8 @@ impl Replay {
         Ok(replay)
     }
 
-    /// The same for a reader of a stopped server's files, which goes on with [`Replay::take`].
+    /// Reads the newest sound snapshot of a stopped standalone server. The caller passes the later
+    /// batches to [`Replay::take`].
     pub(crate) fn of_standalone(folder: &Path, has_losses: bool) -> Result<Replay, MetadataError> {
         Ok(Replay { has_losses, ..Replay::of_snapshot(folder)? })
     }
@@ -113,7 +115,7 @@ impl Replay {
         let records = snapshot.values.iter().map(|it| Ok((self.decode(offset, it)?, it)));
         let mut records = records.collect::<Result<Vec<_>, MetadataError>>()?;
         // In Kafka's snapshots a topic's partitions stand in the order of a hash map.
-        records.sort_by_key(|(record, _)| match record {
+        records.dyn_sort_by_key(|(record, _)| match record {
             MetadataRecord::Topic { .. } => (1, 0),
             MetadataRecord::Partition(partition) => (2, partition.partition.0),
             MetadataRecord::Config { .. } => (3, 0),
@@ -304,7 +306,7 @@ impl Replay {
 
 /// The users of `kafka-storage format --add-scram`, which a new log begins with.
 pub fn formatted_users(directory: &Path) -> Result<Vec<MetadataRecord>, MetadataError> {
-    let path = directory.join("bootstrap.checkpoint");
+    let path = directory.join(root_files::BOOTSTRAP);
     if !fs::exists(&path) {
         return Ok(Vec::new());
     }

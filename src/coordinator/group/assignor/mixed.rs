@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 
 use super::{Subscribers, numbers};
 use crate::coordinator::group::consumer::Partitions;
+use crate::sorting::DynSort;
 use crate::units::TopicId;
 
 /// Rounds over all topics; each about halves what is out of balance.
@@ -49,7 +50,7 @@ impl Mixed {
             }
         }
         let mut order: Vec<TopicId> = takers.keys().copied().collect();
-        order.sort_by(|a, b| {
+        order.dyn_sort_by(|a, b| {
             let share = |topic: &TopicId| {
                 let takers = u64::try_from(takers[topic].len()).expect("a count fits 64 bits");
                 (u64::from(subscribers.partitions[topic]), takers)
@@ -94,11 +95,11 @@ impl Mixed {
         let free: Vec<i32> = numbers(count).filter(is_free).collect();
         for partition in free {
             let taker = self.least(topic);
-            self.give(taker, (topic, partition));
+            self.give(taker, topic, partition);
         }
     }
 
-    fn give(&mut self, taker: usize, (topic, partition): (TopicId, i32)) {
+    fn give(&mut self, taker: usize, topic: TopicId, partition: i32) {
         self.assigned[taker].entry(topic).or_default().insert(partition);
         self.sizes[taker] += 1;
     }
@@ -117,7 +118,7 @@ impl Mixed {
                 self.assigned[most].remove(&topic);
             }
             self.sizes[most] -= 1;
-            self.give(least, (topic, partition));
+            self.give(least, topic, partition);
             moved += 1;
         }
         moved

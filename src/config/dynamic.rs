@@ -1,0 +1,312 @@
+//! Settings of the server that are changed at run time: which ones may be, and what they do to the
+//! others.
+//!
+//! Kafka's precedence: what was set for this broker, for all brokers, in the file or on the command
+//! line, the default.
+
+use std::collections::BTreeMap;
+
+use super::cluster_settings::{CORDONED, FOLLOWER_RATE, LEADER_RATE};
+use super::server_settings::SERVER;
+use super::source::Origin;
+use super::topic_settings::TOPIC;
+use super::value::Kind;
+use super::{ListenerConfig, ServerConfig, Value};
+use super::{listeners, prefixed, refusals, table};
+use crate::security::protocol::{Mechanism, SecurityProtocol};
+
+/// A setting that is taken at run time and kept, but changes nothing.
+#[derive(Clone, Copy, Debug)]
+pub struct Ignored {
+    /// Its name.
+    pub name: &'static str,
+    /// The values it takes.
+    pub kind: Kind,
+    /// Why it has no effect.
+    pub text: &'static str,
+}
+
+/// Tools set the first ones around a reassignment, operators and client libraries' own tests the
+/// others; Kafka takes each of them at run time (`DynamicBrokerConfig`).
+pub const WITHOUT_EFFECT: &[Ignored] = &[
+    replication("leader.replication.throttled.rate"),
+    replication("follower.replication.throttled.rate"),
+    replication("replica.alter.log.dirs.io.max.bytes.per.second"),
+    threads("background.threads"),
+    threads("num.io.threads"),
+    threads("num.network.threads"),
+    threads("num.recovery.threads.per.data.dir"),
+    threads("num.replica.fetchers"),
+    Ignored {
+        name: "sasl.kerberos.min.time.before.relogin",
+        kind: Kind::LONG_NOT_NEGATIVE,
+        text: "Accepted without effect: there is no GSSAPI.",
+    },
+];
+
+const fn replication(name: &'static str) -> Ignored {
+    let text = "Accepted without effect: no replica fetches from this server, or moves within it.";
+    Ignored { name, kind: Kind::LONG_NOT_NEGATIVE, text }
+}
+
+const fn threads(name: &'static str) -> Ignored {
+    let text = "Accepted without effect: each shard is one thread, see --shards.";
+    Ignored { name, kind: Kind::Int(1, i32::MAX), text }
+}
+
+/// The setting of that name, if it is one that changes nothing.
+pub fn ignored(name: &str) -> Option<&'static Ignored> {
+    WITHOUT_EFFECT.iter().find(|setting| setting.name == name)
+}
+
+/// What was set at run time.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub(super) struct Layers {
+    /// For this broker.
+    pub own: BTreeMap<String, String>,
+    /// For all brokers.
+    pub all: BTreeMap<String, String>,
+    /// From the file and the command line; `None` as long as nothing was changed.
+    pub fixed: Option<BTreeMap<&'static str, Value>>,
+}
+
+/// Why a setting can't be changed at run time: the message of an INVALID_REQUEST answer.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum DynamicError {
+    /// It is fixed at the start.
+    #[error("Cannot update these configs dynamically: [{0}]")]
+    Fixed(&'static str),
+    /// Kafka knows it, and it means nothing here.
+    #[error("{name} is known to Kafka but not supported here: {instead}")]
+    Unsupported {
+        /// The name.
+        name: String,
+        /// Why, or what to do instead.
+        instead: &'static str,
+    },
+    /// Nobody knows it.
+    #[error("Unknown broker config name: {name}{}", .hint.map_or(String::new(), hinted))]
+    Unknown {
+        /// The name.
+        name: String,
+        /// What was perhaps meant.
+        hint: Option<&'static str>,
+    },
+    /// A value out of range or of another type.
+    #[error("Invalid value {value} for configuration {name}: {why}")]
+    Value {
+        /// The name.
+        name: String,
+        /// The value.
+        value: String,
+        /// What is wrong with it.
+        why: String,
+    },
+    /// It contradicts another one.
+    #[error("{0}")]
+    Contradiction(String),
+}
+
+fn hinted(name: &'static str) -> String {
+    format!(" (did you mean {name}?)")
+}
+
+/// Whether a setting of the server may be changed at run time
+/// (`DynamicBrokerConfig#ALL_DYNAMIC_CONFIGS`): the defaults of topics, and what else is asked for
+/// whenever it is needed.
+pub fn is_dynamic(name: &str) -> bool {
+    let is_default =
+        |name| TOPIC.iter().any(|it| it.synonyms.first().is_some_and(|s| s.name == name));
+    let base = prefixed::split(name).map_or(name, |it| it.base);
+    let is_store = base != name && (base.starts_with("ssl.key") || base.starts_with("ssl.trust"));
+    is_default(name)
+        || is_store
+        || base.starts_with("max.connection")
+        || base == "connections.max.reauth.ms"
+        || [CORDONED, FOLLOWER_RATE, LEADER_RATE].contains(&name)
+        || ["producer.id.expiration.ms", "transaction.partition.verification.enable"]
+            .contains(&name)
+}
+
+/// Checks all that is to be set at run time for one broker, or for all.
+///
+/// # Errors
+/// The first fault, in the order of the names.
+pub fn validate_dynamic(
+    server: &ServerConfig,
+    overrides: &BTreeMap<String, String>,
+) -> Result<(), DynamicError> {
+    for (name, value) in overrides {
+        check_one(server, name, value)?;
+    }
+    match server.changed(&BTreeMap::new(), overrides).contradictions().into_iter().next() {
+        Some(fault) => Err(DynamicError::Contradiction(fault.to_string())),
+        None => Ok(()),
+    }
+}
+
+/// Checks one setting that a member of a cluster is to forward, for itself or for all brokers.
+/// Names that it doesn't know are left to the controller.
+///
+/// # Errors
+/// A value that doesn't fit, or a setting that is fixed at the start.
+pub fn validate_in_cluster(
+    server: &ServerConfig,
+    name: &str,
+    value: &str,
+    is_for_all: bool,
+) -> Result<(), DynamicError> {
+    let is_dynamic_in_kafka =
+        name.starts_with("log.cleaner.") || name.ends_with(".assignment.interval.ms");
+    match (check_one(server, name, value), server.setting(name)) {
+        (Err(DynamicError::Fixed(_)), Some(setting)) if is_for_all && is_dynamic_in_kafka => {
+            let checked = setting.kind.check(value).map(drop);
+            checked.map_err(|why| DynamicError::Value {
+                name: name.into(),
+                value: value.into(),
+                why,
+            })
+        }
+        (Err(DynamicError::Unsupported { .. } | DynamicError::Unknown { .. }), _) => Ok(()),
+        (checked, _) => checked,
+    }
+}
+
+fn check_one(server: &ServerConfig, name: &str, value: &str) -> Result<(), DynamicError> {
+    let invalid = |why: String| {
+        let (name, value) = (name.to_owned(), value.to_owned());
+        DynamicError::Value { name, value, why }
+    };
+    if let Some(setting) = ignored(name) {
+        return setting.kind.check(value).map(drop).map_err(invalid);
+    }
+    // Kafka's manual has the type set together with the location.
+    let is_type = |base| ["ssl.keystore.type", "ssl.truststore.type"].contains(&base);
+    if prefixed::split(name).is_some_and(|it| server.has_listener(it.listener) && is_type(it.base))
+    {
+        return Ok(());
+    }
+    match server.setting(name) {
+        Some(setting) if is_dynamic(name) => setting.kind.check(value).map(drop).map_err(invalid),
+        Some(setting) => Err(DynamicError::Fixed(setting.name)),
+        None => Err(match table::unsupported(name) {
+            Some(instead) => DynamicError::Unsupported { name: name.to_owned(), instead },
+            None => DynamicError::Unknown {
+                name: name.to_owned(),
+                hint: table::nearest(name, SERVER.iter().map(|setting| setting.name)),
+            },
+        }),
+    }
+}
+
+impl ServerConfig {
+    /// The setting that a name given at run time stands for.
+    pub(super) fn setting(&self, name: &str) -> Option<table::Setting> {
+        let exists = prefixed::split(name).is_none_or(|it| self.has_listener(it.listener));
+        exists.then(|| prefixed::setting(name, self.mode))?
+    }
+
+    /// Those of the names set at run time, by a Kafka most likely, that [`Self::changed`] passes
+    /// over though they bear on who gets in.
+    pub fn unheeded<'a>(&self, names: impl Iterator<Item = &'a String>) -> Vec<&'a str> {
+        let families = ["listener", "advertised.", "ssl.", "sasl.", "principal."];
+        let is_heeded = |name: &str| {
+            (is_dynamic(name) && self.setting(name).is_some())
+                || ignored(name).is_some()
+                || name.ends_with("store.type")
+        };
+        let names = names.map(String::as_str).filter(|name| !is_heeded(name));
+        names.filter(|name| families.iter().any(|it| name.starts_with(it))).collect()
+    }
+
+    /// The first of the [`Self::unheeded`] settings without which more clients could get in: the
+    /// server's own value differs from it.
+    pub fn weakened<'a>(&self, stored: &'a BTreeMap<String, String>) -> Option<&'a str> {
+        let is_missed = |name: &&str| {
+            let value = stored[*name].trim();
+            let Some(parts) = prefixed::split(name) else {
+                let is_overridden = |it: &ListenerConfig| {
+                    stored.contains_key(&format!("listener.name.{}.{name}", it.name.to_lowercase()))
+                };
+                // On SASL_SSL, `ssl.client.auth` counts only with a prefix.
+                let is_meant = |it: &&ListenerConfig| {
+                    !is_overridden(it) && (*name != "ssl.client.auth" || !it.protocol.has_sasl)
+                };
+                let mut listeners = self.listeners.iter().filter(is_meant);
+                return listeners::is_stricter(name, value, &self.listeners)
+                    || listeners.any(|it| self.misses(it, None, name, value));
+            };
+            let mut listeners = self.listeners.iter();
+            let listener = listeners.find(|it| it.name.to_lowercase() == parts.listener);
+            listener.is_some_and(|it| self.misses(it, parts.mechanism, parts.base, value))
+        };
+        self.unheeded(stored.keys()).into_iter().find(is_missed)
+    }
+
+    fn misses(
+        &self,
+        listener: &ListenerConfig,
+        mechanism: Option<Mechanism>,
+        name: &str,
+        value: &str,
+    ) -> bool {
+        let SecurityProtocol { has_tls, has_sasl } = listener.protocol;
+        let settings = self.of_listener(&listener.name);
+        let settings = mechanism.map_or(settings, |it| settings.of_mechanism(it));
+        let differs = table::server(name).is_some_and(|setting| {
+            setting.kind.check(value).ok().as_deref() != Some(settings.text(name).unwrap_or(""))
+        });
+        match name {
+            _ if refusals::remedy(name, value).is_some() => has_tls || has_sasl,
+            "ssl.client.auth" => {
+                has_tls && value == "required" && !settings.tls(has_sasl).requires_certificate()
+            }
+            // SCRAM's users are in the metadata log, whatever its module says.
+            "sasl.jaas.config" if matches!(mechanism, None | Some(Mechanism::Scram(_))) => false,
+            _ if name.starts_with("ssl.key") => false,
+            _ => differs && if name.starts_with("ssl.") { has_tls } else { has_sasl },
+        }
+    }
+
+    fn has_listener(&self, name: &str) -> bool {
+        self.listeners.iter().any(|it| it.name.to_lowercase() == name)
+    }
+
+    /// The settings with what was set for all brokers and for this one at run time. What a
+    /// controller or a former version took and this one doesn't has no effect.
+    pub fn changed(
+        &self,
+        all: &BTreeMap<String, String>,
+        own: &BTreeMap<String, String>,
+    ) -> ServerConfig {
+        let fixed = self.layers.fixed.as_ref().unwrap_or(&self.given).clone();
+        let mut given = fixed.clone();
+        for (overrides, origin) in [(all, "all brokers' config"), (own, "the broker's config")] {
+            for (name, value) in overrides.iter().filter(|(name, _)| is_dynamic(name)) {
+                let Some(setting) = self.setting(name) else { continue };
+                let Some(text) = setting.kind.stored(value) else { continue };
+                given.insert(setting.name, Value { text, origin: Origin::Flag(origin) });
+            }
+        }
+        let layers = Layers { own: own.clone(), all: all.clone(), fixed: Some(fixed) };
+        // None of the fields besides these can be changed at run time.
+        ServerConfig { given, layers, ..self.clone() }
+    }
+}
+
+/// The value that an unset topic config has, if it is a list; `None` when it is none.
+pub fn topic_list_default(server: &ServerConfig, name: &str) -> Option<String> {
+    let is_list = table::topic_setting(name)?.kind.is_list();
+    is_list.then(|| super::topic::server_value(server, name).unwrap_or_default())
+}
+
+/// The value of a server setting that is a list; `None` for any other setting.
+pub fn server_list_default(server: &ServerConfig, name: &str) -> Option<String> {
+    let is_list = table::server(name)?.kind.is_list();
+    is_list.then(|| server.value(name).unwrap_or_default().to_owned())
+}
+
+/// The strongest of the server's settings that give a topic config its default.
+pub fn server_name_of(topic_config: &str) -> Option<&'static str> {
+    table::topic_setting(topic_config)?.synonyms.first().map(|synonym| synonym.name)
+}

@@ -1,0 +1,118 @@
+//! Kafka settings that this server lacks and refuses, because ignoring them would silently break a
+//! guarantee. The other settings that it lacks (`unsupported.rs`) are ignored.
+
+use super::security;
+use super::value::items;
+
+/// Settings that are refused unless they are empty or ask for what is done anyway.
+pub(super) struct Rule {
+    /// `*` stands for anything.
+    pattern: &'static str,
+    harmless: &'static [&'static str],
+    remedy: &'static str,
+}
+
+impl Rule {
+    pub fn is_about(&self, name: &str) -> bool {
+        matches(self.pattern, name)
+    }
+
+    fn objection(&self, value: &str) -> Option<&'static str> {
+        let is_harmless = |item| self.harmless.iter().any(|it| matches(it, item));
+        (!items(value).all(is_harmless)).then_some(self.remedy)
+    }
+}
+
+pub(super) const fn always(pattern: &'static str, remedy: &'static str) -> Rule {
+    unless(pattern, &[], remedy)
+}
+
+pub(super) const fn unless(
+    pattern: &'static str,
+    harmless: &'static [&'static str],
+    remedy: &'static str,
+) -> Rule {
+    Rule { pattern, harmless, remedy }
+}
+
+pub(super) const PLUGIN: &str = "Java plugins can't be loaded; remove it if you can do without";
+const ROLES: &str = "this server is no controller for other nodes; write broker to join Apache \
+                     Kafka's controllers, or remove it to serve alone";
+const QUORUM: &str = "this server is no member of a quorum; set process.roles=broker to join \
+                      these controllers as a broker, or remove it to serve alone";
+const TIERED: &str = "there is no tiered storage; keep tiered topics on Apache Kafka. Without this \
+                      setting the other topics are served, and partitions with remote segments \
+                      stay offline";
+const REPORTERS: &str = "Java plugins can't be loaded; scrape /metrics (--http)";
+const LONG_MAX: &[&str] = &["9223372036854775807"];
+
+const RULES: &[Rule] = &[
+    always(
+        "zookeeper.connect",
+        "topics, configs and ACLs in ZooKeeper would not be seen; migrate to KRaft with Kafka 3.9, \
+         or remove it and begin with an empty directory",
+    ),
+    unless("zookeeper.metadata.migration.enable", &["false"], "finish the migration with Kafka"),
+    unless("delete.topic.enable", &["true"], "topics can always be deleted; remove it if they may"),
+    unless("remote.log.storage.system.enable", &["false"], TIERED),
+    unless("confluent.tier.enable", &["false"], TIERED),
+    unless("confluent.tier.feature", &["false"], TIERED),
+    unless("confluent.*.schema.validation", &["false"], "validate in the producers instead"),
+    always("confluent.log.placement.constraints", "it belongs to Confluent Server; remove it"),
+    unless("quota.*.default", LONG_MAX, "set a default quota of clients with kafka-configs"),
+    unless(
+        "log.message.timestamp.difference.max.ms",
+        LONG_MAX,
+        "use log.message.timestamp.before.max.ms and log.message.timestamp.after.max.ms",
+    ),
+    unless(
+        "transaction.two.phase.commit.enable",
+        &["false"],
+        "every transaction is coordinated here; remove it if no producer prepares one",
+    ),
+    always("cordoned.log.dirs", "the one data directory takes all partitions; remove it"),
+    always("*policy.class.name", PLUGIN),
+    always("client.quota.callback.class", PLUGIN),
+    always("security.providers", PLUGIN),
+    always("*interceptor.class*", PLUGIN),
+    unless("principal.builder.class", &["org.apache.kafka.*.DefaultKafkaPrincipalBuilder"], PLUGIN),
+];
+
+/// What is missed here without harm to access or to records.
+const WARNED: &[Rule] = &[
+    unless("metric.reporters", &["*.JmxReporter"], REPORTERS),
+    always("kafka.metrics.reporters", REPORTERS),
+    unless("group.share.enable", &["false"], "there are no share groups"),
+    // A variable of some container images.
+    always("create.topics", "create them with uringlog topic create"),
+];
+
+/// Why a setting that is ignored deserves a warning.
+pub(super) fn warning(name: &str, value: &str) -> Option<&'static str> {
+    WARNED.iter().find(|rule| rule.is_about(name))?.objection(value)
+}
+
+/// Why the setting is refused, and what to do. Its value is never shown: it may be a password.
+pub(super) fn remedy(name: &str, value: &str) -> Option<&'static str> {
+    match name {
+        "process.roles" => (items(value).count() == 1).then_some(ROLES),
+        "controller.quorum.voters" | "controller.quorum.bootstrap.servers" => {
+            (items(value).count() > 1).then_some(QUORUM)
+        }
+        _ => rule(name)?.objection(value),
+    }
+}
+
+/// The first rule about this name.
+pub(super) fn rule(name: &str) -> Option<&'static Rule> {
+    security::RULES.iter().chain(RULES).find(|rule| rule.is_about(name))
+}
+
+/// In any case; `*` stands for anything.
+pub(super) fn matches(pattern: &str, text: &str) -> bool {
+    let Some((first, rest)) = pattern.split_once('*') else {
+        return pattern.eq_ignore_ascii_case(text);
+    };
+    text.get(..first.len()).is_some_and(|start| start.eq_ignore_ascii_case(first))
+        && (first.len()..=text.len()).filter_map(|at| text.get(at..)).any(|it| matches(rest, it))
+}

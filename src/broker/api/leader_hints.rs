@@ -69,12 +69,14 @@ impl Hints {
     ) -> Vec<NodeEndpoint> {
         let Hints(Some(listener)) = self else { return Vec::new() };
         let keys = topics.iter().flat_map(|it| std::iter::repeat_n(&it.key, it.partitions));
-        let mut leaders = std::collections::BTreeSet::new();
+        let (mut leaders, mut image) = (std::collections::BTreeSet::new(), None);
         for (key, (index, error, hint)) in
             keys.zip(answers).filter_map(|(key, it)| Some((key, it?)))
         {
             let Ok(topic) = broker.topic(key) else { continue };
-            let partition = topic.registration(PartitionId(index.cast_unsigned()));
+            let image = image.get_or_insert_with(|| broker.newest_image());
+            let number = PartitionId(index.cast_unsigned());
+            let partition = image.topic_by_id(topic.id).and_then(|it| it.registration(number));
             // A client that is sent back to this broker would come at once, and be refused again,
             // unless it lacked only the epoch.
             let is_fenced = error == ErrorCode::FencedLeaderEpoch;
@@ -86,7 +88,7 @@ impl Hints {
             *hint = Some(CurrentLeader { id: partition.leader, epoch: partition.leader_epoch });
             leaders.insert(partition.leader);
         }
-        let image = broker.image();
+        let Some(image) = image else { return Vec::new() };
         let topology = Topology::of(&broker.shared, &image, listener);
         leaders.into_iter().filter_map(|it| topology.alive(it)).collect()
     }

@@ -176,7 +176,13 @@ impl BrokerShard {
         self.image.borrow().clone()
     }
 
-    /// Its ACLs, without a write to the reference count that all shards share.
+    /// The newest image that any shard may show. All shards prepare an image before one shows it,
+    /// so this image explains another shard's refusal even if this shard still shows the last one.
+    pub(crate) fn newest_image(&self) -> Arc<Image> {
+        self.openings.images().1
+    }
+
+    /// The shown image's ACLs, without a write to the reference count that all shards share.
     pub(crate) fn acls(&self) -> Ref<'_, Acls> {
         Ref::map(self.image.borrow(), |image| image.acls())
     }

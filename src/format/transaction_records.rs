@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::format::compact;
-use crate::format::java_text::java_hash;
+use crate::format::java_text::{java_hash, java_rank};
 use crate::format::names::TopicName;
 use crate::format::schema::{SchemaError, TRANSACTIONS, Value};
 use crate::format::transaction_state::{
@@ -110,26 +110,20 @@ pub(crate) fn value_bytes_max(it: &Transaction) -> usize {
 fn by_topic(partitions: &BTreeSet<TopicPartition>) -> Vec<(&TopicName, Vec<PartitionId>)> {
     let hash = |it: &&TopicPartition| {
         let number = 31_u32.wrapping_add(it.partition.0).wrapping_mul(31);
-        number.wrapping_add(java_hash(it.topic.as_str()).cast_unsigned())
+        number.cast_signed().wrapping_add(java_hash(it.topic.as_str()))
     };
     let mut topics: BTreeMap<&TopicName, Vec<PartitionId>> = BTreeMap::new();
     for it in in_java_order(partitions.iter().collect(), hash) {
         topics.entry(&it.topic).or_default().push(it.partition);
     }
     let topics = topics.into_iter().collect();
-    in_java_order(topics, |(topic, _)| java_hash(topic.as_str()).cast_unsigned())
+    in_java_order(topics, |(topic, _)| java_hash(topic.as_str()))
 }
 
 /// The order in which a Java `HashMap` of so many items is walked over, when no two share a bucket.
-fn in_java_order<T>(mut items: Vec<T>, hash: impl Fn(&T) -> u32) -> Vec<T> {
-    const BUCKETS_MIN: usize = 16;
-    // It doubles when more than three quarters are full.
-    let buckets = (items.len() * 4).div_ceil(3).next_power_of_two().max(BUCKETS_MIN);
-    let mask = u32::try_from(buckets - 1).expect("a transaction has a bounded number");
-    items.dyn_sort_by_key(|item| {
-        let hash = hash(item);
-        (hash ^ (hash >> 16)) & mask
-    });
+fn in_java_order<T>(mut items: Vec<T>, hash: impl Fn(&T) -> i32) -> Vec<T> {
+    let count = items.len();
+    items.dyn_sort_by_key(|item| java_rank(hash(item), count));
     items
 }
 

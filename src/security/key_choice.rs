@@ -13,7 +13,6 @@ use rustls::{SignatureAlgorithm, SignatureScheme};
 use super::der::{Der, EXPLICIT, INTEGER, SEQUENCE};
 use super::x509::Certificate;
 use super::{quoted, unix_seconds};
-use crate::units::u64_of;
 
 /// At least one key, in the order of preference.
 #[derive(Debug)]
@@ -114,13 +113,4 @@ fn issuer(certificate: &[u8]) -> Option<&[u8]> {
     fields.take(INTEGER)?;
     fields.take(SEQUENCE)?;
     Some(fields.any()?.whole)
-}
-
-/// Where a key stands among `count` for Java's default key manager, which keeps them in a `HashMap`
-/// by alias and takes the first that fits. The same store thus gives a client the same principal.
-pub fn java_rank(alias: &str, count: usize) -> u64 {
-    let step = |hash: u32, unit: u16| hash.wrapping_mul(31).wrapping_add(u32::from(unit));
-    let hash = alias.encode_utf16().fold(0, step);
-    let buckets = (count * 4).div_ceil(3).next_power_of_two().max(16);
-    u64::from(hash ^ (hash >> 16)) % u64_of(buckets)
 }

@@ -12,9 +12,9 @@ use rustls::sign::{CertifiedKey, SigningKey};
 
 use super::der::{self, BITS, Der, EXPLICIT, INTEGER, OCTETS, SEQUENCE};
 use super::item::Item;
-use super::key_choice::java_rank;
 use super::x509::Certificate;
 use super::{jks, pbe, pkcs12, quoted};
+use crate::format::java_text::{java_hash, java_rank};
 use crate::sorting::DynSort;
 use crate::units::u64_of;
 
@@ -117,7 +117,9 @@ impl Store {
         if KEYS_MAX < count {
             return Err(self.fault(&format!("it has more than {KEYS_MAX} private keys")));
         }
-        keys.dyn_sort_by_key(|it| java_rank(it.0, count));
+        // Java's default key manager keeps keys in a `HashMap` by alias and takes the first that
+        // fits. In this order, the same store gives a client the same principal.
+        keys.dyn_sort_by_key(|it| java_rank(java_hash(it.0), count));
         let mut all = self.parsed(&items)?;
         // A renewed certificate may stand beside the old one.
         all.dyn_sort_by_key(|it| -it.not_after);

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use crate::format::compact::CompactError;
 pub use crate::format::java_text::text;
+use crate::format::java_text::{BUCKETS_MIN, java_bucket, java_hash};
 use crate::format::schema::SchemaError;
 use crate::format::varint::VarintError;
 use crate::sorting::DynSort;
@@ -59,9 +60,6 @@ fn plain_reason(error: &SchemaError) -> String {
     }
 }
 
-/// Buckets of a map that nothing is in yet.
-const BUCKETS_MIN: usize = 16;
-
 /// Values by text, in the order in which a Java `HashMap` goes through them that was filled by
 /// `computeIfAbsent`: by bucket, and the newest first of those in one. It grows when it is asked
 /// for something while more than three quarters of its buckets' number are in it.
@@ -93,15 +91,9 @@ impl<V: Default> HashMap<V> {
     /// All of them.
     pub fn in_order(&self) -> Vec<&(String, V)> {
         let mut entries: Vec<_> = self.entries.iter().rev().collect();
-        entries.dyn_sort_by_key(|(key, _)| spread_hash(key) & (self.buckets - 1));
+        entries.dyn_sort_by_key(|(key, _)| java_bucket(java_hash(key), self.buckets));
         entries
     }
-}
-
-fn spread_hash(text: &str) -> usize {
-    let units = text.encode_utf16();
-    let hash = units.fold(0_u32, |sum, it| sum.wrapping_mul(31).wrapping_add(u32::from(it)));
-    usize::try_from(hash ^ (hash >> 16)).expect("32 bits fit")
 }
 
 #[cfg(test)]

@@ -130,7 +130,7 @@ fn replay_from(
     Ok(Found { image: replay.image().clone(), warnings })
 }
 
-/// A damaged one is passed over, unless there is nothing else.
+/// Begins with the newest sound snapshot. Damage is an error only if no other file is left.
 fn newest_snapshot(files: &LogFiles, warnings: &mut Vec<String>) -> Result<Replay, LogFileError> {
     for (at, (id, path)) in files.snapshots.iter().enumerate().rev() {
         match decode_snapshot(path) {

@@ -99,7 +99,7 @@ pub struct RecoveryReport {
     pub segments: usize,
     /// The number of segments whose batch headers were read.
     pub walked: usize,
-    /// The number of batch headers that were read in those segments.
+    /// The number of batch headers that were read in the walked segments.
     pub batches: u64,
     /// The number of batch headers that were read to rebuild the producer state.
     pub replayed: u64,

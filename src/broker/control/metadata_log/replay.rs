@@ -38,7 +38,7 @@ pub struct Replay {
     /// The snapshot that it began with.
     pub snapshot: Option<SnapshotId>,
     pub(super) snapshot_bytes: ByteCount,
-    /// The newer ones.
+    /// The damaged snapshots that are newer than `snapshot`.
     pub(super) damaged: Vec<Mismatch>,
     /// The segments that had a flipped bit.
     pub(super) mended: Vec<Mismatch>,
@@ -51,7 +51,7 @@ pub struct Replay {
     has_losses: bool,
     /// Whether records are missing, on which later ones may build.
     has_gap: bool,
-    /// How many did.
+    /// The number of records that were skipped because they build on missing ones.
     skipped: u64,
 }
 
@@ -129,7 +129,8 @@ impl Replay {
     }
 
     /// Reads the log, and says how many bytes of that were before the snapshot's end and after it.
-    /// With `has_losses` it may have gaps.
+    /// With `has_losses` it may have gaps. The log is open, so the engine reads it and handles its
+    /// damage; `SegmentReader` is for logs that no engine has open.
     pub(super) async fn take_log(
         &mut self,
         partition: &Partition,

@@ -1,4 +1,4 @@
-//! How a past transaction ended, by the records of `__transaction_state`.
+//! Determines how a past transaction ended, from the records of `__transaction_state`.
 //!
 //! The records name no offsets. Each decision that includes a partition led to one marker there, so
 //! a lost marker is found by its place between the producer's intact ones. Decisions and markers
@@ -8,7 +8,7 @@ use crate::format::transaction_state::{State, TopicPartition, Transaction};
 use crate::log::recovery::{Decision, Question};
 use crate::units::Timestamp;
 
-/// One question, and what the records so far say about it.
+/// The evidence about one [`Question`], collected from the coordinator's records in order.
 #[derive(Debug)]
 pub struct Inquiry<'a> {
     question: Question,
@@ -18,13 +18,13 @@ pub struct Inquiry<'a> {
     /// Whether times can't order the decisions: two are equal, or the clock was set back.
     is_ambiguous: bool,
     last_decided: Timestamp,
-    /// Decisions between the two intact markers, the later one's included.
+    /// The number of decisions between the two intact markers, including the later marker's.
     count: usize,
-    /// Whether the first of them commits, and when it was made.
+    /// Whether the first decision between the markers commits, and when it was made.
     first: Option<(bool, Timestamp)>,
-    /// How many of them, from the first on, have its outcome.
+    /// The number of consecutive decisions, from the first on, with the first decision's outcome.
     alike: usize,
-    /// When the commit was decided that raised the transaction's epoch.
+    /// The time of the commit decision that raised the transaction's epoch.
     raised: Option<Timestamp>,
     /// Whether the last record has this very transaction ongoing, as its epoch shows.
     is_current: bool,
@@ -36,7 +36,7 @@ pub struct Inquiry<'a> {
 }
 
 impl<'a> Inquiry<'a> {
-    /// Before the first record.
+    /// Begins an inquiry that has seen no record yet.
     pub fn new(question: Question, partition: &'a TopicPartition) -> Inquiry<'a> {
         Inquiry {
             question,
@@ -55,7 +55,7 @@ impl<'a> Inquiry<'a> {
         }
     }
 
-    /// Records are missing here.
+    /// Notes that the coordinator's log lacks records before the next one.
     pub fn note_gap(&mut self) {
         self.has_beginning &= 1 < self.count;
     }
@@ -89,7 +89,7 @@ impl<'a> Inquiry<'a> {
         }
     }
 
-    /// What all records say.
+    /// Returns the transaction's outcome according to the records taken so far.
     pub fn decision(&self) -> Decision {
         match self.proven() {
             // An abort would fence nobody: the producer would be told that its commit succeeded.

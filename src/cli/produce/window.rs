@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::waiting::Waiter;
 use crate::cli::command::CommandError;
 use crate::client::{
-    Acks, Client, ClientError, ProducerIdentity, SentBatch, Target, UNACKNOWLEDGED_MAX,
+    Acks, Client, ClientError, Produced, ProducerIdentity, SentBatch, Target, UNACKNOWLEDGED_MAX,
     partition_of_key, timestamp,
 };
 use crate::format::batch::Codec;
@@ -56,10 +56,15 @@ struct Slot {
     next: Sequence,
 }
 
-struct InFlight {
+/// A finished batch, which is kept until it is acknowledged.
+struct Batch {
     partition: i32,
-    batch: Bytes,
+    bytes: Bytes,
     records: u32,
+}
+
+struct InFlight {
+    batch: Batch,
     /// Whether no other batch of its partition may be sent before its answer.
     is_alone: bool,
     sent: Result<SentBatch, ClientError>,
@@ -189,7 +194,7 @@ impl Window {
     async fn send(&mut self, slot: usize) -> Result<(), CommandError> {
         let in_flight_max = if self.identity.is_some() { UNACKNOWLEDGED_MAX } else { 1 };
         let partition = self.place.partitions[slot];
-        let holds_back = |it: &InFlight| it.is_alone && it.partition == partition;
+        let holds_back = |it: &InFlight| it.is_alone && it.batch.partition == partition;
         while self.in_flight.len() >= in_flight_max || self.in_flight.iter().any(holds_back) {
             let oldest = self.in_flight.pop_front().expect("at least one is under way");
             self.await_answer(oldest).await?;
@@ -197,19 +202,19 @@ impl Window {
         // A leader takes any sequence number from a producer that it doesn't know. If it refused
         // the first batch because it was still being elected, the second would take its place.
         let is_alone = self.slots[slot].next == Sequence(0) && self.client.has_several_brokers();
-        let (batch, records) = self.close(slot);
-        self.largest = self.largest.max(batch.len());
+        let batch = self.close(slot);
+        self.largest = self.largest.max(batch.bytes.len());
         if self.place.acks == Acks::None {
-            return self.send_each(vec![(partition, batch, records)], Instant::now()).await;
+            return self.send_each(vec![batch], Instant::now()).await;
         }
         let to = Target { topic: &self.place.topic, partition, acks: self.place.acks };
-        let sent = self.client.send_batch(to, batch.clone(), self.client.timeout_ms()).await;
-        self.in_flight.push_back(InFlight { partition, batch, records, is_alone, sent });
+        let sent = self.client.send_batch(to, batch.bytes.clone(), self.client.timeout_ms()).await;
+        self.in_flight.push_back(InFlight { batch, is_alone, sent });
         Ok(())
     }
 
     /// Takes the slot's batch, with the next sequence numbers.
-    fn close(&mut self, slot: usize) -> (Bytes, u32) {
+    fn close(&mut self, slot: usize) -> Batch {
         let own = &mut self.slots[slot];
         let mut builder = std::mem::replace(&mut own.open, BatchBuilder::new(self.place.codec));
         let records = u32::try_from(builder.count()).expect("a count is not negative");
@@ -220,27 +225,24 @@ impl Window {
         if slot == self.keyless {
             self.keyless = (slot + 1) % self.slots.len();
         }
-        (builder.build().freeze(), records)
+        Batch { partition: self.place.partitions[slot], bytes: builder.build().freeze(), records }
     }
 
     /// Waits for the oldest batch's answer; see to it that it and those behind it get through.
     async fn await_answer(&mut self, oldest: InFlight) -> Result<(), CommandError> {
-        let (batch, records, partition) = (oldest.batch.clone(), oldest.records, oldest.partition);
         let since = Instant::now();
-        match self.outcome(oldest).await {
-            Ok(()) => self.count(&batch, records),
+        match self.outcome(&oldest.batch, oldest.sent).await {
+            Ok(()) => self.count(&oldest.batch),
             Err(error) if self.waiter.notice(&error) || error.is_retriable() => {
-                let mut failed = vec![(partition, batch, records)];
+                let mut failed = vec![oldest.batch];
                 if matches!(error, ClientError::Timeout { .. }) {
                     // The others would wait as long, one after the other.
-                    let rest = self.in_flight.drain(..);
-                    failed.extend(rest.map(|it| (it.partition, it.batch, it.records)));
+                    failed.extend(self.in_flight.drain(..).map(|it| it.batch));
                 }
-                while let Some(next) = self.in_flight.pop_front() {
-                    let again = (next.partition, next.batch.clone(), next.records);
-                    match self.outcome(next).await {
-                        Ok(()) => self.count(&again.1, again.2),
-                        Err(error) if error.is_retriable() || is_gap(&error) => failed.push(again),
+                while let Some(InFlight { batch, sent, .. }) = self.in_flight.pop_front() {
+                    match self.outcome(&batch, sent).await {
+                        Ok(()) => self.count(&batch),
+                        Err(error) if error.is_retriable() || is_gap(&error) => failed.push(batch),
                         Err(error) => return Err(error.into()),
                     }
                 }
@@ -254,45 +256,51 @@ impl Window {
     /// Sends batches one by one. The server has not been heard of `since` then.
     async fn send_each(
         &mut self,
-        batches: Vec<(i32, Bytes, u32)>,
+        batches: Vec<Batch>,
         mut since: Instant,
     ) -> Result<(), CommandError> {
-        for (partition, batch, records) in batches {
-            let (client, acks) = (&self.client, self.place.acks);
-            let (topic, bytes) = (self.place.topic.as_str(), &batch);
+        for batch in batches {
+            let (client, bytes, acks) = (&self.client, &batch.bytes, self.place.acks);
+            let to = Target { topic: &self.place.topic, partition: batch.partition, acks };
             let attempt = move || async move {
-                match client.produce(Target { topic, partition, acks }, bytes.clone()).await {
-                    Err(error) if error.code() != Some(ErrorCode::DuplicateSequenceNumber) => {
-                        Err(CommandError::Client(error))
-                    }
-                    Ok(_) | Err(_) => Ok(()),
-                }
+                stored(client.produce(to, bytes.clone()).await).map_err(CommandError::Client)
             };
             self.waiter.retry(since, attempt).await?;
-            self.count(&batch, records);
+            self.count(&batch);
             since = Instant::now();
         }
         Ok(())
     }
 
-    async fn outcome(&self, one: InFlight) -> Result<(), ClientError> {
-        let sent = one.sent?;
+    async fn outcome(
+        &self,
+        batch: &Batch,
+        sent: Result<SentBatch, ClientError>,
+    ) -> Result<(), ClientError> {
+        let sent = sent?;
         let (connection, timeout) = (sent.connection.clone(), self.client.options().timeout);
         match tokio::time::timeout(timeout, sent.acknowledged()).await {
-            Ok(Err(error)) if error.code() == Some(ErrorCode::DuplicateSequenceNumber) => Ok(()),
-            Ok(other) => other.map(drop),
+            Ok(response) => stored(response),
             Err(_) => {
-                let what = format!("producing to partition {}", one.partition);
+                let what = format!("producing to partition {}", batch.partition);
                 let last = format!("{} doesn't answer", connection.address());
                 Err(ClientError::Timeout { what, after: timeout, last })
             }
         }
     }
 
-    fn count(&mut self, batch: &Bytes, records: u32) {
-        self.records += u64::from(records);
-        self.bytes += u64_of(batch.len());
+    fn count(&mut self, batch: &Batch) {
+        self.records += u64::from(batch.records);
+        self.bytes += u64_of(batch.bytes.len());
         self.batches += 1;
+    }
+}
+
+/// Succeeds if the broker has the batch, which includes a duplicate of an earlier try.
+fn stored(response: Result<Produced, ClientError>) -> Result<(), ClientError> {
+    match response {
+        Err(error) if error.code() == Some(ErrorCode::DuplicateSequenceNumber) => Ok(()),
+        other => other.map(drop),
     }
 }
 

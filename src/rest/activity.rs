@@ -27,7 +27,7 @@ pub(super) struct State {
     blocked: Option<Instant>,
     /// Whether the last request's body has not been read to its end.
     pub has_unread_body: bool,
-    /// Set by an idle stream to make the next flush check whether the client has disconnected.
+    /// Whether the next flush checks if the client has disconnected. An idle stream sets this.
     pub wants_probe: bool,
 }
 

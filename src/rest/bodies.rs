@@ -31,7 +31,7 @@ pub(super) struct ResponseBody {
     body: Body,
     activity: Activity,
     traffic: Arc<RestTraffic>,
-    /// `None` unless the response is a stream.
+    /// The periodic check of a stream; `None` for other responses.
     stream: Option<StreamCheck>,
 }
 

@@ -103,6 +103,20 @@ pub(crate) fn in_range(
     ))
 }
 
+/// The offset at which reading stops in a partition that now ends at `latest`, if it ever stops.
+pub(crate) fn end_offset(until: Option<Until>, follows: bool, latest: i64) -> Option<i64> {
+    match until {
+        Some(Until::Offset(offset)) => Some(if follows { offset } else { offset.min(latest) }),
+        Some(Until::Time(_)) | None => (!follows).then_some(latest),
+    }
+}
+
+/// Whether a record's time is in `since..before`. Times need not rise with offsets, so a reader
+/// tests every record.
+pub(crate) fn is_in_period(time: i64, since: Option<i64>, before: Option<i64>) -> bool {
+    since.is_none_or(|since| since <= time) && before.is_none_or(|before| time < before)
+}
+
 /// A hint for the first bound whose time seems to be in the wrong unit.
 pub(crate) fn unit_hint(from: Option<From>, until: Option<Until>) -> Option<String> {
     let begin = if let Some(From::Time(when)) = from { Some(when) } else { None };
@@ -129,6 +143,15 @@ mod tests {
             let error = in_range(offset, 3, 5, 9).expect_err("outside");
             assert!(error.contains("partition 3 has 5 to 9"), "{error}");
         }
+    }
+
+    #[test]
+    fn a_partition_ends_where_it_ended_or_where_it_is_told() {
+        assert_eq!(end_offset(None, false, 9), Some(9));
+        assert_eq!(end_offset(None, true, 9), None);
+        assert_eq!(end_offset(Some(Until::Offset(5)), false, 9), Some(5));
+        assert_eq!(end_offset(Some(Until::Offset(15)), false, 9), Some(9));
+        assert_eq!(end_offset(Some(Until::Offset(15)), true, 9), Some(15));
     }
 
     #[test]

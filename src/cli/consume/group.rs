@@ -15,7 +15,7 @@ use super::follower::{Chunk, Cursor, Source};
 use super::print::Printer;
 use super::printing::Printing;
 use super::reading::Reading;
-use super::{ConsumeOptions, GroupOptions, end, latest, start_one};
+use super::{ConsumeOptions, GroupOptions, latest, start_one};
 use crate::cli::command::{CommandError, Interrupt};
 use crate::cli::group::lag;
 use crate::cli::misspelt;
@@ -24,6 +24,7 @@ use crate::cli::topic;
 use crate::client::member::decide::{Reaction, verdict};
 use crate::client::member::{Happening, Member, MemberOptions};
 use crate::client::{Client, ClientError, Committed, TopicPartition, timestamp};
+use crate::query::bounds::end_offset;
 use crate::query::time::now_ms;
 
 /// Pause between commits, as in Kafka's consumer.
@@ -216,7 +217,7 @@ impl<W: Write + Send + 'static> Reader<'_, W> {
         let options = self.own.options;
         let cursors = self.positions.iter().filter_map(|(at, position)| {
             let (topic, partition) = (options.place(at)?, at.partition);
-            let end = ends.get(at).and_then(|it| end(options, *it));
+            let end = ends.get(at).and_then(|it| end_offset(options.until, options.follow, *it));
             Some(Cursor { topic, partition, next: position.next, end })
         });
         let cursors: Vec<Cursor> = cursors.collect();

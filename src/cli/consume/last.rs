@@ -6,6 +6,7 @@ use super::print::for_each_record;
 use super::reading::Reading;
 use crate::cli::command::CommandError;
 use crate::client::{Client, timestamp};
+use crate::query::bounds::is_in_period;
 use crate::query::last::{self, Mark, Tail};
 
 /// Moves cursors that stand at their partitions' ends back by `count` records in all. Records of
@@ -28,7 +29,7 @@ pub(super) async fn rewind(
             let mut reading = Reading::start(client.clone(), Source::of(options), vec![range]);
             while let Some(chunk) = reading.next().await? {
                 for_each_record(&chunk, |offset, record| {
-                    if before.is_none_or(|before| record.timestamp.0 < before) {
+                    if is_in_period(record.timestamp.0, None, before) {
                         tail.push(Mark { time: record.timestamp.0, offset });
                     }
                     Ok(())

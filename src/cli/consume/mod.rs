@@ -29,7 +29,7 @@ use crate::cli::args::Bootstrap;
 use crate::client::member::Protocol;
 use crate::client::{Asker, Client, Isolation, TopicPartition, timestamp};
 pub use crate::query::bounds::{From, Start, Until};
-use crate::query::bounds::{in_range, offset_hint};
+use crate::query::bounds::{end_offset, in_range, offset_hint};
 
 /// What to consume, and how.
 #[derive(Clone, Debug)]
@@ -198,7 +198,8 @@ async fn start_one(
             offset => offset,
         },
     };
-    Ok(Some(Cursor { topic, partition, next, end: end(options, latest) }))
+    let end = end_offset(options.until, options.follow, latest);
+    Ok(Some(Cursor { topic, partition, next, end }))
 }
 
 /// The ends of partitions for one who reads in this way: high watermarks, or last stable offsets.
@@ -211,16 +212,6 @@ async fn latest(
     let found = client.lookup_offsets(wanted, timestamp::LATEST, asker).await?;
     let ends = found.into_iter().map(|(at, found)| Ok((at, found?.offset)));
     ends.collect()
-}
-
-/// Where a partition is done that ends at `latest` now.
-fn end(options: &ConsumeOptions, latest: i64) -> Option<i64> {
-    match (options.until, options.follow) {
-        (Some(Until::Offset(offset)), true) => Some(offset),
-        (Some(Until::Offset(offset)), false) => Some(offset.min(latest)),
-        (_, true) => None,
-        (_, false) => Some(latest),
-    }
 }
 
 /// The format that puts these before the value.
@@ -245,31 +236,6 @@ pub fn format_with(with: &[With]) -> RecordFormat {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn options(until: Option<Until>, follow: bool) -> ConsumeOptions {
-        ConsumeOptions {
-            server: Bootstrap { bootstrap: String::new(), command_config: None },
-            topics: vec!["t".to_owned()],
-            partition: None,
-            from: From::Earliest,
-            last: None,
-            until,
-            count: None,
-            follow,
-            isolation: Isolation::default(),
-            style: Style::Json,
-            group: None,
-        }
-    }
-
-    #[test]
-    fn a_partition_ends_where_it_ended_or_where_it_is_told() {
-        assert_eq!(end(&options(None, false), 9), Some(9));
-        assert_eq!(end(&options(None, true), 9), None);
-        assert_eq!(end(&options(Some(Until::Offset(5)), false), 9), Some(5));
-        assert_eq!(end(&options(Some(Until::Offset(15)), false), 9), Some(9));
-        assert_eq!(end(&options(Some(Until::Offset(15)), true), 9), Some(15));
-    }
 
     #[test]
     fn fields_stand_before_the_value_in_one_order() {

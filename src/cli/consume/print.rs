@@ -8,6 +8,7 @@ use crate::cli::record_format::{Located, RecordFormat};
 use crate::client::{Aborted, Batches};
 use crate::format::record::{RecordView, RecordsIter};
 use crate::format::stored::{self, check_crc};
+use crate::query::bounds::is_in_period;
 use crate::query::record_json;
 use crate::units::{ByteCount, u64_of};
 
@@ -60,8 +61,7 @@ impl<W: Write> Printer<W> {
                 return Ok(());
             }
             position = offset.saturating_add(1);
-            let time = record.timestamp.0;
-            if self.since.is_some_and(|it| time < it) || self.before.is_some_and(|it| time >= it) {
+            if !is_in_period(record.timestamp.0, self.since, self.before) {
                 return Ok(());
             }
             self.left -= 1;

@@ -16,6 +16,7 @@ use crate::format::batch::{BatchHeader, Codec, HEADER_BYTES};
 use crate::format::legacy;
 use crate::format::record::RecordsIter;
 use crate::format::stored;
+use crate::query::bounds::is_in_period;
 use crate::query::record_json::Located;
 use crate::rest::error::RestError;
 use crate::rest::{Caller, Gateway, Reservation};
@@ -206,7 +207,7 @@ impl Open {
             let offset = self.header.base_offset.saturating_add(i64::from(record.offset_delta));
             if (cursor.next..cursor.end).contains(&offset) {
                 progress.cursors[place].next = offset + 1;
-                if progress.wants_time(record.timestamp.0) {
+                if is_in_period(record.timestamp.0, progress.since, progress.before) {
                     let (shape, topic) = (context.shape, context.topic.as_str());
                     let one = Located { topic, partition: cursor.partition, offset, record };
                     let written = shape.check(&one);

@@ -58,11 +58,6 @@ impl Progress {
         self.left == 0 || self.cursors.iter().all(Cursor::is_done)
     }
 
-    pub fn wants_time(&self, time: i64) -> bool {
-        self.since.is_none_or(|since| since <= time)
-            && self.before.is_none_or(|before| time < before)
-    }
-
     /// The index of a partition's cursor.
     pub fn place(&self, partition: i32) -> Option<usize> {
         self.cursors.binary_search_by_key(&partition, |it| it.partition).ok()

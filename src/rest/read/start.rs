@@ -6,7 +6,7 @@ use super::reader::check_count;
 use super::request::{Begin, Wanted};
 use super::{last, refusal};
 use crate::client::{Asker, Client, Topic, TopicPartition, timestamp};
-use crate::query::bounds::{From, Until, in_range, offset_hint, unit_hint};
+use crate::query::bounds::{From, Until, end_offset, in_range, offset_hint, unit_hint};
 use crate::query::time::{self, When};
 use crate::rest::error::RestError;
 use crate::rest::place::find_topic;
@@ -51,7 +51,7 @@ pub async fn locate(
     let cursor = |((at, next), end): ((&TopicPartition, i64), i64)| Cursor {
         partition: at.partition,
         next,
-        end: if wanted.follows { until } else { until.min(end) },
+        end: end_offset(wanted.until, wanted.follows, end).unwrap_or(i64::MAX),
     };
     let cursors = partitions.iter().zip(nexts).zip(ends).map(cursor).collect();
     let (partition, left) = (wanted.partition, wanted.limit.unwrap_or(u64::MAX));

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::cluster::Client;
+use super::cluster_admin::milliseconds;
 use super::connection::{Answering, Connection};
 use super::error::ClientError;
 use super::fetch::{FetchFrom, FetchLimits, Fetched, decode_fetched, encode_fetch};
@@ -102,7 +103,7 @@ impl Client {
 
     /// The client's timeout, as a Produce request carries it.
     pub(crate) fn timeout_ms(&self) -> i32 {
-        i32::try_from(self.options().timeout.as_millis()).unwrap_or(i32::MAX)
+        milliseconds(self.options().timeout)
     }
 }
 

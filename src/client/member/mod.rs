@@ -30,6 +30,7 @@ use self::assign::Assignor;
 use self::epochs::Epochs;
 use self::rounds::Rounds;
 use super::cluster::{Client, ClientOptions};
+use super::cluster_admin::milliseconds;
 use super::error::ClientError;
 use super::groups::{Committed, TopicPartition, check_commit, commit_topics, group_id, text};
 use crate::tasks;
@@ -216,8 +217,4 @@ impl Member {
         drop(self.leaving.take());
         self.task.await.unwrap_or(Ok(()))
     }
-}
-
-fn milliseconds(duration: Duration) -> i32 {
-    i32::try_from(duration.as_millis()).unwrap_or(i32::MAX)
 }

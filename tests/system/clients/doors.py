@@ -20,7 +20,7 @@ from system.clients.security import (
     tls,
     trust,
 )
-from system.clients.security.world import World
+from system.clients.security.world import RECORDS_DEFAULT, World
 from system.support import lib
 
 
@@ -49,7 +49,12 @@ if __name__ == "__main__":
     PARSER.add_argument("--stock", action="store_true")
     PARSER.add_argument("--engine", default="uring")
     PARSER.add_argument("--durability", default="page-cache")
-    PARSER.add_argument("--records", type=int, default=100_000, help="kilobytes sent over TLS")
+    PARSER.add_argument(
+        "--records",
+        type=int,
+        default=RECORDS_DEFAULT,
+        help="kilobytes sent over TLS; below the default, tables alternate between TLS versions",
+    )
     PARSER.add_argument("--only", default="", help="checks with this in their name")
     PARSER.add_argument("--work", required=True, help="where its files stay")
     ARGUMENTS = PARSER.parse_args()

@@ -7,6 +7,10 @@ from system.support.locked import PASSWORD
 
 CONSTRUCTED, OCTETS, ENCRYPTED_CONTENT = 0x20, 0x04, 0x80
 CHUNK_BYTES = 100
+# Both keytool and the server pay for each iteration. The store java.p12 has Java's own 10,000.
+FEW_ITERATIONS = " ".join(
+    f"-J-Dkeystore.pkcs12.{it}IterationCount=200" for it in ("keyPbe", "certPbe", "mac")
+)
 
 
 def keytool(pki: Pki, words: str, password: str = PASSWORD) -> None:
@@ -16,12 +20,12 @@ def keytool(pki: Pki, words: str, password: str = PASSWORD) -> None:
 
 def add_key(pki: Pki, pem: str, alias: str, store: str, more: str = "", **password: str) -> None:
     """The ending of the store's name is its type."""
-    export = f"openssl pkcs12 -export -passout pass:{PASSWORD} -out source.p12"
+    export = f"openssl pkcs12 -export -passout pass:{PASSWORD} -iter 200 -out source.p12"
     pki.run(f"{export} -in {pem} -name {alias}")
     source = f"-srckeystore source.p12 -srcstorepass {PASSWORD} -srcalias {alias}"
     kind = store.split(".")[-1].replace("p12", "pkcs12")
     target = f"-destkeystore {store} -deststoretype {kind}"
-    keytool(pki, f"-importkeystore {source} {target} {more}", **password)
+    keytool(pki, f"{FEW_ITERATIONS} -importkeystore {source} {target} {more}", **password)
 
 
 def binary(pki: Pki, name: str) -> bytes:

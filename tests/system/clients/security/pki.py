@@ -2,6 +2,7 @@
 
 import base64
 import json
+import os
 import shlex
 import subprocess
 import time
@@ -21,9 +22,10 @@ class Pki:
         self.folder = folder
 
     def run(self, line, data=b""):
-        done = subprocess.run(
-            shlex.split(line), input=data, cwd=self.folder, capture_output=True, check=False
-        )
+        # `openssl x509` would spend most of its time on reading the system's authorities.
+        where = {"cwd": self.folder, "env": os.environ | {"SSL_CERT_FILE": os.devnull}}
+        words = shlex.split(line)
+        done = subprocess.run(words, input=data, capture_output=True, check=False, **where)
         assert done.returncode == 0, done
         return done.stdout
 

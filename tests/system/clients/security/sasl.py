@@ -199,7 +199,9 @@ def check_delegation_tokens(world):
 
 @ours
 def check_users_of_kafka_storage_format(world):
-    made = lib.run([lib.KAFKA, "format", world.folder / "formatted", str(lib.free_port(11))])
+    # Without an id the script would start a second JVM to get one.
+    kafka = "env", "KAFKA_CLUSTER_ID=MkU3OEVBNTcwNTJENDM2Qg", lib.KAFKA
+    made = lib.run([*kafka, "format", world.folder / "formatted", str(lib.free_port(11))])
     assert made.returncode == 0, made
     lines = [ALONE, "sasl.enabled.mechanisms=SCRAM-SHA-512", "uringlog.first.user=admin"]
     for start in ("first", "second"):

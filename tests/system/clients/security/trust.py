@@ -4,7 +4,7 @@ import contextlib
 from collections.abc import Iterator
 
 from system.clients.security import kinds
-from system.clients.security.formats import add_key, as_ber, binary, keytool
+from system.clients.security.formats import FEW_ITERATIONS, add_key, as_ber, binary, keytool
 from system.clients.security.peer import CLOSED
 from system.clients.security.pki import LEAF, Pki
 from system.clients.security.tls import SSL, VERSIONS, user
@@ -80,7 +80,8 @@ def make_stores(pki: Pki) -> None:
     pki.run(f"{export} -in clients.crt -nokeys -out bare.p12")
     pki.write("ada-chain.pem", pki.read("ada.pem", "clients.crt"))
     for store in ("imported", "shared"):
-        keytool(pki, f"-importcert -alias clients -file clients.crt -keystore {store}.p12")
+        words = f"-importcert -alias clients -file clients.crt -keystore {store}.p12"
+        keytool(pki, f"{FEW_ITERATIONS} {words}")
     add_key(pki, "ada-chain.pem", "ada", "two.p12")
     pki.write("ber.p12", as_ber(binary(pki, "shared.p12")))
     pki.run("openssl x509 -in clients.crt -addtrust clientAuth -out uses.pem")
@@ -142,8 +143,8 @@ def check_trust_stores_against_client_certificates(world: World) -> None:
     stores = {name: row[0] for name, row in table.items()}
     with serving(world, stores | {"KINDS": "kinds.pem", "MANY": "many.pem"}):
         expect_kinds_of_certificates(world)
-        for listener, (file, admitted) in table.items():
-            for version in VERSIONS:
+        for row, (listener, (file, admitted)) in enumerate(table.items()):
+            for version in world.sample(VERSIONS, row):
                 found = {it: user(world, listener, it, version) for it in (*CLIENTS, *OWN, None)}
                 found = {name: it for name, it in found.items() if it != CLOSED}
                 world.expect(f"who gets in with {file} and {version.name}", found, admitted)
@@ -152,9 +153,10 @@ def check_trust_stores_against_client_certificates(world: World) -> None:
 
 
 def expect_kinds_of_certificates(world: World) -> None:
-    for version in VERSIONS:
-        admitted = kinds.admitted(world.is_kafka, version)
-        for name in kinds.KINDS:
+    for row, (name, kind) in enumerate(kinds.KINDS.items()):
+        # The versions differ in how the client's key signs, and share the check of the chain.
+        for version in VERSIONS if "key" in kind.choices else world.sample(VERSIONS, row):
+            admitted = kinds.admitted(world.is_kafka, version)
             found = user(world, "KINDS", name, version)
             world.expect(f"{name} with {version.name}", found, admitted.get(name, CLOSED))
     found = [user(world, "MANY", "catrue", it) for it in VERSIONS]

@@ -30,6 +30,7 @@ PACKAGE = "org.apache.kafka.common.security"
 PLAIN = f'{PACKAGE}.plain.PlainLoginModule required user_ada="{PASSWORD}" user_bob="{PASSWORD}";'
 BEARER = f"{PACKAGE}.oauthbearer.OAuthBearerLoginModule required"
 WAIT_S = 30
+RECORDS_DEFAULT = 100_000
 
 
 def ours(check):
@@ -51,6 +52,12 @@ class World:
         self.is_kafka, self.binary = arguments.stock, arguments.binary.resolve()
         self.ports = {name: lib.free_port(1) for name in (*PROTOCOLS, "HTTP")}
         self.pki, self.stack = Pki(folder), contextlib.ExitStack()
+        self.contexts = {}
+
+    def sample(self, variants, row):
+        """All variants, or in a small run one, so that the rows of a table take them in turn."""
+        is_small = self.arguments.records < RECORDS_DEFAULT
+        return [variants[row % len(variants)]] if is_small else variants
 
     def expect(self, what, got, wanted, **other):
         self.report.equal(what, got, other.get("kafka", wanted) if self.is_kafka else wanted)
@@ -180,8 +187,12 @@ class World:
         made.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         return Peer(made)
 
-    def tls(self, listener, *choices, **more):
-        context = self.context(*choices, **more)
+    def tls(self, listener, certificate=None, version=None, trusted="ca.crt"):
+        # A context takes milliseconds to make. Its key has the files' text, which checks replace.
+        key = certificate and self.pki.read(f"{certificate}.pem"), version, self.pki.read(trusted)
+        if key not in self.contexts:
+            self.contexts[key] = self.context(certificate, version, trusted)
+        context = self.contexts[key]
         return Peer(context.wrap_socket(self.tcp(listener).socket, server_hostname="localhost"))
 
     def topic(self, name, partitions=1):

@@ -50,7 +50,9 @@ def edit(file, key, value):
 def wrong_settings_are_refused_and_make_no_directory(cluster):
     refuses(cluster.uringlog(f"uringlog.cluster.id={OTHER_CLUSTER}"), OTHER_CLUSTER)
     refuses(cluster.uringlog(**{"node-id": cluster.controllers[0].id}), "taken by a controller")
-    refuses(cluster.uringlog(SHORT_WAIT, **{"node-id": cluster.brokers[0].id}), "is taken")
+    # The node knows this reason only if the controller answers before the wait ends.
+    wait = "initial.broker.registration.timeout.ms=3000"
+    refuses(cluster.uringlog(wait, **{"node-id": cluster.brokers[0].id}), "is taken")
     refuses(cluster.uringlog(join=cluster.brokers[0].address), "is a broker, not a controller")
     other = (
         "listeners=OTHER://127.0.0.1:{port}",

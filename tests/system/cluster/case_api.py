@@ -37,7 +37,7 @@ def alike(node, apache, api, version, **fields):
         return ours == theirs
 
     try:
-        lib.wait_until(are_alike, f"equal answers to {api} {version} {fields}", seconds=15)
+        lib.wait_until(are_alike, f"equal answers to {api} {version} {fields}")
     except TimeoutError as error:
         raise AssertionError("{}:\n{}\n{}".format(error, *answers())) from None
     return ask(node.address, api, version, **fields)

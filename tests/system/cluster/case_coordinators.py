@@ -149,6 +149,7 @@ def an_offset_is_deleted_although_the_coordinator_lacks_its_partition(cluster):
 def a_group_moves_with_its_offsets_and_who_waits_is_sent_on(cluster):
     group, old, new = Group(cluster, cluster.topic([[1, 2, 3]])), cluster.node(1), cluster.node(2)
     group.commit(5)
+    lib.wait_until(lambda: group.topic in cluster.admin.through(new.address).topics(), "the topic")
     assert group.try_to_commit(new, 6) == NOT_COORDINATOR
     with ThreadPoolExecutor() as pool:
         waiting = rebalancing(pool, group, old)

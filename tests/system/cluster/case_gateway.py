@@ -63,6 +63,7 @@ def join_with_port(cluster, *settings):
 def every_route_reaches_partitions_at_other_brokers(cluster):
     node = join_with_port(cluster)
     topic = cluster.topic([[1, 2], [2, 3], [node.id, 1], [3, node.id]])
+    lib.wait_until(lambda: topic in cluster.admin.through(node.address).topics(), "the topic")
     caller = Caller(node)
     for partition in range(4):
         assert caller.write(topic, partition, partition) == 200

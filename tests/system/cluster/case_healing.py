@@ -309,7 +309,7 @@ def a_damaged_leader_hands_over_and_is_healed(cluster):
         flip_a_bit(segments(node, topic)[1])
     for topic in topics:
         node.wait_to_say(f"{topic}-0 is online again")
-        assert cluster.admin.partitions(topic)[0].leader == 1
+        cluster.admin.wait_for(topic, lambda it: it.leader == 1, "broker 1 to lead")
         assert_healed(cluster, node, topic)
 
 

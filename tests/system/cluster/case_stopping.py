@@ -43,8 +43,10 @@ def a_stop_lets_the_followers_catch_up_and_stores_nothing_more(cluster):
 @case(quick=True, needs=LEADING)
 def a_write_over_http_is_stored_once_although_its_leader_changes(cluster):
     admin, (first, second, slow) = cluster.admin, cluster.brokers
-    caller, topic = Caller(join_with_port(cluster)), cluster.topic([[1, 2, 3]])
+    gateway = join_with_port(cluster)
+    caller, topic = Caller(gateway), cluster.topic([[1, 2, 3]])
     admin.move(topic, [[2, 1, 3]])
+    admin.through(gateway.address).wait_for(topic, lambda it: it.replicas[0] == 2, "the move")
     assert caller.write(topic, 0, 0) == 200
     slow.pause()
     with ThreadPoolExecutor() as pool:

@@ -12,6 +12,7 @@ use clap::Parser;
 use uringlog::inspect::dump::{self, args::Dump};
 
 use crate::archives::Archive;
+use crate::size::sized;
 
 /// What Kafka's tool was asked, and what it said.
 struct Expected {
@@ -109,10 +110,14 @@ fn texts(root: &Path, folder: &str) -> BTreeMap<String, String> {
     texts
 }
 
-fn check(archive: &Archive) -> usize {
+fn check(archive: &Archive, number: usize) -> usize {
+    // These cases have the codecs, record shapes and decoders. The small size samples the others,
+    // each from another start, because many have files of the same names.
+    let is_whole = ["codecs", "shapes", "whole-dir"].contains(&archive.name.as_str());
+    let step = if is_whole { 1 } else { sized(5, 1) };
     let root = archive.unpack();
     let mut compared = 0;
-    for (name, text) in texts(&root.path(), "dump") {
+    for (name, text) in texts(&root.path(), "dump").into_iter().skip(number % step).step_by(step) {
         let Some(expected) = Expected::parse(&text) else { continue };
         if expected.tripped_over_itself() {
             continue;
@@ -137,12 +142,12 @@ fn check(archive: &Archive) -> usize {
 #[test]
 fn every_golden_file_is_dumped_as_kafka_does() {
     let mut compared = 0;
-    for archive in Archive::all() {
-        let files = check(&archive);
+    for (number, archive) in Archive::all().into_iter().enumerate() {
+        let files = check(&archive, number);
         println!("{}: {files} dumps are the same", archive.name);
         compared += files;
     }
-    assert!(1_000 < compared, "only {compared} dumps were compared");
+    assert!(sized(250, 1_000) < compared, "only {compared} dumps were compared");
 }
 
 /// What the tool prints of a log with these bytes, and what ends it.

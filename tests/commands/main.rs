@@ -27,6 +27,8 @@ mod provider;
 mod proxy;
 mod repair;
 mod serving;
+#[path = "../data/size.rs"]
+mod size;
 mod slow_output;
 mod starting;
 mod structured;

@@ -10,6 +10,7 @@ use uringlog::inspect::repair::{self, Outcome, REPORT_FILE, RepairError, RepairO
 use uringlog::inspect::verify::{self, VerifyOptions, VerifyOutcome};
 
 use crate::archives::{Archive, Unpacked};
+use crate::size::sized;
 
 /// A time after that of the archives' records, and well within the expiration of their producers.
 const NOW: i64 = 1_795_991_000_000;
@@ -60,7 +61,7 @@ fn tree(root: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 #[test]
 fn a_repaired_copy_is_in_order_and_the_original_as_it_was() {
     let mut seen = 0;
-    for archive in Archive::all() {
+    for archive in Archive::all().into_iter().step_by(sized(3, 1)) {
         if !archive.name.starts_with("unclean-") {
             continue;
         }
@@ -77,7 +78,7 @@ fn a_repaired_copy_is_in_order_and_the_original_as_it_was() {
         assert!(said.starts_with(&report), "{}: {said}\n{report}", archive.name);
         seen += 1;
     }
-    assert!(27 <= seen, "only {seen} damaged directories");
+    assert!(sized(9, 27) <= seen, "only {seen} damaged directories");
 }
 
 #[test]

@@ -19,6 +19,7 @@ use uringlog::inspect::verify::{self, VerifyOptions};
 
 use crate::archives::Archive;
 use crate::counting;
+use crate::size::sized;
 
 const NOW: i64 = 1_795_991_000_000;
 /// What a tool may ask for at once whatever the files are: a window of a log above all.
@@ -169,7 +170,7 @@ fn damaged_files_end_no_tool() {
         let root = last_directory(&case.path());
         let files = files(&root);
         let mut runner = TestRunner::new(Config {
-            cases: DAMAGES * u32::try_from(files.len().min(10)).expect("small"),
+            cases: DAMAGES * u32::try_from(files.len().min(sized(2, 10))).expect("small"),
             failure_persistence: None,
             ..Config::default()
         });

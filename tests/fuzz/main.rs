@@ -7,6 +7,8 @@ mod archives;
 mod counting;
 mod damaged_input;
 mod segments;
+#[path = "../data/size.rs"]
+mod size;
 mod targets;
 
 #[global_allocator]

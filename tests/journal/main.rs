@@ -29,6 +29,8 @@ mod same_files;
 mod second_read;
 mod seeds;
 mod shrink;
+#[path = "../data/size.rs"]
+mod size;
 mod start;
 mod state;
 mod throttle;

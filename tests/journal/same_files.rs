@@ -8,6 +8,7 @@ use uringlog::disk::sim::SimDisk;
 use uringlog::units::Offset;
 
 use crate::random::Random;
+use crate::size::sized;
 use crate::world::{ROOT, Settings, World};
 
 /// From this seed on, a shard with a journal also has a write cache.
@@ -62,7 +63,7 @@ fn play(seed: u64, is_journaled: bool) -> (Vec<BTreeMap<PathBuf, Vec<u8>>>, u64)
 #[test]
 fn files_are_those_of_a_log_without_a_journal() {
     let mut files = 0;
-    for seed in 0..CACHED_FROM + 250 {
+    for seed in (0..CACHED_FROM + 250).step_by(sized(5, 1)) {
         let (with, count) = play(seed, true);
         let (without, _) = play(seed, false);
         for (number, (with, without)) in with.iter().zip(&without).enumerate() {
@@ -70,7 +71,7 @@ fn files_are_those_of_a_log_without_a_journal() {
         }
         files += count;
     }
-    assert!(files > 5_000, "{files} files were compared");
+    assert!(files > sized(800, 5_000), "{files} files were compared");
 }
 
 fn assert_same(

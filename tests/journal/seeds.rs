@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use crate::histories::{Kind, SHORT_FROM};
 use crate::shrink::shortest;
+use crate::size::sized;
 use crate::world::Counts;
 
 /// How many of the histories are played where nobody says otherwise; `scripts/test journal` plays
@@ -26,9 +27,17 @@ pub fn play_all(kind: Kind, count: u64, is_telling: impl Fn(&Counts) -> bool) {
         return;
     }
     let first = number("JOURNAL_FROM").unwrap_or(0);
-    let seeds = first..first + count * number("JOURNAL_PERCENT").unwrap_or(PERCENT) / 100;
+    let percent = number("JOURNAL_PERCENT");
+    let count_max = count * percent.unwrap_or(PERCENT) / 100;
+    // The small size plays a quarter, and then goes on only until enough has happened.
+    let count_min = if percent.is_some() { count_max } else { count_max / sized(4, 1) };
     let (began, mut total) = (Instant::now(), Counts::default());
+    let mut seeds = first..first + count_min;
     kept(kind).into_iter().chain(seeds.clone()).for_each(|seed| total.add(play(kind, seed)));
+    while seeds.end < first + count_max && !is_telling(&total) {
+        total.add(play(kind, seeds.end));
+        seeds.end += 1;
+    }
     // Past the capture of the test's output: whoever looks at CI sees how many there were.
     let took = began.elapsed().as_secs();
     let said = writeln!(std::io::stderr(), "{}: seeds {seeds:?}, {took} s, {total:?}", kind.name);

@@ -13,6 +13,8 @@ use uringlog::disk::{Disk, DiskError, FileId, Lane, Place, Plan, PlanTag, Step, 
 use uringlog::ring::{RingDisk, RingOptions};
 use uringlog::units::{ByteCount, Position};
 
+use crate::size::sized;
+
 mod direct;
 mod durable;
 mod forget;
@@ -218,7 +220,7 @@ fn root_for(name: &str, directory: &tempfile::TempDir) -> PathBuf {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: 96,
+        cases: sized(32, 96),
         failure_persistence: None,
         ..ProptestConfig::default()
     })]

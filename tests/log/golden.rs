@@ -19,6 +19,7 @@ use timeline::Timeline;
 use unclean::Recovered;
 
 use crate::archives::Archive;
+use crate::size::sized;
 
 /// Those in `tests/data/golden/kafka` that are histories; `GOLDEN_DIR` may have more.
 const REPEATED_MIN: usize = 18;
@@ -26,9 +27,11 @@ const REPEATED_MIN: usize = 18;
 /// Pitfall A18: index entries are made for each append, not for each batch, and scans get long.
 #[test]
 fn histories_leave_the_files_that_kafka_left() {
+    // One is a third of all bytes, and the other resembles `size-roll-exact`.
+    let left_out = sized(vec!["retention", "size-roll"], Vec::new());
     let (mut repeated, mut failed) = (0, Vec::new());
     for archive in Archive::all() {
-        if variant(&archive.name).is_some() {
+        if variant(&archive.name).is_some() || left_out.contains(&archive.name.as_str()) {
             continue;
         }
         let root = archive.unpack();
@@ -56,7 +59,7 @@ fn histories_leave_the_files_that_kafka_left() {
         }
     }
     assert!(failed.is_empty(), "{}", failed.join("\n"));
-    assert!(REPEATED_MIN <= repeated, "only {repeated} cases were repeated");
+    assert!(REPEATED_MIN - left_out.len() <= repeated, "only {repeated} cases were repeated");
 }
 
 /// Where a damaged directory becomes another one here than under Kafka: it loses or hides good data

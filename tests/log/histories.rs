@@ -12,10 +12,10 @@ use uringlog::log::{Cursors, Durability, LogConfig, LogSpec};
 use uringlog::ring::{RingDisk, RingOptions};
 use uringlog::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp, usize_of};
 
+use crate::size::sized;
 use crate::support;
 use crate::support::{CLEAN, KILLED, START, Store, batch, config, idempotent, spec};
 
-const HISTORIES: u64 = 24;
 const ACTIONS: usize = 60;
 
 /// What a history leaves: every file, and the cursors after every action.
@@ -139,7 +139,7 @@ fn simulated(seed: u64, root: &Path) -> SimDisk {
 }
 
 fn check(tier: Durability) {
-    for seed in 0..HISTORIES {
+    for seed in 0..sized(8, 24) {
         let (one, two) = (tempfile::tempdir(), tempfile::tempdir());
         let (one, two) = (one.expect("a directory"), two.expect("a directory"));
         let plain = history(PlainDisk::new(4_000, None), one.path(), seed, tier);

@@ -25,6 +25,8 @@ mod reopening;
 mod ring;
 mod runtime;
 mod simulation;
+#[path = "../data/size.rs"]
+mod size;
 mod support;
 #[cfg(feature = "server")]
 mod transaction_state;

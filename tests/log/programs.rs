@@ -21,6 +21,7 @@ use uringlog::log::{Durability, LogConfig, LogSpec, TimestampType};
 use uringlog::ring::{RingDisk, RingOptions};
 use uringlog::units::{ByteCount, LeaderEpoch, Position, Timestamp, usize_of};
 
+use crate::size::sized;
 use crate::support;
 use crate::support::{CLEAN, START, Store, spec};
 
@@ -163,7 +164,9 @@ impl Sent {
         let mut builder = BatchBuilder::new(self.codec);
         for number in 0..self.count {
             let letter = |at: usize| b'a' + u8::try_from((at * at + number) % 23).expect("small");
-            let value: Vec<u8> = (0..self.size).map(letter).collect();
+            // The letters repeat after 23, and copying is quick even in an unoptimized test.
+            let mut value = Vec::from_iter((0..23).map(letter)).repeat(self.size.div_ceil(23));
+            value.truncate(self.size);
             let step = self.step * i64::try_from(number).expect("small");
             builder.push(&NewRecord::value(Timestamp(self.timestamp + step), &value));
         }
@@ -270,7 +273,10 @@ fn assert_same(left: &BTreeMap<String, Vec<u8>>, right: &BTreeMap<String, Vec<u8
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { max_shrink_iters: 40, ..ProptestConfig::with_cases(12) })]
+    #![proptest_config(ProptestConfig {
+        max_shrink_iters: 40,
+        ..ProptestConfig::with_cases(sized(4, 12))
+    })]
 
     #[test]
     fn programs_leave_the_same_on_every_disk(program in program()) {

@@ -15,6 +15,7 @@ use uringlog::format::scan::{Scan, Window, batch_at, bytes_of};
 use uringlog::units::{Position, Timestamp, byte_count};
 
 use crate::archives::Archive;
+use crate::size::sized;
 
 /// Key and value of a record.
 type Bytes = (Vec<u8>, Option<Vec<u8>>);
@@ -147,6 +148,10 @@ fn check(log: &[u8], name: &str) -> usize {
 fn the_coordinator_writes_the_records_that_kafka_wrote() {
     let mut checked = 0;
     for archive in Archive::all() {
+        // The damaged directories are most of the bytes, and have no transaction log.
+        if sized(archive.name.starts_with("unclean-"), false) {
+            continue;
+        }
         let case = archive.unpack();
         for path in logs(&case.path()) {
             let log = fs::read(&path).expect("it was just unpacked");

@@ -11,5 +11,7 @@ mod monitor;
 mod rest;
 mod restart;
 mod security;
+#[path = "../data/size.rs"]
+mod size;
 mod support;
 mod wire;

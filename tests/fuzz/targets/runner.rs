@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use super::dice::Dice;
 use crate::counting;
+use crate::size::sized;
 
 /// Counted in ticks, so that a suspended process does not seem to hang.
 const HANG_SECONDS: u32 = 90;
@@ -32,7 +33,7 @@ static CURRENT: Mutex<Current> = Mutex::new(Current { target: "", seed: 0, input
 pub struct Target {
     /// That of its test.
     pub name: &'static str,
-    /// Executions of an ordinary test run.
+    /// Executions of a test run at the large size. The small size takes a third.
     pub slice: u64,
     /// Executions at `FUZZ_PERCENT=100`.
     pub long: u64,
@@ -56,14 +57,16 @@ impl Target {
     /// The caller is [`counting::alone`].
     pub fn run(&self, play: impl FnMut(&mut Case)) {
         let number = |name| std::env::var(name).ok().map(|it| it.parse::<u64>().expect(name));
-        let goal = number("FUZZ_PERCENT").map_or(self.slice, |it| self.long * it / 100);
+        let slice = self.slice.div_ceil(sized(3, 1));
+        let goal = number("FUZZ_PERCENT").map_or(slice, |it| self.long * it / 100);
         let began = cpu_seconds();
         let (accepted, findings) = self.search(number("FUZZ_SEED").unwrap_or(1), goal, play);
         let (name, count) = (self.name, EXECUTIONS.load(Ordering::Relaxed));
         let (share, seconds) = (100 * accepted / count.max(1), cpu_seconds() - began);
         println!("\n{name:<20} {count:>10} executions {share:>3} % accepted {seconds:>7.1} s");
         assert!(findings.is_empty(), "{} findings, printed above", findings.len());
-        assert!(0 < share || goal < self.slice, "the inputs don't get past the first checks");
+        let is_short = goal < self.slice && goal != slice;
+        assert!(0 < share || is_short, "the inputs don't get past the first checks");
     }
 
     /// How many inputs were accepted, and one finding for each place that failed.

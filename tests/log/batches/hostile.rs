@@ -14,6 +14,7 @@ use uringlog::units::{
 };
 
 use crate::batches::make::{CODECS, NOW, append_time, batch, compacted, config, decode};
+use crate::size::sized;
 
 /// Small enough that some of the generated batches are bombs.
 const LIMIT: ByteCount = ByteCount(10_000);
@@ -119,7 +120,7 @@ fn records() -> impl Strategy<Value = Vec<u8>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(1_000))]
+    #![proptest_config(ProptestConfig::with_cases(sized(250, 1_000)))]
 
     #[test]
     fn bytes_are_no_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {

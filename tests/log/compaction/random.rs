@@ -10,6 +10,7 @@ use uringlog::units::{ByteCount, Offset};
 
 use crate::compaction::history::{History, Stored, config, spec};
 use crate::compaction::rounds;
+use crate::size::sized;
 use crate::support::{KILLED, Store};
 
 const ROOT: &str = "/data";
@@ -52,8 +53,8 @@ fn play(seed: u64, memory: ByteCount) -> u64 {
 
 #[test]
 fn rounds_leave_the_newest_and_what_they_must() {
-    let rounds: u64 = (1..=20).map(|seed| play(seed, rounds::MEMORY)).sum();
-    assert!(100 < rounds, "{rounds} rounds");
+    let rounds: u64 = (1..=sized(8, 20)).map(|seed| play(seed, rounds::MEMORY)).sum();
+    assert!(sized(30, 100) < rounds, "{rounds} rounds");
 }
 
 /// Item 100: the map is full in the middle of the dirty part, again and again.
@@ -209,30 +210,38 @@ fn check_names(history: &mut History<SimDisk>, context: &str) {
     assert_eq!(names.iter().find(|name| kind(name).is_some()), None, "{context}");
 }
 
-/// Whether crashes left every name that a round gives a file.
-fn check_kinds(found: &BTreeSet<String>) {
-    for suffix in [".cleaned", ".swap", ".deleted"] {
-        for kind in [".log", ".index", ".timeindex", ".txnindex"] {
-            assert!(found.contains(&format!("{kind}{suffix}")), "{kind}{suffix} of {found:?}");
+/// Returns a kind of name that a round gives a file and that no crash has left.
+fn missing_kind(found: &BTreeSet<String>) -> Option<String> {
+    let kinds = [".log", ".index", ".timeindex", ".txnindex"];
+    let names = [".cleaned", ".swap", ".deleted"].map(|end| kinds.map(|it| format!("{it}{end}")));
+    names
+        .into_iter()
+        .flatten()
+        .chain([".snapshot.deleted".to_owned()])
+        .find(|it| !found.contains(it))
+}
+
+/// Checks a round for each seed. The small size stops once crashes have left every kind of name.
+fn check_seeds(seeds: [u64; 3], end: End) {
+    let (mut found, mut steps) = (BTreeSet::new(), 0);
+    for seed in seeds {
+        steps += check(seed, end, &mut found);
+        if sized(50 < steps && missing_kind(&found).is_none(), false) {
+            return;
         }
     }
-    assert!(found.contains(".snapshot.deleted"), "{found:?}");
+    assert!(200 < steps, "{steps} steps");
+    assert_eq!(missing_kind(&found), None, "{found:?}");
 }
 
 /// Item 85: a crash at every step of a round, and again while recovering from it.
 #[test]
 fn item_85_a_kill_at_any_step_of_a_round_loses_nothing() {
-    let mut found = BTreeSet::new();
-    let steps: u64 = (1..=3).map(|seed| check(seed, End::Kill, &mut found)).sum();
-    assert!(200 < steps, "{steps} steps");
-    check_kinds(&found);
+    check_seeds([1, 2, 3], End::Kill);
 }
 
 /// A round is interrupted at each step, and some or all unsynced data is lost.
 #[test]
 fn item_85_a_power_cut_at_any_step_of_a_round_loses_nothing() {
-    let mut found = BTreeSet::new();
-    let steps: u64 = (4..=6).map(|seed| check(seed, End::PowerCut, &mut found)).sum();
-    assert!(200 < steps, "{steps} steps");
-    check_kinds(&found);
+    check_seeds([4, 5, 6], End::PowerCut);
 }

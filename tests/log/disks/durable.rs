@@ -12,6 +12,7 @@ use uringlog::disk::{Aligned, Disk, DiskError, Finished, Step, StepFailure};
 use uringlog::units::Position;
 
 use crate::disks::{Tree, disks, file, place, plan, root_for, tree, write};
+use crate::size::sized;
 
 const FILE_BYTES: usize = 65_536;
 const DISKS: [&str; 4] = ["plain", "ring", "ring, registered files", "simulated"];
@@ -261,7 +262,7 @@ impl Action {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: 48,
+        cases: sized(16, 48),
         failure_persistence: None,
         ..ProptestConfig::default()
     })]

@@ -22,11 +22,11 @@ use kafka_protocol::messages::{
     elect_leaders_request,
 };
 
-use crate::support::ENGINES;
 use crate::support::batch::{self, of};
 use crate::support::client::{Client, text};
 use crate::support::process::{Broker, Launch};
 use crate::support::wait;
+use crate::support::{ENGINES, sampled};
 
 const OFFSET_OUT_OF_RANGE: i16 = 1;
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
@@ -159,7 +159,7 @@ fn levels_of_loggers_are_changed_while_it_runs() {
 
 #[test]
 fn configs_are_changed_explained_and_kept() {
-    for engine in ENGINES {
+    for engine in sampled(ENGINES) {
         let broker = Launch::new(engine).start();
         let mut client = broker.connect();
         client.create("topic", 1, &[]);
@@ -272,7 +272,7 @@ pub fn delete_records(client: &mut Client, topic: &str, offset: i64) -> (i16, i6
 
 #[test]
 fn records_are_deleted_up_to_an_offset_and_stay_deleted() {
-    for engine in ENGINES {
+    for engine in sampled(ENGINES) {
         let broker = Launch::new(engine).start();
         let mut client = broker.connect();
         client.create("topic", 1, &[]);
@@ -312,7 +312,7 @@ pub fn create_partitions(client: &mut Client, topic: &str, count: i32, is_trial:
 
 #[test]
 fn a_topic_gets_more_partitions_which_take_records_at_once() {
-    for engine in ENGINES {
+    for engine in sampled(ENGINES) {
         let broker = Launch::new(engine).shards(2).start();
         let mut client = broker.connect();
         client.create("topic", 1, &[]);

@@ -7,7 +7,7 @@ use crate::support::batch::{
     of, packed, patched, records, sealed,
 };
 use crate::support::process::Launch;
-use crate::support::{ENGINES, batch};
+use crate::support::{ENGINES, batch, sampled};
 
 const CORRUPT_MESSAGE: i16 = 2;
 const MESSAGE_TOO_LARGE: i16 = 10;
@@ -94,7 +94,7 @@ fn too_large() -> Vec<Case> {
 
 /// Each batch is refused with its code and the log stays as it was, for both engines.
 fn assert_refused(cases: &[Case]) {
-    for engine in ENGINES {
+    for engine in sampled(ENGINES) {
         let broker = Launch::new(engine).start();
         let mut client = broker.connect();
         client.create("topic", 1, &[]);

@@ -8,13 +8,13 @@ use uringlog::format::codec;
 use uringlog::format::record::{BatchBuilder, NewRecord, RecordsIter};
 use uringlog::units::{ByteCount, usize_of};
 
+use crate::size::sized;
 use crate::support::batch::now;
 use crate::support::client::Client;
 use crate::support::files::names;
-use crate::support::hosts;
 use crate::support::process::{Broker, Launch};
-use crate::support::size::sized;
 use crate::support::wait;
+use crate::support::{hosts, sampled};
 
 /// What this test calls the value of a tombstone.
 const NOTHING: &str = "(none)";
@@ -128,7 +128,7 @@ fn wait_until_compacted(broker: &Broker, client: &mut Client, sent: &Sent) {
 
 #[test]
 fn a_compacted_topic_keeps_the_newest_value_of_each_key() {
-    for (host, launch) in hosts() {
+    for (host, launch) in sampled(hosts()) {
         let broker = eager(launch).start();
         let mut client = broker.connect();
         client.create("topic", 1, COMPACTED);
@@ -326,7 +326,7 @@ fn item_102_a_log_that_cannot_be_cleaned_is_left_alone() {
 /// most one of them begins.
 #[test]
 fn appends_wait_for_one_slice_at_most() {
-    for (host, launch) in hosts() {
+    for (host, launch) in sampled(hosts()) {
         let broker = eager(launch).start();
         let mut client = broker.connect();
         client.create("topic", 1, COMPACTED);

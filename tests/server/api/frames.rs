@@ -4,10 +4,10 @@ use std::net::Shutdown;
 
 use uringlog::wire::versions::{self, ADVERTISED, api};
 
+use crate::size::sized;
 use crate::support::client::{Client, Outcome, encode, frame, produce_request};
 use crate::support::process::{Broker, Launch};
-use crate::support::size::sized;
-use crate::support::{batch, hosts, wait};
+use crate::support::{batch, hosts, sampled, wait};
 use crate::wire::samples;
 
 const FRAME_BYTES_MAX: i32 = 104_857_600;
@@ -85,7 +85,7 @@ fn frames_up_to_socket_request_max_bytes_are_taken_and_no_larger_ones() {
 
 #[test]
 fn who_is_turned_away_is_named_in_the_log_with_the_reason() {
-    for (host, launch) in hosts() {
+    for (host, launch) in sampled(hosts()) {
         let (broker, _witness) = witnessed(&launch);
         // Ids and times of nothing, and two billion protocols in a MiB.
         let mut body = vec![0; 1 << 20];
@@ -130,15 +130,15 @@ fn an_unknown_api_or_version_ends_the_connection_and_apiversions_answers_any_ver
 
 #[test]
 fn a_request_cut_off_anywhere_ends_its_connection_and_others_are_served() {
-    // At the small size the three hosts share the cuts out.
-    let step = sized(3, 1);
+    // At the small size the three hosts share a third of the cuts out.
+    let step = sized(9, 1);
     for (number, (host, launch)) in hosts().into_iter().enumerate() {
         let (broker, mut witness) = witnessed(&launch);
         for (sample, _) in samples::requests() {
             let (key, version) = (sample.api_key, sample.version);
             let range = versions::find(key).expect("it is advertised");
             let has_tags = range.request_header_has_tags(version);
-            for cut in (number % step..sample.body.len()).step_by(step) {
+            for cut in (3 * number % step..sample.body.len()).step_by(step) {
                 let bytes = frame(key, version, has_tags, &sample.body[..cut]);
                 let what = format!("{host}: {} {version} cut at {cut}", range.name);
                 assert_closes(&broker, &bytes, &what);
@@ -172,7 +172,7 @@ fn a_client_that_leaves_in_the_middle_of_a_frame_is_forgotten() {
 /// Pitfall G14: memory is taken for the size that a frame announces, before its bytes come.
 #[test]
 fn two_hundred_connections_that_announce_100_mb_cost_no_memory() {
-    for (host, launch) in hosts() {
+    for (host, launch) in sampled(hosts()) {
         let (mut broker, mut witness) = witnessed(&launch);
         let announce = |_| {
             let mut client = broker.connect();
@@ -197,7 +197,7 @@ fn two_hundred_connections_that_announce_100_mb_cost_no_memory() {
 /// Pitfall F7: an overloaded server takes in more than it can hold, and answers nobody.
 #[test]
 fn frames_that_arrive_in_full_stay_within_the_budget_of_memory() {
-    for (host, launch) in hosts() {
+    for (host, launch) in sampled(hosts()) {
         let (broker, mut witness) = witnessed(&launch);
         // Each brings 4 MB of its 100 MB: 160 MB in all, above the budget of all frames together.
         let piece = vec![0; 4 << 20];
@@ -270,7 +270,7 @@ fn lies() -> Vec<(&'static str, i16, i16, bool, Vec<u8>)> {
 
 #[test]
 fn lengths_beyond_the_frame_end_the_connection_and_cost_no_memory() {
-    for (host, launch) in hosts() {
+    for (host, launch) in sampled(hosts()) {
         let (broker, mut witness) = witnessed(&launch);
         for (what, key, version, has_tags, body) in lies() {
             let bytes = frame(key, version, has_tags, &body);

@@ -16,9 +16,9 @@ use kafka_protocol::messages::{
     OffsetFetchRequest, TopicName,
 };
 
+use crate::size::sized;
 use crate::support::client::{Client, text};
 use crate::support::process::Launch;
-use crate::support::size::sized;
 use crate::support::wait;
 
 const LOAD_IN_PROGRESS: i16 = 14;

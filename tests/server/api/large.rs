@@ -15,6 +15,7 @@ use kafka_protocol::messages::{
     OffsetCommitRequest, OffsetFetchRequest, SyncGroupRequest, TopicName,
 };
 
+use crate::size::sized;
 use crate::support::client::{Client, Outcome, encode, frame, text};
 use crate::support::process::{Broker, Launch};
 use crate::support::{batch, wait};
@@ -227,7 +228,7 @@ fn names(bytes: usize) -> Vec<u8> {
     body.extend(i32::try_from(count).expect("small").to_be_bytes());
     for _ in 0..count {
         body.extend(i16::try_from(NAME).expect("it fits").to_be_bytes());
-        body.extend(std::iter::repeat_n(b'n', NAME));
+        body.append(&mut vec![b'n'; NAME]);
         body.extend([0; 4]);
     }
     frame(9, 5, false, &body)
@@ -239,7 +240,8 @@ fn many_large_requests_at_once_are_all_served_within_the_budget() {
     let (broker, mut witness) = started(&Launch::new("uring").shards(1));
     witness.create("witness", 1, &[]);
     let body: std::sync::Arc<[u8]> = names(90_000_000).into();
-    let clients: Vec<_> = (0..12)
+    // Nine requests are the fewest that would exceed the limit below if all were held.
+    let clients: Vec<_> = (0..sized(9, 12))
         .map(|_| {
             let (mut client, body) = (broker.connect(), body.clone());
             std::thread::spawn(move || client.outcome(&body))

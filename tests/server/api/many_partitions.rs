@@ -5,7 +5,7 @@ use std::fs;
 
 use crate::support::batch::{consume, of};
 use crate::support::process::{Broker, Launch};
-use crate::support::{ENGINES, wait};
+use crate::support::{ENGINES, sampled, wait};
 
 const TOPIC: &str = "wide";
 const PARTITIONS: i32 = 700;
@@ -30,7 +30,7 @@ fn folders(launch: &Launch) -> i32 {
 
 #[test]
 fn all_are_served_at_once_and_made_before_a_stop_is_over() {
-    for engine in ENGINES {
+    for engine in sampled(ENGINES) {
         let launch = launch(engine);
         let broker = created(&launch);
         assert!(256 <= folders(&launch), "the first ones are waited for");

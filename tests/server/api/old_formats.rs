@@ -9,7 +9,7 @@ use uringlog::format::codec::{self, Levels};
 
 use crate::support::batch::{now, of};
 use crate::support::process::{Broker, Launch};
-use crate::support::{ENGINES, wait};
+use crate::support::{ENGINES, sampled, wait};
 
 const THEN: i64 = 1_500_000_000_000;
 const KEYS: i64 = 7;
@@ -76,7 +76,7 @@ fn printed(launch: &Launch, broker: &Broker) -> Vec<i64> {
 
 #[test]
 fn old_messages_are_served_as_they_are_and_format_2_follows() {
-    for engine in ENGINES {
+    for engine in sampled(ENGINES) {
         let launch = left(engine, THEN);
         let broker = launch.start();
         let mut client = broker.connect();

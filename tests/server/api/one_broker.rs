@@ -10,11 +10,11 @@ use uringlog::config::{ServerConfig, Sources};
 use uringlog::disk::faults::FaultHook;
 use uringlog::server::{EngineChoice, Listen, Server, ServerOptions};
 
+use crate::size::sized;
 use crate::support::client::{Client, FETCH, PRODUCE, fetch_request, only, produce_request};
 use crate::support::load::Random;
 use crate::support::process::{Broker, Launch};
-use crate::support::size::sized;
-use crate::support::{ENGINES, batch, hosts, wait};
+use crate::support::{ENGINES, batch, hosts, sampled, wait};
 
 const TOPIC: &str = "topic";
 const STAYS: &str = "uringlog.connection.follow.enable=false";
@@ -119,7 +119,7 @@ fn the_limit_of_connections_is_the_brokers() {
 
 #[test]
 fn pipelined_requests_for_all_shards_are_answered_in_order_and_share_messages() {
-    for (host, launch) in hosts() {
+    for (host, launch) in sampled(hosts()) {
         let broker = launch.shards(4).start();
         let mut client = broker.connect();
         client.create(TOPIC, 16, &[]);
@@ -143,7 +143,7 @@ fn pipelined_requests_for_all_shards_are_answered_in_order_and_share_messages() 
 /// Small and large slices, lent and copied, and limits that end in any shard's share.
 #[test]
 fn four_shards_answer_a_fetch_as_one_does() {
-    for engine in ENGINES {
+    for engine in sampled(ENGINES) {
         let launch = Launch::new(engine).set(STAYS).set("uringlog.splice.bytes.min=8000");
         let broker = launch.start();
         broker.connect().create(TOPIC, 9, &[]);
@@ -197,7 +197,7 @@ fn a_long_poll_wakes_on_any_shard_and_counts_the_sum() {
 /// are tested.
 #[test]
 fn an_answer_under_way_outlives_its_topic_and_one_that_is_left_holds_nothing() {
-    for engine in ENGINES {
+    for engine in sampled(ENGINES) {
         let launch = Launch::new(engine).shards(3).set("log.segment.delete.delay.ms=0");
         let broker = launch.with(&["--durability", "page-cache"]).start();
         let mut client = broker.connect();

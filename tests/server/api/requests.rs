@@ -5,7 +5,7 @@ use std::fs;
 use crate::support::batch::{self, of};
 use crate::support::client::{Client, Outcome, encode, produce_request};
 use crate::support::process::{Broker, Launch, directory};
-use crate::support::{ENGINES, wait};
+use crate::support::{ENGINES, sampled, wait};
 
 const OFFSET_OUT_OF_RANGE: i16 = 1;
 const CORRUPT_MESSAGE: i16 = 2;
@@ -25,7 +25,7 @@ fn started(engine: &str) -> (Broker, Client) {
 
 #[test]
 fn produce_to_an_unknown_topic_or_partition_is_refused_and_makes_neither() {
-    for engine in ENGINES {
+    for engine in sampled(ENGINES) {
         let (_broker, mut client) = started(engine);
         client.create("known", 1, &[]);
         for (topic, partition) in [("unknown", 0), ("known", 1), ("known", -1), ("known", i32::MAX)]
@@ -58,7 +58,7 @@ fn acks_that_dont_exist_are_refused_and_acks_0_to_nowhere_ends_the_connection() 
 
 #[test]
 fn a_fetch_outside_of_the_log_says_so_and_the_log_itself_is_served() {
-    for engine in ENGINES {
+    for engine in sampled(ENGINES) {
         let broker = Launch::new(engine)
             .set("log.segment.bytes=1048576")
             .set("log.retention.bytes=3000000")

@@ -3,10 +3,10 @@
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
 use kafka_protocol::messages::{FetchRequest, FetchResponse, TopicName};
 
-use crate::support::ENGINES;
 use crate::support::batch::{self, of};
 use crate::support::client::{Client, FETCH, text};
 use crate::support::process::{Broker, Launch};
+use crate::support::{ENGINES, sampled};
 
 const OFFSET_OUT_OF_RANGE: i16 = 1;
 const FETCH_SESSION_ID_NOT_FOUND: i16 = 70;
@@ -65,7 +65,7 @@ fn refused(answer: &FetchResponse) -> (i16, i32, usize) {
 
 #[test]
 fn an_incremental_fetch_names_only_what_is_new() {
-    for engine in ENGINES {
+    for engine in sampled(ENGINES) {
         let (_broker, mut client) = started(&Launch::new(engine));
         let full = client.call(&request(0, INITIAL, &[(0, 0), (1, 0), (2, 0)]), FETCH);
         let id = full.session_id;

@@ -7,7 +7,7 @@ use uringlog::{BatchBuilder, Codec, NewRecord, Timestamp};
 
 use crate::api::admin::delete_records;
 use crate::support::process::{Broker, Launch};
-use crate::support::{ENGINES, batch};
+use crate::support::{ENGINES, batch, sampled};
 
 /// A record for each of these times. One that is over 100 ms ahead of its segment begins the next.
 fn filled(engine: &str, times: &[i64]) -> Broker {
@@ -31,7 +31,7 @@ fn offsets<const N: usize>(broker: &Broker, times: [i64; N]) -> [i64; N] {
 
 #[test]
 fn a_segment_that_a_power_cut_left_empty_hides_no_later_record() {
-    for engine in ENGINES {
+    for engine in sampled(ENGINES) {
         let (_, launch) = filled(engine, &[1_000, 2_000, 3_000, 4_000]).stop();
         for kind in ["log", "index", "timeindex"] {
             fs::write(launch.place().join(format!("t-0/{:020}.{kind}", 1)), "").expect("ours");
@@ -43,7 +43,7 @@ fn a_segment_that_a_power_cut_left_empty_hides_no_later_record() {
 
 #[test]
 fn records_are_found_behind_an_emptied_time_index() {
-    for engine in ENGINES {
+    for engine in sampled(ENGINES) {
         let (_, launch) = filled(engine, &[1_000, 1_050, 2_000]).stop();
         let index = launch.place().join(format!("t-0/{:020}.timeindex", 0));
         let before = fs::read(&index).expect("ours");
@@ -55,7 +55,7 @@ fn records_are_found_behind_an_emptied_time_index() {
 
 #[test]
 fn deleted_records_hide_no_later_one() {
-    for engine in ENGINES {
+    for engine in sampled(ENGINES) {
         let broker = filled(engine, &[1_000, 2_050, 2_000, 3_000]);
         assert_eq!(delete_records(&mut broker.connect(), "t", 2), (0, 2));
         assert_eq!(offsets(&broker, [0, 2_000, 2_050, 3_001]), [2, 2, 3, -1]);
@@ -82,7 +82,7 @@ fn an_emptied_time_index_is_rebuilt_where_times_begin_within_the_segment() {
 fn the_largest_time_is_that_of_a_record_that_is_left() {
     // They fall by and large, with ties within batches and across segments.
     let times: Vec<i64> = (0..60).map(|it| 1_000 - it / 7 * 2 + it * it % 11).collect();
-    for engine in ENGINES {
+    for engine in sampled(ENGINES) {
         let broker = Launch::new(engine).set("log.initial.task.delay.ms=3600000").start();
         let mut client = broker.connect();
         client.create("t", 1, &[("retention.ms", "-1"), ("internal.segment.bytes", "20000")]);

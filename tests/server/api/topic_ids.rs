@@ -6,10 +6,10 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{DeleteTopicsRequest, FetchRequest, MetadataRequest};
 use uuid::Uuid;
 
-use crate::support::ENGINES;
 use crate::support::batch::of;
 use crate::support::client::{Client, fetch_request, only, produce_request};
 use crate::support::process::Launch;
+use crate::support::{ENGINES, sampled};
 
 const UNKNOWN_TOPIC_ID: i16 = 100;
 
@@ -50,7 +50,7 @@ fn fetch(client: &mut Client, id: Uuid) -> (i16, usize) {
 
 #[test]
 fn the_id_of_a_deleted_topic_is_unknown_though_its_name_is_there_again() {
-    for engine in ENGINES {
+    for engine in sampled(ENGINES) {
         let launch = Launch::new(engine).with(&["--durability", "page-cache"]);
         let broker = launch.start();
         let mut client = broker.connect();

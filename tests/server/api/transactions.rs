@@ -10,7 +10,7 @@ use crate::api::admin::alter;
 use crate::support::batch::transactional;
 use crate::support::client::{only, produce_request};
 use crate::support::process::Launch;
-use crate::support::{ENGINES, wait};
+use crate::support::{ENGINES, sampled, wait};
 
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
 const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
@@ -47,7 +47,7 @@ fn started(topic: &str, partitions: i32) -> Cluster {
 
 #[test]
 fn with_version_2_writing_adds_the_partition_and_every_end_raises_the_epoch() {
-    for engine in ENGINES {
+    for engine in sampled(ENGINES) {
         let cluster = Cluster::new(launch(engine).start());
         cluster.broker.connect().create("topic", 4, &[]);
         let mut producer = cluster.init("copier", 60_000);

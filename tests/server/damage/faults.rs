@@ -9,6 +9,7 @@ use kafka_protocol::messages::ProduceRequest;
 use rustix::process::Signal;
 
 use crate::damage::losses::{await_pass, epoch, filled, offsets, reported, scrubbing};
+use crate::size::sized;
 use crate::support::client::{Client, FETCH, PRODUCE, fetch_request, only, produce_request};
 use crate::support::faulty_disk::FaultyDisk;
 use crate::support::process::{Broker, Launch, http_get};
@@ -78,7 +79,8 @@ impl Acknowledged {
 /// start.
 fn survives(rule: &str, cases: Vec<(&str, usize)>, passes: bool) {
     survives_in("device", rule, cases.clone(), passes);
-    survives_in("page-cache", rule, cases, passes);
+    let count = if step().is_some() { cases.len() } else { sized(1, cases.len()) };
+    survives_in("page-cache", rule, cases[..count].to_vec(), passes);
 }
 
 fn survives_in(tier: &str, rule: &str, cases: Vec<(&str, usize)>, passes: bool) {

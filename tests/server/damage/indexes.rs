@@ -14,7 +14,7 @@ use uringlog::units::{ByteCount, Offset, Position};
 
 use crate::damage::losses::{await_pass, filled, folder, offsets, reported, scrubbing};
 use crate::support::process::{Broker, Launch};
-use crate::support::{ENGINES, batch, wait};
+use crate::support::{ENGINES, batch, sampled, wait};
 
 /// Changes a byte in place; returns what the file had.
 fn flip(path: &Path, at: usize, mask: u8) -> Vec<u8> {
@@ -38,7 +38,7 @@ fn time_index(launch: &Launch, partition: i32) -> PathBuf {
 
 #[test]
 fn retention_goes_by_the_batches() {
-    for engine in ENGINES {
+    for engine in sampled(ENGINES) {
         let launch = Launch::new(engine);
         let broker = launch.clone().set("log.initial.task.delay.ms=3600000").start();
         let mut client = broker.connect();
@@ -108,7 +108,7 @@ fn a_fetch_that_meets_a_wrong_entry_has_the_index_rebuilt() {
 
 #[test]
 fn the_scrubber_has_wrong_indexes_rebuilt() {
-    for engine in ENGINES {
+    for engine in sampled(ENGINES) {
         let launch = scrubbing(&Launch::new(engine));
         let broker = filled(&launch);
         await_pass(&broker);

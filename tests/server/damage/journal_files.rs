@@ -8,13 +8,13 @@ use std::path::PathBuf;
 
 use uringlog::format::journal::{BLOCK_BYTES, RECORDS_START, Superblock};
 
-use crate::support::ENGINES;
 use crate::support::batch::{self, of};
 use crate::support::client::Client;
 use crate::support::files::{contents, journals, names};
 use crate::support::load::Load;
 use crate::support::mount::Mount;
 use crate::support::process::{Broker, Launch};
+use crate::support::{ENGINES, sampled};
 
 const NOBODY: u32 = 65_534;
 /// What says how many journals there are.
@@ -94,7 +94,7 @@ impl Killed {
 
 #[test]
 fn a_journal_that_is_missing_is_named_and_may_be_put_back() {
-    for engine in ENGINES {
+    for engine in sampled(ENGINES) {
         let mut killed = Killed::new(engine);
         for shard in [1, 0] {
             let path = killed.path(shard);
@@ -284,7 +284,7 @@ fn give_away(path: &std::path::Path) {
 
 #[test]
 fn a_directory_in_a_journals_place_makes_the_server_do_without() {
-    for engine in ENGINES {
+    for engine in sampled(ENGINES) {
         let launch = Launch::new(engine).journal(true);
         let path = launch.place().join("shard-0.journal");
         fs::create_dir(&path).expect("it is ours");

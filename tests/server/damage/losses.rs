@@ -14,7 +14,7 @@ use uringlog::format::batch::RecordBatch;
 use crate::api::transactions::client::Cluster;
 use crate::support::client::{FETCH, PRODUCE, fetch_request};
 use crate::support::process::{Broker, Launch};
-use crate::support::{ENGINES, batch, files, wait};
+use crate::support::{ENGINES, batch, files, sampled, wait};
 
 const FENCED_LEADER_EPOCH: i16 = 74;
 pub const BATCH_BYTES: u64 = 2_070;
@@ -170,7 +170,7 @@ fn a_consumer_at_a_lost_first_batch_is_not_out_of_range() {
 fn what_the_scrubber_finds_is_reported_once_never_served_and_left_in_place() {
     // A record, a length, a base offset, a magic and a checksum.
     let flips = [(0, 900), (5, 10), (11, 7), (19, 16), (20, 18)];
-    for engine in ENGINES {
+    for engine in sampled(ENGINES) {
         let launch = Launch::new(engine).shards(2);
         let broker = filled(&scrubbing(&launch));
         await_pass(&broker);

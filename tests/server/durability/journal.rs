@@ -12,13 +12,13 @@ use uringlog::format::batch::BatchHeader;
 use uringlog::format::checkpoint::parse_offsets;
 use uringlog::units::usize_of;
 
+use crate::size::sized;
 use crate::support::ENGINES;
 use crate::support::batch::{self, of};
 use crate::support::client::{Client, PRODUCE, produce_request};
 use crate::support::files::{contents, journals, logs, names, reboot};
 use crate::support::load::{Load, Random, leaders};
 use crate::support::process::{Broker, Launch, directory};
-use crate::support::size::sized;
 use crate::support::wait;
 
 const SECTOR_BYTES: u64 = 512;
@@ -103,7 +103,7 @@ fn without_the_journal_none_is_made_and_the_files_are_synced() {
 /// Switched off after a crash, what the journal has is put in place all the same.
 #[test]
 fn a_journal_that_is_switched_off_is_replayed_and_removed() {
-    for engine in ENGINES {
+    for engine in ENGINES.into_iter().take(sized(1, 2)) {
         let launch = Launch::new(engine).shards(2);
         let broker = launch.clone().journal(true).start();
         let mut load = Load::create(&broker, "topic", 3, 10);
@@ -121,7 +121,7 @@ fn a_journal_that_is_switched_off_is_replayed_and_removed() {
 /// with and without a journal or a pool for syncs.
 #[test]
 fn many_kills_lose_nothing_that_was_acknowledged() {
-    let kills_min = sized(25, 100);
+    let kills_min = sized(15, 100);
     let mut random = Random::new(1);
     let place = directory();
     let next = |random: &mut Random| {
@@ -266,7 +266,7 @@ fn assert_whole(launch: &Launch, records: i64) {
 
 #[test]
 fn recover_brings_a_directory_in_order_without_serving() {
-    for engine in ENGINES {
+    for engine in ENGINES.into_iter().take(sized(1, 2)) {
         let launch = Launch::new(engine).shards(3).journal(true);
         let broker = launch.start();
         let mut load = Load::create(&broker, "topic", 3, 10);
@@ -324,7 +324,7 @@ fn recover_refuses_what_is_no_data_directory() {
 /// Segments that retention has deleted stay deleted, whatever the journal still has of them.
 #[test]
 fn segments_that_retention_deleted_do_not_come_back() {
-    for engine in ENGINES {
+    for engine in ENGINES.into_iter().take(sized(1, 2)) {
         let launch = Launch::new(engine).journal(true).set("journal.bytes=33554432");
         let retention = |launch: &Launch, every_ms: u32| {
             let launch = launch.clone().set(&format!("log.initial.task.delay.ms={every_ms}"));
@@ -367,7 +367,7 @@ fn segments_that_retention_deleted_do_not_come_back() {
 /// A topic that was deleted and made anew has nothing of the old one, and all of its own.
 #[test]
 fn a_topic_made_anew_gets_nothing_of_its_predecessor_from_the_journal() {
-    for engine in ENGINES {
+    for engine in ENGINES.into_iter().take(sized(1, 2)) {
         let launch = Launch::new(engine).journal(true);
         let broker = launch.start();
         let mut client = broker.connect();

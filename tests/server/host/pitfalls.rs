@@ -17,7 +17,7 @@ use crate::support::batch::{self, consume, large, of};
 use crate::support::client::fetch_request;
 use crate::support::mount::Mount;
 use crate::support::process::{Launch, directory};
-use crate::support::{ENGINES, wait};
+use crate::support::{ENGINES, sampled, wait};
 
 const OFFSET_OUT_OF_RANGE: i16 = 1;
 const INVALID_TIMESTAMP: i16 = 32;
@@ -176,7 +176,7 @@ fn retention_is_inherited_through_every_combination_of_levels() {
 /// Pitfall B16: deleting a segment that is being read, or the only one, ends the server.
 #[test]
 fn readers_of_what_retention_takes_get_their_records_or_out_of_range() {
-    for engine in ENGINES {
+    for engine in sampled(ENGINES) {
         let broker = retaining(engine).start();
         let mut client = broker.connect();
         client.create("topic", 1, &[TINY_SEGMENTS, ("retention.ms", "1")]);

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use crate::support::batch::{self, of};
 use crate::support::mount::Mount;
 use crate::support::process::{Launch, SharedDirectory, directory, free_ports};
-use crate::support::{ENGINES, wait};
+use crate::support::{ENGINES, sampled, wait};
 
 const NOBODY: u32 = 65_534;
 
@@ -110,7 +110,7 @@ fn a_corrupt_meta_properties_is_named_with_its_line_and_left_alone() {
 
 #[test]
 fn a_directory_in_use_is_refused_and_its_holder_named_and_undisturbed() {
-    for engine in ENGINES {
+    for engine in sampled(ENGINES) {
         let place = directory();
         let broker = Launch::at(engine, place.path()).start();
         let mut client = broker.connect();

@@ -13,7 +13,7 @@ use uringlog::format::acl::{Operation, ResourceType};
 use crate::support::client::text;
 use crate::support::process::{Broker, Launch};
 use crate::support::rest::{self, Http, call, get, post};
-use crate::support::{hosts, wait};
+use crate::support::{hosts, sampled, wait};
 
 const APP: &str = "https://app.example";
 const FOLLOW: &str = "/topics/t/records?follow=true";
@@ -259,7 +259,7 @@ fn a_large_record_for_many_followers_takes_no_more_than_the_limit_and_leaves_roo
 
 #[test]
 fn links_need_no_advertised_address_are_reused_and_are_not_held_up_by_a_stream() {
-    for (name, launch) in hosts() {
+    for (name, launch) in sampled(hosts()) {
         let (broker, port) = rest::start(launch.shards(2).with(&["--advertise", "localhost:1"]));
         let large = vec![b'x'; 500_000];
         assert_eq!(post(port, "/topics/t", "text/plain", &large).status, 200, "{name}");

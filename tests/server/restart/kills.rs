@@ -6,6 +6,7 @@ use std::io;
 
 use kafka_protocol::messages::ProduceRequest;
 
+use crate::size::sized;
 use crate::support::batch::{self, of};
 use crate::support::client::{Client, FETCH, PRODUCE, fetch_request, only, produce_request};
 use crate::support::hosts;
@@ -106,7 +107,7 @@ fn survive(launch: Launch, durability: &str) {
         acknowledged: 0,
     };
     let mut producers: Vec<_> = (0..PARTITIONS).map(new).collect();
-    for _ in 0..4 {
+    for _ in 0..sized(2, 4) {
         broker = kill_under_load(broker, &mut producers).start();
         let mut client = broker.connect();
         producers.iter().for_each(|producer| assert_each_once(&mut client, producer));
@@ -135,7 +136,7 @@ fn a_kill_loses_nothing_acknowledged_and_repeats_nothing_in_the_page_cache_tier(
 /// Pitfall C10: a stop takes so long that it ends in a kill.
 #[test]
 fn an_orderly_stop_waits_for_no_client_exits_with_zero_and_loses_nothing() {
-    for durability in ["device", "page-cache"] {
+    for durability in ["device", "page-cache"].into_iter().take(sized(1, 2)) {
         for (engine, launch) in hosts() {
             let launch = launch.shards(2).with(&["--durability", durability]);
             let broker = launch.start();

@@ -19,6 +19,7 @@ use kafka_protocol::messages::{
     OffsetFetchRequest, TopicName, create_topics_request::CreatableTopic,
 };
 
+use crate::size::sized;
 use crate::support::client::{Client, FETCH, Outcome, encode, fetch_request, text};
 use crate::support::process::{Broker, Launch};
 use crate::support::wait;
@@ -221,13 +222,15 @@ fn a_million_topics_are_looked_for_and_none_of_them_is_made() {
             .with_topics(Some((0..count).map(named).collect()))
             .with_allow_auto_topic_creation(true)
     };
-    let answer = client.call(&topics(1_000_000), 9);
-    assert_eq!(answer.topics.len(), 1_000_000);
+    let count = sized(100_000, 1_000_000);
+    let answer = client.call(&topics(count), 9);
+    assert_eq!(u32::try_from(answer.topics.len()), Ok(count));
     let is_unknown = |code| code == UNKNOWN_TOPIC_OR_PARTITION;
     assert!(answer.topics.iter().all(|topic| is_unknown(topic.error_code)));
-    assert!(broker.output().contains("1000000 topics are not made: "), "{}", broker.output());
+    let refusal = format!("{count} topics are not made: ");
+    assert!(broker.output().contains(&refusal), "{}", broker.output());
     let peak = broker.memory_kib("VmHWM");
-    assert!(peak < 700 << 10, "{peak} KiB at the peak");
+    assert!(peak < sized(200 << 10, 700 << 10), "{peak} KiB at the peak");
     let outcome = broker.connect().outcome(&encode(&topics(1_000_001), 9, 1));
     assert_eq!(outcome, Outcome::Closed);
 }

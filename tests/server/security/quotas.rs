@@ -7,11 +7,11 @@ use kafka_protocol::messages::{
     AlterClientQuotasRequest, ApiVersionsRequest, DescribeClientQuotasRequest,
 };
 
-use crate::support::ENGINES;
 use crate::support::batch;
 use crate::support::client::{Client, FETCH, PRODUCE, fetch_request, produce_request, text};
 use crate::support::process::Launch;
 use crate::support::wait;
+use crate::support::{ENGINES, sampled};
 
 const INVALID_REQUEST: i16 = 42;
 
@@ -86,7 +86,7 @@ fn quotas_are_kept_changed_and_removed() {
 
 #[test]
 fn a_producer_over_its_rate_is_told_to_wait_and_not_read_meanwhile() {
-    for engine in ENGINES {
+    for engine in sampled(ENGINES) {
         let broker = Launch::new(engine).start();
         let mut client = broker.connect();
         client.create("topic", 1, &[]);

@@ -6,6 +6,7 @@
 use proptest::prelude::*;
 
 use super::members::{Consumer, assert_apart, settle};
+use super::size::sized;
 use super::world::{GROUP, World, identity};
 use crate::coordinator::group::request::{Join, Request};
 
@@ -120,7 +121,7 @@ fn check(world: &World) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: sized(50, 300), ..ProptestConfig::default() })]
 
     #[test]
     fn any_history_is_consistent(steps in proptest::collection::vec(step(), 1..80)) {

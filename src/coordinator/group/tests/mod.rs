@@ -9,4 +9,6 @@ mod loading;
 mod members;
 mod offsets;
 mod random;
+#[path = "../../../../tests/data/size.rs"]
+mod size;
 mod world;

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use proptest::prelude::*;
 
+use super::size::sized;
 use super::world::{GROUP, World, identity, marker, new_offset};
 use crate::coordinator::Ticket;
 use crate::coordinator::group::answer::{Answer, Joined};
@@ -204,7 +205,7 @@ fn check(world: &World) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: sized(50, 200), ..ProptestConfig::default() })]
 
     #[test]
     fn any_history_is_consistent(steps in proptest::collection::vec(step(), 1..80)) {

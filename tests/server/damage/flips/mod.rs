@@ -17,8 +17,8 @@ mod sweep;
 use bits::Flip;
 use history::{STATES, directory};
 
+use crate::size::sized;
 use crate::support::ENGINES;
-use crate::support::size::sized;
 
 /// The result of a check. An error says in words what is wrong.
 type CheckResult<T = ()> = Result<T, String>;

@@ -12,7 +12,7 @@ use crate::support::client::{
 };
 use crate::support::faulty_disk::FaultyDisk;
 use crate::support::process::Launch;
-use crate::support::{ENGINES, rest, wait};
+use crate::support::{ENGINES, rest, sampled, wait};
 
 const MESSAGE_TOO_LARGE: i16 = 10;
 const POLICY_VIOLATION: i16 = 44;
@@ -65,7 +65,7 @@ fn many_producers_of_small_batches_wait_for_a_stalled_disk() {
 fn consumers_that_do_not_read_leave_memory_for_the_others() {
     const CONSUMERS: i64 = 400;
     const BATCHES: i64 = 100;
-    for engine in ENGINES {
+    for engine in sampled(ENGINES) {
         let Some(cgroup) = Cgroup::limited(64) else { return };
         let broker = cgroup.around(Launch::new(engine).shards(2)).start();
         let (mut client, batch) = (broker.connect(), large(1, 1_000_000));

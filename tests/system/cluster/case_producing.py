@@ -100,6 +100,7 @@ def acks_all_waits_for_the_followers_also_for_a_duplicate(cluster):
     admin, (leader, _, follower) = cluster.admin, cluster.brokers
     topic = cluster.topic([[leader.id, follower.id]])
     admin.produce(topic, 0, [b"first"])
+    lib.wait_until(lambda: listed(follower, topic, replica=DEBUGGING)[0] == 0, "the topic")
     assert listed(follower, topic, replica=DEBUGGING) == (0, 1)
     follower.pause()
     batch = replicas.batch_of([b"once"], producer=(7, 0, 0))

@@ -139,8 +139,15 @@ class Node:
         self.is_paused = False
 
     def pause(self):
+        """Returns when all threads have stopped: on a busy machine some outlast the signal."""
         self.process.send_signal(signal.SIGSTOP)
         self.is_paused = True
+
+        def has_stopped():
+            flags = os.WSTOPPED | os.WEXITED | os.WNOHANG | os.WNOWAIT
+            return self.process.poll() is not None or os.waitid(os.P_PID, self.process.pid, flags)
+
+        lib.wait_until(has_stopped, f"{self} to pause", pause=0.002)
 
     def resume(self):
         if self.is_paused:

@@ -11,6 +11,8 @@ mod direct;
 mod listing;
 mod unwritten;
 
+pub(crate) use unwritten::Extents;
+
 use std::collections::VecDeque;
 use std::io::{IoSlice, IoSliceMut};
 use std::os::fd::OwnedFd;
@@ -60,7 +62,7 @@ pub struct PlainDisk {
     faults: Option<FaultHook>,
     /// The bytes written with `O_DIRECT`; `None` while [`Step::WriteDirect`] is a buffered write.
     direct_bytes: Option<Arc<AtomicU64>>,
-    is_unwritten: Option<unwritten::IsUnwritten>,
+    extents: Option<Extents>,
 }
 
 /// What to do after one step.
@@ -88,7 +90,7 @@ impl PlainDisk {
             faults,
             background: None,
             direct_bytes: None,
-            is_unwritten: None,
+            extents: None,
         }
     }
 
@@ -303,7 +305,14 @@ impl PlainDisk {
             background.pool.writeback().note_appended(bytes);
             background.pool.note_dirty(file, at.0..at.0.saturating_add(bytes));
         }
-        write_at(self.file(file).map_err(|error| (0, error))?, at, parts, bytes_max)
+        let file = self.file(file).map_err(|error| (0, error))?;
+        write_at(file, at, parts, bytes_max)?;
+        let Some(extents) = self.extents else { return Ok(()) };
+        let bytes = parts_bytes(parts).min(bytes_max);
+        unwritten::replace_stale_pages(file, at.0..at.0 + bytes, extents, || {
+            write_at(file, at, parts, bytes_max).map_err(|it| it.1)
+        })
+        .map_err(|error| (bytes, error))
     }
 
     fn write_durable(
@@ -317,9 +326,9 @@ impl PlainDisk {
 
     fn read(&self, file: FileId, at: Position, bytes: &mut [u8]) -> Result<(), (u64, DiskError)> {
         let file = self.file(file).map_err(|error| (0, error))?;
-        match (read_at(file, at, bytes), self.is_unwritten) {
-            (Err((_, error)), Some(is_unwritten)) if error == errors::input_output() => {
-                unwritten::read(file, at, bytes, is_unwritten)
+        match (read_at(file, at, bytes), self.extents) {
+            (Err((_, error)), Some(extents)) if error == errors::input_output() => {
+                unwritten::read(file, at, bytes, extents)
             }
             (read, _) => read,
         }
@@ -521,11 +530,15 @@ fn forget(file: &OwnedFd, from: Position) -> rustix::io::Result<()> {
     }
 }
 
-/// No later than where the folio of a position begins: none is larger than what a page of the page
-/// table maps.
+/// No later than where the folio of a position begins.
 fn folio_start(at: Position) -> u64 {
+    at.0 - at.0 % folio_bytes_max()
+}
+
+/// No folio is larger than what a page of the page table maps.
+fn folio_bytes_max() -> u64 {
     let page = rustix::param::page_size();
-    at.0 - at.0 % u64_of(page / size_of::<usize>() * page)
+    u64_of(page / size_of::<usize>() * page)
 }
 
 /// Opens a directory, makes its names durable, closes it.

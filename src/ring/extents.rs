@@ -1,10 +1,13 @@
 //! Asks the file system about the blocks of a file (`FS_IOC_FIEMAP`, linux/fiemap.h).
 
+use std::io;
 use std::ops::Range;
 use std::os::fd::{AsRawFd, OwnedFd};
 
-/// `FIEMAP_EXTENT_DELALLOC` and `FIEMAP_EXTENT_UNWRITTEN`.
-const NOT_ON_DEVICE: u32 = 0x4 | 0x800;
+const FIEMAP_FLAG_SYNC: u32 = 0x1;
+const FIEMAP_EXTENT_DELALLOC: u32 = 0x4;
+const FIEMAP_EXTENT_UNWRITTEN: u32 = 0x800;
+const XFS_SUPER_MAGIC: u32 = 0x5846_5342;
 
 /// `struct fiemap`, without its extents.
 #[repr(C)]
@@ -30,6 +33,12 @@ struct Extent {
     reserved: [u32; 3],
 }
 
+impl Extent {
+    fn end(&self) -> u64 {
+        self.logical.saturating_add(self.length)
+    }
+}
+
 #[repr(C)]
 struct Request {
     header: Header,
@@ -38,14 +47,49 @@ struct Request {
 
 /// Whether the file system says that no write to this range of a file has reached the device.
 pub(crate) fn is_unwritten(file: &OwnedFd, range: Range<u64>) -> bool {
+    let Ok(Some(extent)) = first_extent(file, &range, 0) else { return false };
+    let covers = extent.logical <= range.start && range.end <= extent.end();
+    covers && extent.flags & (FIEMAP_EXTENT_DELALLOC | FIEMAP_EXTENT_UNWRITTEN) != 0
+}
+
+/// Whether a block of a range that was just written counts as unwritten even after its writeback.
+/// Only a range with an unwritten extent is written back, and the file's next sync still reports
+/// the errors of that.
+pub(crate) fn stays_unwritten(file: &OwnedFd, range: Range<u64>) -> bool {
+    // XFS keeps many dirty pages over unwritten extents, and looks the extent up at each writeback.
+    let is_xfs = || {
+        rustix::fs::fstatfs(file).is_ok_and(|it| u32::try_from(it.f_type) == Ok(XFS_SUPER_MAGIC))
+    };
+    let ask = |flags| has_unwritten(file, range.clone(), flags);
+    // The first writeback may only report an earlier failure.
+    let ask_after_writeback = || ask(FIEMAP_FLAG_SYNC).or_else(|_| ask(FIEMAP_FLAG_SYNC));
+    ask(0).unwrap_or(false) && !is_xfs() && ask_after_writeback().unwrap_or(true)
+}
+
+fn has_unwritten(file: &OwnedFd, mut range: Range<u64>, flags: u32) -> io::Result<bool> {
+    while !range.is_empty()
+        && let Some(extent) = first_extent(file, &range, flags)?
+        && range.start < extent.end()
+        && extent.logical < range.end
+    {
+        if extent.flags & FIEMAP_EXTENT_UNWRITTEN != 0 {
+            return Ok(true);
+        }
+        range.start = extent.end();
+    }
+    Ok(false)
+}
+
+fn first_extent(file: &OwnedFd, range: &Range<u64>, flags: u32) -> io::Result<Option<Extent>> {
     let (start, length) = (range.start, range.end - range.start);
-    let header = Header { start, length, extent_count: 1, ..Header::default() };
+    let header = Header { start, length, flags, extent_count: 1, ..Header::default() };
     let mut request = Request { header, extent: Extent::default() };
     let fiemap = libc::_IOWR::<Header>(b'f'.into(), 11);
     // SAFETY: the kernel writes the header and at most `extent_count` extents after it. `request`
     // has room for these and outlives the call; the borrow keeps the descriptor open.
     let result = unsafe { libc::ioctl(file.as_raw_fd(), fiemap, &raw mut request) };
-    let Request { header, extent: Extent { logical, length, flags, .. } } = request;
-    let covers = logical <= range.start && range.end <= logical.saturating_add(length);
-    result == 0 && header.mapped_extents == 1 && covers && flags & NOT_ON_DEVICE != 0
+    match result {
+        0 => Ok((request.header.mapped_extents == 1).then_some(request.extent)),
+        _ => Err(io::Error::last_os_error()),
+    }
 }

@@ -68,7 +68,7 @@ pub(crate) use descriptor::set_unsent_max;
 pub(crate) use descriptor::{duplicate, set_receive_low_water, undelivered_bytes};
 pub use disk::{RingCounters, RingDisk};
 pub use error::{Cause, RingError};
-pub(crate) use extents::is_unwritten;
+pub(crate) use extents::{is_unwritten, stays_unwritten};
 pub use inline::Writes;
 pub use links::Links;
 pub use setup::{RingOptions, SetupFlags};

@@ -11,15 +11,15 @@ use rustix::fs::OFlags;
 
 use crate::disk::faults::FaultHook;
 use crate::disk::fs;
-use crate::disk::plain::PlainDisk;
+use crate::disk::plain::{Extents, PlainDisk};
 use crate::format::names::{FileKind, SegmentFile};
-use crate::ring::{is_unwritten, take_writeback_error};
+use crate::ring::{is_unwritten, stays_unwritten, take_writeback_error};
 use crate::units::Offset;
 
 /// A disk for a recovery or a replay. The blocks of a failed write read as they would after a
-/// reboot.
+/// reboot, and can be written again.
 pub(crate) fn recovery_disk(files_max: usize, faults: Option<FaultHook>) -> PlainDisk {
-    PlainDisk::new(files_max, faults).read_unwritten_as_zeros(is_unwritten)
+    PlainDisk::new(files_max, faults).for_recovery(Extents { is_unwritten, stays_unwritten })
 }
 
 /// Collects the errors of a folder's files that may not be synced: those of the segment before

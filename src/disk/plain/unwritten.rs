@@ -1,27 +1,66 @@
-//! Reads of blocks whose first write has failed.
+//! Reads and writes of blocks whose first write has failed.
 //!
 //! The device has nothing of such a block, and after a remount it reads as zeros. Until then ext4
 //! (Linux 7.3) fails the read with `EIO` once the page has left the page cache. Recovery would take
 //! that for a bad sector, and keep the partition offline.
+//!
+//! While the page is still cached, ext4 (Linux 6.18) has forgotten that its extent is unwritten.
+//! Writing and syncing that page succeeds, and the block still reads as zeros afterwards.
 
+use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::fd::OwnedFd;
 
-use super::{PlainDisk, read_at};
+use rustix::fs::{Advice, fadvise, fstat};
+use rustix::io::Errno;
+
+use super::{PlainDisk, folio_bytes_max, folio_start, read_at, write_at};
 use crate::disk::aligned::whole_blocks;
 use crate::disk::{BLOCK_BYTES, DiskError, errors};
 use crate::units::{Position, u64_of, usize_of};
 
-/// Tells whether no write to a range of a file has reached the device. It needs a system call that
-/// only `ring` may make.
-pub(crate) type IsUnwritten = fn(&OwnedFd, Range<u64>) -> bool;
+/// Questions about a range of a file. They need a system call that only `ring` may make.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Extents {
+    /// Whether no write to the range has reached the device.
+    pub is_unwritten: fn(&OwnedFd, Range<u64>) -> bool,
+    /// Whether a block of the range counts as unwritten even after its writeback.
+    pub stays_unwritten: fn(&OwnedFd, Range<u64>) -> bool,
+}
 
 impl PlainDisk {
-    /// From now on such blocks read as zeros. That suits a recovery, which checks what it reads.
-    pub(crate) fn read_unwritten_as_zeros(mut self, is_unwritten: IsUnwritten) -> PlainDisk {
-        self.is_unwritten = Some(is_unwritten);
+    /// From now on the blocks of a failed write read as zeros, and a write to them counts. That
+    /// suits a recovery, which checks what it reads.
+    pub(crate) fn for_recovery(mut self, extents: Extents) -> PlainDisk {
+        self.extents = Some(extents);
         self
     }
+}
+
+/// Repeats a write with new pages if it has gone into pages that a failed write has left. Fails if
+/// the kernel keeps those pages, as it does while a socket refers to them.
+pub(super) fn replace_stale_pages(
+    file: &OwnedFd,
+    written: Range<u64>,
+    extents: Extents,
+    write_again: impl FnOnce() -> Result<(), DiskError>,
+) -> Result<(), DiskError> {
+    if !(extents.stays_unwritten)(file, written.clone()) {
+        return Ok(());
+    }
+    let failed = |errno: Errno| errors::classify(errno.raw_os_error());
+    let (length, folio) = (fstat(file).map_err(failed)?.st_size.unsigned_abs(), folio_bytes_max());
+    // The kernel drops only whole folios, whose other bytes may be nowhere but in the page cache.
+    for start in (folio_start(Position(written.start))..written.end).step_by(usize_of(folio)) {
+        let mut cached = vec![0; usize_of(folio.min(length.saturating_sub(start)))];
+        read(file, Position(start), &mut cached, extents).map_err(|it| it.1)?;
+        fadvise(file, start, NonZeroU64::new(folio), Advice::DontNeed).map_err(failed)?;
+        // The zeros at the end may be the hole of a preallocated file.
+        let used = cached.iter().rposition(|it| *it != 0).map_or(0, |last| last + 1);
+        write_at(file, Position(start), &[&cached[..used]], u64::MAX).map_err(|it| it.1)?;
+    }
+    write_again()?;
+    if (extents.stays_unwritten)(file, written) { Err(errors::input_output()) } else { Ok(()) }
 }
 
 /// Fills `bytes` block by block. A failure says how many bytes came before it.
@@ -29,7 +68,7 @@ pub(super) fn read(
     file: &OwnedFd,
     at: Position,
     bytes: &mut [u8],
-    is_unwritten: IsUnwritten,
+    extents: Extents,
 ) -> Result<(), (u64, DiskError)> {
     let mut done = 0;
     while done < bytes.len() {
@@ -41,7 +80,7 @@ pub(super) fn read(
             Ok(()) => {}
             Err((_, error))
                 if error == errors::input_output()
-                    && is_unwritten(file, from..from + u64_of(length)) =>
+                    && (extents.is_unwritten)(file, from..from + u64_of(length)) =>
             {
                 piece.fill(0);
             }

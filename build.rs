@@ -16,7 +16,8 @@ fn main() {
         Some(commit) => stand_in(&commit),
         None => checkout_log().unwrap_or_else(|| stand_in("")),
     };
-    println!("cargo::rustc-env=URINGLOG_HEAD_LOG={}", log.display());
+    // Cargo also passes the variable to programs that it runs, so it must not look like a setting.
+    println!("cargo::rustc-env=GIT_HEAD_LOG={}", log.display());
 }
 
 /// What `cargo package` has noted.

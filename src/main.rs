@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use uringlog::cli::Version;
 
 /// Here and not in the library, which a commit shall not compile again; see `build.rs`.
-const VERSION: Version = Version::from_head_log(include_bytes!(env!("URINGLOG_HEAD_LOG")));
+const VERSION: Version = Version::from_head_log(include_bytes!(env!("GIT_HEAD_LOG")));
 
 fn main() -> ExitCode {
     uringlog::cli::main_of(VERSION)

@@ -9,6 +9,7 @@
 //! offset index names the last offset of a batch and the position of the batch's first byte; the
 //! first batch of a segment has none, so that position 0 marks the zero tail of a live index.
 
+use crate::format::scan::are_zeros;
 use crate::units::{Offset, u64_of};
 
 const RELATIVE_OFFSET_AT: usize = 0;
@@ -157,7 +158,7 @@ pub fn floor_by_timestamp(bytes: &[u8], timestamp: i64) -> Option<TimeEntry> {
 
 /// Bytes of an offset index in use: those before the zero tail that a live index has.
 pub fn offset_index_used(bytes: &[u8]) -> usize {
-    let used = offset_entries(bytes).rposition(|entry| entry.position != 0);
+    let used = offset_entries(without_zero_pages(bytes)).rposition(|entry| entry.position != 0);
     used.map_or(0, |last| (last + 1) * OFFSET_ENTRY_BYTES)
 }
 
@@ -165,7 +166,7 @@ pub fn offset_index_used(bytes: &[u8]) -> usize {
 /// zeros in the middle stays, for [`check_time_index`] to find.
 pub fn time_index_used(bytes: &[u8]) -> usize {
     let zero = TimeEntry { timestamp: 0, relative_offset: 0 };
-    let used = time_entries(bytes).rposition(|entry| entry != zero);
+    let used = time_entries(without_zero_pages(bytes)).rposition(|entry| entry != zero);
     used.map_or(0, |last| (last + 1) * TIME_ENTRY_BYTES)
 }
 
@@ -211,6 +212,13 @@ fn check_length(bytes: &[u8], entry_bytes: usize) -> Result<(), IndexError> {
         return Ok(());
     }
     Err(IndexError::Length { bytes: u64_of(bytes.len()), entry_bytes: u64_of(entry_bytes) })
+}
+
+/// Cuts most of a zero tail off, at an entry's boundary. A live index has 10 MiB of zeros.
+fn without_zero_pages(bytes: &[u8]) -> &[u8] {
+    const PAGE_BYTES: usize = 40 * OFFSET_ENTRY_BYTES * TIME_ENTRY_BYTES;
+    let last = bytes.chunks(PAGE_BYTES).rposition(|page| !are_zeros(page));
+    &bytes[..last.map_or(0, |last| bytes.len().min((last + 1) * PAGE_BYTES))]
 }
 
 fn u32_at(bytes: &[u8], at: usize) -> u32 {

@@ -115,6 +115,12 @@ fn bytes_from(window: Window<'_>, at: Position) -> &[u8] {
     window.bytes.get(skipped..).unwrap_or(&[])
 }
 
+/// Whether all bytes are zero. Comparing them with themselves, shifted by one, uses `memcmp`, which
+/// is fast on a preallocated tail.
+pub(crate) fn are_zeros(bytes: &[u8]) -> bool {
+    bytes.split_first().is_none_or(|(first, rest)| *first == 0 && bytes.starts_with(rest))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use super::finding::{Finding, Limited};
 use crate::disk::log_file::read_whole;
 use crate::format::index::{self, IndexError, OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES};
+use crate::format::scan::are_zeros;
 use crate::log::{Durability, LogConfig, PendingEntries};
 use crate::units::u64_of;
 
@@ -184,7 +185,7 @@ fn checked(
         found.damage(None, what);
     }
     let tail = &bytes[used..];
-    if tail.iter().any(|byte| *byte != 0) {
+    if !are_zeros(tail) {
         found.damage(u64_of(used), "what follows the last entry is neither an entry nor zeros");
     } else if !tail.is_empty() && !may_have_tail {
         found.damage(

@@ -3,9 +3,10 @@
 
 use super::files::Files;
 use super::report::OpenError;
-use super::walk::{Window, are_zeros};
+use super::walk::Window;
 use crate::disk::aligned::whole_blocks;
 use crate::format::batch::{BatchHeader, HEADER_BYTES, MAGIC_V2};
+use crate::format::scan::are_zeros;
 use crate::format::stored;
 use crate::log::segment::relative;
 use crate::units::{Offset, Position, u64_of};

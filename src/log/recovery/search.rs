@@ -2,8 +2,9 @@
 
 use super::files::Files;
 use super::report::OpenError;
-use super::walk::{WINDOW_BYTES, Window, are_zeros};
+use super::walk::{WINDOW_BYTES, Window};
 use crate::format::batch::{self, BatchHeader};
+use crate::format::scan::are_zeros;
 use crate::format::{legacy, stored};
 use crate::log::segment::relative;
 use crate::units::{ByteCount, Offset, Position, byte_count, u64_of, usize_of};

@@ -17,7 +17,7 @@ use crate::format::batch::{BatchHeader, Codec, HEADER_BYTES};
 use crate::format::durable_points::BatchMark;
 use crate::format::names::FileKind;
 use crate::format::record::RecordsIter;
-use crate::format::scan::{self, Scan};
+use crate::format::scan::{self, Scan, are_zeros};
 use crate::format::{control, legacy};
 use crate::log::epochs::LeaderEpochs;
 use crate::log::mismatches::Mismatch;
@@ -250,12 +250,6 @@ impl Window {
         }
         Ok(())
     }
-}
-
-/// Whether all bytes are zero. Comparing them with themselves, shifted by one, uses `memcmp`, which
-/// is fast on a preallocated tail.
-pub(in crate::log) fn are_zeros(bytes: &[u8]) -> bool {
-    bytes.split_first().is_none_or(|(first, rest)| *first == 0 && bytes.starts_with(rest))
 }
 
 /// The parameters of a walk over one segment.

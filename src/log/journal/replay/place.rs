@@ -11,10 +11,10 @@ use super::scan::Stored;
 use crate::disk::{DiskError, FileId, Finished, Listed, Step};
 use crate::format::batch::{self, BatchHeader, HEADER_BYTES};
 use crate::format::names::{FileKind, SegmentFile, Suffix};
-use crate::format::scan::{self, Scan};
+use crate::format::scan::{self, Scan, are_zeros};
 use crate::log::journal::JournalError;
 use crate::log::recovery::files::Files;
-use crate::log::recovery::walk::{Window, are_zeros};
+use crate::log::recovery::walk::Window;
 use crate::log::recovery::{OpenError, QUARANTINE_SUFFIX, strangers};
 use crate::units::{ByteCount, Offset, Position, u64_of, usize_of};
 

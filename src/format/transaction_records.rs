@@ -121,10 +121,11 @@ fn by_topic(partitions: &BTreeSet<TopicPartition>) -> Vec<(&TopicName, Vec<Parti
 }
 
 /// The order in which a Java `HashMap` of so many items is walked over, when no two share a bucket.
-fn in_java_order<T>(mut items: Vec<T>, hash: impl Fn(&T) -> i32) -> Vec<T> {
+fn in_java_order<T>(items: Vec<T>, hash: impl Fn(&T) -> i32) -> Vec<T> {
     let count = items.len();
-    items.dyn_sort_by_key(|item| java_rank(hash(item), count));
-    items
+    let mut ranked = Vec::from_iter(items.into_iter().map(|it| (java_rank(hash(&it), count), it)));
+    ranked.dyn_sort_by_key(|it| it.0);
+    ranked.into_iter().map(|it| it.1).collect()
 }
 
 impl Record {

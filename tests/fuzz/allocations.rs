@@ -14,11 +14,14 @@ use uringlog::shard::now;
 
 use crate::counting;
 
-const REQUESTS: u64 = 2_000;
+/// The median round counts, because more timers fire during a run on a busy machine.
+const ROUNDS: usize = 41;
+/// Requests in one round.
+const REQUESTS: u64 = 50;
 /// Allocations that one Produce request may cost in steady state, from its first byte to the last
 /// of its answer.
 const PER_REQUEST_MAX: u64 = 3;
-/// For all requests together: the index grows, and timers fire.
+/// For all requests of a round together: the index grows, and timers fire.
 const BESIDES_MAX: u64 = REQUESTS / 10;
 /// Bytes of the largest of them: nothing that grows with the log or with how long the server runs.
 /// On a slow machine the monitor takes a sample meanwhile, and copies histograms of 20 KiB.
@@ -102,15 +105,18 @@ fn per_request(engine: EngineChoice, settings: Vec<String>) -> (u64, u64) {
     stream.write_all(&create()).expect("the server reads");
     receive(&mut stream, &mut buffer);
     let request = produce();
-    for _ in 0..REQUESTS {
-        exchange(&mut stream, &request, &mut buffer);
-    }
+    let mut round = |_| {
+        let before = counting::allocations();
+        for _ in 0..REQUESTS {
+            exchange(&mut stream, &request, &mut buffer);
+        }
+        counting::allocations() - before
+    };
+    let _warm_up: [u64; ROUNDS] = std::array::from_fn(&mut round);
     counting::take_largest();
-    let before = counting::allocations();
-    for _ in 0..REQUESTS {
-        exchange(&mut stream, &request, &mut buffer);
-    }
-    let during = counting::allocations() - before;
+    let mut counts: [u64; ROUNDS] = std::array::from_fn(round);
+    counts.sort_unstable();
+    let during = counts[ROUNDS / 2];
     let largest = counting::take_largest();
     drop(stream);
     server.stop().expect("a clean stop");

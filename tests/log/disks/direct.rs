@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
+use rustix::thread::{CapabilitySet, Uid, capabilities, set_capabilities, set_thread_res_uid};
 use uringlog::disk::faults::FaultHook;
 use uringlog::disk::mmap::{Chunk, ChunkSlice};
 use uringlog::disk::plain::PlainDisk;
@@ -231,10 +231,13 @@ fn a_direct_append_with_its_indexes_and_its_sync_is_one_chain() {
     }
 }
 
-/// Capabilities belong to a thread, so the limit binds no other test's ring.
+/// Capabilities belong to a thread, so the limit binds no other test's ring. Locked memory is
+/// counted by real user id, so the thread takes an id that no other test's server has.
 #[test]
 fn a_low_memlock_limit_is_met_once_and_a_dropped_chunk_makes_room() {
     let limited = std::thread::spawn(|| {
+        let user = Uid::from_raw(40_000 + std::process::id() % 20_000);
+        set_thread_res_uid(user, Uid::ROOT, Uid::ROOT).expect("this test needs root");
         let mut sets = capabilities(None).expect("a thread has capabilities");
         assert!(sets.effective.contains(CapabilitySet::IPC_LOCK), "this test needs root");
         sets.effective.remove(CapabilitySet::IPC_LOCK);

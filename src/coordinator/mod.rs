@@ -14,6 +14,9 @@ mod timers;
 
 pub mod group;
 
+#[cfg(test)]
+#[path = "../../tests/data/size.rs"]
+mod size;
 pub mod transactions;
 
 pub use hash::partition_for;

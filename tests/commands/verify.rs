@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use uringlog::inspect::verify::{self, VerifyOptions, VerifyOutcome};
 
 use crate::archives::Archive;
+use crate::size::sized;
 
 fn verify(directory: &Path) -> (VerifyOutcome, String) {
     let options =
@@ -166,7 +167,6 @@ fn files(directory: &Path, extensions: &[&str], has_size: impl Fn(u64) -> bool) 
 
 #[test]
 fn every_flipped_bit_is_found() {
-    const FLIPS: usize = 60;
     for name in
         ["size-roll-exact", "time-roll", "timestamps", "leader-epoch", "idempotent", "transactions"]
     {
@@ -178,7 +178,7 @@ fn every_flipped_bit_is_found() {
             Numbers(0x9e37_79b9_7f4a_7c15 ^ u64::try_from(name.len()).expect("short"));
         for kind in kinds {
             let files = files(&directory, &[kind], |bytes| bytes != 0);
-            for _ in 0..if files.is_empty() { 0 } else { FLIPS } {
+            for _ in 0..if files.is_empty() { 0 } else { sized(10, 60) } {
                 let file = &files[numbers.next(files.len())];
                 let good = fs::read(file).expect("readable");
                 let (byte, bit) = (numbers.next(good.len()), numbers.next(8));

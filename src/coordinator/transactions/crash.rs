@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::tests::{partition, settings};
 use super::*;
+use crate::coordinator::size::sized;
 use crate::format::transaction_state::TopicPartition;
 use crate::units::LeaderEpoch;
 
@@ -316,11 +317,11 @@ impl World {
 #[test]
 fn whatever_happens_every_partition_gets_the_decided_marker_and_no_other() {
     let mut decided = 0;
-    for seed in 0..SEEDS {
+    for seed in 0..sized(SEEDS / 5, SEEDS) {
         let mut world = World::new(seed);
         world.run();
         decided += world.seen.values().flatten().filter(|seen| seen.is_complete).count();
     }
     // The histories are about something.
-    assert!(2_000 < decided, "{decided} finished transactions");
+    assert!(sized(300, 2_000) < decided, "{decided} finished transactions");
 }

@@ -6,9 +6,9 @@
 use proptest::prelude::*;
 
 use super::members::{Consumer, assert_apart, settle};
-use super::size::sized;
 use super::world::{GROUP, World, identity};
 use crate::coordinator::group::request::{Join, Request};
+use crate::coordinator::size::sized;
 
 const CLIENTS: usize = 5;
 const TOPICS: [&str; 3] = ["flights", "flights-2", "planes"];

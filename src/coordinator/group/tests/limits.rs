@@ -5,6 +5,7 @@ use super::world::{World, identity, new_offset};
 use crate::coordinator::group::GroupSettings;
 use crate::coordinator::group::answer::Answer;
 use crate::coordinator::group::request::{Commit, ConsumerHeartbeat, Identity, Join, Request};
+use crate::coordinator::size::sized;
 
 fn large() -> World {
     let mut settings = GroupSettings::for_tests();
@@ -16,10 +17,11 @@ fn large() -> World {
 }
 
 #[test]
-fn ten_thousand_groups_of_either_protocol_live_through_a_restart() {
+fn thousands_of_groups_of_either_protocol_live_through_a_restart() {
+    let pairs: u16 = sized(1_000, 5_000);
     let mut world = large();
     world.set_topic("flights", 2);
-    for number in 0..5_000 {
+    for number in 0..i64::from(pairs) {
         let group = format!("classic-{number}");
         let identity = Identity { group: group.clone(), ..identity("", -1) };
         let commit = Commit {
@@ -36,8 +38,8 @@ fn ten_thousand_groups_of_either_protocol_live_through_a_restart() {
     }
     world.restart();
     let Answer::List(listed) = world.ask(Request::List) else { panic!("no list") };
-    assert_eq!(listed.len(), 10_000);
-    assert_eq!(listed.iter().filter(|it| it.state == "Stable").count(), 5_000);
+    assert_eq!(listed.len(), 2 * usize::from(pairs));
+    assert_eq!(listed.iter().filter(|it| it.state == "Stable").count(), usize::from(pairs));
     // All consumers fall silent at once.
     world.wait(60_000);
     let Answer::List(listed) = world.ask(Request::List) else { panic!("no list") };

@@ -9,6 +9,4 @@ mod loading;
 mod members;
 mod offsets;
 mod random;
-#[path = "../../../../tests/data/size.rs"]
-mod size;
 mod world;

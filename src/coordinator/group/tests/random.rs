@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use proptest::prelude::*;
 
-use super::size::sized;
 use super::world::{GROUP, World, identity, marker, new_offset};
 use crate::coordinator::Ticket;
 use crate::coordinator::group::answer::{Answer, Joined};
 use crate::coordinator::group::classic::State;
 use crate::coordinator::group::request::{Commit, Leave, Request, Sync, TransactionalCommit};
 use crate::coordinator::group::{GroupCoordinator, GroupError};
+use crate::coordinator::size::sized;
 use crate::units::{ProducerEpoch, ProducerId};
 
 #[derive(Clone, Copy, Debug)]

@@ -4,7 +4,13 @@ import contextlib
 from collections.abc import Iterator
 
 from system.clients.security import kinds
-from system.clients.security.formats import FEW_ITERATIONS, add_key, as_ber, binary, keytool
+from system.clients.security.formats import (
+    FEW_ITERATIONS,
+    add_key,
+    as_ber,
+    binary,
+    keytool,
+)
 from system.clients.security.peer import CLOSED
 from system.clients.security.pki import LEAF, Pki
 from system.clients.security.tls import SSL, VERSIONS, user

@@ -27,6 +27,7 @@ MIXED = "mixed"
 LEADING = "leading"
 # No nodes: the case starts a cluster of its own (`cluster.another`), or has no use for one.
 NOTHING = "nothing"
+NEEDS = (RUNNING, OWN, MIXED, LEADING, NOTHING)
 CASES = []
 
 

@@ -28,6 +28,7 @@ def options():
     add("filters", nargs="*", metavar="FILTER", help="a part of the names of the cases to run")
     add("--binary", type=lambda it: Path(it).resolve(), required=True)
     add("--quick", action="store_true", help="only the cases of CI")
+    add("--needs", nargs="+", choices=cases.NEEDS, help="only the cases for such a cluster")
     add("--list", action="store_true", help="print the names of the cases")
     add("--attach", metavar="TOP", help="use the Apache nodes that run in TOP/ID")
     add("--first-id", type=int, default=4, metavar="ID", help="of uringlog's nodes (4)")
@@ -55,6 +56,7 @@ def chosen(given):
         for it in cases.load()
         if (it.is_quick or not given.quick)
         and (it.needs in (cases.RUNNING, cases.NOTHING) or not given.attach)
+        and it.needs in (given.needs or cases.NEEDS)
         and any(part in it.name for part in given.filters or [""])
     ]
 

@@ -63,7 +63,9 @@ pub(crate) fn stays_unwritten(file: &OwnedFd, range: Range<u64>) -> bool {
     let ask = |flags| has_unwritten(file, range.clone(), flags);
     // The first writeback may only report an earlier failure.
     let ask_after_writeback = || ask(FIEMAP_FLAG_SYNC).or_else(|_| ask(FIEMAP_FLAG_SYNC));
-    ask(0).unwrap_or(false) && !is_xfs() && ask_after_writeback().unwrap_or(true)
+    // Any other error means that the file system or a seccomp filter has no answer.
+    let has_failed = |it: io::Error| matches!(it.raw_os_error(), Some(libc::EIO | libc::ENOMEM));
+    ask(0).unwrap_or_else(has_failed) && !is_xfs() && ask_after_writeback().unwrap_or(true)
 }
 
 fn has_unwritten(file: &OwnedFd, mut range: Range<u64>, flags: u32) -> io::Result<bool> {

@@ -44,7 +44,7 @@ impl Engine {
         high_watermark: Offset,
     ) -> Result<(Partition, RecoveryReport), EngineError> {
         let replica = Some(ReplicaOpening::new(high_watermark));
-        self.open_with(spec, OpenOptions { replica, ..OpenOptions::at(opening, &[]) })
+        self.open_with(spec, OpenOptions { replica, ..OpenOptions::new(opening) })
     }
 }
 

@@ -352,8 +352,8 @@ fn open_up_to(
     }
     let path = spec.directory.join(SegmentFile::new(end, FileKind::Log).to_string());
     fs::create_new(&path).map_err(|error| MetadataError::Snapshot { path, error })?;
-    // It has the files of the first opening.
-    *disk = PlainDisk::new(usize::MAX, None);
+    // The disk still has the files of the first opening.
+    *disk = writeback_errors::recovery_disk(usize::MAX, None);
     let (log, _) =
         PartitionLog::open(disk, spec, OpenOptions::SALVAGE, now()).map_err(EngineError::from)?;
     Ok((log, report))

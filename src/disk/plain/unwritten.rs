@@ -11,13 +11,16 @@ use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::fd::OwnedFd;
 
-use rustix::fs::{Advice, fadvise, fstat};
+use rustix::fs::{Advice, fadvise, fdatasync, fstat};
 use rustix::io::Errno;
 
-use super::{PlainDisk, folio_bytes_max, folio_start, read_at, write_at};
+use super::{PlainDisk, folio_bytes_max, read_at, write_at};
 use crate::disk::aligned::whole_blocks;
 use crate::disk::{BLOCK_BYTES, DiskError, errors};
 use crate::units::{Position, u64_of, usize_of};
+
+/// ext4 puts at most 2,048 blocks into a folio, which bounds a repair's memory with large pages.
+const EXT4_FOLIO_BYTES_MAX: u64 = 8 << 20;
 
 /// Questions about a range of a file. They need a system call that only `ring` may make.
 #[derive(Clone, Copy, Debug)]
@@ -49,9 +52,10 @@ pub(super) fn replace_stale_pages(
         return Ok(());
     }
     let failed = |errno: Errno| errors::classify(errno.raw_os_error());
-    let (length, folio) = (fstat(file).map_err(failed)?.st_size.unsigned_abs(), folio_bytes_max());
+    let length = fstat(file).map_err(failed)?.st_size.unsigned_abs();
+    let folio = folio_bytes_max().min(EXT4_FOLIO_BYTES_MAX);
     // The kernel drops only whole folios, whose other bytes may be nowhere but in the page cache.
-    for start in (folio_start(Position(written.start))..written.end).step_by(usize_of(folio)) {
+    for start in (written.start - written.start % folio..written.end).step_by(usize_of(folio)) {
         let mut cached = vec![0; usize_of(folio.min(length.saturating_sub(start)))];
         read(file, Position(start), &mut cached, extents).map_err(|it| it.1)?;
         fadvise(file, start, NonZeroU64::new(folio), Advice::DontNeed).map_err(failed)?;
@@ -60,7 +64,16 @@ pub(super) fn replace_stale_pages(
         write_at(file, Position(start), &[&cached[..used]], u64::MAX).map_err(|it| it.1)?;
     }
     write_again()?;
-    if (extents.stays_unwritten)(file, written) { Err(errors::input_output()) } else { Ok(()) }
+    if !(extents.stays_unwritten)(file, written) {
+        return Ok(());
+    }
+    // The sync names the cause if the disk still fails or is full.
+    fdatasync(file).map_err(failed)?;
+    tracing::error!(
+        "the kernel keeps the pages of a failed write, so records can't be written again. Start \
+         again when the last server's connections have closed, or after a reboot"
+    );
+    Err(errors::input_output())
 }
 
 /// Fills `bytes` block by block. A failure says how many bytes came before it.

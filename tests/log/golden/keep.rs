@@ -1,4 +1,4 @@
-//! What the histories have left, for a Kafka that is to be started on it (`scripts/test
+//! Keeps the directories of the histories, so that Kafka can start on them (`scripts/test
 //! take-back`): with `GOLDEN_KEEP` naming a folder, every partition is copied there when its
 //! history is over, beside a file of its settings.
 

@@ -82,7 +82,7 @@ pub(crate) struct PartitionCell {
     /// Told when no plan of the append lane is in flight and nothing is staged.
     pub idle: Notify,
     /// Files that an answer still needs.
-    pub pins: RefCell<std::collections::HashMap<FileId, Pinned>>,
+    pub pins: RefCell<rustc_hash::FxHashMap<FileId, Pinned>>,
 }
 
 impl PartitionCell {

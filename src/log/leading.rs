@@ -78,6 +78,13 @@ impl PartitionLog {
         Some(self.cursors.high_watermark).filter(|after| before < *after)
     }
 
+    /// Whether the log has this limit already, and no record waits for the high watermark.
+    pub(crate) fn is_committed_with_limit(&self, limit: Offset) -> bool {
+        let leading = self.replication.as_ref().and_then(|it| it.leading);
+        leading.is_some_and(|it| it.limit == limit)
+            && self.cursors.next <= self.cursors.high_watermark
+    }
+
     /// The gate for a batch that gets its offsets here.
     pub(super) fn check_leading(&self) -> Result<(), AppendError> {
         self.leadership().ok_or_else(AppendError::not_leader)?;

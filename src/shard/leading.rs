@@ -40,6 +40,10 @@ impl Partition {
     /// [`PartitionLog::limit_high_watermark`](crate::log::PartitionLog::limit_high_watermark), and
     /// wakes those who waited for it.
     pub fn limit_high_watermark(&self, limit: Offset) {
+        // Each fetch of a follower comes here for each of its partitions, also the quiet ones.
+        if self.cell.log().is_committed_with_limit(limit) {
+            return;
+        }
         let moved = self.cell.log_mut().limit_high_watermark(limit);
         if let Some(high_watermark) = moved {
             self.cell.waiting.borrow_mut().release(high_watermark);

@@ -38,8 +38,8 @@ pub(crate) fn is_bytes(parts: &AnswerParts) -> bool {
     parts.iter().all(|part| matches!(part, AnswerPart::Bytes(_)))
 }
 
-/// The pieces of one answer, in order.
-pub type AnswerParts = SmallVec<[AnswerPart; 4]>;
+/// The pieces of one answer, in order. Most answers have one, and each is moved several times.
+pub type AnswerParts = SmallVec<[AnswerPart; 1]>;
 
 /// What is still in flight of a request that was answered.
 pub type Rest = Pin<Box<dyn Future<Output = ()>>>;
@@ -68,10 +68,6 @@ impl Answer {
 }
 
 /// An answer that is there, or one that comes.
-#[expect(
-    clippy::large_enum_variant,
-    reason = "an answer that is ready leaves at once; a box would be one allocation for each"
-)]
 pub enum Reply {
     /// There.
     Ready(Answer),
@@ -147,7 +143,7 @@ pub async fn send(
     }
     // A slow reader holds no more of the records in memory than this.
     let piece = transport.memory.piece();
-    let mut gathered = AnswerParts::new();
+    let mut gathered = AnswerParts::with_capacity(parts.len());
     let mut bytes = 0;
     for part in parts {
         let part = match part {

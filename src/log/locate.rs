@@ -85,18 +85,21 @@ struct BatchStart {
     at: Position,
 }
 
-/// Exact batch starts, newest last.
+/// Exact batch starts.
 #[derive(Debug, Default)]
 pub(super) struct Notes {
+    /// A reader that keeps up asks for this one.
+    newest: Option<BatchStart>,
+    /// The earlier ones. The ring stays empty until the log is first read.
     ring: Vec<BatchStart>,
     next: usize,
+    has_readers: bool,
 }
 
 impl Notes {
-    fn note(&mut self, start: BatchStart) {
-        if self.ring.contains(&start) {
-            return;
-        }
+    fn note(&mut self, newest: BatchStart) {
+        let earlier = self.newest.replace(newest);
+        let Some(start) = earlier.filter(|it| self.has_readers && *it != newest) else { return };
         if self.ring.len() < NOTES_MAX {
             self.ring.push(start);
         } else {
@@ -106,12 +109,14 @@ impl Notes {
     }
 
     fn start_of(&self, offset: Offset, file: FileId) -> Option<Position> {
-        let found = self.ring.iter().find(|it| it.offset == offset && it.file == file);
+        let found =
+            self.newest.iter().chain(&self.ring).find(|it| it.offset == offset && it.file == file);
         found.map(|it| it.at)
     }
 
     fn floor(&self, file: FileId, limit: Position) -> Option<Position> {
-        let starts = self.ring.iter().filter(|it| it.file == file && it.at <= limit);
+        let starts =
+            self.newest.iter().chain(&self.ring).filter(|it| it.file == file && it.at <= limit);
         starts.map(|it| it.at).max()
     }
 }
@@ -137,6 +142,7 @@ impl PartitionLog {
         };
         self.check_readable()?;
         self.cache.was_read = true;
+        self.notes.has_readers = true;
         let (log_start, log_end) = (self.cursors.log_start, self.cursors.next);
         if offset < log_start || offset > log_end {
             return Err(ReadError::OffsetOutOfRange { offset, log_start, log_end });
@@ -160,6 +166,17 @@ impl PartitionLog {
             }
             None => Ok(Located::Empty),
         }
+    }
+
+    /// The range from `offset` to `limit`, if it has batches, lies in the active segment, and its
+    /// start is known exactly. It never asks for a load.
+    #[cfg(feature = "server")]
+    pub(crate) fn locate_exact_tail(&mut self, offset: Offset, limit: ReadLimit) -> Option<Slice> {
+        if offset < self.active.base {
+            return None;
+        }
+        let Ok(Located::Slice(slice)) = self.locate_to(offset, limit) else { return None };
+        (slice.exact && slice.next_segment.is_none() && slice.at < slice.end).then_some(slice)
     }
 
     pub(crate) fn check_readable(&self) -> Result<(), ReadError> {
@@ -485,4 +502,22 @@ pub(super) fn opened(steps: &[Step]) -> impl Iterator<Item = FileId> + '_ {
         }
         _ => None,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_log_with_readers_keeps_more_than_its_newest_note() {
+        let file = FileId { owner: 0, number: 0 };
+        for (has_readers, kept) in [(false, 1), (true, NOTES_MAX + 1)] {
+            let mut notes = Notes { has_readers, ..Notes::default() };
+            for at in (0..100).flat_map(|at| [at, at]) {
+                notes.note(BatchStart { offset: Offset(at), file, at: Position(at) });
+            }
+            let is_known = |at: &u64| notes.start_of(Offset(*at), file) == Some(Position(*at));
+            assert_eq!((0..100).rev().take_while(is_known).count(), kept);
+        }
+    }
 }

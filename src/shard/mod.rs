@@ -42,6 +42,7 @@ mod truncation;
 mod turn;
 mod txn_indexes;
 mod waiting;
+mod watch;
 pub mod write_behind;
 
 pub(crate) mod writeback_errors;
@@ -69,5 +70,7 @@ pub use storage::EngineKind;
 pub use thread::{ThreadOptions, start_thread};
 pub(crate) use truncation::RecordCut;
 pub use truncation::TruncateError;
+#[doc(hidden)]
+pub use watch::{ReaderEnd, Watch};
 pub use watchdog::Watchdog;
 pub use write_behind::WriteBehind;

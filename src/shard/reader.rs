@@ -14,6 +14,9 @@ mod trust;
 
 mod checks;
 
+#[cfg(feature = "server")]
+mod tail;
+
 use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};

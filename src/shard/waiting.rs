@@ -2,7 +2,10 @@
 //! wait for more.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
 use std::task::Waker;
+
+use tokio::sync::Notify;
 
 use crate::log::ReadLimit;
 use crate::units::Offset;
@@ -16,17 +19,32 @@ pub struct Waiting {
     /// Tasks that wait until a batch is stored, committed or not, in the order of their offsets.
     stores: VecDeque<(Offset, Waker)>,
     /// Fetches by place; whatever moves the watermark wakes those that it passes.
-    readers: BTreeMap<u64, Reader>,
+    readers: Readers,
     /// Followers' fetches by place. They wait until more batches are stored.
-    followers: BTreeMap<u64, Reader>,
+    followers: Readers,
     places: u64,
     /// The wait of this place and of all earlier ones is over, whatever has moved.
     interrupted: u64,
 }
 
+/// How a reader is woken.
+pub enum Wakeup {
+    Task(Waker),
+    /// The signal that all partitions of a [`Watch`](super::Watch) share.
+    Watch(Rc<Notify>),
+}
+
+/// Readers by place. One is stored inline, so that a partition's only reader needs no heap.
+#[derive(Default)]
+struct Readers {
+    inline: Option<Reader>,
+    others: BTreeMap<u64, Reader>,
+}
+
 struct Reader {
+    place: u64,
     beyond: Offset,
-    waker: Waker,
+    wakeup: Wakeup,
 }
 
 impl Waiting {
@@ -65,13 +83,24 @@ impl Waiting {
         self.places
     }
 
-    /// Wakes `waker` once the limit is beyond an offset; a place holds one waker.
-    pub fn for_more(&mut self, place: u64, limit: ReadLimit, beyond: Offset, waker: &Waker) {
+    /// Wakes a reader once the limit is beyond an offset; a place holds one reader.
+    pub fn for_more(
+        &mut self,
+        place: u64,
+        limit: ReadLimit,
+        beyond: Offset,
+        wakeup: impl Into<Wakeup>,
+    ) {
         let readers = match limit {
             ReadLimit::HighWatermark => &mut self.readers,
             ReadLimit::Stored => &mut self.followers,
         };
-        readers.insert(place, Reader { beyond, waker: waker.clone() });
+        readers.insert(Reader { place, beyond, wakeup: wakeup.into() });
+    }
+
+    /// Whether the reader of this place has yet to be woken.
+    pub fn has_reader(&self, place: u64) -> bool {
+        self.readers.has(place) || self.followers.has(place)
     }
 
     /// Ends the waits of all readers: the partition has another leader or epoch.
@@ -87,7 +116,7 @@ impl Waiting {
 
     /// The reader of this place waits no longer: a long poll may have timed out.
     pub fn forget(&mut self, place: u64) {
-        self.readers.remove(&place).or_else(|| self.followers.remove(&place));
+        self.readers.remove(place).or_else(|| self.followers.remove(place));
     }
 
     /// The high watermark is now `end`: wakes everything that is due.
@@ -99,8 +128,55 @@ impl Waiting {
     /// Wakes everything: the partition went offline, and each must look for itself.
     pub fn release_all(&mut self) {
         self.acks.drain(..).chain(self.stores.drain(..)).for_each(|(_, waker)| waker.wake());
-        std::mem::take(&mut self.readers).into_values().for_each(|reader| reader.waker.wake());
+        self.readers.wake_if(|_| true);
         wake_passed(&mut self.followers, Offset::MAX);
+    }
+}
+
+impl From<&Waker> for Wakeup {
+    fn from(waker: &Waker) -> Wakeup {
+        Wakeup::Task(waker.clone())
+    }
+}
+
+impl Readers {
+    fn is_empty(&self) -> bool {
+        self.inline.is_none() && self.others.is_empty()
+    }
+
+    fn has(&self, place: u64) -> bool {
+        self.inline.as_ref().is_some_and(|it| it.place == place) || self.others.contains_key(&place)
+    }
+
+    fn insert(&mut self, reader: Reader) {
+        self.remove(reader.place);
+        if self.inline.is_none() {
+            self.inline = Some(reader);
+        } else {
+            self.others.insert(reader.place, reader);
+        }
+    }
+
+    fn remove(&mut self, place: u64) -> Option<Reader> {
+        self.inline.take_if(|it| it.place == place).or_else(|| self.others.remove(&place))
+    }
+
+    /// Wakes and removes the readers that are due.
+    fn wake_if(&mut self, is_due: impl Fn(&Reader) -> bool) {
+        let wake = |reader: &Reader| {
+            let is_woken = is_due(reader);
+            if is_woken {
+                match &reader.wakeup {
+                    Wakeup::Task(waker) => waker.wake_by_ref(),
+                    Wakeup::Watch(signal) => signal.notify_one(),
+                }
+            }
+            is_woken
+        };
+        self.inline.take_if(|reader| wake(reader));
+        if !self.others.is_empty() {
+            self.others.retain(|_, reader| !wake(reader));
+        }
     }
 }
 
@@ -109,14 +185,8 @@ fn insert(queue: &mut VecDeque<(Offset, Waker)>, due: Offset, waker: &Waker) {
     queue.insert(at, (due, waker.clone()));
 }
 
-fn wake_passed(readers: &mut BTreeMap<u64, Reader>, end: Offset) {
-    readers.retain(|_, reader| {
-        let waits = end <= reader.beyond;
-        if !waits {
-            reader.waker.wake_by_ref();
-        }
-        waits
-    });
+fn wake_passed(readers: &mut Readers, end: Offset) {
+    readers.wake_if(|reader| reader.beyond < end);
 }
 
 fn wake_due(queue: &mut VecDeque<(Offset, Waker)>, end: Offset) {

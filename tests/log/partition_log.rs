@@ -204,6 +204,8 @@ fn jitter_is_drawn_once_per_segment_from_the_seed() {
 fn reads_begin_at_the_very_batch_after_a_note() {
     let mut fixture = page_cache();
     let store = &mut fixture.store;
+    // A log that nobody has read keeps only its newest note.
+    assert_eq!(store.locate(Offset(0)), None);
     for _ in 0..20 {
         store.append(batch(2, 60, START));
         store.settle();

@@ -1,13 +1,14 @@
 //! Fetch (1), versions 4 to 18.
 //!
-//! - Sessions (KIP-227): a request that goes on with one reads all of its partitions, and the
+//! - Sessions (KIP-227): a request that goes on with one covers all of its partitions, and the
 //!   answer names those that have something new.
 //! - A client that is over its byte rate gets an empty answer with a throttle time.
 //! - Partitions are read in the request's order, each within its own limit and what is left of the
 //!   request's; the first one with anything to read gives at least one whole batch.
 //! - The answer leaves when there are `min_bytes`, any partition has an error or is read in an
 //!   older segment, `max_wait` is over, or the server stops. In between the request sleeps on the
-//!   ends of its partitions; whatever moves one has that shard's share read again.
+//!   ends of its partitions; those that move are read again.
+//! - A `quiet` partition is only compared with its log.
 //! - Each shard reads its `share`, all at the same time; here they are joined and cut to the limit.
 //! - The end is the high watermark, or the last stable offset for readers of committed records.
 //!   They are also told of the aborted transactions in what they get.
@@ -24,6 +25,8 @@ mod follower;
 mod gap;
 
 mod leader;
+
+mod quiet;
 
 mod rights;
 
@@ -42,13 +45,13 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use self::asker::Asker;
 pub(super) use self::follower::{DEBUGGING_REPLICA, check_sound};
 use self::leader::Follower;
+use self::quiet::{Found, Seen};
 pub(super) use self::share::check_epoch;
 use self::share::{Consumer, Limits, Reader, Reading, RemoteRead, Share, Wanted};
 use crate::broker::api::caller::Caller;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::UNRESPONSIVE;
 use crate::net::{Answer, AnswerPart, ConnectionInfo};
-use crate::units::Offset;
 use crate::wire::fetch::{FetchRequest, Records};
 use crate::wire::frame::RequestHeader;
 
@@ -62,7 +65,7 @@ const HIGH_WATERMARK_DELAY: Duration = Duration::from_millis(20);
 /// How long a request sleeps when the shard has no memory to wait on its partitions.
 const POLL_PAUSE: Duration = Duration::from_millis(100);
 
-type Readings = Vec<Reading<AnswerPart>>;
+type Readings = Found<AnswerPart>;
 
 /// A share that is being read, or waited for and then read.
 type Visit<'a> = Pin<Box<dyn Future<Output = Readings> + 'a>>;
@@ -108,16 +111,17 @@ pub async fn answer(
     let is_late = waits
         && broker.stopping.unless_closing(round.is_late(deadline, &unconfirmed)).await
             != Some(false);
-    if is_late || round.readings.iter().any(|it| it.records.is_none() && it.length().0 != 0) {
+    let news = &round.readings.news;
+    if is_late || news.iter().any(|(_, it)| it.records.is_none() && it.length().0 != 0) {
         round.read(true).await;
     }
     round.cut_to_limit(&request).await;
-    round.readings.iter_mut().for_each(gap::bridge);
+    round.readings.news.iter_mut().for_each(|(_, reading)| gap::bridge(reading));
     if acls_version != broker.acls().version() {
         rights::check_again(&broker, caller, &request, &mut round.readings);
     }
     drop(room);
-    asker.end(&request, session, round.readings)
+    asker.end(&mut request, session, round.readings)
 }
 
 /// A request, taken apart by shards, and what they have found.
@@ -125,7 +129,6 @@ struct Round<'a> {
     broker: &'a BrokerShard,
     limits: Limits,
     shares: Vec<Arc<Share>>,
-    /// By the place of the partition in the request.
     readings: Readings,
 }
 
@@ -141,21 +144,19 @@ impl<'a> Round<'a> {
                 nearer: leader::nearer_brokers(broker, caller, &request.rack),
             }),
         };
-        let mut by_shard = vec![Vec::new(); broker.shared.shards];
-        let mut readings = Vec::with_capacity(request.partitions.len());
+        let (count, shards) = (request.partitions.len(), broker.shared.shards);
+        let mut by_shard = Vec::from_iter((0..shards).map(|_| Vec::with_capacity(count / shards)));
+        let mut readings = Found { seen: vec![Seen::NOTHING; count], news: Vec::new() };
+        let mut partitions = request.partitions.iter().copied().enumerate();
         for group in &request.topics {
             let topic = rights::topic(broker, caller, request, &group.key);
-            for asked in request.partitions[readings.len()..][..group.partitions].iter().copied() {
-                let location = broker.replica_location(topic.as_deref(), asked.index);
-                if let Ok(location) = location {
-                    by_shard[location.shard].push(Wanted {
-                        place: readings.len(),
-                        location,
-                        asked,
-                    });
+            for (place, asked) in partitions.by_ref().take(group.partitions) {
+                match broker.replica_location(topic.as_deref(), asked.index) {
+                    Ok(location) => {
+                        by_shard[location.shard].push(Wanted { place, location, asked })
+                    }
+                    Err(code) => readings.news.push((place, Reading::refused(asked.index, code))),
                 }
-                readings
-                    .push(Reading::refused(asked.index, location.err().unwrap_or(UNRESPONSIVE)));
             }
         }
         let shares = by_shard.into_iter().enumerate().filter(|(_, wanted)| !wanted.is_empty());
@@ -167,7 +168,7 @@ impl<'a> Round<'a> {
     }
 
     fn is_due(&self) -> bool {
-        self.readings.is_empty() || self.limits.is_due(&self.readings)
+        self.readings.seen.is_empty() || self.limits.is_due(&self.readings.news)
     }
 
     /// Reads all shares. `is_last`: the answer leaves whatever they find.
@@ -192,7 +193,7 @@ impl<'a> Round<'a> {
             }
             self.read(false).await;
             let has_moved =
-                |&(place, told): &(usize, i64)| told < self.readings[place].answer.high_watermark;
+                |&(place, told): &(usize, i64)| told < self.readings.seen[place].high_watermark;
             if unconfirmed.iter().any(has_moved) {
                 return false;
             }
@@ -205,10 +206,10 @@ impl<'a> Round<'a> {
         let mut visits: Vec<_> = self.shares.iter().map(|_| None).collect();
         while !self.is_due() {
             // No file is held while the request sleeps.
-            self.readings.iter_mut().for_each(|reading| reading.records = None);
+            self.readings.news.iter_mut().for_each(|(_, reading)| reading.records = None);
             for (visit, share) in visits.iter_mut().zip(&self.shares) {
                 visit.get_or_insert_with(|| {
-                    self.visit(share.clone(), Some(self.ends(share)), false)
+                    self.visit(share.clone(), Some(self.seen(share)), false)
                 });
             }
             self.take_in(&mut visits).await;
@@ -216,8 +217,8 @@ impl<'a> Round<'a> {
     }
 
     /// Where the partitions of a share ended for this reader.
-    fn ends(&self, share: &Share) -> Vec<Offset> {
-        share.wanted.iter().map(|wanted| self.readings[wanted.place].end).collect()
+    fn seen(&self, share: &Share) -> Vec<Seen> {
+        share.wanted.iter().map(|wanted| self.readings.seen[wanted.place]).collect()
     }
 
     /// Waits until a visit is over, and takes in all that are.
@@ -226,10 +227,12 @@ impl<'a> Round<'a> {
             let mut outcome = Poll::Pending;
             for (visit, share) in visits.iter_mut().zip(&self.shares) {
                 let polled = visit.as_mut().map(|visit| visit.as_mut().poll(context));
-                let Some(Poll::Ready(readings)) = polled else { continue };
-                for (wanted, reading) in share.wanted.iter().zip(readings) {
-                    self.readings[wanted.place] = reading;
+                let Some(Poll::Ready(found)) = polled else { continue };
+                for (wanted, seen) in share.wanted.iter().zip(found.seen) {
+                    self.readings.seen[wanted.place] = seen;
                 }
+                self.readings.news.retain(|(place, _)| share.at(*place).is_none());
+                self.readings.news.extend(found.news);
                 (*visit, outcome) = (None, Poll::Ready(()));
             }
             outcome
@@ -237,38 +240,30 @@ impl<'a> Round<'a> {
         .await;
     }
 
-    /// Reads a share on its shard; with `ends`, once it has moved beyond them.
-    fn visit(&self, share: Arc<Share>, ends: Option<Vec<Offset>>, is_last: bool) -> Visit<'a> {
+    /// Reads a share on its shard; with `seen`, once it has moved from there.
+    fn visit(&self, share: Arc<Share>, seen: Option<Vec<Seen>>, is_last: bool) -> Visit<'a> {
         let broker = self.broker;
         if share.shard == broker.shard {
             return Box::pin(async move {
-                if let Some(ends) = ends {
-                    share.changed(broker, ends).await;
-                }
-                let readings = share.read(broker).await.into_iter();
-                readings.map(|it| it.map(|slice| Some(AnswerPart::Slice(slice)))).collect()
+                share.read(broker, seen).await.map(|slice| Some(AnswerPart::Slice(slice)))
             });
         }
         let theirs = share.clone();
         let call = move |broker: Rc<BrokerShard>| async move {
-            if let Some(ends) = ends {
-                theirs.changed(&broker, ends).await;
-            }
-            theirs.read_for_other(&broker, is_last).await
+            theirs.read_for_other(&broker, seen, is_last).await
         };
         Box::pin(async move {
             let Ok(readings) = broker.peers.ask_while_wanted(share.shard, call).await else {
-                return share
-                    .wanted
-                    .iter()
-                    .map(|it| Reading::refused(it.asked.index, UNRESPONSIVE))
-                    .collect();
+                let refuse =
+                    |it: &Wanted| (it.place, Reading::refused(it.asked.index, UNRESPONSIVE));
+                let news = share.wanted.iter().map(refuse).collect();
+                return Found { seen: vec![Seen::NOTHING; share.wanted.len()], news };
             };
             let part = |remote| match remote {
                 RemoteRead::Lent(lent) => Some(AnswerPart::Slice(broker.engine.borrow_slice(lent))),
                 RemoteRead::Copied(bytes) => Some(AnswerPart::Bytes(bytes)),
             };
-            readings.into_iter().map(|reading| reading.map(part)).collect()
+            readings.map(part)
         })
     }
 
@@ -276,29 +271,35 @@ impl<'a> Round<'a> {
     /// the limit is read again with what is left, and those behind it give what still fits whole.
     async fn cut_to_limit(&mut self, request: &FetchRequest) {
         let (mut limits, mut is_crossed) = (self.limits, false);
-        for (place, asked) in request.partitions.iter().enumerate() {
-            let (limit, length) = (limits.of(asked), self.readings[place].length());
+        let mut news = std::mem::take(&mut self.readings.news);
+        news.sort_unstable_by_key(|(place, _)| *place);
+        for (place, reading) in &mut news {
+            let asked = &request.partitions[*place];
+            let (limit, length) = (limits.of(asked), reading.length());
             if limit.bytes_max < length && !limit.at_least_one {
                 // What exceeds the partition's own limit is one batch, which can't be cut.
-                if !is_crossed && length <= self.limits.of(asked).bytes_max {
-                    is_crossed = true;
-                    self.readings[place] = self.read_again(place, limits).await;
+                let can_cut = !is_crossed && length <= self.limits.of(asked).bytes_max;
+                is_crossed |= can_cut;
+                if can_cut && let Some(shorter) = self.read_again(*place, limits).await {
+                    *reading = shorter;
                 } else {
-                    let Reading { answer, records, .. } = &mut self.readings[place];
-                    (answer.records, *records) = (Records::Empty, None);
-                    answer.aborted.iter_mut().for_each(Vec::clear);
+                    (reading.answer.records, reading.records) = (Records::Empty, None);
+                    reading.answer.aborted.iter_mut().for_each(Vec::clear);
                 }
             }
-            limits.take(self.readings[place].length());
+            limits.take(reading.length());
         }
+        self.readings.news = news;
     }
 
-    async fn read_again(&self, place: usize, limits: Limits) -> Reading<AnswerPart> {
+    /// `None` if a truncation has made the partition quiet.
+    async fn read_again(&self, place: usize, limits: Limits) -> Option<Reading<AnswerPart>> {
         let alone = self.shares.iter().find_map(|share| {
-            let wanted = share.wanted.iter().find(|wanted| wanted.place == place)?;
+            let wanted = share.at(place)?;
             let (reader, is_new) = (share.reader.clone(), AtomicBool::new(false));
             Some(Share { shard: share.shard, wanted: vec![*wanted], limits, reader, is_new })
         });
-        self.visit(Arc::new(alone.expect("it was read before")), None, true).await.remove(0)
+        let alone = Arc::new(alone.expect("it was read before"));
+        self.visit(alone, None, true).await.news.pop().map(|(_, reading)| reading)
     }
 }

@@ -11,6 +11,7 @@
 //! - No session keeps a name that is longer than a topic's can be, so their bytes are bounded, too.
 //! - A partition that gave records goes to the end, so that none starves where limits are small.
 
+use std::collections::btree_map::Values;
 use std::collections::{BTreeMap, HashMap};
 
 use smallvec::SmallVec;
@@ -100,7 +101,7 @@ type Places = HashMap<i32, u64>;
 
 /// A partition of a session: what was asked, and what was last told.
 #[derive(Debug)]
-struct Cached {
+pub struct Cached {
     topic: TopicKey,
     wanted: FetchPartition,
     high_watermark: i64,
@@ -177,44 +178,27 @@ impl Sessions {
     /// The high watermarks that the client was last told, or -1, in the order of a request that has
     /// just begun. There are none unless it goes on with a session.
     pub fn told_high_watermarks(&self, context: Context) -> impl Iterator<Item = i64> {
-        let session = match context {
-            Context::Incremental { id, .. } => self.sessions.get(&id),
-            Context::Sessionless | Context::Full | Context::FullOfFollower => None,
-        };
-        session.into_iter().flat_map(|it| it.order.by_place.values()).map(|it| it.high_watermark)
+        self.last_told(context).into_iter().flatten().map(|it| it.high_watermark)
     }
 
-    /// Which partitions of the request the answer has to name, by their place; `None` for all.
+    /// What the client was last told of each partition, in the request's order, which holds as long
+    /// as the epoch does. There is nothing unless the request goes on with a session.
     ///
     /// # Errors
     /// INVALID_FETCH_SESSION_EPOCH when a further request came meanwhile,
     /// FETCH_SESSION_ID_NOT_FOUND when the session had to make room.
-    pub fn select(
-        &self,
-        context: Context,
-        request: &FetchRequest,
-        answers: &[PartitionAnswer],
-    ) -> Result<Option<Vec<bool>>, ErrorCode> {
-        let Context::Incremental { id, epoch } = context else { return Ok(None) };
+    pub fn last_told(&self, context: Context) -> Result<Values<'_, u64, Cached>, ErrorCode> {
+        let Context::Incremental { id, epoch } = context else { return Ok(Values::default()) };
         let session = self.sessions.get(&id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
         if session.epoch != epoch {
             return Err(ErrorCode::InvalidFetchSessionEpoch);
         }
-        let mut answers = answers.iter();
-        let mut selected = Vec::with_capacity(answers.len());
-        for group in &request.topics {
-            let places = session.places.get(&group.key);
-            for answer in answers.by_ref().take(group.partitions) {
-                let place = places.and_then(|places| places.get(&answer.index));
-                let cached = place.and_then(|place| session.order.by_place.get(place));
-                selected.push(cached.is_none_or(|cached| cached.must_tell(answer)));
-            }
-        }
-        Ok(Some(selected))
+        Ok(session.order.by_place.values())
     }
 
     /// The answer is on its way: what it tells is known to the client from here on. A full
-    /// request's answer makes its session now. Returns the session's id, or [`NONE`].
+    /// request's answer makes its session now. Returns the session's id, or [`NONE`]. The topics of
+    /// `request` are those of `answers`, which may leave out what the client knows already.
     pub fn commit(
         &mut self,
         context: Context,
@@ -440,7 +424,7 @@ impl Order {
 
 impl Cached {
     /// Whether the client has to hear of this.
-    fn must_tell(&self, answer: &PartitionAnswer) -> bool {
+    pub fn must_tell(&self, answer: &PartitionAnswer) -> bool {
         answer.records != Records::Empty
             || self.high_watermark != answer.high_watermark
             || self.log_start != answer.log_start
@@ -509,6 +493,15 @@ mod tests {
 
     const IDLE: Log = Log { high_watermark: 5, bytes: 0 };
 
+    fn select(
+        sessions: &Sessions,
+        context: Context,
+        answers: &[PartitionAnswer],
+    ) -> Result<Vec<bool>, ErrorCode> {
+        let mut told = sessions.last_told(context)?;
+        Ok(answers.iter().map(|answer| told.next().is_none_or(|it| it.must_tell(answer))).collect())
+    }
+
     /// Answers one request. Returns the session's id and the partitions that the response names.
     fn exchange(
         sessions: &mut Sessions,
@@ -520,10 +513,9 @@ mod tests {
         let context = sessions.begin(&mut request, false, now_ms)?;
         let answers: Vec<PartitionAnswer> =
             request.partitions.iter().map(|it| told(it.index, high_watermark, bytes)).collect();
-        let chosen = sessions.select(context, &request, &answers)?;
+        let chosen = select(sessions, context, &answers)?;
         let id = sessions.commit(context, &request, &answers, new_id, false, now_ms);
-        let is_chosen = |at: usize| chosen.as_ref().is_none_or(|chosen| chosen[at]);
-        let named = answers.iter().enumerate().filter(|(at, _)| is_chosen(*at));
+        let named = answers.iter().enumerate().filter(|(at, _)| chosen[*at]);
         Ok((id, named.map(|(_, answer)| answer.index).collect()))
     }
 
@@ -597,7 +589,7 @@ mod tests {
         let mut slow = request(7, 1, &[]);
         let context = sessions.begin(&mut slow, false, 0).expect("the next epoch");
         exchange(&mut sessions, request(7, 2, &[]), 0, IDLE, 0).expect("the one after");
-        let outcome = sessions.select(context, &slow, &[told(0, 6, 0)]);
+        let outcome = select(&sessions, context, &[told(0, 6, 0)]);
         assert_eq!(outcome, Err(ErrorCode::InvalidFetchSessionEpoch));
     }
 
@@ -609,8 +601,8 @@ mod tests {
         let mut next = request(7, 1, &[]);
         let context = sessions.begin(&mut next, false, 0).expect("the next epoch");
         let answers = [told(0, 5, 10), told(1, 5, 0), told(0, 5, 0)];
-        let chosen = sessions.select(context, &next, &answers).expect("nobody overtook it");
-        assert_eq!(chosen, Some(vec![true, false, false]));
+        let chosen = select(&sessions, context, &answers).expect("nobody overtook it");
+        assert_eq!(chosen, [true, false, false]);
         sessions.commit(context, &next, &answers, 0, false, 0);
         let mut after = request(7, 2, &[]);
         sessions.begin(&mut after, false, 0).expect("the next epoch");

@@ -142,6 +142,7 @@ impl FetchRequest {
         let partitions = reader.array(PARTITION_BYTES_MIN, "partitions")?;
         self.topics.push(TopicGroup { key, partitions });
         check_count(self.topics.len() + self.partitions.len() + partitions)?;
+        self.partitions.reserve(partitions);
         for _ in 0..partitions {
             self.partitions.push(FetchPartition::decode(reader, version)?);
         }

@@ -10,7 +10,7 @@ use uringlog::log::producers::Marker;
 use uringlog::log::{
     AppendOrigin, Durability, Located, LogConfig, LogState, ReadLimit, ReplicateError,
 };
-use uringlog::shard::{Engine, Partition, TruncateError};
+use uringlog::shard::{Engine, Partition, ReaderEnd, TruncateError, Watch};
 use uringlog::units::{ByteCount, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 
 use super::readers::{ALL, filled, follow, on_engines};
@@ -280,5 +280,40 @@ fn a_followers_slice_never_gives_the_batches_that_have_taken_its_place() {
         follow(&partition, 10, &[8]).await;
         assert_eq!(committed.bytes().await.expect("it stays"), stamped(6, 1, 2).as_bytes());
         uncommitted.bytes().await.expect_err("it was cut");
+    });
+}
+
+async fn moved(mut watch: Watch) -> Vec<usize> {
+    watch.wait().await;
+    watch.moved().collect()
+}
+
+#[test]
+fn a_watch_names_only_the_ends_that_were_passed_before_or_during_its_wait() {
+    on_engines(64, async |engine, _| {
+        let partition = leading(&engine).await;
+        let watch = || {
+            let mut watch = Watch::new(ReaderEnd::Stored, 3);
+            for beyond in [99, 8, 99] {
+                watch.add(partition.clone(), Offset(beyond));
+            }
+            watch
+        };
+        let early = watch();
+        assert_eq!(early.moved().count(), 0);
+        stored(&partition, batch(2, 9, START)).await;
+        assert_eq!(Vec::from_iter(watch().moved()), [1]);
+        assert_eq!(woken("a watch", moved(early)).await, [1]);
+    });
+}
+
+#[test]
+fn a_new_epoch_ends_a_watch() {
+    on_engines(64, async |engine, _| {
+        let partition = leading(&engine).await;
+        let mut watch = Watch::new(ReaderEnd::LastStable, 1);
+        watch.add(partition.clone(), Offset(8));
+        partition.become_follower(LeaderEpoch(10));
+        assert_eq!(woken("a watch", moved(watch)).await, [0]);
     });
 }

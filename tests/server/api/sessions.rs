@@ -151,3 +151,18 @@ fn there_are_no_more_sessions_than_slots_and_the_others_are_served_without() {
     let old = client.call(&request(ids[1], 1, &[]), FETCH);
     assert_eq!(refused(&old), (FETCH_SESSION_ID_NOT_FOUND, 0, 0));
 }
+
+#[test]
+fn a_reader_at_the_tail_gets_no_more_than_its_limit() {
+    for engine in sampled(ENGINES) {
+        let (_broker, mut client) = started(&Launch::new(engine));
+        client.accepted(TOPIC, 1, of(&["a"]));
+        let full = client.call(&request(0, INITIAL, &[(0, 0), (1, 0), (2, 0)]), FETCH);
+        assert_eq!(told(&full), [(0, 0), (1, 1), (2, 0)]);
+        client.accepted(TOPIC, 1, of(&["b"]));
+        client.accepted(TOPIC, 1, of(&["c", "d"]));
+        let small = request(full.session_id, 1, &[(1, 1)]).with_max_bytes(1);
+        assert_eq!(told(&client.call(&small, FETCH)), [(1, 1)]);
+        assert_eq!(told(&client.call(&request(full.session_id, 2, &[]), FETCH)), [(1, 3)]);
+    }
+}

@@ -2,8 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
-use super::Readings;
 use super::leader::Follower;
+use super::{READ_COMMITTED, Readings};
 use crate::broker::api::leader_hints::Hints;
 use crate::broker::api::throttle;
 use crate::broker::clients::quota::CONSUMER_BYTE_RATE;
@@ -14,7 +14,6 @@ use crate::units::byte_count;
 use crate::wire::error::ErrorCode;
 use crate::wire::fetch::{FetchAnswer, FetchRequest, Part, PartitionAnswer};
 use crate::wire::frame::RequestHeader;
-use crate::wire::topics::{TopicGroup, TopicGroups};
 
 /// First version whose clients know KAFKA_STORAGE_ERROR.
 const STORAGE_ERROR_FROM: i16 = 6;
@@ -34,6 +33,13 @@ pub struct Asker<'a> {
     pub connection: &'a ConnectionInfo,
     /// It has no client quota, and its session comes before those of consumers.
     pub follower: Option<Follower>,
+}
+
+/// The partitions that an answer names.
+struct Named {
+    answers: Vec<PartitionAnswer>,
+    /// The records of those that have any, in the same order.
+    records: Vec<AnswerPart>,
 }
 
 impl Asker<'_> {
@@ -74,21 +80,21 @@ impl Asker<'_> {
     }
 
     /// Makes the answer of what was read.
-    pub fn end(&self, request: &FetchRequest, context: Context, mut readings: Readings) -> Answer {
+    pub fn end(
+        &self,
+        request: &mut FetchRequest,
+        context: Context,
+        mut readings: Readings,
+    ) -> Answer {
         let copies = Vec::from_iter(
-            readings.iter_mut().filter_map(|it| Some((it.meter.take()?, it.length()))),
+            readings.news.iter_mut().filter_map(|(_, it)| Some((it.meter.take()?, it.length()))),
         );
-        let (mut answers, mut records): (Vec<_>, Vec<_>) =
-            readings.into_iter().map(|it| (it.answer, it.records)).unzip();
-        self.translate_errors(request, &mut answers);
-        let chosen = self.broker.sessions.borrow().select(context, request, &answers);
-        let chosen = match chosen {
-            Ok(chosen) => chosen,
+        let Named { mut answers, records } = match self.select(request, context, readings) {
+            Ok(named) => named,
             Err(error) => return self.refuse(error),
         };
-        let is_chosen = |at: usize| chosen.as_ref().is_none_or(|chosen| chosen[at]);
-        let named = answers.iter().enumerate().filter(|(at, _)| is_chosen(*at));
-        let bytes: u64 = named.map(|(_, it)| PARTITION_BYTES + it.records.length().0).sum();
+        self.translate_errors(request, &mut answers);
+        let bytes: u64 = answers.iter().map(|it| PARTITION_BYTES + it.records.length().0).sum();
         let throttle_ms = match self.follower {
             None => {
                 throttle::fetched(self.broker, self.header, ANSWER_BYTES + bytes, self.connection)
@@ -113,16 +119,51 @@ impl Asker<'_> {
         let session_id =
             sessions.borrow_mut().commit(context, request, &answers, new_id, by_id, now_ms);
         self.connection.session().set(session_id);
-        let topics = chosen.map(|chosen| {
-            retain_chosen(&mut answers, &chosen);
-            retain_chosen(&mut records, &chosen);
-            chosen_topics(request, &chosen)
-        });
-        let topics = topics.as_ref().unwrap_or(&request.topics);
+        let topics = &request.topics;
         let hints = Hints::of(self.broker, self.connection);
         let nodes = &hints.for_fetch(self.broker, topics, self.header.version, &mut answers);
         let partitions = &answers;
         join(&FetchAnswer { session_id, topics, partitions, nodes, ..self.empty() }, records)
+    }
+
+    /// Leaves out what the client knows from its session, and reduces the request's topics to the
+    /// partitions that remain.
+    fn select(
+        &self,
+        request: &mut FetchRequest,
+        context: Context,
+        readings: Readings,
+    ) -> Result<Named, ErrorCode> {
+        let sessions = self.broker.sessions.borrow();
+        let mut last_told = sessions.last_told(context)?;
+        let is_incremental = matches!(context, Context::Incremental { .. });
+        let is_committed = self.follower.is_none() && request.isolation_level == READ_COMMITTED;
+        let count = if is_incremental { readings.news.len() } else { readings.seen.len() };
+        let mut answers = Vec::with_capacity(count);
+        let mut records = Vec::with_capacity(readings.news.len());
+        let mut news = readings.news.into_iter();
+        let mut partitions = readings.seen.iter().zip(&request.partitions).enumerate();
+        for group in &mut request.topics {
+            let before = answers.len();
+            for (place, (seen, asked)) in partitions.by_ref().take(group.partitions) {
+                let answer = if seen.is_quiet {
+                    seen.answer(asked.index, is_committed)
+                } else {
+                    let (at, reading) = news.next().expect("a partition is quiet or was read");
+                    assert_eq!(at, place);
+                    records.extend(reading.records.filter(|it| it.length() != 0));
+                    reading.answer
+                };
+                if last_told.next().is_none_or(|told| told.must_tell(&answer)) {
+                    answers.push(answer);
+                }
+            }
+            group.partitions = answers.len() - before;
+        }
+        if is_incremental {
+            request.topics.retain(|group| group.partitions != 0);
+        }
+        Ok(Named { answers, records })
     }
 
     /// Shards know nothing of versions, nor whether a topic that went meanwhile was named by id.
@@ -156,31 +197,17 @@ impl Asker<'_> {
     }
 }
 
-fn retain_chosen<T>(all: &mut Vec<T>, chosen: &[bool]) {
-    let mut chosen = chosen.iter();
-    all.retain(|_| chosen.next() == Some(&true));
-}
-
-/// The topics of the partitions that the answer names.
-fn chosen_topics(request: &FetchRequest, chosen: &[bool]) -> TopicGroups {
-    let mut left = chosen.iter();
-    let named = request.topics.iter().filter_map(|group| {
-        let partitions = left.by_ref().take(group.partitions).filter(|it| **it).count();
-        (partitions != 0).then(|| TopicGroup { key: group.key.clone(), partitions })
-    });
-    named.collect()
-}
-
 /// Encodes the answer and puts the records into its holes.
-fn join(answer: &FetchAnswer<'_>, mut records: Vec<Option<AnswerPart>>) -> Answer {
+fn join(answer: &FetchAnswer<'_>, records: Vec<AnswerPart>) -> Answer {
     let parts = match answer.encode() {
         Ok(parts) => parts,
         Err(error) => return Answer::Close(format!("Fetch: {error}")),
     };
+    let mut records = records.into_iter();
     let fill = |part| match part {
         Part::Bytes(bytes) => AnswerPart::Bytes(bytes),
         Part::Slice(hole) => {
-            let part = records[hole.owner].take().expect("records for every hole, once");
+            let part = records.next().expect("every hole has its records");
             assert_eq!(byte_count(part.length()), hole.length);
             part
         }

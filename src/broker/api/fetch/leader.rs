@@ -12,6 +12,7 @@ use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::Location;
 use crate::config::TopicConfigs;
 use crate::format::acl::Operation;
+use crate::log::ReadLimit::Stored;
 use crate::replica::leader::{FetchDecision, FollowerFetch};
 use crate::shard::{Partition, ReadSlice};
 use crate::units::{BrokerId, ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp};
@@ -41,21 +42,33 @@ impl Follower {
         })
     }
 
-    /// Reads a partition up to its stored end. `is_new` says that the request has just arrived.
+    /// Whether the follower may read from its offset. With `is_new`, which says that the request
+    /// has just arrived, the leadership records the offset.
+    pub fn admit(
+        self,
+        broker: &BrokerShard,
+        partition: &Partition,
+        Wanted { location, asked, .. }: &Wanted,
+        is_new: bool,
+    ) -> bool {
+        let decision = check_leading(partition, asked.leader_epoch).and_then(|_| match is_new {
+            true => broker.note_follower_fetch(*location, &self.fetch(asked)),
+            false => broker.check_follower_fetch(*location, &self.fetch(asked)),
+        });
+        decision == Ok(FetchDecision::Read)
+    }
+
+    /// Reads a partition up to its stored end.
     pub async fn read(
         self,
         broker: &BrokerShard,
         Wanted { location, asked, .. }: &Wanted,
-        is_new: bool,
         ReadLimit { bytes_max, at_least_one }: ReadLimit,
     ) -> Result<Reading<ReadSlice>, ErrorCode> {
         let partition = broker.partition(*location)?;
         let epoch = check_leading(&partition, asked.leader_epoch)?;
         let fetch = self.fetch(asked);
-        let decision = match is_new {
-            true => broker.note_follower_fetch(*location, &fetch)?,
-            false => broker.check_follower_fetch(*location, &fetch)?,
-        };
+        let decision = broker.check_follower_fetch(*location, &fetch)?;
         let mut reading = Reading::empty(asked.index, &partition, partition.stored_end());
         if let FetchDecision::Diverging(end) = decision {
             reading.answer.diverging =
@@ -64,7 +77,12 @@ impl Follower {
         }
         let has_room = at_least_one || 0 < bytes_max.0;
         if fetch.offset < reading.end && has_room && !self.is_throttled(broker, *location) {
-            let located = partition.locate_stored(fetch.offset, bytes_max, at_least_one).await;
+            let located = match partition.locate_tail(fetch.offset, Stored, None, bytes_max).await {
+                Some(slice) => Ok(Some(slice)),
+                None => {
+                    Box::pin(partition.locate_stored(fetch.offset, bytes_max, at_least_one)).await
+                }
+            };
             // Meanwhile another leader's records may have taken these offsets (KAFKA-18723).
             check_leading(&partition, epoch)?;
             reading.take(located.map_err(|error| unreadable(broker, *location, error))?);

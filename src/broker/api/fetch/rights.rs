@@ -40,11 +40,15 @@ pub fn check_again(
     request: &FetchRequest,
     all: &mut Readings,
 ) {
-    let mut readings = all.iter_mut();
+    let (mut partitions, mut denied) = (request.partitions.iter().enumerate(), Vec::new());
     for group in &request.topics {
         let is_denied = topic(broker, caller, request, &group.key).err() == Some(DENIED);
-        for reading in readings.by_ref().take(group.partitions).filter(|_| is_denied) {
-            *reading = Reading::refused(reading.answer.index, DENIED);
+        for (place, asked) in partitions.by_ref().take(group.partitions).filter(|_| is_denied) {
+            all.seen[place].is_quiet = false;
+            denied.push((place, Reading::refused(asked.index, DENIED)));
         }
     }
+    all.news.retain(|(place, _)| denied.binary_search_by_key(place, |it| it.0).is_err());
+    all.news.append(&mut denied);
+    all.news.sort_unstable_by_key(|(place, _)| *place);
 }

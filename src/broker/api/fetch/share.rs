@@ -1,14 +1,13 @@
 //! One shard's share of a Fetch: its partitions are read, and waited for, on that shard.
 
-use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::task::Poll;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
 use super::leader::{self, Follower};
+use super::quiet::{Found, Seen};
 use super::{follower, gap};
 use crate::broker::metadata::errors;
 use crate::broker::state::BrokerShard;
@@ -95,22 +94,38 @@ pub enum RemoteRead {
 }
 
 impl Share {
-    /// One pass over the partitions.
-    pub async fn read(&self, broker: &BrokerShard) -> Vec<Reading<ReadSlice>> {
-        let locations = self.wanted.iter().map(|wanted| wanted.location);
+    /// The partition at a place of the request, if it belongs to this share.
+    pub fn at(&self, place: usize) -> Option<&Wanted> {
+        self.wanted.binary_search_by_key(&place, |it| it.place).ok().map(|at| &self.wanted[at])
+    }
+
+    /// One pass over the partitions. With `seen` it first waits until one of them has moved.
+    pub async fn read(&self, broker: &BrokerShard, seen: Option<Vec<Seen>>) -> Found<ReadSlice> {
+        let known = match seen {
+            Some(seen) => self.changed(broker, seen).await,
+            None => None,
+        };
+        let mut seen = known.unwrap_or_else(|| vec![Seen::NOTHING; self.wanted.len()]);
+        let unknown = self.wanted.iter().zip(&seen).filter(|(_, seen)| !seen.is_quiet);
+        let locations = unknown.map(|(wanted, _)| wanted.location);
         match self.reader {
             Reader::Consumer(_) => broker.open_all(locations).await,
             Reader::Follower(_) => broker.open_within(FOLLOWER_WAIT_MAX, locations).await,
         }
-        let (mut limits, mut readings) = (self.limits, Vec::with_capacity(self.wanted.len()));
+        let (mut limits, mut news) = (self.limits, Vec::new());
         let is_new = self.is_new.swap(false, Ordering::Relaxed);
-        for wanted in &self.wanted {
-            let reading = self.read_one(broker, wanted, is_new, limits.of(&wanted.asked)).await;
+        for (wanted, seen) in self.wanted.iter().zip(&mut seen).filter(|(_, it)| !it.is_quiet) {
+            if let Some(quiet) = self.compare(broker, wanted, is_new) {
+                *seen = quiet;
+                continue;
+            }
+            let reading = self.read_one(broker, wanted, limits.of(&wanted.asked)).await;
             let reading = reading.unwrap_or_else(|code| Reading::refused(wanted.asked.index, code));
             limits.take(reading.length());
-            readings.push(reading);
+            *seen = Seen::of(&reading);
+            news.push((wanted.place, reading));
         }
-        readings
+        Found { seen, news }
     }
 
     /// Reads for a connection on another shard. While the request may go on waiting, records are
@@ -118,50 +133,33 @@ impl Share {
     pub async fn read_for_other(
         &self,
         broker: &BrokerShard,
+        seen: Option<Vec<Seen>>,
         is_last: bool,
-    ) -> Vec<Reading<RemoteRead>> {
-        let readings = self.read(broker).await;
-        if !is_last && !self.limits.is_due(&readings) {
-            return readings.into_iter().map(|reading| reading.map(|_| None)).collect();
+    ) -> Found<RemoteRead> {
+        let found = self.read(broker, seen).await;
+        if !is_last && !self.limits.is_due(&found.news) {
+            return found.map(|_| None);
         }
         let left = ByteCount(broker.shared.copies.allowance() / u64_of(broker.shared.shards - 1));
         let (mut copies, mut remote) = (Limits { left, ..self.limits }, Vec::new());
-        for (wanted, reading) in self.wanted.iter().zip(readings) {
+        for (place, reading) in found.news {
+            let wanted = self.at(place).expect("this share has read it");
             let one = self.prepare_for_remote(broker, wanted, reading, &mut copies).await;
-            remote.push(one.unwrap_or_else(|code| Reading::refused(wanted.asked.index, code)));
+            let one = one.unwrap_or_else(|code| Reading::refused(wanted.asked.index, code));
+            remote.push((place, one));
         }
-        remote
-    }
-
-    /// Waits until a partition is beyond the end that it had.
-    pub async fn changed(&self, broker: &BrokerShard, ends: Vec<Offset>) {
-        let change = async |(wanted, end): (&Wanted, Offset)| {
-            let Ok(partition) = broker.partition(wanted.location) else { return };
-            match &self.reader {
-                Reader::Consumer(it) if it.is_committed => partition.changed_stable(end).await,
-                Reader::Consumer(_) => partition.changed(end).await,
-                Reader::Follower(_) => partition.changed_stored(end).await,
-            }
-        };
-        let mut changes =
-            Vec::from_iter(self.wanted.iter().zip(ends).map(|it| Box::pin(change(it))));
-        poll_fn(|context| {
-            let is_over = changes.iter_mut().any(|it| it.as_mut().poll(context).is_ready());
-            if is_over { Poll::Ready(()) } else { Poll::Pending }
-        })
-        .await;
+        Found { seen: found.seen, news: remote }
     }
 
     async fn read_one(
         &self,
         broker: &BrokerShard,
         wanted: &Wanted,
-        is_new: bool,
         limit: ReadLimit,
     ) -> Result<Reading<ReadSlice>, ErrorCode> {
         match &self.reader {
             Reader::Consumer(consumer) => consumer.read(broker, wanted, limit).await,
-            Reader::Follower(follower) => follower.read(broker, wanted, is_new, limit).await,
+            Reader::Follower(follower) => follower.read(broker, wanted, limit).await,
         }
     }
 
@@ -183,7 +181,7 @@ impl Share {
             return Ok(reading.map(|_| Some(RemoteRead::Lent(lent))));
         }
         if !fits {
-            reading = self.read_one(broker, wanted, false, copies.of(&wanted.asked)).await?;
+            reading = self.read_one(broker, wanted, copies.of(&wanted.asked)).await?;
             reading.is_final = true;
         }
         copies.take(reading.length());
@@ -230,9 +228,14 @@ impl Consumer {
         if bytes_max.0 == 0 && !at_least_one {
             return Ok(reading);
         }
-        let located = match self.is_committed {
-            true => partition.locate_stable((offset, end), bytes_max, at_least_one).await,
-            false => partition.locate(offset, bytes_max, at_least_one).await,
+        let (limit, stable) = (log::ReadLimit::HighWatermark, self.is_committed.then_some(end));
+        // The general reads are boxed, because their futures are large and this one is moved.
+        let located = match partition.locate_tail(offset, limit, stable, bytes_max).await {
+            Some(slice) => Ok(Some(slice)),
+            None if self.is_committed => {
+                Box::pin(partition.locate_stable((offset, end), bytes_max, at_least_one)).await
+            }
+            None => Box::pin(partition.locate(offset, bytes_max, at_least_one)).await,
         };
         let slice = located.map_err(|error| unreadable(broker, *location, error))?;
         // The search may have found damage, and passed over it.
@@ -240,7 +243,7 @@ impl Consumer {
         if let Some((aborted, slice)) = reading.answer.aborted.as_mut().zip(slice.as_ref()) {
             aborted.extend(partition.aborted_in(offset, slice).into_iter().map(aborted_answer));
         }
-        if slice.is_none() && gap::is_lost(&partition, offset, end).await {
+        if slice.is_none() && Box::pin(gap::is_lost(&partition, offset, end)).await {
             return Ok(Reading { is_final: true, lost_to: Some(end), ..reading });
         }
         reading.take(slice);
@@ -342,9 +345,9 @@ impl Limits {
     }
 
     /// Whether a request that has found this is answered.
-    pub fn is_due<R>(&self, readings: &[Reading<R>]) -> bool {
-        let found = readings.iter().map(|reading| reading.length().0).sum();
-        self.bytes_min.0 <= found || readings.iter().any(|reading| reading.is_final)
+    pub fn is_due<R>(&self, news: &[(usize, Reading<R>)]) -> bool {
+        let found = news.iter().map(|(_, reading)| reading.length().0).sum();
+        self.bytes_min.0 <= found || news.iter().any(|(_, reading)| reading.is_final)
     }
 }
 
@@ -354,7 +357,7 @@ fn bytes(limit: i32) -> ByteCount {
 }
 
 /// Checks epoch and offset against where the partition stands, and returns the offset.
-fn check(
+pub fn check(
     wanted: &FetchPartition,
     epoch: LeaderEpoch,
     cursors: &Cursors,
@@ -380,7 +383,7 @@ pub fn check_epoch(believed: LeaderEpoch, epoch: LeaderEpoch) -> Result<(), Erro
 }
 
 /// Where the client's log departs from ours, if it says what its last record's epoch is.
-fn diverging(
+pub fn diverging(
     wanted: &FetchPartition,
     partition: &Partition,
 ) -> Result<Option<EpochEnd>, ErrorCode> {
@@ -456,9 +459,9 @@ mod tests {
             let answer = PartitionAnswer { records, ..refused().answer };
             Reading { answer, records: Some(()), is_final: false, ..refused() }
         };
-        assert!(!limits.is_due(&[found(60), found(39)]));
-        assert!(limits.is_due(&[found(60), found(40)]));
-        assert!(limits.is_due(&[found(1), refused()]));
+        assert!(!limits.is_due(&[(0, found(60)), (1, found(39))]));
+        assert!(limits.is_due(&[(0, found(60)), (1, found(40))]));
+        assert!(limits.is_due(&[(0, found(1)), (1, refused())]));
     }
 
     #[test]

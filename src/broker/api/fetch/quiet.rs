@@ -1,0 +1,125 @@
+//! Quiet partitions: those that have neither records nor an error for their reader. Most partitions
+//! of a large request are quiet, so they get a small [`Seen`] and no [`Reading`].
+//!
+//! Every request compares each of its partitions with the log itself. No state of a log is cached
+//! between requests, so a change needs no notification to be seen by the next request.
+
+use super::share::{Consumer, Reader, Reading, Share, Wanted, check, diverging};
+use super::{follower, leader};
+use crate::broker::state::BrokerShard;
+use crate::shard::{Partition, ReaderEnd, Watch};
+use crate::units::Offset;
+use crate::wire::error::ErrorCode;
+use crate::wire::fetch::PartitionAnswer;
+
+/// The result of reading a share, or a whole request.
+pub struct Found<R> {
+    /// One for each partition, in their order.
+    pub seen: Vec<Seen>,
+    /// The partitions that are not quiet, each with its place in the request.
+    pub news: Vec<(usize, Reading<R>)>,
+}
+
+/// A partition's offsets when the request last looked at it.
+#[derive(Clone, Copy)]
+pub struct Seen {
+    pub is_quiet: bool,
+    pub high_watermark: i64,
+    last_stable: i64,
+    log_start: i64,
+    /// Where the partition ends for this reader.
+    end: Offset,
+}
+
+impl<R> Found<R> {
+    /// With its records in another form.
+    pub fn map<T>(self, form: impl Fn(R) -> Option<T>) -> Found<T> {
+        let news = self.news.into_iter().map(|(place, reading)| (place, reading.map(&form)));
+        Found { seen: self.seen, news: news.collect() }
+    }
+}
+
+impl Seen {
+    /// Stands for a partition that has not been looked at.
+    pub const NOTHING: Seen = Seen {
+        is_quiet: false,
+        high_watermark: -1,
+        last_stable: -1,
+        log_start: -1,
+        end: Offset(0),
+    };
+
+    pub fn of<R>(reading: &Reading<R>) -> Seen {
+        let PartitionAnswer { high_watermark, last_stable, log_start, .. } = reading.answer;
+        Seen { is_quiet: false, high_watermark, last_stable, log_start, end: reading.end }
+    }
+
+    /// The answer for a quiet partition. Readers of committed records get a list of aborts.
+    pub fn answer(&self, index: i32, is_committed: bool) -> PartitionAnswer {
+        PartitionAnswer {
+            high_watermark: self.high_watermark,
+            last_stable: self.last_stable,
+            log_start: self.log_start,
+            aborted: is_committed.then(Vec::new),
+            ..PartitionAnswer::refused(index, ErrorCode::None)
+        }
+    }
+}
+
+impl Share {
+    /// Returns a partition's offsets if it is quiet. With `is_new`, which says that the request has
+    /// just arrived, a follower's offset is recorded whether the partition is quiet or not.
+    pub fn compare(&self, broker: &BrokerShard, wanted: &Wanted, is_new: bool) -> Option<Seen> {
+        let partition = broker.open_partition(wanted.location.topic, wanted.location.partition)?;
+        let is_served = match &self.reader {
+            Reader::Consumer(consumer) => consumer.is_served(broker, &partition, wanted),
+            Reader::Follower(follower) => follower.admit(broker, &partition, wanted, is_new),
+        };
+        let log = partition.cell.log();
+        let (cursors, end) = (log.cursors(), self.reader.end().of(&log));
+        let is_readable = log.check_readable().is_ok() && !partition.refuses_reads();
+        let is_quiet = is_served && is_readable && end.to_wire() <= wanted.asked.offset;
+        is_quiet.then(|| Seen {
+            is_quiet,
+            high_watermark: cursors.high_watermark.to_wire(),
+            last_stable: log.last_stable().to_wire(),
+            log_start: cursors.log_start.to_wire(),
+            end,
+        })
+    }
+
+    /// Waits until a partition has moved from where it was `seen`. Returns what the next read may
+    /// take as known, or `None` if that read has to look at all partitions.
+    pub async fn changed(&self, broker: &BrokerShard, mut seen: Vec<Seen>) -> Option<Vec<Seen>> {
+        let mut watch = Watch::new(self.reader.end(), seen.len());
+        for (Wanted { location, .. }, seen) in self.wanted.iter().zip(&seen) {
+            watch.add(broker.open_partition(location.topic, location.partition)?, seen.end);
+        }
+        watch.wait().await;
+        watch.moved().for_each(|at| seen[at].is_quiet = false);
+        // A follower's answer also carries the high watermarks, whose moves do not wake it.
+        matches!(self.reader, Reader::Consumer(_)).then_some(seen)
+    }
+}
+
+impl Reader {
+    fn end(&self) -> ReaderEnd {
+        match self {
+            Reader::Consumer(consumer) if consumer.is_committed => ReaderEnd::LastStable,
+            Reader::Consumer(_) => ReaderEnd::HighWatermark,
+            Reader::Follower(_) => ReaderEnd::Stored,
+        }
+    }
+}
+
+impl Consumer {
+    /// Whether the consumer passes all checks that come before a read of records.
+    fn is_served(&self, broker: &BrokerShard, partition: &Partition, wanted: &Wanted) -> bool {
+        let (Wanted { location, asked, .. }, log) = (wanted, partition.cell.log());
+        let Ok(offset) = check(asked, log.leader_epoch(), &log.cursors()) else { return false };
+        (self.may_follow || log.leadership().is_some())
+            && follower::check_sound(broker, *location, partition).is_ok()
+            && diverging(asked, partition) == Ok(None)
+            && leader::preferred_replica(broker, *location, offset, &self.nearer).is_none()
+    }
+}

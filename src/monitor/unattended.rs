@@ -13,6 +13,9 @@ const PAUSE_FACTOR: u32 = 200;
 /// The ratio of pause to survey time while consumers run. Their histories need a few surveys to
 /// show why they lag.
 const CONSUMING_PAUSE_FACTOR: u32 = 40;
+/// Without consumers a pause lasts at least this long for each partition, because a survey visits
+/// quiet partitions too.
+const PARTITION_PAUSE: Duration = Duration::from_millis(3);
 
 /// Starts the thread.
 pub fn start(tasks: &mut BackgroundTasks, monitor: Monitor) {
@@ -28,7 +31,29 @@ fn run(monitor: &Monitor, stopped: &Receiver<()>) {
         let survey = runtime.block_on(monitor.survey());
         let mut groups = survey.censuses().flat_map(|(.., it)| &it.groups);
         let has_members = groups.any(|it| it.members != 0);
-        let factor = if has_members { CONSUMING_PAUSE_FACTOR } else { PAUSE_FACTOR };
-        pause = (began.elapsed() * factor).clamp(PAUSE_MIN, PAUSE_MAX);
+        let partitions = survey.censuses().map(|(.., it)| it.partitions.len()).sum();
+        pause = pause_after(began.elapsed(), partitions, has_members);
+    }
+}
+
+fn pause_after(survey: Duration, partitions: usize, has_members: bool) -> Duration {
+    let partitions = u32::try_from(partitions).unwrap_or(u32::MAX);
+    let pause = match has_members {
+        true => survey * CONSUMING_PAUSE_FACTOR,
+        false => (survey * PAUSE_FACTOR).max(PARTITION_PAUSE * partitions),
+    };
+    pause.clamp(PAUSE_MIN, PAUSE_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_partitions_without_consumers_are_surveyed_rarely() {
+        let survey = Duration::from_millis(5);
+        assert_eq!(pause_after(survey, 100, false), PAUSE_MIN);
+        assert_eq!(pause_after(survey, 10_000, false), PAUSE_MAX);
+        assert_eq!(pause_after(survey, 10_000, true), PAUSE_MIN);
     }
 }

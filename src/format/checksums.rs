@@ -27,7 +27,7 @@ const CRC_LINE_BYTES: usize = 9;
 
 /// A partition's lines in the checkpoints of log starts and of the cleaner, with what its segments
 /// were like. An offset of 0 stands for no line.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct OffsetCopy {
     /// The topic that the offsets belong to.
     pub topic: TopicId,

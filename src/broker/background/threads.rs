@@ -8,7 +8,8 @@ use std::sync::mpsc::{self, RecvTimeoutError, TryRecvError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crate::broker::background::{checkpoint_files, scrubber};
+use crate::broker::background::checkpoint_files::{self, Rewrite};
+use crate::broker::background::scrubber;
 use crate::broker::files::cache;
 use crate::broker::files::directory::DirectoryError;
 use crate::broker::files::sweep::Sweep;
@@ -17,6 +18,7 @@ use crate::broker::state::Shared;
 use crate::broker::state::commands::ShardCommand;
 use crate::broker::state::peers::Message;
 use crate::config::TopicConfigs;
+use crate::disk::fs;
 use crate::shard::Mailbox;
 use crate::units::{ByteCount, u64_of};
 
@@ -67,10 +69,8 @@ pub fn start(
 ) -> BackgroundTasks {
     let config = &shared.config;
     // All are written together: they are small, and agree with each other then.
-    let checkpoint_ms = config
-        .recovery_point_checkpoint_ms
-        .min(config.log_start_checkpoint_ms)
-        .min(config.high_watermark_checkpoint_ms);
+    let rewrite_ms = config.recovery_point_checkpoint_ms.min(config.log_start_checkpoint_ms);
+    let checkpoint_ms = rewrite_ms.min(config.high_watermark_checkpoint_ms);
     let (stop, stopped) = mpsc::channel();
     let mut worker = Worker {
         shared: shared.clone(),
@@ -78,6 +78,8 @@ pub fn start(
         checkpoint_ms,
         delete_delay_ms: TopicConfigs::new(config).resolve(&Overrides::new()).file_delete_delay_ms,
         checkpointed_ms: 0,
+        rewrite_ms,
+        rewritten_ms: 0,
         holds_reserve: shared.log_dir().reserve.is_wanted(),
         unwritten_max,
         covered: ByteCount(0),
@@ -107,6 +109,9 @@ struct Worker {
     checkpoint_ms: u64,
     delete_delay_ms: u64,
     checkpointed_ms: u64,
+    /// The interval at which the checkpoint files are written even if nothing has changed.
+    rewrite_ms: u64,
+    rewritten_ms: u64,
     /// `false` once the file system has refused it.
     holds_reserve: bool,
     unwritten_max: ByteCount,
@@ -141,7 +146,13 @@ impl Worker {
             return;
         }
         self.checkpointed_ms = uptime_ms;
-        if let Some(Err(error)) = checkpoint_files::write(&self.shared, &self.shards) {
+        let rewrite = if self.rewrite_ms <= uptime_ms - self.rewritten_ms {
+            self.rewritten_ms = uptime_ms;
+            Rewrite::Always
+        } else {
+            Rewrite::IfChanged
+        };
+        if let Some(Err(error)) = checkpoint_files::update(&self.shared, &self.shards, rewrite) {
             tracing::warn!("writing checkpoints: {error}");
         }
     }
@@ -172,16 +183,22 @@ impl Worker {
     }
 
     fn sweep_deleted(&mut self, uptime_ms: u64) -> Result<(), DirectoryError> {
-        let names = self.shared.log_dir().root.deleted_partitions()?;
-        let delay_ms =
-            if self.shared.log_dir().reserve.is_disk_full() { 0 } else { self.delete_delay_ms };
+        let log_dir = self.shared.log_dir();
+        let is_disk_full = log_dir.reserve.is_disk_full();
+        let modified = fs::metadata(log_dir.path()).and_then(|it| it.modified()).ok();
+        if !is_disk_full && self.sweep.is_idle(modified) {
+            return Ok(());
+        }
+        let names = log_dir.root.deleted_partitions()?;
+        self.sweep.note_listing(modified);
+        let delay_ms = if is_disk_full { 0 } else { self.delete_delay_ms };
         for name in self.sweep.due(&names, uptime_ms, delay_ms) {
             // A deleted topic may be large; what is left of it goes after the next start.
             if self.stopped.try_recv() == Err(TryRecvError::Disconnected) {
                 return Ok(());
             }
-            self.shared.log_dir().root.remove_deleted(&name)?;
-            self.shared.log_dir().reserve.take_back();
+            log_dir.root.remove_deleted(&name)?;
+            log_dir.reserve.take_back();
             tracing::info!("{name} is removed");
         }
         Ok(())

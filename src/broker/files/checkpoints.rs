@@ -1,6 +1,8 @@
 //! What the checkpoint files of a data directory say about its partitions.
 
 use std::collections::{HashMap, HashSet};
+use std::hash::{BuildHasher, RandomState};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::format::checksums::OffsetCopy;
 use crate::format::names::TopicName;
@@ -25,7 +27,7 @@ pub struct Checkpoints {
 }
 
 /// The two lines of a partition that may remove records.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Lines {
     /// See [`Checkpoints::log_start`].
     pub log_start: Option<Offset>,
@@ -107,7 +109,7 @@ impl Checkpoints {
 }
 
 /// What a partition contributes to the checkpoint files.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct PartitionReport {
     /// Which partition.
     pub key: PartitionKey,
@@ -124,7 +126,7 @@ pub struct PartitionReport {
 }
 
 /// What a partition's folder is to say of its offsets.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Folder {
     /// As its log has them.
     Open(OffsetCopy),
@@ -132,4 +134,31 @@ pub enum Folder {
     Unopened(TopicId, Lines),
     /// Nothing: the folder belongs to a tiered topic and is not open, so it is not written to.
     Tiered(Lines),
+}
+
+/// Remembers the reports that the checkpoint files hold. A hash stands for the reports, because a
+/// copy would take memory for each partition.
+#[derive(Default, Debug)]
+pub(super) struct WrittenReports {
+    hasher: RandomState,
+    hash: Mutex<Option<u64>>,
+}
+
+impl WrittenReports {
+    pub fn matches(&self, reports: &[PartitionReport]) -> bool {
+        *self.lock() == Some(self.hasher.hash_one(reports))
+    }
+
+    pub fn remember(&self, reports: &[PartitionReport]) {
+        *self.lock() = Some(self.hasher.hash_one(reports));
+    }
+
+    /// A writer calls this first, because a failure may leave only some of the files replaced.
+    pub fn forget(&self) {
+        *self.lock() = None;
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<u64>> {
+        self.hash.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }

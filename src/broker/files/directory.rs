@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
 
+use crate::broker::files::checkpoints::WrittenReports;
 pub use crate::broker::files::checkpoints::{Checkpoints, PartitionKey, PartitionReport};
 use crate::broker::files::checksums::{Known, Replacement};
 use crate::broker::files::member;
@@ -149,6 +150,7 @@ pub struct DataDirectory {
     pub(crate) checkpointing: Mutex<()>,
     /// What the partitions' folders say of their lines in those files.
     pub(crate) copies: OffsetCopies,
+    written: WrittenReports,
     /// Mismatches in files at the root, kept until a log takes them over for monitoring.
     mismatches: Mutex<Vec<Mismatch>>,
     path: PathBuf,
@@ -205,6 +207,7 @@ impl DataDirectory {
         let directory = DataDirectory {
             checkpointing: Default::default(),
             copies: OffsetCopies::new(&path, was_clean),
+            written: WrittenReports::default(),
             mismatches: Mutex::default(),
             path,
             identity,
@@ -325,6 +328,7 @@ impl DataDirectory {
     /// # Errors
     /// The file that could not be replaced; the old one is still there.
     pub fn write_checkpoints(&self, reports: &[PartitionReport]) -> Result<(), DirectoryError> {
+        self.written.forget();
         let lacking = self.copies.write_all(reports);
         let file = |name, text| Replacement { name, text, is_confirmed: true };
         let files = [
@@ -337,7 +341,14 @@ impl DataDirectory {
         Known::load(&self.path).announce_lacking(&files, &lacking)?;
         self.replace_checkpoints(&files)?;
         let text = print(reports, |report| Some(report.high_watermark));
-        replace(&self.path.join(HIGH_WATERMARKS), text.as_bytes())
+        replace(&self.path.join(HIGH_WATERMARKS), text.as_bytes())?;
+        self.written.remember(reports);
+        Ok(())
+    }
+
+    /// Whether the checkpoint files were last written from these reports, without any failure.
+    pub(crate) fn has_checkpoints_of(&self, reports: &[PartitionReport]) -> bool {
+        self.written.matches(reports) && !self.copies.has_failed_write()
     }
 
     /// Takes out of the checkpoint files what lies beyond these ends.
@@ -351,6 +362,7 @@ impl DataDirectory {
         if ends.iter().filter(|(key, end)| all.cut(key, **end)).count() == 0 {
             return Ok(());
         }
+        self.written.forget();
         if let Some(lines) = all.high_watermarks {
             replace(&self.path.join(HIGH_WATERMARKS), print_lines(lines).as_bytes())?;
         }
@@ -683,6 +695,35 @@ mod tests {
 
     fn open(path: &Path) -> Result<DataDirectory, DirectoryError> {
         DataDirectory::open(path, BrokerId(1), None, NOW)
+    }
+
+    #[test]
+    fn checkpoints_are_current_until_a_change_a_cut_or_a_failed_write() {
+        let root = temporary();
+        let directory = open(root.path()).expect("opened");
+        let named = PartitionDirectory::parse("t-0").expect("a partition's name");
+        let key = (named.topic, named.partition);
+        let report = |high_watermark| PartitionReport {
+            key: key.clone(),
+            recovery_point: Offset(5),
+            log_start: None,
+            first_dirty: None,
+            high_watermark,
+            folder: Folder::Open(OffsetCopy::none(TopicId([1; 16]))),
+        };
+        let (first, second) = ([report(Offset(5))], [report(Offset(6))]);
+        let current = || [&first, &second].map(|it| directory.has_checkpoints_of(it));
+        assert_eq!(current(), [false, false]);
+        directory.write_checkpoints(&first).expect("written");
+        assert_eq!(current(), [true, false]);
+
+        directory.cut_checkpoints(&HashMap::from([(key, Offset(0))]), true).expect("cut");
+        assert_eq!(current(), [false, false]);
+
+        directory.write_checkpoints(&first).expect("written");
+        fs::create_dir(root.path().join(format!("{HIGH_WATERMARKS}.tmp"))).expect("made");
+        assert!(directory.write_checkpoints(&second).is_err());
+        assert_eq!(current(), [false, false]);
     }
 
     fn key(topic: &str, partition: u32) -> PartitionKey {

@@ -201,7 +201,12 @@ pub fn report(host: &Host, storage: &Storage, findings: &RingFindings) -> String
     );
     match auto_engine(findings) {
         AutoEngine::Ring => out.line("engine auto", "uring: everything that it needs works"),
-        AutoEngine::PlainFile(why) => out.line("engine auto", &format!("plain-file: {why}")),
+        AutoEngine::PlainFile(why) => {
+            let mut config = ServerConfig::defaults();
+            config.fall_back_to_plain_files();
+            out.line("plain files", &format!("by default {}", config.plain_files_summary()));
+            out.line("engine auto", &format!("plain-file: {why}"));
+        }
     }
     out.0
 }

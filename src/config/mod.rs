@@ -31,6 +31,7 @@ mod memory_settings;
 mod metadata_log;
 mod mode;
 mod notes;
+mod plain_files;
 mod prefixed;
 mod providers;
 mod refusals;
@@ -126,6 +127,8 @@ pub struct Sources {
 pub struct ServerConfig {
     given: BTreeMap<&'static str, Value>,
     derived: memory_settings::Derived,
+    /// The names and values of the defaults that the choice of the engine has replaced.
+    engine_defaults: &'static [(&'static str, &'static str)],
     layers: dynamic::Layers,
     mode: Mode,
     /// `uringlog.memory.bytes.max`, or the cgroup's limit.
@@ -522,6 +525,7 @@ impl ServerConfig {
             workers_unbounded_max: values.count("uringlog.workers.unbounded.max"),
             partitions_max: values.count("uringlog.partitions.max"),
             derived: BTreeMap::new(),
+            engine_defaults: &[],
             memory: MemoryBudget::default(),
             layers: dynamic::Layers::default(),
             mode,
@@ -577,9 +581,11 @@ impl ServerConfig {
         given.or_else(|| self.default_value(name))
     }
 
-    /// The value of a setting that is not given, which may depend on the memory budget.
+    /// The value of a setting that is not given, which may depend on memory budget and engine.
     fn default_value(&self, name: &str) -> Option<&str> {
-        self.derived.get(name).map(String::as_str).or_else(|| self.mode.server(name)?.default)
+        let of_engine = self.engine_defaults.iter().find(|it| it.0 == name).map(|it| it.1);
+        let derived = self.derived.get(name).map(String::as_str);
+        derived.or(of_engine).or_else(|| self.mode.server(name)?.default)
     }
 
     fn contradictions(&self) -> Vec<ConfigFault> {

@@ -575,14 +575,16 @@ const BROKER: &[Setting] = &[
         Kind::OneOf(&["inline", "pool"]),
         Some("inline"),
         "Who waits for the device when the plain-file engine makes appends durable: the shard's \
-         thread (inline), or up to 32 other threads while the shard goes on (pool).",
+         thread (inline), or up to 32 other threads while the shard goes on (pool). \
+         The default is pool where `--engine auto` falls back to plain files.",
     ),
     of(
         "uringlog.plain.writes",
         Kind::OneOf(&["buffered", "direct"]),
         Some("buffered"),
         "How the plain-file engine empties the write cache: through the page cache (buffered), or \
-         with O_DIRECT on other threads (direct).",
+         with O_DIRECT on other threads (direct). \
+         The default is direct where `--engine auto` falls back to plain files.",
     ),
     of(
         "uringlog.pipes.max",

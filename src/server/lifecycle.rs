@@ -133,7 +133,7 @@ impl Server {
         gives_up: GivesUp<'_>,
     ) -> Result<Server, StartError> {
         check(&options)?;
-        let chosen = choose(options.engine)?;
+        let chosen = choose(options.engine, &mut options.config)?;
         options.config.fit_memory(memory::cgroup_limit(), options.shards);
         let recorded = Recorded::read(&options.directory);
         recorded.check_access(&options.config)?;
@@ -434,7 +434,11 @@ pub(super) fn check(options: &ServerOptions) -> Result<(), StartError> {
     Err(StartError::Shards { shards })
 }
 
-pub(super) fn choose(choice: EngineChoice) -> Result<Chosen, StartError> {
+/// Chooses the engine and the runtime, and fits the defaults to a fallback.
+pub(super) fn choose(
+    choice: EngineChoice,
+    config: &mut ServerConfig,
+) -> Result<Chosen, StartError> {
     let found = probe().ring;
     let runtime = match &found {
         // The edge's ring asks for all flags, and has no way back on Linux 5.19.
@@ -450,7 +454,9 @@ pub(super) fn choose(choice: EngineChoice) -> Result<Chosen, StartError> {
         (EngineChoice::PlainFile, _) => Ok(Chosen { kind: EngineKind::PlainFile, runtime }),
         (EngineChoice::Uring, Err(error)) => Err(StartError::Refused { reason: error.to_string() }),
         (EngineChoice::Auto, Err(error)) => {
-            tracing::warn!(target: LOGGER, "{error}. Serving with plain files instead");
+            config.fall_back_to_plain_files();
+            let form = config.plain_files_summary();
+            tracing::warn!(target: LOGGER, "{error}. Serving with plain files instead ({form})");
             Ok(Chosen { kind: EngineKind::PlainFile, runtime })
         }
     }

@@ -137,7 +137,7 @@ pub fn recover(mut options: ServerOptions) -> Result<Recovery, RecoverError> {
     if options.config.cluster.is_some() || member::is_member(&options.directory) {
         return Ok(of_member(&options.directory, options.config.node_id)?);
     }
-    let chosen = lifecycle::choose(options.engine)?;
+    let chosen = lifecycle::choose(options.engine, &mut options.config)?;
     options.config.fit_memory(memory::cgroup_limit(), options.shards);
     capacity::fit(&mut options.config, chosen.kind, options.shards);
     // The cleanup policy decides whether a gap between segments is a loss.

@@ -68,6 +68,7 @@ fn where_io_uring_is_refused_plain_files_are_taken() {
     let verdict = line(&report, "engine auto");
     assert!(verdict.starts_with("plain-file: io_uring is refused (errno 1"), "{report}");
     assert!(verdict.contains("seccomp"), "{report}");
+    assert!(line(&report, "plain files").contains("uringlog.plain.syncs=pool"), "{report}");
     assert!(line(&report, "fdatasync").starts_with("median"), "{report}");
 }
 

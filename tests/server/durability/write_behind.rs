@@ -94,6 +94,20 @@ fn the_plain_file_engine_writes_directly_only_on_request() {
 }
 
 #[test]
+fn a_fallback_to_plain_files_writes_directly() {
+    let filter = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/server/support/without_io_uring.py");
+    for (engine, is_direct) in [("auto", true), ("plain-file", false)] {
+        let mount = Mount::ext4(200);
+        let wrapper = mount.wrapper().into_iter().chain(["python3".into(), filter.into()]);
+        let launch = Launch::at(engine, &mount.path().join("data")).wrapped(wrapper);
+        let broker = started(&launch.journal(true), 1);
+        let bytes = pipeline(&broker, 1, 500_000, 8);
+        assert_eq!(bytes * 9 / 10 <= broker.count("direct_bytes"), is_direct, "{engine}");
+        assert_eq!(broker.count("ring_sqes"), 0);
+    }
+}
+
+#[test]
 fn a_consumer_at_the_end_is_served_from_the_cache_on_any_shard() {
     for engine in ENGINES {
         let mount = Mount::ext4(200);

@@ -22,6 +22,8 @@ fn auto_serves_on_plain_files_and_says_so_once() {
     let says = |line: &&str| line.contains("io_uring is refused");
     assert_eq!(stopped.output.lines().filter(says).count(), 1, "once:\n{}", stopped.output);
     assert!(stopped.output.contains("engine plain-file"), "{}", stopped.output);
+    let form = "(uringlog.plain.syncs=pool, uringlog.plain.writes=direct)";
+    assert!(stopped.output.contains(form), "{}", stopped.output);
     // What it wrote is there at the next start.
     let broker = launch.start();
     let mut client = broker.connect();

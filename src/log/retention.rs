@@ -17,7 +17,7 @@ pub struct SegmentInfo {
     pub base: Offset,
     /// Bytes of its `.log`; indexes don't count, as in Kafka.
     pub size: ByteCount,
-    /// Largest timestamp of its records, -1 for none.
+    /// Largest timestamp of its records, -1 for none, or [`SegmentInfo::UNREAD`].
     pub largest_timestamp: Timestamp,
     /// When its `.log` was last written; stands in when no record has a timestamp.
     pub modified_ms: i64,
@@ -26,6 +26,15 @@ pub struct SegmentInfo {
 }
 
 impl SegmentInfo {
+    /// Stands for a largest timestamp that has not been read. It is an upper bound, so the segment
+    /// does not expire and no search by time skips it.
+    pub const UNREAD: Timestamp = Timestamp(i64::MAX);
+
+    /// Whether this describes the same segment as `earlier`, whose timestamp may have been unread.
+    pub(crate) fn is_still(self, earlier: SegmentInfo) -> bool {
+        [self, SegmentInfo { largest_timestamp: Self::UNREAD, ..self }].contains(&earlier)
+    }
+
     /// The timestamp that retention goes by.
     pub fn retention_timestamp(&self) -> Timestamp {
         if self.largest_timestamp < Timestamp(0) {
@@ -363,6 +372,15 @@ mod tests {
         assert_eq!((gone.count(), gone.blocked_by), (1, Some(blocked_by)));
         let young = expired(all(&segments), &config, Timestamp(150));
         assert_eq!((young.count(), young.blocked_by), (0, None), "not reached yet");
+    }
+
+    #[test]
+    fn a_segment_is_the_same_after_its_timestamp_is_read() {
+        let [unread, read, newer, longer] =
+            [(5, SegmentInfo::UNREAD.0), (5, 1), (5, 2), (6, 1)].map(|it| segments(&[it])[0]);
+        assert!(read.is_still(unread));
+        assert!(!newer.is_still(read));
+        assert!(!longer.is_still(unread));
     }
 
     #[test]

@@ -9,7 +9,7 @@ use uringlog::format::names::{FileKind, SegmentFile};
 use uringlog::format::record::{BatchBuilder, NewRecord, RecordsIter};
 use uringlog::format::{control, index};
 use uringlog::log::producers::{Marker, Producers, SequenceCheck};
-use uringlog::log::{AppendOrigin, LogState};
+use uringlog::log::{AppendOrigin, LogState, SegmentInfo};
 use uringlog::units::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp, usize_of};
 
 use crate::world::World;
@@ -97,16 +97,22 @@ impl World {
         }
     }
 
-    /// Entries name batches, and segments know their largest timestamp.
+    /// Entries name batches, and segments or their unread indexes know the largest timestamp.
     pub fn check_indexes(&self, slot: usize, logs: &BTreeMap<u64, Vec<u8>>) {
         let tree = self.disk.tree(&self.slots[slot].directory).expect("it was opened");
         let log = self.log(slot).expect("it was opened");
         for segment in log.segments().filter(|it| log.cursors().log_start < it.next_base) {
             let (base, all) = (segment.base, Vec::from_iter(batches(&logs[&segment.base.0])));
             let largest = all.iter().map(|it| it.1.max_timestamp).max();
-            assert_eq!(segment.largest_timestamp, largest.unwrap_or(Timestamp::NONE), "of {base}");
             let file = |kind| &tree[Path::new(&SegmentFile::new(base, kind).to_string())];
             let (offsets, times) = (file(FileKind::Index), file(FileKind::TimeIndex));
+            let known = if segment.largest_timestamp == SegmentInfo::UNREAD {
+                let last = index::time_entries(times).last();
+                last.map_or(Timestamp::NONE, |it| Timestamp(it.timestamp))
+            } else {
+                segment.largest_timestamp
+            };
+            assert_eq!(known, largest.unwrap_or(Timestamp::NONE), "of {base}");
             let batch = |last| all.iter().find(|it| it.1.last_offset() == Some(last));
             for it in index::offset_entries(&offsets[..index::offset_index_used(offsets)]) {
                 assert_eq!(

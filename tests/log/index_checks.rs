@@ -1,13 +1,17 @@
 //! Nothing is removed on the word of an index, and a wrong one is rebuilt.
 
+mod unread;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use uringlog::disk::Step;
 use uringlog::disk::faults::FaultHook;
 use uringlog::disk::plain::PlainDisk;
 use uringlog::disk::uncached::Uncached;
 use uringlog::format::batch::Codec;
+use uringlog::format::durable_points::RecoveryCheckpoint;
 use uringlog::format::record::{BatchBuilder, NewRecord};
 use uringlog::log::clean::RoundEnd;
 use uringlog::log::corrupt_ranges::{Boundary, CorruptRange};
@@ -31,6 +35,7 @@ struct Case {
     faults: FaultHook,
     files: BTreeMap<PathBuf, Vec<u8>>,
     batch_bytes: usize,
+    point: Option<Arc<RecoveryCheckpoint>>,
 }
 
 impl Case {
@@ -59,7 +64,8 @@ impl Case {
         }
         store.close();
         let (files, batch_bytes) = (files(&folder), usize::try_from(size).expect("small"));
-        Case { directory, config, faults: FaultHook::new(), files, batch_bytes }
+        let point = store.log.closing_checkpoint().and_then(|it| it.1);
+        Case { directory, config, faults: FaultHook::new(), files, batch_bytes, point }
     }
 
     fn rising() -> Case {
@@ -74,13 +80,17 @@ impl Case {
         self.folder().join(format!("{:020}.{extension}", segment * COUNT))
     }
 
-    /// Opens the log as it was stopped, but for a change of one file.
-    fn open_with(&self, path: &Path, change: impl FnOnce(&mut Vec<u8>)) -> Store<PlainDisk> {
+    fn restore_with(&self, path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
         std::fs::remove_dir_all(self.folder()).expect("it is ours");
         std::fs::create_dir(self.folder()).expect("room");
         let mut files = self.files.clone();
         change(files.get_mut(path).expect("the log has it"));
         files.iter().for_each(|(path, bytes)| std::fs::write(path, bytes).expect("room"));
+    }
+
+    /// Opens the log as it was stopped, but for a change of one file.
+    fn open_with(&self, path: &Path, change: impl FnOnce(&mut Vec<u8>)) -> Store<PlainDisk> {
+        self.restore_with(path, change);
         let disk = PlainDisk::new(100, Some(self.faults.clone()));
         let spec = spec(&self.folder(), self.config.clone());
         Store::open(disk, spec, CLEAN).expect("it opens").0

@@ -8,7 +8,7 @@
 
 use super::batches::SoundBatches;
 use super::comparison::IndexComparison;
-use crate::format::index::{self, OFFSET_ENTRY_BYTES};
+use crate::format::index::{self, OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES};
 use crate::format::names::FileKind;
 use crate::format::scan::{self, Scan, Window};
 use crate::log::config::LogConfig;
@@ -28,6 +28,10 @@ const LAST_ENTRIES_BYTES: usize = 512 * OFFSET_ENTRY_BYTES;
 /// What a check reads next.
 #[derive(Debug)]
 pub(super) enum Check {
+    /// The last entry of `.timeindex`, if the start has left it unread.
+    LastTime {
+        compares_all: bool,
+    },
     /// The end of `.index`: the proof begins with this.
     LastEntries,
     Headers(Headers),
@@ -75,6 +79,11 @@ impl Check {
             |at: Position, bytes: u64| (FileKind::Log, at, bytes.min(segment.size.0 - at.0));
         let index_bytes = u64::from(segment.index_bytes);
         match self {
+            Check::LastTime { .. } => {
+                let end = u64::from(segment.time_index_bytes);
+                let length = end.min(u64_of(TIME_ENTRY_BYTES));
+                (FileKind::TimeIndex, Position(end - length), length)
+            }
             Check::LastEntries => {
                 let length = index_bytes.min(u64_of(LAST_ENTRIES_BYTES));
                 (FileKind::Index, Position(index_bytes - length), length)
@@ -92,12 +101,19 @@ impl Check {
     pub fn take(
         &mut self,
         bytes: Option<&[u8]>,
-        segment: &SealedSegment,
+        segment: &mut SealedSegment,
         config: &LogConfig,
     ) -> Option<CheckOutcome> {
         let (_, at, length) = self.wanted(segment);
         let piece = bytes.map(|bytes| Window { bytes, at });
         *self = match std::mem::replace(self, Check::OffsetIndex) {
+            Check::LastTime { compares_all } => match last_time(bytes, segment) {
+                Some(largest) => {
+                    (segment.largest, segment.trust.is_unread) = (largest, false);
+                    if compares_all { Check::OffsetIndex } else { Check::LastEntries }
+                }
+                None => Check::OffsetIndex,
+            },
             Check::LastEntries => Check::Headers(Headers::near_newest(bytes, segment)),
             Check::Headers(mut headers) => {
                 match piece.map_or(Some(false), |it| headers.take(it, segment)) {
@@ -133,6 +149,14 @@ impl Check {
         };
         None
     }
+}
+
+/// Decodes the end of a time index. Returns `None` for an entry that is unreadable, all zeros or
+/// outside the segment.
+fn last_time(bytes: Option<&[u8]>, segment: &SealedSegment) -> Option<Largest> {
+    let times = bytes.filter(|it| it.is_empty() || !scan::are_zeros(it))?.to_vec();
+    let largest = IndexBytes { offsets: Vec::new(), times }.last_time(segment.base);
+    (largest.offset < segment.next_base).then_some(largest)
 }
 
 impl Headers {

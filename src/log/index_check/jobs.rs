@@ -132,6 +132,9 @@ impl PartitionLog {
         // The files of one that isn't flushed are open, and may still be written to.
         let segment =
             Some(&self.sealed[self.sealed_number(base)?]).filter(|it| it.unflushed.is_none())?;
+        if segment.trust.is_unread && !segment.trust.is_confirmed {
+            return Some(Phase::Read(Check::LastTime { compares_all: request.compares_all }));
+        }
         match request.compares_all {
             true => Some(Phase::Read(Check::OffsetIndex)),
             false => (!segment.trust.is_confirmed).then_some(Phase::Read(Check::LastEntries)),
@@ -200,7 +203,7 @@ impl PartitionLog {
             }
         };
         self.sealed[number].trust.failure = None;
-        match check.take(bytes, &self.sealed[number], &self.config) {
+        match check.take(bytes, &mut self.sealed[number], &self.config) {
             Some(outcome) => self.take_outcome(number, outcome, wrong),
             None => Some(Phase::Read(check)),
         }
@@ -234,11 +237,16 @@ impl PartitionLog {
         match outcome {
             CheckOutcome::Confirmed => {}
             CheckOutcome::Compared { largest, rebuilt, wrong } => {
-                segment.largest = largest;
+                (segment.largest, segment.trust.is_unread) = (largest, false);
                 if known_wrong.is_empty() {
                     *known_wrong = wrong;
                 }
                 next = (!known_wrong.is_empty()).then_some(Phase::Replace(rebuilt));
+            }
+            CheckOutcome::Damaged { .. } if segment.trust.is_unread => {
+                let finding = "is unusable, and its damaged segment does not expire; stop the \
+                               server and run `uringlog repair`";
+                self.note_mismatch(Mismatch::of_segment(base, FileKind::TimeIndex, finding));
             }
             // The index may be all that still knows the time of a damaged batch.
             CheckOutcome::Damaged { newest } if newest <= before => {}

@@ -3,6 +3,8 @@
 //! A start takes a sealed segment's largest timestamp from its time index, which has no checksum.
 //! Retention, compaction and lookups by time have that value *confirmed* before they act on it.
 //! Segments that this process has written or walked need no confirmation, and none gets two.
+//! Where a durable point covers the segment, the start leaves the value *unread*, and the first
+//! check begins by reading it.
 //!
 //! This file says who needs which check. `jobs` runs them in the housekeeping lane, one segment at
 //! a time, and `check` has the proof.
@@ -27,11 +29,16 @@ use crate::disk::DiskError;
 use crate::format::names::FileKind;
 use crate::units::{Offset, Timestamp};
 
+/// The most segments that are confirmed ahead of need at a time.
+const READ_AHEAD_MAX: usize = 256;
+
 /// What is known of a sealed segment's indexes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct IndexTrust {
     /// Whether the largest timestamp is known to be that of the batches.
     is_confirmed: bool,
+    /// Whether `SegmentInfo::UNREAD` stands for the largest timestamp.
+    is_unread: bool,
     /// Whether a comparison has left the files as they are, so that another would, too.
     is_compared: bool,
     /// Whether the files have changed since the load in flight was planned.
@@ -47,6 +54,11 @@ impl IndexTrust {
     pub fn confirmed() -> IndexTrust {
         IndexTrust { is_confirmed: true, ..IndexTrust::default() }
     }
+
+    /// Returns the state of a segment whose time index has not been read.
+    pub fn unread() -> IndexTrust {
+        IndexTrust { is_unread: true, ..IndexTrust::default() }
+    }
 }
 
 /// The checks of one log.
@@ -57,6 +69,8 @@ pub(super) struct IndexChecks {
     running: Option<Box<jobs::Running>>,
     /// The last segment that a retention pass waits for. The pass is repeated after its check.
     retention_awaits: Option<Offset>,
+    /// How many later segments are confirmed together with the next unread one.
+    read_ahead: usize,
 }
 
 /// By default only the largest timestamp is confirmed.
@@ -101,7 +115,9 @@ impl PartitionLog {
         let passed = self.sealed.range(first..).take_while(|it| {
             it.size.0 == 0 || target.is_none_or(|target| it.largest.timestamp < target)
         });
-        let numbers = first..first + passed.count();
+        let end = first + passed.count();
+        let may_pass = self.sealed.get(end).is_some_and(|it| it.trust.is_unread);
+        let numbers = first..end + usize::from(may_pass);
         self.confirm(numbers).map(|(_, last)| self.sealed[last].base)
     }
 
@@ -168,7 +184,8 @@ impl PartitionLog {
     /// and the last that lack one.
     fn confirm(&mut self, numbers: Range<usize>) -> Option<(usize, usize)> {
         let mut ends = None;
-        for number in numbers.start..numbers.end.min(self.sealed.len()) {
+        let ahead = if numbers.is_empty() { 0 } else { self.read_ahead_of(numbers.end - 1) };
+        for number in numbers.start..(numbers.end + ahead).min(self.sealed.len()) {
             let segment = &self.sealed[number];
             if !segment.trust.is_confirmed && 0 < segment.size.0 {
                 self.index_checks.wanted.entry(segment.base).or_default();
@@ -176,6 +193,22 @@ impl PartitionLog {
             }
         }
         ends
+    }
+
+    /// Returns how many segments after this one are confirmed with it. A retention pass or a search
+    /// stops at an unread segment and then starts over, so the count doubles to keep the
+    /// repetitions few.
+    fn read_ahead_of(&mut self, number: usize) -> usize {
+        let is_new = self.sealed.get(number).is_some_and(|it| {
+            let IndexTrust { is_unread, is_confirmed, failure, .. } = it.trust;
+            is_unread && !is_confirmed && failure.is_none() && !self.is_checking(it.base)
+        });
+        if !is_new {
+            return 0;
+        }
+        let count = self.index_checks.read_ahead;
+        self.index_checks.read_ahead = READ_AHEAD_MAX.min(2 * count + 1);
+        count
     }
 
     fn is_checking(&self, base: Offset) -> bool {

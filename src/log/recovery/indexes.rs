@@ -26,7 +26,7 @@ impl Examination<'_, '_> {
         next_base: Offset,
         segment: Seen,
     ) -> Result<bool, OpenError> {
-        if self.clean || self.proven.is_some_and(|it| it.knows_sealed && base < it.point.segment) {
+        if self.clean || self.is_covered(base) {
             return Ok(true);
         }
         let found = self.existing(base, segment)?;

@@ -110,7 +110,7 @@ impl Examination<'_, '_> {
         next_base: Offset,
         segment: Seen,
     ) -> Result<bool, OpenError> {
-        if self.proven.is_some_and(|it| it.knows_sealed && base < it.point.segment) {
+        if self.is_covered(base) {
             return Ok(true);
         }
         let name = |kind| SegmentFile::new(base, kind).to_string();

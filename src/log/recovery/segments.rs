@@ -19,7 +19,8 @@ use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::format::scan::are_zeros;
 use crate::log::config::LogConfig;
 use crate::log::index_check::IndexTrust;
-use crate::log::segment::{Extras, Found, IndexBytes, SealedSegment};
+use crate::log::retention::SegmentInfo;
+use crate::log::segment::{Extras, Found, IndexBytes, Largest, SealedSegment};
 use crate::units::{ByteCount, Offset, Position, Timestamp, u64_of};
 
 /// The largest segment that the positions in an offset index can address.
@@ -210,12 +211,30 @@ impl Examination<'_, '_> {
             && !is_full(segment.time_index_bytes.map(|it| ByteCount(it.0 / 3 * 2)))
     }
 
-    /// Reads the last time index entry of each sealed segment in one call. The disk may omit some.
+    /// Whether a durable point has recorded a sealed segment with the file lengths that it has now.
+    pub(super) fn is_covered(&self, base: Offset) -> bool {
+        self.proven.is_some_and(|it| it.knows_sealed && base < it.point.segment)
+    }
+
+    /// Whether a trusted segment's largest timestamp is left to `index_check`. The process that
+    /// made the durable point has ruled out an overlap of the segments that the point covers.
+    fn stays_unread(&self, base: Offset, next_base: Offset, segment: Seen) -> bool {
+        // A recovery with a limit replaces a log in service, where a search may be under way.
+        let is_needed = self.limit != Offset::MAX
+            || self.replica.is_some_and(|it| it.high_watermark < next_base)
+            || (self.config.cleanup_policy.compact && 0 < self.config.compaction_lag_min_ms);
+        !is_needed && 0 < segment.log_bytes.0 && self.is_covered(base)
+    }
+
+    /// Reads the last time index entries that the start needs in one call. The disk may omit some.
     fn last_times(&mut self, seen: &BTreeMap<Offset, Seen>) -> BTreeMap<Offset, Box<[u8]>> {
         if seen.len() < 2 {
             return BTreeMap::new();
         }
-        let sealed = seen.iter().take(seen.len() - 1).filter_map(|(base, it)| {
+        let sealed = seen.iter().zip(seen.keys().skip(1)).filter_map(|((base, it), next_base)| {
+            if self.stays_unread(*base, *next_base, *it) {
+                return None;
+            }
             let at = it.time_index_bytes?.0.checked_sub(u64_of(TIME_ENTRY_BYTES))?;
             let name = SegmentFile::new(*base, FileKind::TimeIndex).to_string();
             Some((*base, (name, Position(at))))
@@ -238,6 +257,11 @@ impl Examination<'_, '_> {
         segment: Seen,
         last: Option<Box<[u8]>>,
     ) -> Result<Option<SealedSegment>, OpenError> {
+        if self.stays_unread(base, next_base, segment) {
+            let largest = Largest { timestamp: SegmentInfo::UNREAD, offset: base };
+            let sealed = unwalked(base, next_base, segment, largest);
+            return Ok(Some(SealedSegment { trust: IndexTrust::unread(), ..sealed }));
+        }
         let length = segment.time_index_bytes.expect("trusted").0;
         let entry = u64_of(TIME_ENTRY_BYTES);
         let last: Vec<u8> = match (last, length.checked_sub(entry)) {
@@ -257,23 +281,7 @@ impl Examination<'_, '_> {
         if next_base <= times.last_time(base).offset {
             return Ok(None);
         }
-        let found = Found {
-            size: segment.log_bytes,
-            index: IndexBytes::default(),
-            largest: times.last_time(base),
-            first_timestamp: None,
-            modified_ms: segment.modified_ms,
-            extras: Extras::default(),
-            last_batch: None,
-            txn_index: Prefix::default(),
-        };
-        let u32_of = |length: ByteCount| u32::try_from(length.0).unwrap_or(0);
-        Ok(Some(SealedSegment {
-            index_bytes: segment.index_bytes.map_or(0, u32_of),
-            time_index_bytes: u32_of(ByteCount(length)),
-            trust: IndexTrust::default(),
-            ..sealed(base, next_base, segment, &found)
-        }))
+        Ok(Some(unwalked(base, next_base, segment, times.last_time(base))))
     }
 
     /// Walks a segment and repairs it.
@@ -433,6 +441,27 @@ struct Kept {
     /// The offset after the segment's last record.
     next: Offset,
     segment: Seen,
+}
+
+/// Describes a sealed segment by the listing of its files.
+fn unwalked(base: Offset, next_base: Offset, segment: Seen, largest: Largest) -> SealedSegment {
+    let found = Found {
+        size: segment.log_bytes,
+        index: IndexBytes::default(),
+        largest,
+        first_timestamp: None,
+        modified_ms: segment.modified_ms,
+        extras: Extras::default(),
+        last_batch: None,
+        txn_index: Prefix::default(),
+    };
+    let u32_of = |length: ByteCount| u32::try_from(length.0).unwrap_or(0);
+    SealedSegment {
+        index_bytes: segment.index_bytes.map_or(0, u32_of),
+        time_index_bytes: segment.time_index_bytes.map_or(0, u32_of),
+        trust: IndexTrust::default(),
+        ..sealed(base, next_base, segment, &found)
+    }
 }
 
 fn sealed(base: Offset, next_base: Offset, segment: Seen, found: &Found) -> SealedSegment {

@@ -37,7 +37,7 @@ impl Scrubber {
         let segment = target.segment;
         let config = self.ask(self.shard_of(id), move |broker| {
             let partition = broker.open_partition(id.0, id.1)?;
-            let is_sealed = partition.cell.log().resting_segment(segment.base) == Some(segment);
+            let is_sealed = partition.cell.log().resting_segment(segment.base)?.is_still(segment);
             is_sealed.then(|| partition.config())
         })??;
         let contents = self.read_both(target)?;
@@ -55,7 +55,7 @@ impl Scrubber {
         self.ask(self.shard_of(id), move |broker| {
             let partition = broker.open_partition(id.0, id.1)?;
             let mut log = partition.cell.log_mut();
-            log.resting_segment(segment.base).filter(|it| *it == segment)?;
+            log.resting_segment(segment.base).filter(|it| it.is_still(segment))?;
             log.rebuild_indexes(segment.base, &wrong);
             Some(())
         })?

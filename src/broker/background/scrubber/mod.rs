@@ -160,7 +160,7 @@ impl Scrubber {
             let partition = broker.open_partition(id.0, id.1)?;
             let is_same = match active {
                 Some(file) => partition.cell.log().is_named(segment.base, file),
-                None => partition.cell.log().resting_segment(segment.base) == Some(segment),
+                None => partition.cell.log().resting_segment(segment.base)?.is_still(segment),
             };
             is_same.then(|| partition.report(finding))
         })??;

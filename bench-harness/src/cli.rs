@@ -6,7 +6,7 @@ use clap::{Parser, Subcommand};
 
 use crate::failure::Failure;
 use crate::registry::{journal, load, replay};
-use crate::{compare, registry, report, run};
+use crate::{compare, floor, registry, report, run};
 
 /// Experiments on a partition log, with latency histograms, engine against engine.
 #[derive(Parser)]
@@ -54,6 +54,9 @@ enum Command {
     Load(load::Load),
     /// How long a full commit journal takes to be put in place after a crash.
     Replay(replay::Options),
+    /// The process that `run floor` starts.
+    #[command(hide = true)]
+    ServeFloor(floor::Options),
     #[command(hide = true)]
     Chains(Replaced),
     #[command(hide = true)]
@@ -91,6 +94,7 @@ pub fn execute(arguments: Arguments) -> Result<(), Failure> {
         Command::Journal(options) => run::commands::journal(&options),
         Command::Load(load) => load::run(&load),
         Command::Replay(options) => replay::run(&options),
+        Command::ServeFloor(options) => floor::serve(&options),
         Command::Splice(it) => run::commands::replaced("splice", "reads", &it.arguments),
     }
 }

@@ -37,6 +37,8 @@ mod record;
 
 mod cell;
 
+mod floor;
+
 mod engines;
 
 mod experiments;

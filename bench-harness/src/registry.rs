@@ -75,6 +75,7 @@ pub const EXPERIMENTS: &[&Experiment] = &[
     &journal::EXPERIMENT,
     &experiments::loads::end_to_end::EXPERIMENT,
     &experiments::loads::EXPERIMENT,
+    &experiments::loads::floor::EXPERIMENT,
     &experiments::cluster::EXPERIMENT,
     &experiments::loads::grid::EXPERIMENT,
     &experiments::loads::scale::EXPERIMENT,

@@ -18,6 +18,7 @@ use bytes::Bytes;
 use io_uring::squeue::Flags;
 use io_uring::{IoUring, cqueue, opcode, squeue, types};
 use memmap2::Mmap;
+use uringlog::disk::Aligned;
 
 use mapping::Mapping;
 
@@ -31,6 +32,8 @@ const WRITE_PARTS_MAX: usize = 1024;
 pub enum Op {
     /// A gathered write at a position in bytes.
     Write { file: RawFd, parts: Vec<Bytes>, at: u64 },
+    /// A write of whole blocks, as `O_DIRECT` needs it.
+    WriteBlocks { file: RawFd, buffer: Aligned, at: u64 },
     /// `fdatasync`.
     Sync { file: RawFd },
     /// `recv` into the whole buffer.
@@ -46,6 +49,8 @@ pub enum Op {
     Splice { from: RawFd, at: Option<u64>, to: RawFd, len: u32 },
     /// Completes when the socket takes bytes again, or failed.
     PollWritable { socket: RawFd },
+    /// Completes when the socket has bytes, or a connection to accept.
+    PollReadable { socket: RawFd },
 }
 
 /// What became of one chain: its operations with their buffers, and one result each (bytes or
@@ -213,6 +218,11 @@ fn entry_of(op: &mut Op, vector: &[libc::iovec]) -> squeue::Entry {
                 .offset(*at)
                 .build()
         }
+        Op::WriteBlocks { file, buffer, at } => {
+            opcode::Write::new(types::Fd(*file), buffer.bytes().as_ptr(), u32_of(buffer.length()))
+                .offset(*at)
+                .build()
+        }
         Op::Sync { file } => {
             opcode::Fsync::new(types::Fd(*file)).flags(types::FsyncFlags::DATASYNC).build()
         }
@@ -233,6 +243,9 @@ fn entry_of(op: &mut Op, vector: &[libc::iovec]) -> squeue::Entry {
         Op::Splice { from, at, to, len } => {
             let at = at.map_or(-1, |at| i64::try_from(at).expect("a file is below 8 EiB"));
             opcode::Splice::new(types::Fd(*from), at, types::Fd(*to), -1, *len).build()
+        }
+        Op::PollReadable { socket } => {
+            opcode::PollAdd::new(types::Fd(*socket), libc::POLLIN.unsigned_abs().into()).build()
         }
         Op::PollWritable { socket } => {
             opcode::PollAdd::new(types::Fd(*socket), libc::POLLOUT.unsigned_abs().into()).build()

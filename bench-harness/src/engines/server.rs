@@ -1,5 +1,5 @@
 //! A server of the cell's engine in a process of its own: uringlog (this very program, started as
-//! `serve`), or Apache Kafka by `scripts/kafka`.
+//! `serve`), the floor, or Apache Kafka by `scripts/kafka`.
 
 pub mod cluster;
 
@@ -21,6 +21,8 @@ use crate::failure::{Doing, DoingTo, Failure};
 
 /// The setting for more shards than one; with an empty value, as many as the server chooses.
 pub const SHARDS: &str = "uringlog.shards";
+/// The name that the floor has in the place of an engine's.
+pub const FLOOR: &str = "floor";
 
 const ANY_PORT: &str = "127.0.0.1:0";
 /// Where the project has it.
@@ -126,6 +128,22 @@ impl Server {
         confinement: &Confinement,
     ) -> Result<Server, Failure> {
         Server::launch(context, engine, confinement, engine.name(), ANY_PORT, settings)
+    }
+
+    /// Starts the [floor](crate::floor), whose data is one `NUMBER.log` for each partition.
+    pub fn start_floor(
+        context: &Context,
+        partitions: i32,
+        journal_bytes: u64,
+    ) -> Result<Server, Failure> {
+        let data = context.folder.join(FLOOR).join("data");
+        let log = context.logs.join(context.file_name(FLOOR)).with_added_extension("server.log");
+        let mut command = Command::new(std::env::current_exe().doing("find this program")?);
+        command.args(["serve-floor", "--dir"]).arg(&data);
+        command.arg(format!("--partitions={partitions}"));
+        command.arg(format!("--journal-bytes={journal_bytes}"));
+        let (address, process) = spawn(command, FLOOR, &log)?;
+        Ok(Server { address, data, log, process, is_told: false, endings: context.endings.clone() })
     }
 
     fn launch(
@@ -350,6 +368,12 @@ fn start_uringlog(
     for (name, value) in settings.iter().filter(|it| **it != (SHARDS, "")) {
         command.arg("--set").arg(format!("{name}={value}"));
     }
+    let (address, process) = spawn(command, engine.name(), log)?;
+    Ok(place.server(address, process))
+}
+
+/// Starts a child, and waits for the line that names its address.
+fn spawn(mut command: Command, engine: &str, log: &Path) -> Result<(String, Process), Failure> {
     let errors = File::create(log).doing_to("write", log)?;
     // A group of its own: Ctrl-C is the harness's, which then stops its servers.
     command.stdout(Stdio::piped()).stderr(errors).stdin(Stdio::null()).process_group(0);
@@ -358,7 +382,7 @@ fn start_uringlog(
         let line = line.doing("read what the server says")?;
         let ready = line.strip_prefix("ready: broker ");
         if let Some((address, _)) = ready.and_then(|it| it.split_once(" on ")?.1.split_once(',')) {
-            return Ok(place.server(address.to_owned(), Process::Child(child)));
+            return Ok((address.to_owned(), Process::Child(child)));
         }
     }
     // It has closed its output, so it has ended or is about to.

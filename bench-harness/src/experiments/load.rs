@@ -10,6 +10,7 @@
 mod alarm;
 mod consume;
 pub mod drive;
+mod multi_batch;
 mod report;
 mod send;
 pub mod served;

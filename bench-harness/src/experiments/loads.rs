@@ -4,8 +4,8 @@
 //! their servers run at once and take turns of about a second, in changing order. The
 //! [notes](findings::notes) that it records tell the method.
 //!
-//! The presets [`end_to_end`], [`scale`] and [`grid`] ask other questions with the same load
-//! generator. Each chooses loads and servers, and has [`point`] or [`turns`] measure.
+//! The presets [`end_to_end`], [`scale`], [`grid`] and [`floor`] ask other questions with the same
+//! load generator. Each chooses loads and servers, and most have [`point`] or [`turns`] measure.
 //!
 //! # Figures
 //!
@@ -27,6 +27,7 @@
 pub(super) mod contender;
 pub mod end_to_end;
 mod findings;
+pub mod floor;
 pub mod grid;
 mod point;
 pub mod scale;

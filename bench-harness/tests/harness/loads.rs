@@ -333,6 +333,23 @@ fn the_grid_has_every_engine_at_every_point() {
     }
 }
 
+/// The run itself checks that the floor's segments have all that it has acknowledged.
+#[test]
+fn every_small_load_runs_against_the_floor() {
+    let folder = folder();
+    let out = folder.path().join("out");
+    let said = succeed(&out, &["floor", "--quick", "--engines", "uring"], &["wide_partitions=3"]);
+    assert!(said.contains("÷ floor"), "{said}");
+    let page = fs::read_to_string(out.join("report.md")).expect("a page");
+    assert!(page.contains("| CPU per request | the floor | io_uring | ÷ the floor |"), "{page}");
+    for load in ["keyed", "tiny", "wide", "spread", "alone"] {
+        assert_eq!(numbers(&out, "cpu_per_request", &[("load", Value::from(load))]).len(), 2);
+        assert!(page.contains(&format!("| {load} | ")), "{page}");
+    }
+    // The schedule has 400 requests a second for 100 ms.
+    assert_eq!(numbers(&out, "produce_count", &[("load", Value::from("spread"))]), [40.0, 40.0]);
+}
+
 #[test]
 fn scale_offers_every_case_the_same_load() {
     let folder = folder();

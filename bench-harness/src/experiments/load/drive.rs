@@ -65,6 +65,9 @@ pub struct Plan {
     pub kind: Kind,
     /// Host and port of any broker.
     pub bootstrap: String,
+    /// Whether `bootstrap` is known to lead all partitions, so that it is asked for no metadata.
+    /// Only producers can do without metadata.
+    pub is_direct: bool,
     /// Created when it isn't there, with these settings by Kafka's names.
     pub topic: String,
     pub topic_settings: Vec<(String, String)>,
@@ -74,6 +77,9 @@ pub struct Plan {
     pub reach: Reach,
     /// Requests under way on one connection.
     pub in_flight: usize,
+    /// The batches in a Produce request, each for the connection's next partition. More than one
+    /// needs acknowledgements.
+    pub request_batches: usize,
     pub batch_records: usize,
     /// The size of a record's value; [`send::STAMP_BYTES`] at least.
     pub record_bytes: usize,
@@ -95,6 +101,7 @@ impl Plan {
         Plan {
             kind,
             bootstrap: bootstrap.to_owned(),
+            is_direct: false,
             topic: topic.to_owned(),
             topic_settings: Vec::new(),
             partitions: 1,
@@ -102,6 +109,7 @@ impl Plan {
             connections: 1,
             reach: Reach::ItsShare,
             in_flight: 64,
+            request_batches: 1,
             batch_records: 1,
             record_bytes: send::STAMP_BYTES,
             acks: Acks::All,
@@ -165,14 +173,20 @@ const NEW_TOPIC_MAX: Duration = Duration::from_secs(10);
 /// When it can't begin. What ends it early stands in [`Measured::broken_off`], beside what had
 /// been measured by then.
 pub async fn drive(plan: Plan, watch: Watch<'_>) -> Result<Measured, Failure> {
-    let client = Client::connect(&plan.bootstrap, ClientOptions::default()).await?;
-    create_topic(&client, &plan).await?;
+    let client = if plan.is_direct {
+        None
+    } else {
+        let client = Client::connect(&plan.bootstrap, ClientOptions::default()).await?;
+        create_topic(&client, &plan).await?;
+        Some(client)
+    };
+    let client = client.as_ref();
     let mut connections = Vec::new();
     for number in 0..plan.connections {
         let partitions = partitions_of(&plan, number);
-        connections.push((connect(&client, &plan, partitions[0]).await?, partitions));
+        connections.push((connect(client, &plan, partitions[0]).await?, partitions));
     }
-    let ends = ends(&client, &plan).await?;
+    let ends = ends(client, &plan).await?;
     let places = plan.in_flight * usize_of(u64::from(plan.connections.unsigned_abs()));
     let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let run = Rc::new(Run {
@@ -185,7 +199,7 @@ pub async fn drive(plan: Plan, watch: Watch<'_>) -> Result<Measured, Failure> {
     });
     if run.plan.kind == Kind::EndToEnd {
         for (partition, end) in (0..).zip(ends.iter().copied()) {
-            let connection = connect(&client, &run.plan, partition).await?;
+            let connection = connect(client, &run.plan, partition).await?;
             tokio::task::spawn_local(consume::follow(run.clone(), connection, partition, end));
         }
     }
@@ -355,7 +369,17 @@ async fn create_topic(client: &Client, plan: &Plan) -> Result<(), Failure> {
 
 /// A connection of one's own to the partition's leader. A broker may need a moment before it knows
 /// of a topic that its controller has just made.
-async fn connect(client: &Client, plan: &Plan, partition: i32) -> Result<Connection, Failure> {
+async fn connect(
+    client: Option<&Client>,
+    plan: &Plan,
+    partition: i32,
+) -> Result<Connection, Failure> {
+    let set = ConnectionOptions {
+        client_id: "bench-harness".to_owned(),
+        in_flight_max: plan.in_flight,
+        ..ConnectionOptions::default()
+    };
+    let Some(client) = client else { return Ok(Connection::open(&plan.bootstrap, &set).await?) };
     let until = Instant::now() + NEW_TOPIC_MAX;
     let leader = loop {
         match client.leader(&plan.topic, partition).await {
@@ -367,20 +391,15 @@ async fn connect(client: &Client, plan: &Plan, partition: i32) -> Result<Connect
             Err(error) => return Err(error.into()),
         }
     };
-    let set = ConnectionOptions {
-        client_id: "bench-harness".to_owned(),
-        in_flight_max: plan.in_flight,
-        ..ConnectionOptions::default()
-    };
     Ok(Connection::open(leader.address(), &set).await?)
 }
 
 /// Where each partition ends now.
-async fn ends(client: &Client, plan: &Plan) -> Result<Vec<i64>, Failure> {
-    if plan.reach == Reach::Keyed {
+async fn ends(client: Option<&Client>, plan: &Plan) -> Result<Vec<i64>, Failure> {
+    let Some(client) = client.filter(|_| plan.reach != Reach::Keyed) else {
         // Nobody reads them, and asking would add to the server's CPU time.
         return Ok((0..plan.partitions).map(|_| 0).collect());
-    }
+    };
     let mut ends = Vec::new();
     for partition in 0..plan.partitions {
         let found = client.list_offsets(&plan.topic, partition, timestamp::LATEST).await?;

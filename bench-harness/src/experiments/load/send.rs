@@ -12,12 +12,14 @@ use uringlog::client::{
 use uringlog::{BatchBuilder, Codec, NewRecord, now};
 
 use super::drive::{Kind, Reach, Run};
+use super::multi_batch;
+use crate::failure::Failure;
 
 /// Run and due time in front of a record's value.
 pub const STAMP_BYTES: usize = 16;
 
 /// How long the broker may take for a batch.
-const PRODUCE_TIMEOUT_MS: i32 = 30_000;
+pub const PRODUCE_TIMEOUT_MS: i32 = 30_000;
 
 /// Sends each request that comes through `due`, to the partitions by turns; each with its end.
 pub async fn serve(
@@ -30,15 +32,20 @@ pub async fn serve(
     let same = batch(&run, Duration::ZERO);
     let mut offsets: Vec<_> =
         partitions.iter().map(|&(partition, end)| Offsets::new(partition, end)).collect();
-    let mut turn = 0;
+    let (mut turn, batches) = (0, run.plan.request_batches);
     while let Some(due) = due.recv().await {
         let partition = partitions[turn].0;
         let request = match run.plan.kind {
             Kind::Fetch => fetch(&run, &connection, partition, offsets[turn].next()),
+            Kind::Produce if 1 < batches => {
+                let next = partitions[turn..].iter().chain(&partitions).map(|it| it.0);
+                let request = multi_batch::encode(&connection, &run.plan, next, &same);
+                request.map(|it| (it, batches * same.len()))
+            }
             Kind::Produce => produce(&run, &connection, partition, same.clone()),
             Kind::EndToEnd => produce(&run, &connection, partition, batch(&run, due)),
         };
-        turn = (turn + 1) % partitions.len();
+        turn = (turn + batches) % partitions.len();
         let sent = match request {
             Ok((request, bytes)) => {
                 let version = request.header.version;
@@ -76,7 +83,7 @@ async fn answer(
     answering: Answering,
     version: i16,
     bytes: usize,
-) -> Result<usize, ClientError> {
+) -> Result<usize, Failure> {
     let connection = answering.connection().clone();
     let body = answering.body().await?;
     if run.plan.kind == Kind::Fetch {
@@ -84,7 +91,9 @@ async fn answer(
         fetched.iter().try_for_each(|one| one.check())?;
         return Ok(fetched.iter().map(|one| one.records.len()).sum());
     }
-    if run.plan.acks != Acks::None {
+    if 1 < run.plan.request_batches {
+        multi_batch::check(body, run.plan.request_batches)?;
+    } else if run.plan.acks != Acks::None {
         decode_produced(&connection, version, body)?;
     }
     Ok(bytes)

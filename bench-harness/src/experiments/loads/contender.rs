@@ -96,7 +96,7 @@ impl Moved {
 }
 
 impl<'a> Contender<'a> {
-    /// Leaves the calling thread on the clients' cores, and Kafka on all, for its warm-up.
+    /// Starts a server whose retention runs within every turn.
     pub fn start(
         context: &Context,
         engine: EngineName,
@@ -105,11 +105,24 @@ impl<'a> Contender<'a> {
         has_all: bool,
     ) -> Result<Contender<'a>, Failure> {
         let often = (context.parameters.number("turn_ms") / 2).to_string();
-        let mut settings = vec![
+        let settings = [
             ("log.initial.task.delay.ms", "0"),
             ("log.retention.check.interval.ms", often.as_str()),
             ("log.segment.delete.delay.ms", often.as_str()),
         ];
+        Contender::start_with(context, engine, cgroup, cores, has_all, &settings)
+    }
+
+    /// Leaves the calling thread on the clients' cores, and Kafka on all, for its warm-up.
+    pub fn start_with(
+        context: &Context,
+        engine: EngineName,
+        cgroup: Option<&'a Cgroup>,
+        cores: &Cores,
+        has_all: bool,
+        settings: &[(&str, &str)],
+    ) -> Result<Contender<'a>, Failure> {
+        let mut settings = settings.to_vec();
         let is_kafka = engine == EngineName::Kafka;
         if is_kafka {
             settings.extend(KAFKA);

@@ -86,15 +86,7 @@ impl Work<'_> {
                 let configs = configs.clone();
                 let new =
                     NewTopic { name: name.into(), partitions, replication_factor: 1, configs };
-                block_on(async {
-                    let client = server.client().await?;
-                    topic::create(&client, new).await?;
-                    // A server answers before it has made the last partitions.
-                    for partition in 0..partitions {
-                        client.list_offsets(name, partition, timestamp::LATEST).await?;
-                    }
-                    Ok(())
-                })?;
+                create_topic(server, new)?;
             }
             if load == Load::Backlog {
                 self.produce(server, 2 * bytes, 0, &mut Moved::default())?;
@@ -314,6 +306,20 @@ impl Work<'_> {
     fn number(&self, name: &str) -> u64 {
         self.context.parameters.number(name)
     }
+}
+
+/// Creates a topic, and waits until all its partitions are there.
+pub fn create_topic(server: &Server, new: NewTopic) -> Result<(), Failure> {
+    let (name, partitions) = (new.name.clone(), new.partitions);
+    block_on(async {
+        let client = server.client().await?;
+        topic::create(&client, new).await?;
+        // A server answers before it has made the last partitions.
+        for partition in 0..partitions {
+            client.list_offsets(&name, partition, timestamp::LATEST).await?;
+        }
+        Ok(())
+    })
 }
 
 /// A turn at a fixed rate has to outlast uringlog's interval of background syncs.

@@ -23,7 +23,7 @@ const LOADS: [(&str, &str); 7] = [
 const ACHIEVED_MIN: f64 = 0.95;
 
 /// Clients that are busier than this may be what limits the throughput.
-const CLIENTS_BUSY_MAX: f64 = 0.9;
+pub const CLIENTS_BUSY_MAX: f64 = 0.9;
 
 /// Each `Vec<Row>` has a row for each of [`LOADS`].
 pub struct Loads<'a> {

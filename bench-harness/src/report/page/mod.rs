@@ -4,6 +4,7 @@
 mod answer;
 mod cluster;
 pub mod experiments;
+mod floor;
 mod loads;
 pub mod manual;
 mod ratio;
@@ -49,6 +50,7 @@ pub(super) fn of<'a>(runs: &[Run], of_cluster: &[Run], layout: &'a Layout, note:
         loads.sections(&mut page);
     }
     page.losses();
+    floor::section(&mut page, runs);
     cluster::section(&mut page, of_cluster);
     page.method(runs);
     page

@@ -106,7 +106,8 @@ impl<'a> Source<'a> {
     }
 }
 
-fn rounds(figures: &[&Figure], engine: &'static str) -> Option<Rounds> {
+/// Collects one engine's values from the figures.
+pub fn rounds(figures: &[&Figure], engine: &'static str) -> Option<Rounds> {
     let own = || figures.iter().filter(|it| it.place.engine == engine);
     let values: BTreeMap<u32, f64> =
         own().filter_map(|it| Some((it.place.round, it.number()?))).collect();

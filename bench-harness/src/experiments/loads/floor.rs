@@ -1,0 +1,257 @@
+//! How far is each engine from the [floor](crate::floor) when batches are small?
+//!
+//! The floor and all `--engines` take turns on the first core. Every load has new servers.
+//!
+//! # Figures
+//!
+//! For each engine and `load`; the floor's engine is `floor`.
+//!
+//! | figure | holds |
+//! |---|---|
+//! | `cpu_per_request`, `cpu_per_batch` | of the server's process less Java's compilers |
+//! | `throughput` | bytes/s of batches |
+//! | `produce_p99` and so on | from when a request was due to its acknowledgement |
+//! | `generator_busy` | share of its core that the load generator needed |
+
+use std::slice;
+use std::time::{Duration, Instant};
+
+use uringlog::client::NewTopic;
+use uringlog::ring::affinity::allowed_cores;
+
+use super::contender::{Contender, Cores, Spent, run_on};
+use super::work::{at_rate, create_topic};
+use crate::cell::{Context, EngineName, Experiment, Tier, rounds};
+use crate::engines::server::{FLOOR, Server, block_on};
+use crate::experiments::load::drive::drive;
+use crate::experiments::load::{Kind, Pace, Plan, Reach};
+use crate::experiments::warm;
+use crate::failure::{DoingTo, Failure};
+use crate::measure::{f64_of, u64_of};
+use crate::parameters::{Parameter, Scale, Scaled, choice, number, same, scaled};
+use crate::record::{Recorder, Table, unit};
+
+/// See the module.
+pub const EXPERIMENT: Experiment = Experiment {
+    name: "floor",
+    question: "How far are small batches from the least that a durable broker must do?",
+    parameters: PARAMETERS,
+    engines: &[],
+    tiers: &[Tier::Device],
+    file_systems: true,
+    seconds: Scaled { quick: 5, normal: 80, full: 300 },
+    run,
+};
+
+const PARAMETERS: &[Parameter] = &[
+    choice("shape", SHAPES, "which of the loads"),
+    number(
+        "wide_partitions",
+        scaled(24, 1000, 1000),
+        1..=10_000,
+        "",
+        "of wide and spread; no other load has more",
+    ),
+    number("turns", scaled(1, 1, 5), 1..=1000, "", "of each server with each load"),
+    number("turn_ms", scaled(40, 2000, 2000), 10..=60_000, "ms", "spread takes 2.5 times that"),
+    number("memory_cap", same(1 << 30), 128 << 20..=1 << 40, "bytes", "twice Kafka's heap"),
+    number("kafka_warm_up_ms", scaled(0, 30_000, 100_000), 0..=600_000, "ms", "for each load"),
+];
+
+const SHAPES: &[&str] = &["all", "keyed", "tiny", "wide", "spread", "alone"];
+const TOPIC: &str = "load";
+const KEY_BYTES: usize = 16;
+/// A turn ends early after about so many bytes, so that a fast disk is not filled.
+const TURN_BYTES_MAX: u64 = 1 << 30;
+const WRITE_OUT_PATIENCE: Duration = Duration::from_secs(60);
+
+/// A paused server, and the sum of its turns.
+struct Entrant {
+    name: &'static str,
+    server: Server,
+    spent: Spent,
+    warm_up_bytes: u64,
+}
+
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+    warm::keep_heap();
+    let (cores, chosen) = (Cores(allowed_cores()), context.parameters.choice("shape"));
+    let loads = SHAPES[1..].iter().copied().filter(|it| ["all", *it].contains(&chosen));
+    let loads = Vec::from_iter(loads);
+    let progress = context.progress(u64_of(loads.len()), "loads");
+    let ratio = "÷ floor";
+    let columns =
+        ["load", "engine", "CPU us/request", ratio, "MB/s", ratio, "p99 ms", ratio, "client busy"];
+    let mut table = Table::new("against the floor", &columns);
+    for load in loads {
+        let plan = plan(context, load);
+        let entrants = measure(context, &cores, &plan)?;
+        let floor = &entrants[0];
+        recorder.vary("load", load);
+        for entrant in &entrants {
+            entrant.record(recorder, &plan);
+            let mut row = vec![load.to_owned(), entrant.name.to_owned()];
+            for (own, least) in entrant.summary().into_iter().zip(floor.summary()) {
+                row.extend([format!("{own:.2}"), format!("{:.2}", own / least)]);
+            }
+            row.push(format!("{:.2}", entrant.generator_busy()));
+            table.row(row);
+        }
+        recorder.as_engine(FLOOR);
+        let acknowledged = floor.warm_up_bytes + floor.spent.moved.bytes;
+        let stored = stored_bytes(context, &floor.server, &plan, acknowledged)?;
+        recorder.expect("stored_bytes", stored, acknowledged, "the floor stores every batch");
+        entrants.into_iter().try_for_each(|it| it.server.discard())?;
+        progress.advance(1);
+    }
+    recorder.as_engine("none");
+    recorder.table(table);
+    run_on(&cores.0)
+}
+
+fn plan(context: &Context, load: &str) -> Plan {
+    let wide = context.parameters.small("wide_partitions");
+    let (connections, in_flight, partitions, batches, batch_records, record_bytes) = match load {
+        "keyed" => (32, 5, 128, 1, 16, 250),
+        "tiny" => (256, 1, 16, 1, 1, 200),
+        "wide" => (8, 5, wide, 100, 2, 250),
+        "spread" => (8, 5, wide, 20, 2, 250),
+        "alone" => (1, 1, 1, 1, 1, 100_usize),
+        _ => unreachable!("{load} is not in SHAPES"),
+    };
+    let plan = Plan {
+        is_direct: true,
+        partitions: wide.min(partitions),
+        connections,
+        reach: Reach::Keyed,
+        in_flight,
+        request_batches: context.parameters.length("wide_partitions").min(batches),
+        batch_records,
+        record_bytes: record_bytes - KEY_BYTES,
+        counted: Duration::from_millis(context.parameters.number("turn_ms")),
+        ..Plan::new(Kind::Produce, "", TOPIC)
+    };
+    if load == "spread" {
+        // By default this turn nearly fills the floor's caches, so its end adds no write-out.
+        return Plan { pace: Pace::Rate(400.0), counted: at_rate(plan.counted), ..plan };
+    }
+    Plan { pace: full_speed(&plan), ..plan }
+}
+
+fn full_speed(plan: &Plan) -> Pace {
+    let requests_max = TURN_BYTES_MAX / plan.batch_bytes() / u64_of(plan.request_batches);
+    Pace::Closed { requests_max }
+}
+
+/// Returns the floor first, and then the engines.
+fn measure(context: &Context, cores: &Cores, plan: &Plan) -> Result<Vec<Entrant>, Failure> {
+    let mut entrants = Vec::new();
+    // The server that starts first gets the first blocks of the device for its journal.
+    for at in rounds::order(context.engines.len() + 1, context.round) {
+        entrants.push(Entrant::start(context, context.engines.get(at).copied(), cores, plan)?);
+    }
+    entrants.sort_by_key(|it| (it.name != FLOOR, it.name));
+    for at in rounds::turns(entrants.len(), context.round, context.parameters.length("turns")) {
+        let entrant = &mut entrants[at];
+        entrant.server.resume()?;
+        let server = &entrant.server;
+        let plan = Plan { bootstrap: server.address.clone(), ..plan.clone() };
+        entrant.spent.count(context, slice::from_ref(server), |moved| {
+            let measured = block_on(drive(plan, &mut |_, _| context.check()))?.whole()?;
+            moved.bytes += measured.tally.bytes();
+            moved.time += measured.after;
+            moved.latency.append(&measured.tally.latencies);
+            Ok(())
+        })?;
+        server.pause()?;
+    }
+    Ok(entrants)
+}
+
+impl Entrant {
+    /// Starts an engine, or the floor for `None`, and warms it up.
+    fn start(
+        context: &Context,
+        engine: Option<EngineName>,
+        cores: &Cores,
+        plan: &Plan,
+    ) -> Result<Entrant, Failure> {
+        let server = if let Some(engine) = engine {
+            let server = Contender::start_with(context, engine, None, cores, false, &[])?.server;
+            server.resume()?;
+            let (name, partitions, configs) = (TOPIC.to_owned(), plan.partitions, Vec::new());
+            create_topic(&server, NewTopic { name, partitions, replication_factor: 1, configs })?;
+            server
+        } else {
+            let journal_bytes = if context.scale == Scale::Quick { 4 << 20 } else { 64 << 20 };
+            run_on(cores.of_server())?;
+            let server = Server::start_floor(context, plan.partitions, journal_bytes)?;
+            run_on(cores.of_clients())?;
+            server
+        };
+        let (is_kafka, parameters) = (engine == Some(EngineName::Kafka), &context.parameters);
+        let compiling_ms = if is_kafka { parameters.number("kafka_warm_up_ms") } else { 0 };
+        // At full speed even a short warm-up touches the memory of the caches.
+        let warm_up = Plan {
+            bootstrap: server.address.clone(),
+            pace: full_speed(plan),
+            counted: Duration::from_millis(compiling_ms + parameters.number("turn_ms") / 3),
+            ..plan.clone()
+        };
+        let measured = block_on(drive(warm_up, &mut |_, _| context.check()))?.whole()?;
+        server.pause()?;
+        if is_kafka {
+            server.spread_over(cores.of_server())?;
+        }
+        let name = engine.map_or(FLOOR, EngineName::name);
+        Ok(Entrant { name, server, spent: Spent::default(), warm_up_bytes: measured.tally.bytes() })
+    }
+
+    fn record(&self, recorder: &mut Recorder, plan: &Plan) {
+        let (cpu, moved) = (self.cpu_per_request_ns(), &self.spent.moved);
+        recorder.as_engine(self.name);
+        recorder.figure("cpu_per_request", cpu, unit::NS);
+        recorder.figure("cpu_per_batch", cpu / f64_of(u64_of(plan.request_batches)), unit::NS);
+        recorder.figure("throughput", moved.per_second(), unit::BYTES_PER_SECOND);
+        recorder.figure("generator_busy", self.generator_busy(), unit::RATIO);
+        recorder.latency("produce", &moved.latency);
+    }
+
+    /// Returns CPU time, throughput and p99 in the units of the table.
+    fn summary(&self) -> [f64; 3] {
+        let p99 = f64_of(self.spent.moved.latency.total().value_at_quantile(0.99));
+        [self.cpu_per_request_ns() / 1e3, self.spent.moved.per_second() / 1e6, p99 / 1e6]
+    }
+
+    fn cpu_per_request_ns(&self) -> f64 {
+        let cpu = self.spent.cpu.saturating_sub(self.spent.compiler_cpu);
+        cpu.as_secs_f64() * 1e9 / f64_of(self.spent.moved.latency.total().len().max(1))
+    }
+
+    fn generator_busy(&self) -> f64 {
+        self.spent.harness_cpu.div_duration_f64(self.spent.moved.time)
+    }
+}
+
+/// Returns the size of the floor's segments, once they have `expected` bytes or the time is up.
+fn stored_bytes(
+    context: &Context,
+    floor: &Server,
+    plan: &Plan,
+    expected: u64,
+) -> Result<u64, Failure> {
+    floor.resume()?;
+    let until = Instant::now() + WRITE_OUT_PATIENCE;
+    loop {
+        let mut stored = 0;
+        for partition in 0..plan.partitions {
+            let path = floor.data.join(format!("{partition}.log"));
+            stored += path.metadata().doing_to("read", &path)?.len();
+        }
+        if expected <= stored || until < Instant::now() {
+            return Ok(stored);
+        }
+        context.check()?;
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}

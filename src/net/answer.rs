@@ -16,6 +16,8 @@ use crate::shard::runtime;
 use crate::shard::{ReadError, ReadSlice};
 use crate::units::{byte_count, usize_of};
 
+const SMALL_BYTES_MAX: usize = 16 << 10;
+
 /// A piece of an answer's frame.
 pub enum AnswerPart {
     /// Bytes as they are.
@@ -124,6 +126,23 @@ pub enum AnswerError {
     /// The file could not be read.
     #[error("reading for the answer failed: {0}")]
     Read(#[from] ReadError),
+}
+
+/// The bytes of small answers that have nothing else, in one piece. They need none of [`send`].
+pub(crate) fn take_small(parts: &mut AnswerParts) -> Option<Bytes> {
+    let length = parts.iter().map(AnswerPart::length).sum();
+    match &mut parts[..] {
+        _ if SMALL_BYTES_MAX < length => None,
+        [AnswerPart::Bytes(only)] => Some(std::mem::take(only)),
+        several => {
+            let mut joined = Vec::with_capacity(length);
+            for part in several {
+                let AnswerPart::Bytes(bytes) = part else { return None };
+                joined.extend_from_slice(bytes);
+            }
+            Some(joined.into())
+        }
+    }
 }
 
 /// Sends an answer; `progress` is called whenever bytes went.

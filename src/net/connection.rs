@@ -9,11 +9,10 @@
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use smallvec::SmallVec;
-use tokio::sync::Notify;
 
 use crate::net::answer::{self, Answer, AnswerParts, Reply, Rest};
 use crate::net::budget::Held;
@@ -24,6 +23,7 @@ use crate::net::limits::Permit;
 use crate::net::listener_policy::Admission;
 use crate::net::memory::SocketBuffers;
 use crate::net::server::{Server, Service};
+use crate::net::signal::Signal;
 use crate::net::transport::Transport;
 use crate::net::{LOGGER, moving};
 use crate::shard::runtime;
@@ -41,6 +41,10 @@ const UNANSWERED_BYTES_MAX: u64 = 8 << 20;
 /// its timeout; beyond that the shard stops reading.
 const EARLY_MAX: usize = 1024;
 
+/// The disk's completions are taken after a request that has taken so long. The runtime looks for
+/// them only after all ready connections, and the device would stand idle during a burst.
+const LONG_CALL: Duration = Duration::from_micros(100);
+
 pub(crate) struct Connection {
     pub info: ConnectionInfo,
     pub(super) transport: Transport,
@@ -54,9 +58,9 @@ pub(crate) struct Connection {
     /// Requests whose answers left early; their bytes are in `unsent_bytes`.
     early: Cell<usize>,
     /// Told when something is put into the queue, or nothing more will be.
-    arrived: Notify,
+    arrived: Signal,
     /// Told when an answer has left.
-    departed: Notify,
+    departed: Signal,
     /// No further request will come.
     ended: Cell<bool>,
     /// An answer could not be sent, or the service gave the connection up.
@@ -70,7 +74,7 @@ pub(crate) struct Connection {
     /// Whether the service has a request whose reply is not in the queue yet.
     is_calling: Cell<bool>,
     /// Told when the task that receives is to end wherever it waits.
-    interrupted: Notify,
+    interrupted: Signal,
     closing: Closing,
 }
 
@@ -78,7 +82,7 @@ pub(crate) struct Connection {
 const JOINED_MAX: usize = 255;
 
 /// What the requests of joined answers hold.
-type Joined = SmallVec<[Held; 16]>;
+type Joined = SmallVec<[Held; 4]>;
 
 struct Pending {
     reply: Reply,
@@ -96,8 +100,8 @@ impl Connection {
             unsent: Cell::new(0),
             unsent_bytes: Cell::new(0),
             early: Cell::new(0),
-            arrived: Notify::new(),
-            departed: Notify::new(),
+            arrived: Signal::default(),
+            departed: Signal::default(),
             ended: Cell::new(false),
             broken: Cell::new(false),
             has_moved: Cell::new(false),
@@ -105,7 +109,7 @@ impl Connection {
             in_frame: Cell::new(false),
             is_acknowledging: Cell::new(false),
             is_calling: Cell::new(false),
-            interrupted: Notify::new(),
+            interrupted: Signal::default(),
             closing: Closing::default(),
         }
     }
@@ -114,7 +118,7 @@ impl Connection {
     pub fn stop_reading(self: &Rc<Self>) {
         // A request that may have taken effect has to be answered; its task ends by itself then.
         if !self.is_calling.get() {
-            self.interrupted.notify_one();
+            self.interrupted.raise();
         }
         let (connection, is_working) = (self.clone(), self.is_working() || self.is_calling.get());
         runtime::spawn(async move {
@@ -160,6 +164,9 @@ impl Connection {
             let Some(Pending { reply, held }) = self.queue.borrow_mut().pop_front() else { break };
             match reply.by_now() {
                 Reply::Ready(Answer::Parts(more)) if answer::is_bytes(&more) => {
+                    parts.reserve(
+                        more.len() + self.queue.borrow().len().min(JOINED_MAX - joined.len()),
+                    );
                     parts.extend(more);
                     joined.push(held);
                 }
@@ -175,21 +182,21 @@ impl Connection {
     fn give_up(&self) {
         self.broken.set(true);
         self.transport.shut_down();
-        self.arrived.notify_one();
-        self.departed.notify_one();
+        self.arrived.raise();
+        self.departed.raise();
     }
 
     fn push(&self, reply: Reply, held: Held) {
         self.unsent.set(self.unsent.get() + 1);
         self.unsent_bytes.set(self.unsent_bytes.get() + held.bytes());
         self.queue.borrow_mut().push_back(Pending { reply, held });
-        self.arrived.notify_one();
+        self.arrived.raise();
     }
 
     /// Waits until fewer than `limit` answers are unsent; `false` when the connection broke.
     async fn below(&self, limit: usize) -> bool {
         while !self.broken.get() && self.is_full(limit) {
-            self.departed.notified().await;
+            self.departed.raised().await;
         }
         !self.broken.get()
     }
@@ -203,13 +210,13 @@ impl Connection {
     fn sent(&self) {
         self.unsent.set(self.unsent.get() - 1);
         self.transport.coalescing.answer_left(self.unsent.get());
-        self.departed.notify_one();
+        self.departed.raise();
     }
 
     fn release(&self, held: Held) {
         self.unsent_bytes.set(self.unsent_bytes.get() - held.bytes());
         drop(held);
-        self.departed.notify_one();
+        self.departed.raise();
     }
 
     /// The answer has left; the request's bytes are given back when the rest is over, too.
@@ -234,19 +241,23 @@ async fn requests<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>,
     // A receive that is dropped may swallow bytes, which would be discarded anyway.
     tokio::select! {
         biased;
-        () = connection.interrupted.notified() => {}
+        () = connection.interrupted.raised() => {}
         () = receive(&server, &connection, head) => {}
     }
     connection.ended.set(true);
-    connection.arrived.notify_one();
+    connection.arrived.raise();
 }
 
 async fn receive<S: Service>(server: &Server<S>, connection: &Connection, head: Vec<u8>) {
     let limit = server.options.frame_bytes_max;
-    let mut reader = FrameReader::new(&connection.transport, head, limit);
+    let mut reader = FrameReader::new(&connection.transport, head, &server.read_buffers, limit);
     while connection.info.admission() != Admission::Refused && !server.is_stopping() {
         connection.info.unmuted().await;
-        if let Some((shard, stream)) = moving::better_shard(server, connection).await {
+        // No limit counts the bytes that a connection takes along, which matters with little
+        // memory.
+        if !(server.budget.reserves() && reader.is_far_ahead())
+            && let Some((shard, stream)) = moving::better_shard(server, connection).await
+        {
             return moving::depart(server, connection, shard, stream, reader.into_head());
         }
         let (frame, held) = match next_frame(server, connection, &mut reader).await {
@@ -316,11 +327,15 @@ async fn take<S: Service>(
     connection.is_calling.set(true);
     let reply = server.service.call(frame, &connection.info);
     held.add_overhead(connection.info.state.request_memory.take());
+    let took = started.elapsed();
     if pipelined {
-        stats.parse.record(started.elapsed());
+        stats.parse.record(took);
     }
     connection.push(reply.unblocked().await, held);
     connection.is_calling.set(false);
+    if LONG_CALL < took {
+        server.engine.core.enter_and_reap();
+    }
     pipelined || connection.below(1).await
 }
 
@@ -331,7 +346,7 @@ async fn answers<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>) 
             if connection.ended.get() {
                 break;
             }
-            connection.arrived.notified().await;
+            connection.arrived.raised().await;
             continue;
         };
         let Pending { reply, held } = pending;
@@ -394,14 +409,24 @@ async fn unheard(queue: VecDeque<Pending>) {
 }
 
 /// Sends one answer; `false` when the connection is to be closed.
-async fn send<S: Service>(server: &Server<S>, connection: &Connection, parts: AnswerParts) -> bool {
+async fn send<S: Service>(
+    server: &Server<S>,
+    connection: &Connection,
+    mut parts: AnswerParts,
+) -> bool {
     let peer = connection.info.peer;
     let due = Instant::now();
     connection.last_progress.set(due);
     let progress = || connection.last_progress.set(Instant::now());
-    match answer::send(&connection.transport, parts, progress).await {
+    // The general future is large, and would otherwise be part of every connection's task.
+    let sent = match answer::take_small(&mut parts) {
+        Some(bytes) => connection.transport.send(bytes).await.map_err(Into::into),
+        None => Box::pin(answer::send(&connection.transport, parts, progress)).await,
+    };
+    match sent {
         Ok(()) => {
-            server.engine.core.stats.answer.record(due.elapsed());
+            progress();
+            server.engine.core.stats.answer.record(connection.last_progress() - due);
             true
         }
         Err(error) => {

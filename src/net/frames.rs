@@ -1,20 +1,21 @@
 //! Receiving frames: a small first read, then straight into a buffer of the frame's full size.
 //!
 //! The large buffer is not touched before bytes arrive, so a frame that is only announced costs
-//! address space, not memory; and a batch is never copied on its way from the socket to the file,
-//! except for what came with the first 512 bytes.
+//! address space, not memory; and a large batch is never copied on its way from the socket, except
+//! for what was [read ahead](super::read_ahead).
 
 use std::io;
 
 use bytes::{Bytes, BytesMut};
 
 use crate::net::budget::{Budget, Held};
+use crate::net::read_ahead::{FIRST_READ_BYTES, LargeBuffers, ReadAhead};
 use crate::net::transport::Transport;
 use crate::security::tls::HANDSHAKE_RECORD;
 use crate::units::{ByteCount, u64_of};
 
-/// What the first read of a frame asks for: its length, its header and small requests whole.
-pub const FIRST_READ_BYTES: usize = 512;
+/// Copying a frame up to this size costs less than a system call of its own.
+const SMALL_BYTES_MAX: usize = 20 << 10;
 
 const LENGTH_BYTES: usize = size_of::<i32>();
 
@@ -63,20 +64,31 @@ pub enum FrameError {
 pub struct FrameReader<'a> {
     transport: &'a Transport,
     /// Bytes of the next frames that came with an earlier read.
-    head: Vec<u8>,
+    head: ReadAhead<'a>,
+    /// Whether the last frame was small and pipelined, so that more such may wait in the socket.
+    expects_many: bool,
     limit: ByteCount,
 }
 
-impl FrameReader<'_> {
+impl<'a> FrameReader<'a> {
     /// A reader that has received `head` already; frames over `limit` bytes are refused.
-    pub fn new(transport: &Transport, mut head: Vec<u8>, limit: ByteCount) -> FrameReader<'_> {
-        head.reserve_exact(FIRST_READ_BYTES.saturating_sub(head.len()));
-        FrameReader { transport, head, limit }
+    pub fn new(
+        transport: &'a Transport,
+        head: Vec<u8>,
+        buffers: &'a LargeBuffers,
+        limit: ByteCount,
+    ) -> FrameReader<'a> {
+        FrameReader { transport, head: ReadAhead::new(head, buffers), expects_many: false, limit }
+    }
+
+    /// Whether more was read ahead than a connection's own buffer holds.
+    pub fn is_far_ahead(&self) -> bool {
+        FIRST_READ_BYTES < self.head.bytes().len()
     }
 
     /// What was received behind the last frame.
     pub fn into_head(self) -> Vec<u8> {
-        self.head
+        self.head.bytes().to_vec()
     }
 
     /// The frame whose length has come, and what it holds of the budget. `progress` is called
@@ -96,7 +108,8 @@ impl FrameReader<'_> {
         if budget.reserves() {
             // A frame that is only announced reserves nothing.
             self.fill_head(FIRST_READ_BYTES.min(LENGTH_BYTES + length), &progress).await?;
-            let is_pipelined = is_pipelined(&self.head[LENGTH_BYTES..][..length.min(KIND_BYTES)]);
+            let is_pipelined =
+                is_pipelined(&self.head.bytes()[LENGTH_BYTES..][..length.min(KIND_BYTES)]);
             // A connection has many pipelined requests in memory, but only one of the others.
             if charge.must_wait() && (is_pipelined || FIRST_READ_BYTES < length) {
                 progress(false);
@@ -105,14 +118,19 @@ impl FrameReader<'_> {
             charge.reserve(length);
         } else if charge.must_wait() {
             self.fill_head(LENGTH_BYTES + length.min(KIND_BYTES), &progress).await?;
+            // A frame that was read ahead as a whole would not meet the wait below.
+            if FIRST_READ_BYTES < length {
+                progress(false);
+                charge.wait(is_pipelined(&self.head.bytes()[LENGTH_BYTES..])).await;
+            }
         }
         let mut frame = Vec::new();
         // A large frame's last read brings the next one's length along, which saves a read each.
         let room = if FIRST_READ_BYTES < length { length + LENGTH_BYTES } else { length };
         frame.try_reserve_exact(room).map_err(|_| FrameError::NoMemory(u64_of(length)))?;
-        let present = length.min(self.head.len() - LENGTH_BYTES);
-        frame.extend_from_slice(&self.head[LENGTH_BYTES..LENGTH_BYTES + present]);
-        self.head.drain(..LENGTH_BYTES + present);
+        let present = length.min(self.head.bytes().len() - LENGTH_BYTES);
+        frame.extend_from_slice(&self.head.bytes()[LENGTH_BYTES..LENGTH_BYTES + present]);
+        self.head.consume(LENGTH_BYTES + present);
         charge.add(present);
         if present < length {
             progress(true);
@@ -133,7 +151,13 @@ impl FrameReader<'_> {
             progress(frame.len() < length);
             charge.add(received - frame.len().saturating_sub(length));
         }
-        self.head.extend_from_slice(&frame[length..]);
+        if length < frame.len() {
+            self.head.own().extend_from_slice(&frame[length..]);
+        }
+        // TLS reads ahead by itself.
+        self.expects_many = length <= SMALL_BYTES_MAX
+            && is_pipelined(&frame[..length])
+            && !self.transport.is_encrypted();
         frame.resize(room, 0);
         // Neither conversion copies: length and capacity are equal, and nobody else has the bytes.
         let mut frame = BytesMut::from(Bytes::from(frame));
@@ -147,15 +171,15 @@ impl FrameReader<'_> {
         bytes: usize,
         progress: &impl Fn(bool),
     ) -> Result<bool, FrameError> {
-        while self.head.len() < bytes {
-            let head = std::mem::take(&mut self.head);
+        while self.head.bytes().len() < bytes {
+            let head = std::mem::take(self.head.own());
             let (received, buffer) = self.transport.receive(head).await;
-            self.head = buffer;
+            *self.head.own() = buffer;
             if received? == 0 {
-                if self.head.is_empty() {
+                if self.head.bytes().is_empty() {
                     return Ok(false);
                 }
-                return Err(FrameError::Cut { missing: u64_of(bytes - self.head.len()) });
+                return Err(FrameError::Cut { missing: u64_of(bytes - self.head.bytes().len()) });
             }
             progress(true);
         }
@@ -164,10 +188,19 @@ impl FrameReader<'_> {
 
     /// The length of the next frame; `None` when the peer is done.
     pub async fn length(&mut self, progress: &impl Fn(bool)) -> Result<Option<usize>, FrameError> {
+        if self.expects_many && self.head.bytes().len() <= LENGTH_BYTES {
+            if self.head.bytes().len() < LENGTH_BYTES {
+                self.transport.readable().await?;
+            }
+            self.head.receive_much(self.transport)?;
+            if !self.head.bytes().is_empty() {
+                progress(true);
+            }
+        }
         if !self.fill_head(LENGTH_BYTES, progress).await? {
             return Ok(None);
         }
-        let prefix = self.head.first_chunk::<LENGTH_BYTES>().expect("four bytes are there");
+        let prefix = self.head.bytes().first_chunk::<LENGTH_BYTES>().expect("four bytes are there");
         let length = i32::from_be_bytes(*prefix);
         match usize::try_from(length) {
             // These few lengths near 352 MiB are given up, should the limit allow them.

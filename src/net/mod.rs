@@ -21,6 +21,7 @@ mod shard_affinity;
 mod budget;
 
 mod frames;
+mod read_ahead;
 
 mod answer;
 
@@ -32,6 +33,7 @@ mod info;
 mod closing;
 
 mod connection;
+mod signal;
 
 mod moving;
 

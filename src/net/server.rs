@@ -19,6 +19,7 @@ use crate::net::frames::FrameError;
 use crate::net::info::ConnectionInfo;
 use crate::net::listener_policy::Admission;
 use crate::net::memory::{NetworkMemory, ResponseAccount, ResponseMemory, SocketBuffers};
+use crate::net::read_ahead::LargeBuffers;
 use crate::net::transport::Transport;
 use crate::shard::Engine;
 use crate::shard::runtime::{self, Socket};
@@ -103,6 +104,7 @@ pub(crate) struct Server<S> {
     pub budget: Budget,
     /// For large frames of clients that have not logged in.
     pub login_budget: Budget,
+    pub read_buffers: LargeBuffers,
     response_memory: Option<Rc<ResponseMemory>>,
     /// The size that all connections' sockets have; `None` while the kernel chooses it.
     socket_buffers: Cell<Option<SocketBuffers>>,
@@ -186,6 +188,7 @@ impl<S: Service> Server<S> {
             options,
             budget: budget(options.frames_bytes_max),
             login_budget: budget(LOGIN_FRAMES_BYTES_MAX.min(login_share)),
+            read_buffers: LargeBuffers::default(),
             response_memory: options.memory.map(ResponseMemory::new),
             socket_buffers: Cell::new(None),
             connections: RefCell::default(),
@@ -310,15 +313,52 @@ mod tests {
         }
     }
 
-    fn server(
+    /// Takes every request and answers none, as before a stalled disk.
+    struct Stalls;
+
+    impl Service for Stalls {
+        fn is_pipelined(&self, _frame: &[u8]) -> bool {
+            true
+        }
+
+        fn call(self: &Rc<Self>, _frame: BytesMut, _connection: &ConnectionInfo) -> Reply {
+            Reply::Later(Box::pin(std::future::pending()))
+        }
+    }
+
+    /// A server with 10,000 bytes for frames, and its one client.
+    async fn connected<S: Service>(
         directory: &std::path::Path,
-        over: oneshot::Receiver<()>,
-    ) -> Rc<Server<AnswersEarly>> {
+        service: S,
+    ) -> (Rc<Server<S>>, tokio::net::TcpStream) {
         let options = EngineOptions::new(directory, EngineKind::PlainFile);
         let engine = Engine::start(options).expect("plain files need nothing");
         let (dispatcher, _) = Dispatcher::new(&[Watchdog::default()]);
-        let service = Rc::new(AnswersEarly(RefCell::new(Some(over))));
-        Server::new(engine, 0, dispatcher, service, NetworkOptions::default())
+        let options =
+            NetworkOptions { frames_bytes_max: ByteCount(10_000), ..NetworkOptions::default() };
+        let server = Server::new(engine, 0, dispatcher, Rc::new(service), options);
+        let socket = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+        let address = socket.local_addr().expect("bound");
+        let client = tokio::net::TcpStream::connect(address).await.expect("accepted");
+        let (stream, peer) = socket.accept().expect("it has connected");
+        let permit = crate::net::ConnectionLimits::default().admit(0, peer.ip(), Instant::now());
+        server.admit(Arrival::new(stream, peer, Default::default(), permit.expect("no limit")));
+        (server, client)
+    }
+
+    #[test]
+    fn frames_that_were_read_ahead_wait_for_the_budget() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let run = runtime::run(RuntimeKind::Tokio, async move {
+            let (server, mut client) = connected(directory.path(), Stalls).await;
+            let frame = [&1_000_i32.to_be_bytes()[..], &[0; 1_000]].concat();
+            client.write_all(&frame.repeat(20)).await.expect("sent");
+            while server.budget.waiting() == 0 && server.budget.used().0 < 20_000 {
+                tokio::task::yield_now().await;
+            }
+            assert_eq!(server.budget.used(), ByteCount(10_000));
+        });
+        run.expect("a runtime");
     }
 
     /// During a stall of the disk, clients that try again after each timeout must not fill the
@@ -328,14 +368,8 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let run = runtime::run(RuntimeKind::Tokio, async move {
             let (tell, over) = oneshot::channel();
-            let server = server(directory.path(), over);
-            let socket = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
-            let address = socket.local_addr().expect("bound");
-            let mut client = tokio::net::TcpStream::connect(address).await.expect("accepted");
-            let (stream, peer) = socket.accept().expect("it has connected");
-            let permit =
-                crate::net::ConnectionLimits::default().admit(0, peer.ip(), Instant::now());
-            server.admit(Arrival::new(stream, peer, Default::default(), permit.expect("no limit")));
+            let (server, mut client) =
+                connected(directory.path(), AnswersEarly(RefCell::new(Some(over)))).await;
             client.write_all(&[0, 0, 0, 4, 1, 2, 3, 4]).await.expect("sent");
             let mut answer = [0; 4];
             client.read_exact(&mut answer).await.expect("answered");

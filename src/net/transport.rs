@@ -33,6 +33,10 @@ pub struct Transport {
     tls: RefCell<Option<Box<TlsSession>>>,
     /// How many more receives don't wait.
     receives_now: Cell<u32>,
+    /// Whether the last receive has emptied the socket, so that another would find nothing.
+    is_drained: Cell<bool>,
+    /// The bytes of the last receive; 0 after a wait for many.
+    received: Cell<usize>,
 }
 
 pub struct TlsSession {
@@ -58,6 +62,8 @@ impl Transport {
             is_encrypted,
             tls: tls.into(),
             receives_now: 0.into(),
+            is_drained: false.into(),
+            received: 0.into(),
         }
     }
 
@@ -77,6 +83,32 @@ impl Transport {
             return (self.receive_encrypted(&mut buffer).await, buffer);
         }
         self.receive_raw(buffer).await
+    }
+
+    /// Waits until bytes may have come, if the last receive has emptied the socket.
+    pub async fn readable(&self) -> io::Result<()> {
+        if self.is_drained.take() {
+            // After a wait in vain for many bytes, any byte ends the next one.
+            if self.coalescing.is_due() && 0 < self.received.take() {
+                self.coalescing.take(&self.socket).await?;
+            } else {
+                self.socket.readable().await?;
+                self.coalescing.woken();
+            }
+            self.receives_now.set(RECEIVES_NOW_MAX);
+        }
+        Ok(())
+    }
+
+    /// As [`Socket::receive_now`], but also `None` once the connection has had its turn. The bytes
+    /// are not decrypted.
+    pub fn receive_now(&self, buffer: &mut Vec<u8>) -> io::Result<Option<usize>> {
+        let Some(left) = self.receives_now.get().checked_sub(1) else { return Ok(None) };
+        self.receives_now.set(left);
+        let received = self.socket.receive_now(buffer)?;
+        self.is_drained.set(received != Some(0) && buffer.len() < buffer.capacity());
+        self.received.update(|it| received.unwrap_or(it));
+        Ok(received)
     }
 
     /// As [`Socket::send`].
@@ -137,31 +169,14 @@ impl Transport {
     /// Without waiting as long as there is something and it is this connection's turn, by the
     /// runtime otherwise.
     async fn receive_raw(&self, mut buffer: Vec<u8>) -> (io::Result<usize>, Vec<u8>) {
-        let received = if self.receives_now.get() == 0 {
-            self.socket.receive(buffer).await
-        } else {
-            self.receives_now.update(|left| left - 1);
-            if let Some(received) = self.socket.receive_now(&mut buffer).transpose() {
-                return (received, buffer);
-            }
-            self.receive_more(buffer).await
-        };
-        self.receives_now.set(RECEIVES_NOW_MAX);
-        received
-    }
-
-    /// Right after the socket was found empty.
-    async fn receive_more(&self, mut buffer: Vec<u8>) -> (io::Result<usize>, Vec<u8>) {
-        if self.coalescing.is_due() {
-            let coalesced = self.coalescing.take(&self.socket).await;
-            let received = coalesced.and_then(|()| self.socket.receive_now(&mut buffer));
+        while self.is_drained.get() || 0 < self.receives_now.get() {
+            let received = self.readable().await.and_then(|()| self.receive_now(&mut buffer));
             if let Some(received) = received.transpose() {
                 return (received, buffer);
             }
         }
-        let received = self.socket.receive_more(buffer).await;
-        self.coalescing.woken();
-        received
+        self.receives_now.set(RECEIVES_NOW_MAX);
+        self.socket.receive(buffer).await
     }
 }
 

@@ -10,12 +10,13 @@
 //! connection is ended by `shutdown(2)`, which completes whatever waits on it.
 
 use std::cell::Cell;
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::io;
 use std::net::{Shutdown, SocketAddr};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::pin::Pin;
 use std::rc::Rc;
+use std::task::{Context, Poll};
 
 use bytes::{Buf, Bytes};
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
@@ -46,13 +47,23 @@ const NETWORK_CQ_ENTRIES: u32 = 8 * NETWORK_SQ_ENTRIES;
 /// nothing else to do. For the pieces of a long answer, that wait is the others' turn.
 const SEND_NOW_BYTES_MAX: usize = 160 << 10;
 
-/// Waits by epoll between two submissions of the ring. They could keep a busy thread from ever
-/// going idle, which is when tokio-uring submits; further ones are the ring's, so it runs dry.
+/// Waits by epoll could keep a busy thread from ever going idle, which is when tokio-uring submits.
+/// After so many of them beside an unsubmitted entry, further ones let the thread run dry first.
 const EPOLL_WAITS_MAX: u32 = 32;
 
+/// How far the edge's ring is known to have been submitted.
+#[derive(Clone, Copy)]
+struct Submissions {
+    /// The number of operations that were started.
+    started: u64,
+    /// The newest operation that has completed. All earlier ones have entered the kernel.
+    submitted: u64,
+    epoll_waits: u32,
+}
+
 thread_local! {
-    /// How often the ring is known to have been submitted, and the waits by epoll since.
-    static SUBMITS: Cell<(u64, u32)> = const { Cell::new((0, 0)) };
+    static SUBMISSIONS: Cell<Submissions> =
+        const { Cell::new(Submissions { started: 0, submitted: 0, epoll_waits: 0 }) };
     /// The face of the runtime that this thread is in.
     static RUNNING: Cell<RuntimeKind> = const { Cell::new(RuntimeKind::Tokio) };
 }
@@ -94,7 +105,7 @@ pub fn spawn<F: Future<Output = ()> + 'static>(task: F) {
 /// lets it come to that: receives and sends would wait until all the work is over. An empty
 /// operation of its ring comes back only after the others were submitted.
 pub async fn yield_to_reactor() {
-    if RUNNING.get() == RuntimeKind::Tokio || tokio_uring::no_op().await.is_err() {
+    if RUNNING.get() == RuntimeKind::Tokio || by_ring(tokio_uring::no_op()).await.is_err() {
         tokio::task::yield_now().await;
     }
 }
@@ -132,7 +143,7 @@ impl Listener {
     pub async fn accept(&self) -> io::Result<(Socket, SocketAddr)> {
         let (stream, peer) = match self {
             Listener::Uring(listener) => {
-                let (stream, peer) = listener.accept().await?;
+                let (stream, peer) = by_ring(listener.accept()).await?;
                 (Stream::of_ring(stream)?, peer)
             }
             Listener::Tokio(listener) => {
@@ -163,17 +174,20 @@ impl Stream {
 
     /// Right after the socket was found empty. What the runtime has heard of it is older than
     /// that, and is forgotten; what has come since, epoll has yet to tell.
-    async fn await_more(&self) -> io::Result<()> {
+    fn note_empty(&self) {
         let empty = || Err::<(), _>(io::ErrorKind::WouldBlock.into());
+        let _ = match self {
+            Stream::Uring(stream) => stream.try_io(Interest::READABLE, |_| empty()),
+            Stream::Tokio(stream) => stream.try_io(Interest::READABLE, empty),
+        };
+    }
+
+    fn poll_readable(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Stream::Uring(stream) => {
-                let _ = stream.try_io(Interest::READABLE, |_| empty());
-                stream.readable().await.map(|mut ready| ready.retain_ready())
+                stream.poll_read_ready(context).map_ok(|mut it| it.retain_ready())
             }
-            Stream::Tokio(stream) => {
-                let _ = stream.try_io(Interest::READABLE, empty);
-                stream.readable().await
-            }
+            Stream::Tokio(stream) => stream.poll_read_ready(context),
         }
     }
 }
@@ -239,41 +253,53 @@ impl Socket {
             let spare = rustix::buffer::spare_capacity(buffer);
             rustix::net::recv(&self.descriptor, spare, RecvFlags::DONTWAIT)
         };
-        match rustix::io::retry_on_intr(receive) {
-            Ok((received, _)) => Ok(Some(received)),
-            Err(rustix::io::Errno::AGAIN) => Ok(None),
-            Err(error) => Err(error.into()),
+        let received = match rustix::io::retry_on_intr(receive) {
+            Ok((received, _)) => Some(received),
+            Err(rustix::io::Errno::AGAIN) => None,
+            Err(error) => return Err(error.into()),
+        };
+        if buffer.len() < buffer.capacity() {
+            self.stream.note_empty();
         }
+        Ok(received)
     }
 
-    /// As [`Socket::receive`], right after [`Socket::receive_now`] has found nothing.
+    /// As [`Socket::receive`], after [`Socket::receive_now`] has found too little to fill its
+    /// buffer.
     pub async fn receive_more(&self, mut buffer: Vec<u8>) -> (io::Result<usize>, Vec<u8>) {
-        while self.may_wait_by_epoll() {
-            let waited = self.stream.await_more().await;
+        loop {
+            let waited = self.readable().await;
             if let Some(received) = waited.and_then(|()| self.receive_now(&mut buffer)).transpose()
             {
                 return (received, buffer);
             }
         }
-        self.receive(buffer).await
+    }
+
+    /// Waits by epoll until bytes may have come since [`Socket::receive_now`] emptied the socket.
+    pub(crate) async fn readable(&self) -> io::Result<()> {
+        if is_ring_starved() {
+            yield_to_reactor().await;
+        }
+        poll_fn(|context| self.stream.poll_readable(context)).await
     }
 
     /// Waits for so many bytes, the stream's end or `otherwise`, right after the socket was found
     /// empty; fewer bytes don't wake the thread. It may end earlier, and must not be cancelled.
     pub(crate) async fn await_bytes(&self, count: u16, otherwise: impl Future) -> io::Result<()> {
-        if !self.may_wait_by_epoll() || set_receive_low_water(&self.descriptor, count).is_err() {
+        if is_ring_starved() {
+            yield_to_reactor().await;
+            return Ok(());
+        }
+        if set_receive_low_water(&self.descriptor, count).is_err() {
             return Ok(());
         }
         let waited = tokio::select! {
             biased;
-            waited = self.stream.await_more() => waited,
+            waited = poll_fn(|context| self.stream.poll_readable(context)) => waited,
             _ = otherwise => Ok(()),
         };
         set_receive_low_water(&self.descriptor, 1).and(waited)
-    }
-
-    fn may_wait_by_epoll(&self) -> bool {
-        matches!(*self.stream, Stream::Tokio(_)) || is_epoll_wait_left()
     }
 
     /// Sends all of `bytes`.
@@ -286,7 +312,7 @@ impl Socket {
         }
         while !bytes.is_empty() {
             let (sent, rest) = match &*self.stream {
-                Stream::Uring(stream) => stream.get_ref().write(bytes).submit().await,
+                Stream::Uring(stream) => by_ring(stream.get_ref().write(bytes).submit()).await,
                 Stream::Tokio(stream) => send_by_tokio(stream, bytes).await,
             };
             bytes = rest;
@@ -384,10 +410,23 @@ fn is_would_block(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::WouldBlock
 }
 
-fn is_epoll_wait_left() -> bool {
-    let (submits, waits) = SUBMITS.get();
-    SUBMITS.set((submits, EPOLL_WAITS_MAX.min(waits + 1)));
-    waits < EPOLL_WAITS_MAX
+/// Runs an operation of the edge's ring, and keeps [`Submissions`].
+async fn by_ring<F: Future>(operation: F) -> F::Output {
+    let started = SUBMISSIONS.get().started + 1;
+    SUBMISSIONS.set(Submissions { started, ..SUBMISSIONS.get() });
+    let outcome = operation.await;
+    if SUBMISSIONS.get().submitted < started {
+        SUBMISSIONS.set(Submissions { submitted: started, epoll_waits: 0, ..SUBMISSIONS.get() });
+    }
+    outcome
+}
+
+/// Counts a wait by epoll, and returns whether an entry of the ring may have waited for too many.
+fn is_ring_starved() -> bool {
+    let Submissions { started, submitted, epoll_waits } = SUBMISSIONS.get();
+    let epoll_waits = if submitted < started { epoll_waits.saturating_add(1) } else { 0 };
+    SUBMISSIONS.set(Submissions { started, submitted, epoll_waits });
+    EPOLL_WAITS_MAX < epoll_waits
 }
 
 async fn receive_by_ring(
@@ -395,12 +434,8 @@ async fn receive_by_ring(
     mut buffer: Vec<u8>,
 ) -> (io::Result<usize>, Vec<u8>) {
     loop {
-        let (filled, (submits, _)) = (buffer.len(), SUBMITS.get());
-        let (result, slice) = stream.read(buffer.slice(filled..)).await;
-        // An older receive may have been in the kernel all along.
-        if SUBMITS.get().0 == submits {
-            SUBMITS.set((submits + 1, 0));
-        }
+        let filled = buffer.len();
+        let (result, slice) = by_ring(stream.read(buffer.slice(filled..))).await;
         buffer = slice.into_inner();
         match result {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}

@@ -689,8 +689,14 @@ impl<'a> Values<'a> {
 
     fn sync_policy(&self) -> Option<SyncPolicy> {
         let interval_ms = self.bytes("uringlog.sync.interval.ms").0;
+        let is_given = self.0.contains_key("uringlog.sync.interval.ms");
         (interval_ms != 0).then(|| SyncPolicy {
             interval_ms,
+            journaled_interval_ms: if is_given {
+                interval_ms
+            } else {
+                SyncPolicy::JOURNALED_INTERVAL_MS
+            },
             bytes: self.bytes("uringlog.sync.bytes"),
             unsynced_max: Some(self.bytes("uringlog.unsynced.bytes.max")).filter(|it| it.0 != 0),
             syncs_per_second: self.bytes("uringlog.sync.per.second").0,

@@ -449,7 +449,8 @@ const BROKER: &[Setting] = &[
         Kind::Long(0, 86_400_000),
         Some("2000"),
         "A partition is synced in the background this long after it grew, and a start after a \
-         crash reads only what came since. 0 turns background syncs off.",
+         crash reads only what came since. Unless this is set, a busy shard waits 8 s for less \
+         than 256 KiB that its journal has. 0 turns background syncs off.",
     ),
     of(
         "uringlog.sync.bytes",

@@ -7,16 +7,22 @@
 
 use std::fmt;
 use std::ops::{Deref, Range};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicPtr, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use memmap2::{Advice, MmapMut, MmapRaw};
 
 const HUGE_PAGE_BYTES: usize = 2 << 20;
+/// In a longer copy the processor fetches ahead by itself.
+const PREFETCHED_BYTES_MAX: usize = 1 << 10;
 
 /// The only writer of a mapping.
 pub struct Chunk {
     lease: Arc<Lease>,
+    /// The mapping's start and length, which never change. An append would otherwise follow two
+    /// pointers to memory that the processor has long evicted.
+    start: AtomicPtr<u8>,
+    capacity: usize,
     /// Slices cover only bytes before this index, and appends only bytes from it on.
     filled: usize,
 }
@@ -57,13 +63,14 @@ impl Chunk {
             let _ = raw.advise(Advice::HugePage);
         }
         total.fetch_add(raw.len(), Ordering::Relaxed);
+        let (start, capacity) = (AtomicPtr::new(raw.as_mut_ptr()), raw.len());
         let mapping = Arc::new(Mapping { raw, total: total.clone() });
-        Some(Chunk { lease: Arc::new(Lease(mapping)), filled: 0 })
+        Some(Chunk { lease: Arc::new(Lease(mapping)), start, capacity, filled: 0 })
     }
 
     /// How many bytes it can hold.
     pub fn capacity(&self) -> usize {
-        self.lease.0.length()
+        self.capacity
     }
 
     /// How many bytes were appended or skipped.
@@ -80,12 +87,25 @@ impl Chunk {
     /// Appends as many of the bytes as fit, and returns their number.
     pub fn append(&mut self, bytes: &[u8]) -> usize {
         let count = bytes.len().min(self.capacity() - self.filled);
-        let to = self.lease.0.raw.as_mut_ptr().wrapping_add(self.filled);
+        let to = self.start.get_mut().wrapping_add(self.filled);
         // SAFETY: the lease keeps the mapping alive, and `count` bytes from `filled` on lie inside
         // it. No slice covers them, so they cannot overlap `bytes`, and `self` is the only writer.
         unsafe { std::ptr::copy_nonoverlapping(bytes.as_ptr(), to, count) };
         self.filled += count;
         count
+    }
+
+    /// Has the processor fetch the memory that an append of so many bytes begins with.
+    pub fn prefetch(&self, count: usize) {
+        let next = self.start.load(Ordering::Relaxed).wrapping_add(self.filled);
+        prefetch(next, count.min(self.capacity - self.filled).min(PREFETCHED_BYTES_MAX));
+    }
+
+    /// All bytes that were appended or skipped.
+    pub fn bytes(&self) -> &[u8] {
+        // SAFETY: the lease keeps the mapping alive, and `filled` bytes lie inside it. Only this
+        // chunk writes to it, which the borrow prevents.
+        unsafe { std::slice::from_raw_parts(self.start.load(Ordering::Relaxed), self.filled) }
     }
 
     /// A range of the bytes that it has so far.
@@ -97,9 +117,12 @@ impl Chunk {
 
     /// Empties the chunk for reuse. Returns `None` if a slice still reads it: the last slice then
     /// unmaps the memory.
-    pub fn reuse(self) -> Option<Chunk> {
-        let lease = Arc::try_unwrap(self.lease).ok()?;
-        Some(Chunk { lease: Arc::new(lease), filled: 0 })
+    pub fn reuse(mut self) -> Option<Chunk> {
+        // Weak slices must not see the next filling, so they keep the old lease.
+        if Arc::get_mut(&mut self.lease).is_none() {
+            self.lease = Arc::new(Arc::try_unwrap(self.lease).ok()?);
+        }
+        Some(Chunk { filled: 0, ..self })
     }
 }
 
@@ -181,6 +204,19 @@ impl fmt::Debug for ChunkSlice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "ChunkSlice({:?})", self.range)
     }
+}
+
+/// Has the processor fetch so many bytes into its cache, while the caller does something else.
+#[inline]
+pub(crate) fn prefetch<T>(start: *const T, bytes: usize) {
+    #[cfg(target_arch = "x86_64")]
+    for at in (0..bytes).step_by(64) {
+        use std::arch::x86_64::{_MM_HINT_T1, _mm_prefetch};
+        // SAFETY: a prefetch reads nothing and never faults, and every x86-64 processor has SSE.
+        unsafe { _mm_prefetch::<_MM_HINT_T1>(start.cast::<i8>().wrapping_add(at)) };
+    }
+    #[cfg(not(target_arch = "x86_64"))]
+    let _ = (start, bytes);
 }
 
 /// Returns the heap's free pages to the kernel. glibc keeps those that lie below a live allocation.

@@ -62,7 +62,7 @@ impl PartitionLog {
         let is_transient = matches!(failure.error, DiskError::Transient(_));
         if is_untouched && is_transient && in_flight.tries < TRIES_MAX {
             in_flight.tries += 1;
-            self.retry = Some(plan);
+            self.retry = Some(Box::new(plan));
             return Completed::default();
         }
         let is_given_up = in_flight.is_given_up;

@@ -3,13 +3,15 @@
 //!
 //! A follower or a consumer that saw another leader finds with it where the two logs part.
 
+use smallvec::SmallVec;
+
 use crate::format::checkpoint::{self, CheckpointError, EpochStart};
 use crate::units::{LeaderEpoch, Offset};
 
 /// The epochs of one partition; both numbers strictly increase from entry to entry.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct LeaderEpochs {
-    entries: Vec<EpochStart>,
+    entries: SmallVec<[EpochStart; 1]>,
 }
 
 impl LeaderEpochs {

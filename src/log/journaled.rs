@@ -11,7 +11,6 @@
 
 use smallvec::SmallVec;
 
-use super::complete::Completed;
 use super::journal::OpenRecord;
 use super::partition::{Cause, InFlight, LogState, PartitionLog, Target};
 use super::segment::SealedSegment;
@@ -105,9 +104,8 @@ impl PartitionLog {
         let Target { next: first, segment, at, .. } = self.end;
         assert_eq!((segment, at), (self.active.base, cached.start));
         let data = Data { name, epoch: self.leader_epoch, first, segment, at, bytes: &[] };
-        let cached = self.cache.suffix(self.active.files.log, cached);
-        assert_eq!(cached.start(), at);
-        record.data(data, cached.parts().chain(pending.iter().map(|part| &part[..])));
+        let cached = self.cache.newest_bytes(self.active.files.log, cached);
+        record.data(data, cached.chain(pending.iter().map(|part| &part[..])));
         self.journaled.last = Some(record.sequence());
         if writes_behind {
             self.active.clear_staged();
@@ -127,18 +125,16 @@ impl PartitionLog {
     }
 
     /// The record that covers the plan in flight is over; with `is_durable`, it is on the device.
-    pub fn record_over(&mut self, is_durable: bool) -> Completed {
+    /// Returns the high watermark if it has moved.
+    pub fn record_over(&mut self, is_durable: bool) -> Option<Offset> {
         let before = self.cursors.high_watermark;
-        let Some(in_flight) = &mut self.in_flight else { return Completed::default() };
-        let Some(record) = &mut in_flight.record else { return Completed::default() };
+        let record = self.in_flight.as_mut()?.record.as_mut()?;
         let is_chain_over = *record == InRecord::Awaited;
         *record = if is_durable { InRecord::Written } else { InRecord::Lost };
         if is_chain_over {
             self.in_flight_done();
         }
-        let after = self.cursors.high_watermark;
-        let high_watermark = (after != before).then_some(after);
-        Completed { high_watermark, ..Completed::default() }
+        Some(self.cursors.high_watermark).filter(|after| *after != before)
     }
 
     /// End of what the log's own files are known to have on the device.

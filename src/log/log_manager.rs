@@ -5,40 +5,48 @@
 //! for each log that needs its own, and [`Logs::complete`] takes their results.
 //!
 //! ```text
-//! append   -> dirty --end--> plan ------------------> complete -> dirty, if more is staged
-//!               ^       \--> later (a record is in flight)   \--> aborts, if it failed
-//!               \--------------/ when that record completes
+//! append -> queue (small, a producer's) --end, if there is space--> record --> complete
+//!       \-> dirty (all others) --end--> plan or record ---------------------> complete
+//!             ^                    \--> later (a record is in flight)
+//!             \-------------------------/ when that record completes
 //! ```
 //!
 //! The engine, the crash simulation and the harness all drive this type. A turn visits only the
 //! logs on these lists, so a log that is missing from its list is never written or acknowledged.
 
 mod aborts;
+mod completion;
+mod entries;
 mod members;
+mod space;
 mod sync_scheduler;
 mod throttle;
+mod tick;
 mod truncation;
 mod write_behind;
 
-use std::collections::BTreeMap;
-use std::mem::{replace, take};
+use std::collections::{BTreeSet, VecDeque};
+use std::mem::take;
 
-use smallvec::SmallVec;
-
+pub use self::completion::Moved;
+pub use self::entries::Summary;
+use self::entries::{Entries, Entry, Listed};
 pub use self::sync_scheduler::SyncPolicy;
 pub use self::write_behind::CacheStats;
 use super::journal::{Journal, PlanDecision};
 use super::producers::AppendOrigin;
-use super::{AppendError, Appended, Completed, PartitionLog};
-use crate::disk::{Finished, Plan};
+use super::{AppendError, Appended, PartitionLog};
+use crate::disk::Plan;
 use crate::format::batch::RecordBatch;
 use crate::units::Timestamp;
 
 /// The logs of one shard by their numbers, and the commit journal that they share.
 #[derive(Debug, Default)]
 pub struct Logs {
-    entries: BTreeMap<u32, Box<Entry>>,
+    entries: Entries,
     journal: Option<Journal>,
+    /// Logs whose producers' batches wait for a journal record, in the order of their arrival.
+    queue: VecDeque<u32>,
     /// To be planned at the end of this turn.
     dirty: Vec<u32>,
     /// To be planned when the journal record in flight has completed.
@@ -53,21 +61,12 @@ pub struct Logs {
     scheduler: sync_scheduler::SyncScheduler,
     throttle: throttle::Throttle,
     write_behind: Option<write_behind::WriteBehind>,
-    /// Logs whose batches the last turn gave to the journal alone.
-    cached: Vec<u32>,
+    /// Quiet logs that have work at a later time.
+    alarms: BTreeSet<(Timestamp, u32)>,
+    /// How many logs the last turn gave to the journal alone.
+    cached: u64,
+    space_waits: u64,
 }
-
-#[derive(Debug)]
-struct Entry {
-    log: PartitionLog,
-    /// Whether the log is in `dirty`, in `later` or held by the throttle. It is in at most one.
-    is_listed: bool,
-    since: sync_scheduler::Since,
-    account: write_behind::Account,
-}
-
-/// The logs that a completion concerned, with what changed in each.
-pub type Moved = SmallVec<[(u32, Completed); 2]>;
 
 impl Logs {
     /// No logs yet. Without a journal every plan of the device tier syncs its own file.
@@ -111,7 +110,9 @@ impl Logs {
     pub fn end(&mut self, now: Timestamp, plans: &mut Vec<Plan>) {
         assert!(plans.is_empty(), "those of the turn before were submitted");
         self.roll_back();
+        self.cached = 0;
         self.plan_dirty(now, plans);
+        self.plan_queued(now, plans);
         if let Some(record) = self.journal.as_mut().and_then(Journal::seal) {
             plans.insert(0, record);
         }
@@ -120,133 +121,62 @@ impl Logs {
         self.is_begun = false;
     }
 
-    /// Takes the outcome of a plan: of a log, or of the journal.
-    pub fn complete(&mut self, finished: Finished, now: Timestamp) -> Moved {
-        let owner = finished.plan.tag.owner;
-        let mut moved = Moved::new();
-        if self.journal.as_ref().is_some_and(|journal| journal.owner() == owner) {
-            self.record_over(finished, &mut moved);
-        } else if let Some(entry) = self.entries.get_mut(&owner) {
-            moved.push((owner, entry.log.complete(finished, now)));
-        }
-        for (number, _) in &moved {
-            self.follow_up(*number, now);
-        }
-        moved
-    }
-
-    /// The periodic work: housekeeping, `flush.ms`, eviction from the write cache, and another
-    /// attempt at a frozen journal. The caller starts the steps of compaction, with a turn between
-    /// two of them.
-    pub fn tick(&mut self, now: Timestamp, nonce: u64) {
-        for number in self.entries.keys().copied().collect::<Vec<_>>() {
-            self.list_abort(number);
-            let log = self.log(number);
-            if log.next_due().is_some_and(|due| due <= now) {
-                if !log.is_cleaning() {
-                    self.start_housekeeping(number, now);
-                }
-                self.list(number);
-            }
-        }
-        self.shrink_cache(now);
-        if let Some(journal) = &mut self.journal {
-            self.housekeeping_plans.extend(journal.restart(nonce));
-            self.is_begun = true;
-        }
-    }
-
-    /// Runs after a completion or a [`PartitionLog::resume`]. The log may have more to write, it
-    /// may have freed journal space, or it may need an abort entry.
-    pub fn follow_up(&mut self, number: u32, now: Timestamp) {
-        if self.log(number).has_staged() {
-            self.list(number);
-        }
-        self.list_abort(number);
-        self.continue_scheduled_sync(number, now);
-        self.tell_journal(number);
-        let log = self.log(number);
-        let is_wanted = log.is_syncing_segments() || log.housekeeping.wants_write_out;
-        if is_wanted && !self.start_housekeeping(number, now) {
-            // Another plan may have synced everything meanwhile.
-            self.tell_journal(number);
-        }
-        self.continue_write_behind(number, now);
-    }
-
     fn list(&mut self, number: u32) {
-        let entry = self.entries.get_mut(&number).expect("only known logs are listed");
+        let entry = self.entries.known(number);
         // A log with a plan in flight is listed again when that plan completes.
-        if !entry.log.is_planned() && !replace(&mut entry.is_listed, true) {
-            self.dirty.push(number);
-            self.is_begun = true;
+        if entry.log.is_planned() || entry.listed == Listed::Dirty {
+            return;
+        }
+        let may_wait = !entry.has_priority && !entry.log.active.has_staged_marker;
+        match self.journal.as_ref().filter(|it| may_wait && it.takes(&entry.log)) {
+            Some(_) if entry.listed == Listed::Queued => {}
+            Some(journal) => {
+                entry.listed = Listed::Queued;
+                self.queue.push_back(number);
+                self.is_begun |= !journal.is_writing();
+            }
+            None => {
+                entry.listed = Listed::Dirty;
+                self.dirty.push(number);
+                self.is_begun = true;
+            }
         }
     }
 
     fn plan_dirty(&mut self, now: Timestamp, plans: &mut Vec<Plan>) {
-        self.cached.clear();
         let mut dirty = take(&mut self.dirty);
         for number in dirty.drain(..) {
-            if self.get(number).is_some_and(|log| log.active.needs_steps()) {
-                // Markers, and batches that found the cache full.
-                self.cache_staged(number, now);
-            }
-            let due = self.entries.get_mut(&number).filter(|it| !self.throttle.holds(&it.log, now));
-            let Some(entry) = due else { continue };
-            let may_write_behind = self.write_behind.as_ref().is_some_and(|it| it.admits(entry));
-            let decision = match &mut self.journal {
-                Some(journal) => journal.plan(&mut entry.log, may_write_behind, now),
-                None => entry.log.plan(now).map_or(PlanDecision::Nothing, PlanDecision::Plan),
-            };
-            entry.is_listed = matches!(decision, PlanDecision::Later);
-            match decision {
-                PlanDecision::Plan(plan) => plans.push(plan),
-                PlanDecision::Later => self.later.push(number),
-                PlanDecision::Cached => {
-                    self.write_behind.iter_mut().for_each(|it| it.recount(entry));
-                    self.cached.push(number);
-                }
-                PlanDecision::Nothing => {}
+            let due = self.entries.get(number).filter(|it| !self.throttle.holds(&it.log, now));
+            if due.is_some() && !self.plan(number, now, plans) {
+                self.later.push(number);
             }
         }
         self.dirty = dirty;
     }
 
-    fn start_due_syncs(&mut self, now: Timestamp) {
-        while let Some(number) = self.journal.as_mut().and_then(Journal::next_segment_sync) {
-            self.log_mut(number).sync_segments();
-            // A log whose first record is still in flight has nothing to sync yet, and the journal
-            // would choose it again. The next completion continues this loop.
-            if !self.start_housekeeping(number, now) {
-                return self.tell_journal(number);
+    /// Gives a log's staged batches to the record or to a plan. Returns `false` if they have to
+    /// wait for the next record.
+    fn plan(&mut self, number: u32, now: Timestamp, plans: &mut Vec<Plan>) -> bool {
+        if self.log(number).active.needs_steps() {
+            // Markers, and batches that found the cache full.
+            self.cache_staged(number, now);
+        }
+        let entry = self.entries.known(number);
+        let may_write_behind = self.write_behind.as_ref().is_some_and(|it| it.admits(entry));
+        let decision = match &mut self.journal {
+            Some(journal) => journal.plan(&mut entry.log, may_write_behind, now),
+            None => entry.log.plan(now).map_or(PlanDecision::Nothing, PlanDecision::Plan),
+        };
+        match decision {
+            PlanDecision::Plan(plan) => plans.push(plan),
+            PlanDecision::Later => return false,
+            PlanDecision::Cached => {
+                self.write_behind.iter_mut().for_each(|it| it.recount(entry));
+                self.cached += 1;
             }
+            PlanDecision::Nothing => {}
         }
-    }
-
-    fn start_housekeeping(&mut self, number: u32, now: Timestamp) -> bool {
-        let Some(plan) = self.log_mut(number).housekeeping(now) else { return false };
-        self.housekeeping_plans.push(plan);
-        self.is_begun = true;
+        entry.listed = Listed::No;
         true
-    }
-
-    fn tell_journal(&mut self, number: u32) {
-        let Some(journal) = &mut self.journal else { return };
-        self.is_begun |=
-            journal.segments_synced(&self.entries[&number].log) || journal.wants_seal();
-    }
-
-    fn record_over(&mut self, finished: Finished, moved: &mut Moved) {
-        let written = self.journal.as_mut().expect("the plan is its own").finish(finished);
-        for number in written.aborts {
-            let Some(entry) = self.entries.get_mut(&number) else { continue };
-            entry.log.abort_completed(written.is_durable);
-        }
-        for number in written.members {
-            let Some(entry) = self.entries.get_mut(&number) else { continue };
-            moved.push((number, entry.log.record_over(written.is_durable)));
-        }
-        self.dirty.append(&mut self.later);
-        self.is_begun |= !self.dirty.is_empty() || !self.aborts.is_empty();
     }
 }

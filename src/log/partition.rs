@@ -144,58 +144,62 @@ pub(super) struct InFlight {
 }
 
 /// One partition's log: takes batches, gives plans, takes their outcomes.
+///
+/// With many busy logs an append costs mostly cache misses, so the fields that it uses come first.
 #[derive(Debug)]
+#[repr(C)]
 pub struct PartitionLog {
     pub(super) number: u32,
-    pub(super) directory: Arc<Path>,
-    pub(super) topic_id: TopicId,
-    pub(super) config: LogConfig,
     pub(super) leader_epoch: LeaderEpoch,
-    pub(super) jitter_seed: u64,
-    /// How many [`FileId`]s were given.
-    pub(super) files: u32,
-    pub(super) cursors: Cursors,
     pub(super) state: LogState,
+    pub(super) truncation: Option<Stage>,
+    /// Whether a `.log` was made whose name is not known to be durable.
+    pub(super) has_unsynced_name: bool,
+    /// `None` in a standalone log, where all that is stored is committed.
+    pub(super) replication: Option<Box<Replication>>,
+    /// A plan that failed with nothing done and may be tried again.
+    pub(super) retry: Option<Box<Plan>>,
+    pub(super) in_flight: Option<InFlight>,
+    pub(super) cursors: Cursors,
     /// Oldest first. Those at the end may still stand in `sealing`.
     pub(super) sealed: VecDeque<SealedSegment>,
     /// Segments whose last steps no plan has taken yet.
     pub(super) sealing: VecDeque<ActiveSegment>,
-    pub(super) active: ActiveSegment,
     /// Where `log_end` stands.
     pub(super) end: Target,
     /// Where `high_watermark` stands.
     pub(super) readable: Target,
-    /// `None` in a standalone log, where all that is stored is committed.
-    pub(super) replication: Option<Box<Replication>>,
-    pub(super) truncation: Option<Stage>,
     /// The newest end that a plan has synced.
     pub(super) synced: Target,
+    pub(super) journaled: Journaled,
+    pub(super) cache: LogCache,
+    pub(super) active: ActiveSegment,
+    pub(super) config: LogConfig,
+    pub(super) epochs: LeaderEpochs,
+    pub(super) producers: Producers,
+    pub(super) notes: Notes,
+    pub(super) housekeeping: Housekeeping,
+
+    pub(super) directory: Arc<Path>,
+    pub(super) topic_id: TopicId,
+    pub(super) jitter_seed: u64,
+    /// How many [`FileId`]s were given.
+    pub(super) files: u32,
     pub(super) last_sync: Timestamp,
-    /// Whether a `.log` was made whose name is not known to be durable.
-    pub(super) has_unsynced_name: bool,
-    pub(super) in_flight: Option<InFlight>,
     /// Files that were to be made when the log went out of service.
     pub(super) not_open: Vec<FileId>,
-    /// A plan that failed with nothing done and may be tried again.
-    pub(super) retry: Option<Plan>,
-    pub(super) producers: Producers,
     /// Aborted transactions, by their markers' offsets.
     pub(super) aborted: Vec<Ended>,
     pub(super) txn_indexes: TxnIndexes,
     /// Offset of the newest `.snapshot`; where the log began when it was opened, if there is none.
     pub(super) last_snapshot: Offset,
     pub(super) has_last_snapshot: bool,
-    pub(super) epochs: LeaderEpochs,
-    pub(super) housekeeping: Housekeeping,
     pub(super) cleaning: Cleaning,
     pub(super) index_checks: IndexChecks,
-    pub(super) notes: Notes,
     /// By segment and position.
     pub(super) corrupt_ranges: Vec<CorruptRange>,
     pub(super) mismatches: Vec<Mismatch>,
-    pub(super) journaled: Journaled,
     pub(super) checkpoints: CheckpointState,
-    pub(super) cache: LogCache,
     pub(super) scratch: BytesMut,
     pub(super) spare: Parts,
 }

@@ -23,7 +23,7 @@ impl PartitionLog {
             return None;
         }
         if let Some(plan) = self.retry.take() {
-            return Some(plan);
+            return Some(*plan);
         }
         if self.in_flight.is_some() || !(self.is_dirty() || self.is_sync_due(now)) {
             return None;

@@ -601,7 +601,9 @@ impl Transactions {
     }
 
     fn replicated(&mut self, high_watermark: Offset) {
-        self.unreplicated.retain(|_, last| high_watermark <= *last);
+        if !self.unreplicated.is_empty() {
+            self.unreplicated.retain(|_, last| high_watermark <= *last);
+        }
     }
 
     fn first_unstable(&self) -> Option<Offset> {

@@ -151,6 +151,8 @@ pub(super) struct ActiveSegment {
     aborted_written: u64,
     /// Number for the file while entries are written.
     pub aborted_file: Option<FileId>,
+    /// Whether one of the staged batches is a transaction's marker.
+    pub has_staged_marker: bool,
     /// No plan and no journal record has taken the bytes from here on.
     staged_at: Position,
     /// The staged bytes from `pending_at` on, which are not in the write cache.
@@ -198,6 +200,7 @@ impl ActiveSegment {
             aborted: Vec::new(),
             aborted_written: 0,
             aborted_file: None,
+            has_staged_marker: false,
             staged_at: Position(0),
             pending: Parts::new(),
             pending_at: Position(0),
@@ -270,6 +273,7 @@ impl ActiveSegment {
         self.last_batch = Some(BatchMark { at, crc: header.crc, epoch: header.leader_epoch });
         self.size += batch.size();
         self.modified_ms = now.0;
+        self.has_staged_marker |= header.is_control();
         self.pending.push(batch.freeze());
     }
 
@@ -338,6 +342,11 @@ impl ActiveSegment {
         }
     }
 
+    /// From now on each write of batches is followed by all index entries up to them.
+    pub fn stop_holding_entries(&mut self) {
+        self.entries = Entries::AtOnce;
+    }
+
     /// Has the next plan write the entries that are held back; says whether there are any.
     pub fn release_entries(&mut self) -> bool {
         let written = self.offsets_written + self.times_written;
@@ -377,6 +386,7 @@ impl ActiveSegment {
     /// A plan or a journal record has taken the staged batches, or they have failed.
     pub fn clear_staged(&mut self) {
         self.pending.clear();
+        self.has_staged_marker = false;
         (self.staged_at, self.pending_at) = (Position(self.size.0), Position(self.size.0));
     }
 

@@ -10,7 +10,7 @@ use crate::config::ServerConfig;
 use crate::coordinator::group::UnservedKind;
 use crate::coordinator::group::progress::Progress;
 use crate::log::LogState;
-use crate::log::retention::RetentionView;
+use crate::log::retention::{RetentionView, SegmentInfo};
 use crate::monitor::limits::{self, Usage};
 use crate::monitor::mismatches::Mismatches;
 use crate::monitor::replicas::{self, Counts, Replica};
@@ -220,7 +220,12 @@ fn of_open(partition: &Partition, now: Timestamp) -> Figures {
         LogState::Offline(cause) => (State::Offline, Some(cause.to_string())),
     };
     let (log_start, high_watermark) = (log.cursors().log_start, log.cursors().high_watermark);
-    let segments = &Vec::from_iter(log.segments());
+    // Without a timestamp the time of the file counts, which is an estimate for an unread one.
+    let estimate = |it: SegmentInfo| match it.largest_timestamp == SegmentInfo::UNREAD {
+        true => SegmentInfo { largest_timestamp: Timestamp::NONE, ..it },
+        false => it,
+    };
+    let segments = &Vec::from_iter(log.segments().map(estimate));
     let segments =
         Segments::of(RetentionView { segments, high_watermark, log_start }, log.config(), now);
     Figures {

@@ -9,6 +9,9 @@ use crate::units::{ByteCount, u64_of};
 /// The reserve grows by at most this much for records that only the journals have.
 const UNWRITTEN_BYTES_MAX: u64 = 128 << 20;
 
+/// A second is left for the write, so that a file is at most 10 s behind its log.
+const UNWRITTEN_MS_MAX: u64 = 9_000;
+
 /// Why segments are written through the page cache, before each acknowledgement.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum WriteThrough {
@@ -25,6 +28,10 @@ pub(super) fn of_shard(config: &ServerConfig, shards: usize) -> Option<WriteBehi
     let bytes = config.write_cache_bytes_max.unwrap_or(ByteCount(WRITE_CACHE_BYTES_DEFAULT));
     let mut share = WriteBehind::new(ByteCount(bytes.0 / u64_of(shards)));
     share.is_direct_on_plain_files = config.writes_plain_files_directly;
+    // An interval that the operator has set keeps the files as close behind as the library does.
+    if config.sync.is_some_and(|it| it.interval_ms < it.journaled_interval_ms) {
+        share.unwritten_ms_max = UNWRITTEN_MS_MAX;
+    }
     (0 < bytes.0).then_some(share)
 }
 
@@ -39,7 +46,7 @@ pub(super) fn unwritten_bytes_max(
     let journal = journals.first().ok_or(WriteThrough::NoJournal)?;
     let share = of_shard(config, journals.len()).ok_or(WriteThrough::Disabled)?;
     check_direct_writes(&path_of(&journal.place))?;
-    // Segments are synced long before a journal is half full, and the rest of the cache is room.
+    // Logs are synced in turn, so their files lack at most about half of what a journal holds.
     let of_shard = share.cache_bytes_max.min(config.journal.bytes).0 / 2;
     Ok(ByteCount(UNWRITTEN_BYTES_MAX.min(of_shard.saturating_mul(u64_of(journals.len())))))
 }

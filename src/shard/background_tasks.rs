@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 
 use crate::disk::reserve::Reserve;
 use crate::disk::{Disk, DiskError};
-use crate::log::{Completed, OpenError, Retained};
+use crate::log::{Completed, OpenError, Retained, SegmentInfo};
 use crate::shard::engine::{Core, now};
 use crate::shard::journals::nonce;
 use crate::shard::partition::PartitionCell;
@@ -74,7 +74,9 @@ pub async fn run(core: Rc<Core>) {
 /// crash or a retention pass thousands of logs may have one, and plain files run most of it inline.
 async fn start_in_groups(core: &Core) {
     for _ in 0..GROUPED_PASSES_MAX {
-        let (mut due_logs, began) = (core.cells(), now());
+        let began = now();
+        core.logs.borrow_mut().sort_out_quiet(began);
+        let mut due_logs = core.active_cells();
         due_logs.retain(|cell| {
             let log = cell.log();
             log.next_due().is_some_and(|due| due <= began)
@@ -170,8 +172,9 @@ impl Core {
     /// One log's old segments go.
     pub fn retain_one(&self, cell: &Rc<PartitionCell>, now: Timestamp) {
         let retained = self.delete_expired(cell, false, now);
-        if let Some(future) = retained.blocked_by.filter(|it| now.0 + SKEW_MS_MAX < it.timestamp.0)
-        {
+        // A timestamp that could not be read has a warning of its own.
+        let blocked_by = retained.blocked_by.filter(|it| it.timestamp != SegmentInfo::UNREAD);
+        if let Some(future) = blocked_by.filter(|it| now.0 + SKEW_MS_MAX < it.timestamp.0) {
             self.stats.retention_blocked.add(1);
             tracing::warn!(
                 partition = %cell.directory.display(),
@@ -224,7 +227,7 @@ impl Core {
         }
         self.storage.borrow_mut().unregister_dropped();
         // Slices of cleaning queue up: appends wait for one of them at most.
-        for cell in self.cells().iter().filter(|cell| cell.log().is_cleaning()) {
+        for cell in self.active_cells().iter().filter(|cell| cell.log().is_cleaning()) {
             self.queue_housekeeping(cell);
         }
         // Plans that were submitted in passing leave, and those that a fault hook held go on.
@@ -304,7 +307,7 @@ impl Core {
         if !self.take_back_reserve() {
             return;
         }
-        for cell in self.cells() {
+        for cell in self.active_cells() {
             let is_early = cell.resume_not_before.get().is_some_and(|it| Instant::now() < it);
             if !is_early && self.in_turn(|logs| logs.may_resume(cell.number)) {
                 match self.blocking(cell.number, |disk| cell.log_mut().check_room(disk)) {

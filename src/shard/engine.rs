@@ -7,9 +7,9 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use rustc_hash::FxHashMap;
+use rustc_hash::{FxHashMap, FxHashSet};
 use tokio::sync::{Notify, oneshot};
 
 use crate::disk::faults::FaultHook;
@@ -140,11 +140,15 @@ pub(crate) struct Core {
     pub options: EngineOptions,
     pub(super) storage: RefCell<Reopening<Storage>>,
     /// By the number of their log; a number is never given twice.
-    partitions: RefCell<FxHashMap<u32, Rc<PartitionCell>>>,
+    pub(super) partitions: RefCell<FxHashMap<u32, Rc<PartitionCell>>>,
+    /// The replicas that wait to be healed, so that no timer has to search for them.
+    pub(super) damaged: RefCell<FxHashSet<u32>>,
     numbers: Cell<u32>,
     /// Changed through [`Core::in_turn`]; shared with the cells, which look at their own log.
     pub logs: Rc<RefCell<Logs>>,
     pub turn_begun: Notify,
+    /// When the journal record in flight was submitted, and how many logs it has without a plan.
+    pub(super) record_submitted: Cell<Option<(Instant, u64)>>,
     /// Told when the write cache gets its first unwritten bytes.
     pub unwritten_begun: Notify,
     /// Plans that somebody waits for.
@@ -203,9 +207,11 @@ impl Engine {
             options,
             storage: RefCell::new(storage),
             partitions: RefCell::default(),
+            damaged: RefCell::default(),
             numbers: Cell::new(0),
             logs: Rc::default(),
             turn_begun: Notify::new(),
+            record_submitted: Cell::new(None),
             unwritten_begun: Notify::new(),
             runs: RefCell::default(),
             sends: RefCell::default(),
@@ -355,6 +361,8 @@ impl Engine {
         stats.unwritten_bytes.set(cache.unwritten.0);
         stats.unwritten_limit_bytes.set(cache.unwritten_max.0);
         stats.write_cache_full.set(cache.full);
+        stats.space_waits.set(self.core.logs.borrow().space_waits());
+        stats.timer_visits.set(self.core.logs.borrow().timer_visits());
         stats.direct_bytes.set(self.core.storage.borrow_mut().below().direct_bytes());
         self.core.stats.snapshot(ring, self.core.journal_stats())
     }
@@ -456,6 +464,19 @@ pub fn now() -> Timestamp {
     Timestamp(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }
 
+/// One reading of both clocks, which all batches of a request share.
+#[derive(Clone, Copy)]
+pub(crate) struct Clocks {
+    pub wall: Timestamp,
+    pub steady: Instant,
+}
+
+impl Clocks {
+    pub fn read() -> Clocks {
+        Clocks { wall: now(), steady: Instant::now() }
+    }
+}
+
 impl Core {
     /// Tells the disk how soon the background syncs are needed.
     pub fn set_writeback_priority(&self, priority: WritebackPriority) {
@@ -495,13 +516,19 @@ impl Core {
     /// Takes a partition out: nothing reaches it through the engine any more.
     pub fn forget(&self, cell: &PartitionCell) {
         self.partitions.borrow_mut().remove(&cell.number);
+        self.damaged.borrow_mut().remove(&cell.number);
         self.sealed.borrow_mut().forget(cell.number);
         if let Some(log) = self.in_turn(|logs| logs.remove(cell.number)) {
             cell.keep_removed(log);
         }
     }
 
-    /// The partitions, for the background tasks.
+    /// The partitions that have work due, are out of service, or were changed since the last tick.
+    pub fn active_cells(&self) -> Vec<Rc<PartitionCell>> {
+        self.logs.borrow().active().filter_map(|number| self.cell(number)).collect()
+    }
+
+    /// All partitions. Frequent tasks use [`Core::active_cells`].
     pub fn cells(&self) -> Vec<Rc<PartitionCell>> {
         self.partitions.borrow().values().cloned().collect()
     }
@@ -685,7 +712,7 @@ impl Core {
     pub async fn drained(&self, cell: &Rc<PartitionCell>) {
         while cell.is_busy() {
             self.change(cell, |_| ());
-            cell.idle.notified().await;
+            cell.until_idle().await;
         }
     }
 }

@@ -25,14 +25,15 @@ impl Core {
     /// Runs about once a second. While the disk is full, retention does not wait for its interval,
     /// nor deleted files for their delay.
     pub(super) fn relieve_full_disk(&self, now: Timestamp) {
-        let (cells, reserve) = (self.cells(), self.background.reserve.get());
+        let (cells, reserve) = (self.active_cells(), self.background.reserve.get());
         let has_run_out = cells.iter().any(|cell| lacks_space(cell));
         if let Some(reserve) = reserve.filter(|_| has_run_out) {
             reserve.note_no_space();
         }
         let is_full = has_run_out || reserve.is_some_and(|it| it.is_disk_full());
         let looks = if is_full { self.background.full_looks.get().saturating_add(1) } else { 0 };
-        self.background.full_looks.set(looks);
+        let was_full = 0 < self.background.full_looks.replace(looks);
+        let cells = if is_full || was_full { self.cells() } else { cells };
         if FULL_LOOKS_MAX <= looks && !self.background.has_retained.get() {
             self.retain(now);
         }
@@ -188,7 +189,7 @@ mod server {
         /// After an append of so many bytes has found no space: makes room for another attempt.
         /// Returns whether that is worthwhile.
         pub(crate) async fn make_room(&self, bytes: ByteCount, loan: &mut Loan) -> bool {
-            let Partition { core, cell } = self;
+            let Partition { core, cell, .. } = self;
             for _ in 0..ABORT_PAUSES_MAX {
                 if core.is_stopped() || cell.is_removed() {
                     return false;

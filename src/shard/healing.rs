@@ -13,12 +13,22 @@ use crate::shard::reader::ReadError;
 use crate::units::Offset;
 
 impl Partition {
+    /// Notes from where on the replica is damaged, or that it is whole.
+    pub(crate) fn set_damaged_from(&self, offset: Option<Offset>) {
+        self.cell.damaged_from.set(offset);
+        let mut damaged = self.core.damaged.borrow_mut();
+        match offset.is_some() && !self.cell.is_removed() {
+            true => damaged.insert(self.cell.number),
+            false => damaged.remove(&self.cell.number),
+        };
+    }
+
     /// Marks a replica as damaged, and has the finding written.
     pub(super) fn keep_until_healed(&self, loss: Loss) -> impl Future<Output = ()> + use<> {
         let from = loss.from.unwrap_or_default();
         let is_first = self.cell.damaged_from.get().is_none_or(|known| from < known);
         if is_first {
-            self.cell.damaged_from.set(Some(from));
+            self.set_damaged_from(Some(from));
         }
         let (core, directory) = (self.core.clone(), self.cell.directory.clone());
         async move {
@@ -59,6 +69,7 @@ mod server {
     use std::time::Duration;
 
     use super::{LossReport, Offset, Partition, on};
+    use crate::format::journal::PartitionName;
     use crate::log::LogState;
     use crate::shard::engine::Engine;
     use crate::shard::truncation::TruncateError;
@@ -76,11 +87,6 @@ mod server {
         /// Whether it is known to have and to serve all its records. It may be read-only.
         pub(crate) fn is_intact(&self) -> bool {
             self.damaged_from().is_none() && !matches!(self.state(), LogState::Offline(_))
-        }
-
-        /// Takes what its opening has found.
-        pub(crate) fn set_damaged_from(&self, offset: Option<Offset>) {
-            self.cell.damaged_from.set(offset);
         }
 
         /// Cuts the replica before its damage. Nobody may count on what it has confirmed.
@@ -101,7 +107,7 @@ mod server {
         /// Takes an offline log out of the engine, and leaves its folder as a crash would. What
         /// only the journal or the write cache has of it is given up.
         pub(crate) async fn abandon(&self) {
-            let Partition { core, cell } = self;
+            let Partition { core, cell, .. } = self;
             core.drained(cell).await;
             let files = cell.log_mut().abandon();
             core.forget(cell);
@@ -116,6 +122,13 @@ mod server {
     }
 
     impl Engine {
+        /// The partitions that are damaged or out of service, among a few others.
+        pub(crate) fn suspects(&self) -> Vec<PartitionName> {
+            let (logs, damaged) = (self.core.logs.borrow(), self.core.damaged.borrow());
+            let numbers = logs.active().chain(damaged.iter().copied());
+            numbers.filter_map(|number| logs.log(number).name()).collect()
+        }
+
         /// Has the journal's tail pass a record; says whether it has, so that no replay reads it.
         pub(crate) fn pass_record(&self, record: u64) -> bool {
             self.core.in_turn(|logs| {

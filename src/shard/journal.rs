@@ -3,7 +3,7 @@
 use crate::disk::Disk;
 use crate::disk::plain::path_of;
 use crate::log::journal::{JournalCounters, JournalState};
-use crate::log::{CacheLimits, Journal, JournalError, Logs};
+use crate::log::{Journal, JournalError, Logs};
 use crate::shard::engine::Core;
 use crate::shard::journals::{JournalFile, nonce};
 use crate::shard::write_behind::check_direct_writes;
@@ -55,7 +55,7 @@ impl Core {
         {
             // A full disk may have no room for a folder, and must not keep the shard from starting.
             match self.blocking(owner, |disk| disk.run(preparation)).result {
-                Ok(()) => logs.write_behind(CacheLimits::new(wanted.cache_bytes_max)),
+                Ok(()) => logs.write_behind(wanted.limits()),
                 Err(failure) => tracing::warn!(
                     "{}: {}; segments are written through the page cache until the next start",
                     path.display(),

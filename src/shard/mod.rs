@@ -49,6 +49,8 @@ pub(crate) mod writeback_errors;
 
 pub use channel::{CHANNEL_MESSAGES_MAX, Channel};
 pub use cleaner::CleanerOptions;
+#[cfg(feature = "server")]
+pub(crate) use engine::Clocks;
 pub use engine::{Engine, EngineOptions, PartitionSpec, now};
 pub use error::EngineError;
 pub use follow::Follow;

@@ -11,6 +11,7 @@ use std::time::Instant;
 
 use tokio::sync::{Mutex, Notify, oneshot};
 
+use crate::disk::mmap::prefetch;
 use crate::disk::{DiskError, FileId, Place};
 use crate::format::batch::RecordBatch;
 use crate::format::control;
@@ -20,7 +21,7 @@ use crate::log::{
     AdvanceError, AppendError, AppendOrigin, Appended, Completed, Cursors, LogConfig, LogState,
     Logs, PartitionLog, ReadLimit,
 };
-use crate::shard::engine::{Core, now};
+use crate::shard::engine::{Clocks, Core, now};
 use crate::shard::error::EngineError;
 use crate::shard::losses::Unsynced;
 use crate::shard::reader::Trust;
@@ -43,19 +44,25 @@ pub(super) struct Stop {
 pub(super) type Term = Rc<OnceCell<Stop>>;
 
 /// A partition and what waits on it. Borrowed for moments only, never across a wait.
+/// The fields that an append uses come first, to share cache lines.
+#[repr(C)]
 pub(crate) struct PartitionCell {
     pub number: u32,
-    pub directory: Arc<Path>,
+    is_idle_awaited: Cell<bool>,
     logs: Rc<RefCell<Logs>>,
     removed: OnceCell<Box<RefCell<PartitionLog>>>,
-    pub waiting: RefCell<Waiting>,
-    pub meter: Meter,
-    /// Where the log ended when the shard got it.
-    opened_end: Offset,
+    /// The time of serving that is not over yet.
+    term: RefCell<Term>,
     /// When the oldest staged batch of the next plan was appended.
     staged_at: Cell<Option<Instant>>,
+    pub meter: Meter,
     /// When the append plan in flight was submitted, and whether it ends in a sync.
     submitted: Cell<Option<(Instant, bool)>>,
+    pub waiting: RefCell<Waiting>,
+
+    pub directory: Arc<Path>,
+    /// Where the log ended when the shard got it.
+    opened_end: Offset,
     /// While it is read-only: when it may be tried again whether there is space.
     pub resume_not_before: Cell<Option<Instant>>,
     /// Whether a coordinator appends to it.
@@ -77,10 +84,8 @@ pub(crate) struct PartitionCell {
     /// Held while a transaction index is being confirmed.
     pub confirming: Arc<Mutex<()>>,
     pub(super) cuts: Cuts,
-    /// The time of serving that is not over yet.
-    term: RefCell<Term>,
     /// Told when no plan of the append lane is in flight and nothing is staged.
-    pub idle: Notify,
+    idle: Notify,
     /// Files that an answer still needs.
     pub pins: RefCell<rustc_hash::FxHashMap<FileId, Pinned>>,
 }
@@ -111,6 +116,7 @@ impl PartitionCell {
             cuts: Cuts::default(),
             term: RefCell::default(),
             idle: Notify::new(),
+            is_idle_awaited: Cell::new(false),
             pins: RefCell::default(),
         }
     }
@@ -142,43 +148,56 @@ impl PartitionCell {
 
     /// Whether something is staged or in flight in the lanes that change files.
     pub fn is_busy(&self) -> bool {
-        let log = self.log();
-        log.is_in_flight() || (log.has_staged() && log.state() == LogState::Serving)
+        is_busy(&self.log())
     }
 
-    /// The staged batches were planned, or given to the journal; `syncs` if their plan has a sync.
-    pub fn planned(&self, syncs: bool, stats: &Stats) {
-        let started = Instant::now();
-        self.submitted.set(Some((started, syncs || self.log().is_journaled())));
+    /// Waits until a completion leaves the partition not busy.
+    pub async fn until_idle(&self) {
+        self.is_idle_awaited.set(true);
+        self.idle.notified().await;
+    }
+
+    /// The staged batches were planned; `syncs` if their plan has a sync.
+    pub fn planned(&self, submitted: Instant, syncs: bool, stats: &Stats) {
+        self.submitted.set(Some((submitted, syncs || self.log().is_journaled())));
         if let Some(staged) = self.staged_at.take() {
-            stats.wait_for_turn.record(started - staged);
+            stats.wait_for_turn.record(submitted - staged);
         }
         stats.plans.add(1);
     }
 
-    /// A plan of the log, or the record that covers one, is over.
-    pub fn moved(&self, completed: &Completed, stats: &Stats) {
-        if !self.log().is_planned()
+    /// A journal record with batches of the log has completed. If they had no plan, their wait is
+    /// counted only now, which saves a visit. Later batches count from the record's submission.
+    pub fn recorded(&self, log: &PartitionLog, submitted: Option<Instant>, stats: &Stats) {
+        let Some(submitted) = submitted.filter(|_| self.submitted.get().is_none()) else { return };
+        if let Some(staged) = self.staged_at.replace(log.has_staged().then_some(submitted)) {
+            stats.wait_for_turn.record(submitted - staged);
+        }
+    }
+
+    /// Wakes whoever waited for a plan or a record of the log. `high_watermark` is set if it moved.
+    pub fn release(&self, log: &PartitionLog, high_watermark: Option<Offset>, stats: &Stats) {
+        if !log.is_planned()
             && let Some((started, syncs)) = self.submitted.take()
         {
             let stage = if syncs { &stats.sync } else { &stats.write };
             stage.record(started.elapsed());
         }
-        self.release(completed);
-        if !self.is_busy() {
-            self.told_idle();
+        self.waiting.borrow_mut().release_stored(|| log.stored_end());
+        if let Some(end) = high_watermark {
+            self.waiting.borrow_mut().release(end);
         }
-        if completed.swapped.is_some() || completed.stopped.is_some() {
-            // They wait until the segments have their names again.
-            self.loaded.notify_waiters();
+        if self.is_idle_awaited.get() && !is_busy(log) {
+            self.told_idle();
         }
     }
 
-    /// Wakes whoever waits for what just moved.
-    fn release(&self, completed: &Completed) {
-        self.waiting.borrow_mut().release_stored(|| self.log().stored_end());
-        if let Some(end) = completed.high_watermark {
-            self.waiting.borrow_mut().release(end);
+    /// A plan of the log is over.
+    pub fn moved(&self, completed: &Completed, stats: &Stats) {
+        self.release(&self.log(), completed.high_watermark, stats);
+        if completed.swapped.is_some() || completed.stopped.is_some() {
+            // They wait until the segments have their names again.
+            self.loaded.notify_waiters();
         }
         if let Some(LogState::ReadOnly(cause) | LogState::Offline(cause)) = completed.stopped {
             tracing::error!(partition = %self.directory.display(), %cause, "no longer serving");
@@ -202,9 +221,13 @@ impl PartitionCell {
     }
 
     fn told_idle(&self) {
+        self.is_idle_awaited.set(false);
         self.idle.notify_waiters();
-        self.idle.notify_one();
     }
+}
+
+fn is_busy(log: &PartitionLog) -> bool {
+    log.is_in_flight() || (log.has_staged() && log.state() == LogState::Serving)
 }
 
 /// A handle on a partition; cheap to clone, bound to its shard's thread.
@@ -212,11 +235,27 @@ impl PartitionCell {
 pub struct Partition {
     pub(crate) core: Rc<Core>,
     pub(crate) cell: Rc<PartitionCell>,
+    /// The cell's number, by which the log is found without a cache miss for the cell.
+    pub(super) number: u32,
 }
 
 impl Partition {
     pub(crate) fn new(core: Rc<Core>, cell: Rc<PartitionCell>) -> Partition {
-        Partition { core, cell }
+        Partition { core, number: cell.number, cell }
+    }
+
+    /// Prepares the processor's caches for an append that comes after the next one.
+    #[doc(hidden)]
+    pub fn prefetch(&self) {
+        prefetch(Rc::as_ptr(&self.cell), std::mem::offset_of!(PartitionCell, submitted));
+        self.core.logs.borrow().prefetch(self.number);
+    }
+
+    /// Prefetches what the memory of [`Partition::prefetch`] points to, for a batch of this size.
+    #[doc(hidden)]
+    pub fn prefetch_tail(&self, bytes: usize) {
+        prefetch(Rc::as_ptr(&self.cell.term.borrow()), 1);
+        self.core.logs.borrow().prefetch_tail(self.number, bytes);
     }
 
     /// Appends a batch: offsets are assigned now, the bytes are written at the end of this turn.
@@ -238,7 +277,25 @@ impl Partition {
         batch: RecordBatch,
         origin: AppendOrigin,
     ) -> Result<Appended, AppendError> {
-        self.append_with(batch.size(), |logs, number| logs.append(number, batch, origin, now()))
+        self.append_at(batch, origin, Clocks::read())
+    }
+
+    /// Appends a batch like [`Partition::append_guarded`], without reading the clocks.
+    pub(crate) fn append_at(
+        &self,
+        batch: RecordBatch,
+        origin: AppendOrigin,
+        now: Clocks,
+    ) -> Result<Appended, AppendError> {
+        self.append_with(batch.size(), now.steady, |logs, number| {
+            logs.append(number, batch, origin, now.wall)
+        })
+    }
+
+    /// Lets the partition's appends pass those of producers when the shard is short of space.
+    #[cfg(feature = "server")]
+    pub(crate) fn prioritize(&self) {
+        self.core.logs.borrow_mut().prioritize(self.cell.number);
     }
 
     // These two are names of release 0.1.0.
@@ -258,7 +315,7 @@ impl Partition {
     /// [`AppendError::InvalidProducerEpoch`], [`AppendError::CoordinatorFenced`], and those of a
     /// log that doesn't serve.
     pub fn append_marker(&self, marker: &Marker) -> Result<Appended, AppendError> {
-        self.append_with(control::MARKER_BATCH_BYTES, |logs, number| {
+        self.append_with(control::MARKER_BATCH_BYTES, Instant::now(), |logs, number| {
             logs.change(number, |log| log.append_marker(marker, now()))
         })
     }
@@ -266,12 +323,13 @@ impl Partition {
     fn append_with(
         &self,
         bytes: ByteCount,
+        now: Instant,
         append: impl FnOnce(&mut Logs, u32) -> Result<Appended, AppendError>,
     ) -> Result<Appended, AppendError> {
         self.check_attached()?;
         let appended = self.core.in_turn(|logs| append(logs, self.cell.number))?;
         if !appended.duplicate {
-            self.count_staged(1, bytes, appended.last_offset.0 - appended.base_offset.0 + 1);
+            self.count_staged(1, bytes, appended.last_offset.0 - appended.base_offset.0 + 1, now);
         }
         Ok(appended)
     }
@@ -287,13 +345,13 @@ impl Partition {
         Ok(())
     }
 
-    pub(super) fn count_staged(&self, batches: u64, bytes: ByteCount, records: u64) {
+    pub(super) fn count_staged(&self, batches: u64, bytes: ByteCount, records: u64, now: Instant) {
         self.core.stats.batches.add(batches);
         self.core.stats.bytes_in.add(bytes.0);
         self.cell.meter.bytes_in.add(bytes.0);
         self.cell.meter.records_in.add(records);
         if self.cell.staged_at.get().is_none() {
-            self.cell.staged_at.set(Some(Instant::now()));
+            self.cell.staged_at.set(Some(now));
         }
     }
 
@@ -507,10 +565,10 @@ impl Drop for Waits<'_> {
 
 /// The acknowledgement of an append; see [`Partition::wait_for_high_watermark`].
 pub struct HighWatermarkWait {
-    cell: Rc<PartitionCell>,
-    due: Offset,
+    pub(super) cell: Rc<PartitionCell>,
+    pub(super) due: Offset,
     /// When the batch was appended.
-    term: Term,
+    pub(super) term: Term,
     /// Who is woken already when it is due.
     waker: Option<Waker>,
 }

@@ -4,13 +4,14 @@
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
+use std::time::Instant;
 
 use crate::format::batch::RecordBatch;
 use crate::log::recovery::ReplicaOpening;
 use crate::log::{AppendError, OpenOptions, Opening, PartitionLog, RecoveryReport, ReplicateError};
 use crate::shard::engine::{Engine, PartitionSpec, now};
 use crate::shard::error::EngineError;
-use crate::shard::partition::{Partition, PartitionCell, Term};
+use crate::shard::partition::{HighWatermarkWait, Partition, PartitionCell, Term};
 use crate::units::{ByteCount, LeaderEpoch, Offset, u64_of};
 
 /// The future of [`Partition::wait_until_stored`].
@@ -63,7 +64,7 @@ impl Partition {
         let (records, number) = (records.sum(), self.cell.number);
         let end = self.core.in_turn(|logs| logs.append_replicated(number, batches, now()))?;
         if 0 < count {
-            self.count_staged(count, bytes, records);
+            self.count_staged(count, bytes, records, Instant::now());
         }
         Ok(end)
     }
@@ -113,6 +114,14 @@ impl Partition {
     /// Whether it was created or opened as a replica.
     pub fn is_replica(&self) -> bool {
         self.cell.log().is_replica()
+    }
+}
+
+#[doc(hidden)]
+impl HighWatermarkWait {
+    /// The wait for the same batch that ends when it is stored, committed or not.
+    pub fn only_stored(&self) -> StoredWait {
+        StoredWait { cell: self.cell.clone(), due: self.due, term: self.term.clone(), waker: None }
     }
 }
 

@@ -76,10 +76,16 @@ impl Partition {
 }
 
 async fn run(core: Rc<Core>, limits: StateLimits) {
+    let mut checked = None;
     loop {
-        let _ = tokio::time::timeout(CHECK_EVERY, core.state_usage.check_now.notified()).await;
+        let woken = tokio::time::timeout(CHECK_EVERY, core.state_usage.check_now.notified()).await;
         if core.is_stopped() {
             return;
+        }
+        // Neither sum changes while all logs are quiet.
+        let state = (core.logs.borrow().timer_visits(), core.partitions.borrow().len());
+        if checked.replace(state) == Some(state) && woken.is_err() {
+            continue;
         }
         let producers = core.cells().iter().map(|it| it.log().producers().len()).sum();
         core.state_usage.producers.set(producers);

@@ -90,8 +90,13 @@ impl Level {
 impl Stage {
     /// Records one passage.
     pub fn record(&self, took: Duration) {
+        self.record_many(took, 1);
+    }
+
+    /// Records so many passages that took the same time.
+    pub fn record_many(&self, took: Duration, count: u64) {
         let us = u64::try_from(took.as_micros()).unwrap_or(LATENCY_MAX_US);
-        self.0.borrow_mut().saturating_record(us.max(1));
+        self.0.borrow_mut().saturating_record_n(us.max(1), count);
     }
 
     fn copy(&self) -> Histogram<u64> {
@@ -174,6 +179,10 @@ stats! {
         direct_bytes,
         #[doc = "Times that the write cache had no room for a batch."]
         write_cache_full,
+        #[doc = "Times that appends waited for space in the commit journal or the write cache."]
+        space_waits,
+        #[doc = "Visits of partitions by periodic tasks. Quiet partitions get none."]
+        timer_visits,
         #[doc = "Writes of appended batches to a partition."]
         plans,
         #[doc = "Passes of the event loop that began a write."]
@@ -232,7 +241,7 @@ stats! {
         write_cache_bytes,
         #[doc = "Disk space for acknowledged records that their segments do not have yet."]
         unwritten_bytes,
-        #[doc = "How much of that the reserve covers. Further records are written at once."]
+        #[doc = "How much of that the reserve covers. Further records wait for writes."]
         unwritten_limit_bytes,
         #[doc = "Partitions that have yet to be opened or recovered."]
         partitions_unopened,

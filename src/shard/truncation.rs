@@ -149,7 +149,7 @@ impl Partition {
         self.prepare_cut().await?;
         let job = self.core.in_turn(|logs| logs.start_cut(self.cell.number, truncation));
         let truncated = self.run_cut(job).await.map_err(|failure| self.fail(failure))?;
-        let Partition { core, cell } = self;
+        let Partition { core, cell, .. } = self;
         for file in core.in_turn(|logs| logs.replace_truncated(truncated)) {
             core.close_after_readers(cell, file);
         }

@@ -4,6 +4,7 @@
 
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
+use std::time::Instant;
 
 use tokio::io::unix::AsyncFd;
 
@@ -21,16 +22,18 @@ pub async fn flusher(core: Rc<Core>) {
         tokio::task::yield_now().await;
         core.stats.turns.add(u64::from(core.logs.borrow().is_dirty()));
         core.cleaner.turn_ends();
-        core.logs.borrow_mut().end(now(), &mut plans);
+        core.in_turn(|logs| logs.end(now(), &mut plans));
+        let (submitted, cached) = (Instant::now(), core.logs.borrow().cached());
+        core.stats.plans.add(cached);
+        if 0 < cached {
+            core.record_submitted.set(Some((submitted, cached)));
+        }
         for plan in plans.drain(..) {
             if let (Lane::Append, Some(cell)) = (plan.tag.lane, core.cell(plan.tag.owner)) {
                 let syncs = plan.steps.iter().any(|step| matches!(step, Step::Sync { .. }));
-                cell.planned(syncs, &core.stats);
+                cell.planned(submitted, syncs, &core.stats);
             }
             core.submit(plan);
-        }
-        for cell in core.logs.borrow().cached().iter().filter_map(|number| core.cell(*number)) {
-            cell.planned(false, &core.stats);
         }
         core.enter_and_reap();
     }
@@ -68,6 +71,9 @@ impl Core {
 
     /// Hands a completion to the logs, and wakes the producers and consumers that waited for it.
     pub fn complete(&self, finished: Finished) {
+        if self.logs.borrow().is_journal(finished.plan.tag.owner) {
+            return self.complete_record(finished);
+        }
         let lane = finished.plan.tag.lane;
         for (number, completed) in self.in_turn(|logs| logs.complete(finished, now())) {
             let cell = self.cell(number).expect("every log has its cell");
@@ -79,6 +85,21 @@ impl Core {
                 self.housekeeping_completed(&cell, &completed);
             }
         }
+    }
+
+    fn complete_record(&self, finished: Finished) {
+        let submitted = self.record_submitted.take();
+        if let Some((submitted, logs)) = submitted {
+            self.stats.sync.record_many(submitted.elapsed(), logs);
+        }
+        let cells = self.partitions.borrow();
+        self.in_turn(|logs| {
+            logs.complete_record(finished, now(), |log, high_watermark| {
+                let cell = &cells[&log.number()];
+                cell.recorded(log, submitted.map(|it| it.0), &self.stats);
+                cell.release(log, high_watermark, &self.stats);
+            });
+        });
         self.say_frozen();
     }
 }

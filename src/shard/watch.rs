@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use tokio::sync::Notify;
 
-use crate::log::{PartitionLog, ReadLimit};
+use crate::log::{PartitionLog, ReadLimit, Summary};
 use crate::shard::partition::{Partition, PartitionCell};
 use crate::shard::waiting::Wakeup;
 use crate::units::Offset;
@@ -38,6 +38,15 @@ struct Watched {
 }
 
 impl ReaderEnd {
+    /// Where this end is in a summary, which has only those of consumers.
+    pub fn of_summary(self, summary: &Summary) -> Option<Offset> {
+        match self {
+            ReaderEnd::HighWatermark => Some(summary.high_watermark),
+            ReaderEnd::LastStable => Some(summary.last_stable),
+            ReaderEnd::Stored => None,
+        }
+    }
+
     /// Where this end is in a log.
     pub fn of(self, log: &PartitionLog) -> Offset {
         match self {
@@ -45,6 +54,15 @@ impl ReaderEnd {
             ReaderEnd::LastStable => log.last_stable(),
             ReaderEnd::Stored => log.stored_end(),
         }
+    }
+}
+
+impl Partition {
+    /// [`Logs::summary`](crate::log::Logs::summary), unless the replica waits to be healed.
+    #[inline]
+    pub(crate) fn summary(&self) -> Option<Summary> {
+        let summary = self.core.logs.borrow().summary(self.number);
+        summary.filter(|_| !self.core.damaged.borrow().contains(&self.number))
     }
 }
 
@@ -57,10 +75,17 @@ impl Watch {
 
     /// Adds a partition whose end the reader last saw at `beyond`. The end is compared with the log
     /// here, so a move since then is not missed.
-    pub fn add(&mut self, Partition { cell, .. }: Partition, beyond: Offset) {
+    pub fn add(&mut self, partition: Partition, beyond: Offset) {
+        let unmoved = partition.summary().filter(|it| self.end.of_summary(it) == Some(beyond));
+        let cell = partition.cell;
         let place = cell.waiting.borrow_mut().place();
         let mut watched = Watched { cell, place, beyond, has_moved: false };
-        watched.has_moved = !watched.register(self.end, &self.signal);
+        if let Some(Summary { high_watermark, .. }) = unmoved {
+            let (limit, wakeup) = (ReadLimit::HighWatermark, Wakeup::Watch(self.signal.clone()));
+            watched.cell.waiting.borrow_mut().for_more(place, limit, high_watermark, wakeup);
+        } else {
+            watched.has_moved = !watched.register(self.end, &self.signal);
+        }
         self.is_over |= watched.has_moved;
         self.watched.push(watched);
     }

@@ -9,7 +9,7 @@ use rustix::fs::{AtFlags, StatxFlags, statx};
 use crate::disk::dirfd;
 use crate::disk::plain::file_system_type;
 use crate::disk::{BLOCK_BYTES, FileId};
-use crate::log::CachedSuffix;
+use crate::log::{CacheLimits, CachedSuffix};
 use crate::shard::engine::{Core, Engine, now};
 use crate::shard::partition::Partition;
 use crate::units::{ByteCount, Position, u64_of};
@@ -32,12 +32,20 @@ pub struct WriteBehind {
     pub cache_bytes_max: ByteCount,
     /// Whether the plain-file engine also bypasses the page cache. The ring always does.
     pub is_direct_on_plain_files: bool,
+    /// See [`CacheLimits::unwritten_ms_max`]. Only a server raises it.
+    pub(crate) unwritten_ms_max: u64,
 }
 
 impl WriteBehind {
     /// With a write cache of at most so many bytes.
     pub fn new(cache_bytes_max: ByteCount) -> WriteBehind {
-        WriteBehind { cache_bytes_max, is_direct_on_plain_files: false }
+        let CacheLimits { unwritten_ms_max, .. } = CacheLimits::new(cache_bytes_max);
+        WriteBehind { cache_bytes_max, is_direct_on_plain_files: false, unwritten_ms_max }
+    }
+
+    pub(super) fn limits(self) -> CacheLimits {
+        let WriteBehind { cache_bytes_max, unwritten_ms_max, .. } = self;
+        CacheLimits { unwritten_ms_max, ..CacheLimits::new(cache_bytes_max) }
     }
 }
 
@@ -90,7 +98,7 @@ pub(super) async fn run(core: Rc<Core>) {
 
 impl Engine {
     /// Bounds the disk space that a start after a crash needs for the records that only the commit
-    /// journal has. Beyond it, appends are written to their files before they are acknowledged.
+    /// journal has. Beyond it, acknowledgements wait until more is written to the files.
     pub fn limit_unwritten(&self, bytes_max: ByteCount) {
         self.core.logs.borrow_mut().limit_unwritten(bytes_max);
     }

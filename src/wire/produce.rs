@@ -90,6 +90,7 @@ impl ProduceFrame {
         let partitions = reader.array(PARTITION_BYTES_MIN, "partitions")?;
         self.topics.push(TopicGroup { key, partitions });
         check_count(self.topics.len() + self.partitions.len() + partitions)?;
+        self.partitions.reserve(partitions);
         for _ in 0..partitions {
             let index = reader.i32("partition index")?;
             let batch = reader.records("records")?;

@@ -27,18 +27,24 @@ const BESIDES_MAX: u64 = REQUESTS / 10;
 /// On a slow machine the monitor takes a sample meanwhile, and copies histograms of 20 KiB.
 const LARGEST_BYTES_MAX: u64 = 20 << 10;
 
-fn start(engine: EngineChoice, mut set: Vec<String>, directory: &std::path::Path) -> Server {
+fn start(
+    engine: EngineChoice,
+    durability: Durability,
+    shards: usize,
+    mut set: Vec<String>,
+    directory: &std::path::Path,
+) -> Server {
     // The whole process is counted, and what runs by the clock is no cost of a request.
     set.extend(
         ["uringlog.sync.interval.ms=0", "log.initial.task.delay.ms=3600000"].map(Into::into),
     );
-    let sources = Sources { durability: Some(Durability::PageCache), set, ..Sources::default() };
+    let sources = Sources { durability: Some(durability), set, ..Sources::default() };
     let options = ServerOptions {
         config: ServerConfig::load(&sources).expect("the defaults are valid"),
         directory: directory.to_owned(),
         listen: Listen::resolve("127.0.0.1", 0).expect("an address"),
         advertise: None,
-        shards: 1,
+        shards,
         engine,
         log_levels: None,
         faults: None,
@@ -57,23 +63,26 @@ fn frame(api_key: i16, version: i16, body: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// CreateTopics 2: one topic "t" of one partition.
-fn create() -> Vec<u8> {
-    let topic = [0, 0, 0, 1, 0, 1, b't', 0, 0, 0, 1, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
+/// CreateTopics 2: one topic "t" of so many partitions.
+fn create(partitions: u8) -> Vec<u8> {
+    let topic = [0, 0, 0, 1, 0, 1, b't', 0, 0, 0, partitions, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
     let rest = [0, 0, 0x75, 0x30, 0];
     frame(19, 2, &[&topic[..], &rest].concat())
 }
 
-/// Produce 8 to partition 0 of "t", acks 1: one batch of 1 KB.
-fn produce() -> Vec<u8> {
+/// Produce 8 to the first partitions of "t", acks 1: one small batch for each.
+fn produce(partitions: u8, value_bytes: usize) -> Vec<u8> {
     let mut builder = BatchBuilder::new(Codec::None);
-    builder.push(&NewRecord::value(now(), &[1; 1_000]));
+    builder.push(&NewRecord::value(now(), &vec![1; value_bytes]));
     let batch = builder.build();
     let mut body = vec![0xff, 0xff, 0, 1, 0, 0, 0x75, 0x30];
-    body.extend_from_slice(&[0, 0, 0, 1, 0, 1, b't', 0, 0, 0, 1, 0, 0, 0, 0]);
+    body.extend_from_slice(&[0, 0, 0, 1, 0, 1, b't', 0, 0, 0, partitions]);
     let size = i32::try_from(batch.as_bytes().len()).expect("small");
-    body.extend_from_slice(&size.to_be_bytes());
-    body.extend_from_slice(batch.as_bytes());
+    for partition in 0..partitions {
+        body.extend_from_slice(&[0, 0, 0, partition]);
+        body.extend_from_slice(&size.to_be_bytes());
+        body.extend_from_slice(batch.as_bytes());
+    }
     frame(0, 8, &body)
 }
 
@@ -97,14 +106,14 @@ fn exchange(stream: &mut TcpStream, request: &[u8], buffer: &mut [u8]) {
 
 fn per_request(engine: EngineChoice, settings: Vec<String>) -> (u64, u64) {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let server = start(engine, settings, directory.path());
+    let server = start(engine, Durability::PageCache, 1, settings, directory.path());
     let address = server.addresses().next().expect("one shard");
     let mut stream = TcpStream::connect(address).expect("it listens");
     stream.set_nodelay(true).expect("a TCP socket");
     let mut buffer = [0; 1 << 10];
-    stream.write_all(&create()).expect("the server reads");
+    stream.write_all(&create(1)).expect("the server reads");
     receive(&mut stream, &mut buffer);
-    let request = produce();
+    let request = produce(1, 1_000);
     let mut round = |_| {
         let before = counting::allocations();
         for _ in 0..REQUESTS {
@@ -121,6 +130,42 @@ fn per_request(engine: EngineChoice, settings: Vec<String>) -> (u64, u64) {
     drop(stream);
     server.stop().expect("a clean stop");
     (during.saturating_sub(BESIDES_MAX).div_ceil(REQUESTS), largest)
+}
+
+/// The allocations of the cheapest request of 60 batches and of 240. The others also pay for new
+/// chunks of the cache, for write-outs and for timers.
+fn of_many_batches(durability: Durability, shards: usize) -> [u64; 2] {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let set = vec!["journal.enable=true".to_owned(), "journal.bytes=16777216".to_owned()];
+    let server = start(EngineChoice::Uring, durability, shards, set, directory.path());
+    let mut stream =
+        TcpStream::connect(server.addresses().next().expect("one")).expect("it listens");
+    let mut buffer = [0; 16 << 10];
+    stream.write_all(&create(240)).expect("the server reads");
+    receive(&mut stream, &mut buffer);
+    let counts = [60, 240].map(|batches| {
+        let request = produce(batches, 10);
+        let counts = (0..2 * ROUNDS).map(|_| {
+            let before = counting::allocations();
+            exchange(&mut stream, &request, &mut buffer);
+            counting::allocations() - before
+        });
+        counts.min().expect("there were requests")
+    });
+    drop(stream);
+    server.stop().expect("a clean stop");
+    counts
+}
+
+#[test]
+fn the_allocations_of_a_request_do_not_grow_with_its_batches() {
+    let _alone = counting::alone();
+    for (durability, shards) in
+        [(Durability::Device, 1), (Durability::Device, 2), (Durability::PageCache, 1)]
+    {
+        let [few, many] = of_many_batches(durability, shards);
+        assert!(many <= few && few < 30, "{durability:?}, {shards} shards: {few} and {many}");
+    }
 }
 
 #[test]

@@ -33,7 +33,11 @@ impl Settings {
     /// Adds a write cache, and makes the segments long enough for direct writes.
     pub fn with_cache(mut self, random: &mut Random) -> Settings {
         let bytes_max = ByteCount(random.of(&[8 << 10, 32 << 10, 256 << 10, 256 << 10]));
-        let limits = CacheLimits { bytes_max, chunk_bytes_min: BLOCK, direct_bytes_min: BLOCK };
+        let limits = CacheLimits {
+            chunk_bytes_min: BLOCK,
+            direct_bytes_min: BLOCK,
+            ..CacheLimits::new(bytes_max)
+        };
         let unwritten_max = ByteCount(random.of(&[12_000, u64::MAX, u64::MAX]));
         self.cache = Some(Cache { limits, unwritten_max });
         let factor = random.of(&[1, 3]);

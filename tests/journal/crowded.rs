@@ -19,6 +19,7 @@ fn world_of(crowded_from: usize) -> World {
     let bytes = ByteCount(u64::MAX);
     world.points.policy = Some(SyncPolicy {
         interval_ms: 100,
+        journaled_interval_ms: 100,
         bytes,
         unsynced_max: None,
         syncs_per_second: 10_000,

@@ -19,6 +19,7 @@ fn world_without_point() -> World {
     world.settings.config.flush_messages = u64::MAX;
     let policy = SyncPolicy {
         interval_ms: 0,
+        journaled_interval_ms: 0,
         bytes: ByteCount(0),
         unsynced_max: None,
         syncs_per_second: 10_000,

@@ -296,6 +296,7 @@ fn voids_leave_room_for_the_record_that_gives_space_back() {
     let (record, mut slow) = turn_of(&mut world, 0..8);
     run(&mut world, record.into_iter().chain([slow.remove(0)]));
     // The first one fills the journal, and no sync is over meanwhile.
+    world.shards[0].prioritize(world.slots[0].number);
     while let (Some(record), plans) = turn_of(&mut world, 0..1) {
         run(&mut world, plans.into_iter().chain([record]));
     }

@@ -27,6 +27,7 @@ pub struct Kind {
     /// Whether some histories are played in the page-cache tier.
     has_both_tiers: bool,
     is_crowded: bool,
+    has_bursts: bool,
     has_cache: bool,
     is_replicated: bool,
     /// Whether replicas are elected, too.
@@ -42,6 +43,7 @@ const PLAIN: Kind = Kind {
     has_producers: false,
     has_both_tiers: false,
     is_crowded: false,
+    has_bursts: false,
     has_cache: false,
     is_replicated: false,
     has_leaders: false,
@@ -149,7 +151,9 @@ impl Kind {
                 Event::CutAfterSteps(steps) => world.disk.crash_after_steps(steps),
                 Event::Act(dice) => {
                     world.random = Random::new(dice);
+                    let is_burst = self.has_bursts && world.random.one_in(5);
                     match self.is_replicated {
+                        _ if is_burst => world.burst(),
                         true if self.has_leaders => world.act_as_candidate(self.weights),
                         true => world.act_as_follower(self.weights),
                         false => world.act(self.weights),
@@ -301,6 +305,7 @@ impl Counts {
 
 impl World {
     fn count_journals(&mut self) {
+        self.counts.space_waits += self.shards.iter().map(|logs| logs.space_waits()).sum::<u64>();
         for journal in self.shards.iter().filter_map(|logs| logs.journal()) {
             let counters = journal.counters();
             self.counts.records += counters.records;
@@ -398,7 +403,9 @@ fn with_a_cache_kills_and_late_writes_cost_nothing() {
 fn with_a_cache_full_and_failing_disks_cost_nothing() {
     let weights = Weights { retention: 8, topics: 1, space: 8, faults: 5 };
     let kind = Kind { name: "cached failing disks", weights, stops: 2, kills: 3, ..CACHED };
-    play_all(kind, 35_000, |it| it.failed_write_outs > it.histories / 20 && it.resumed > 0);
+    play_all(kind, 35_000, |it| {
+        it.failed_write_outs > it.histories / 20 && it.resumed > 0 && it.space_waits > 0
+    });
 }
 
 #[test]
@@ -420,6 +427,15 @@ fn with_a_cache_producers_and_transactions_are_as_the_batches_say() {
     let weights = Weights { retention: 0, topics: 0, space: 2, faults: 1 };
     let kind = Kind { name: "cached producers", weights, has_producers: true, ..CACHED };
     play_all(kind, 15_000, |it| it.cached_reads > 0 && it.tails > it.histories / 8);
+}
+
+#[test]
+fn no_fault_leaves_producers_waiting_for_a_full_journal() {
+    let weights = Weights { retention: 8, topics: 3, space: 8, faults: 8 };
+    for (name, has_cache) in [("bursts", false), ("cached bursts", true)] {
+        let kind = Kind { name, weights, has_bursts: true, has_cache, ..PLAIN };
+        play_all(kind, 10_000, |it| it.space_waits > it.histories / 4 && it.full > 0);
+    }
 }
 
 const REPLICAS: Kind = Kind { is_replicated: true, has_both_tiers: true, ..PLAIN };

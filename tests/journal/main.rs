@@ -23,6 +23,7 @@ mod histories;
 mod known;
 mod leader;
 mod points;
+mod quiet;
 mod random;
 mod riding;
 mod same_files;
@@ -31,6 +32,7 @@ mod seeds;
 mod shrink;
 #[path = "../data/size.rs"]
 mod size;
+mod space;
 mod start;
 mod state;
 mod throttle;

@@ -36,6 +36,7 @@ impl World {
     pub fn choose_policy(&mut self) {
         self.points.policy = (!self.random.one_in(4) || self.is_replicated).then(|| SyncPolicy {
             interval_ms: self.random.of(&[0, 1, 3, 10]),
+            journaled_interval_ms: if self.settings.seed.is_multiple_of(3) { 20 } else { 0 },
             bytes: ByteCount(self.random.of(&[0, 5_000, 1 << 20])),
             unsynced_max: None,
             syncs_per_second: self.random.of(&[100, 10_000]),

@@ -20,6 +20,7 @@ fn world(has_background_syncs: bool) -> World {
     let mut world = World::new(settings, random);
     world.points.policy = has_background_syncs.then_some(SyncPolicy {
         interval_ms: INTERVAL_MS,
+        journaled_interval_ms: INTERVAL_MS,
         bytes: ByteCount(0),
         unsynced_max: None,
         syncs_per_second: 1,

@@ -18,6 +18,7 @@ fn world(unsynced_max: Option<u64>, flush_messages: u64) -> World {
     world.settings.config.segment_bytes = ByteCount(64 << 20);
     world.points.policy = Some(SyncPolicy {
         interval_ms: 1 << 30,
+        journaled_interval_ms: 1 << 30,
         bytes: ByteCount(u64::MAX),
         unsynced_max: unsynced_max.map(ByteCount),
         syncs_per_second: 1,

@@ -22,6 +22,31 @@ impl World {
         self.disk.enter();
     }
 
+    /// Many turns with a small batch each, while the device completes no background plan. That
+    /// fills the journal, which other actions seldom do.
+    pub fn burst(&mut self) {
+        let (mut plans, mut background) = (Vec::new(), Vec::new());
+        for _ in 0..self.random.below(16) {
+            let (slot, batch) = (self.random.size_below(self.slots.len()), self.batch(1, 40));
+            self.append(slot, batch);
+            for logs in self.shards.iter_mut().filter(|logs| logs.wants_end()) {
+                logs.end(self.now, &mut plans);
+                background.extend(plans.extract_if(.., |plan| plan.tag.lane != Lane::Append));
+                plans.drain(..).for_each(|plan| self.disk.submit(plan));
+            }
+            self.disk.enter();
+            self.drain();
+            if self.disk.is_crashed() {
+                return;
+            }
+        }
+        background.into_iter().for_each(|plan| self.disk.submit(plan));
+        self.disk.enter();
+        if self.random.one_in(2) {
+            self.run_dry();
+        }
+    }
+
     /// The shards' timer.
     pub fn tick(&mut self) {
         for logs in &mut self.shards {

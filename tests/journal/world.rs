@@ -115,6 +115,7 @@ pub struct Counts {
     pub journaled_plans: u64,
     pub large_plans: u64,
     pub full: u64,
+    pub space_waits: u64,
     pub segment_syncs: u64,
     pub replayed: u64,
     pub written: u64,
@@ -156,6 +157,7 @@ impl Counts {
         self.journaled_plans += other.journaled_plans;
         self.large_plans += other.large_plans;
         self.full += other.full;
+        self.space_waits += other.space_waits;
         self.segment_syncs += other.segment_syncs;
         self.replayed += other.replayed;
         self.written += other.written;
@@ -337,7 +339,12 @@ impl World {
     }
 
     pub fn insert(&mut self, slot: usize, log: PartitionLog) {
-        self.logs(slot).0.insert(log);
+        let has_priority = slot == 1 && !self.settings.seed.is_multiple_of(2);
+        let (logs, number) = self.logs(slot);
+        logs.insert(log);
+        if has_priority {
+            logs.prioritize(number);
+        }
         self.slots[slot].is_open = true;
     }
 

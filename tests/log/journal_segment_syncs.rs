@@ -43,8 +43,8 @@ async fn first_batch_of_another(options: EngineOptions) {
     let engine = Engine::open_directory(options).expect("an engine");
     let filling = engine.create(spec(0)).await.expect("created");
     let other = engine.create(spec(1)).await.expect("created");
-    // More than an eighth of the journal; the next look has it synced.
-    for bytes in [1000, 126_000, 20_000] {
+    // The last batch brings a sync of all but itself, and leaves the journal close to another.
+    for bytes in [126_000; 5] {
         let due = filling.append(batch(bytes)).expect("serving").due;
         filling.wait_for_high_watermark(due).await.expect("durable");
     }
@@ -56,8 +56,8 @@ async fn first_batch_of_another(options: EngineOptions) {
     };
     tokio::time::timeout(Duration::from_secs(60), synced).await.expect("the log is synced");
     let journal = engine.stats().journal.expect("a journal");
-    assert!(journal.used.0 * 8 >= journal.capacity.0, "{journal:?}");
-    let due = other.append(batch(10)).expect("serving").due;
+    assert!(journal.used.0 * 2 >= journal.capacity.0, "{journal:?}");
+    let due = other.append(batch(126_000)).expect("serving").due;
     other.wait_for_high_watermark(due).await.expect("durable");
     assert_eq!(engine.close().await, []);
 }

@@ -15,23 +15,24 @@
 mod txn_verification;
 
 mod append;
+mod pending;
+mod shares;
 
 mod acks;
 mod answers;
 mod gaps;
 
-use std::pin::pin;
 use std::rc::Rc;
-use std::task::{Context, Waker};
 use std::time::Duration;
 
 use bytes::BytesMut;
 use smallvec::SmallVec;
-use tokio::task::unconstrained;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use self::acks::Acks;
-use self::append::{PartitionAppend, Pending};
+use self::append::PartitionAppend;
+use self::pending::{Pending, Pendings};
+use self::shares::Shares;
 use self::txn_verification::{Question, Verified};
 use crate::broker::api::caller::Caller;
 use crate::broker::api::leader_hints::Hints;
@@ -45,6 +46,8 @@ use crate::format::acl::Operation;
 use crate::format::batch::{BatchHeader, Codec, RecordBatch};
 use crate::log::AppendError;
 use crate::net::{Answer, ConnectionInfo, Reply};
+use crate::shard::Clocks;
+use crate::units::PartitionId;
 use crate::wire::error::ErrorCode;
 use crate::wire::frame::RequestHeader;
 use crate::wire::produce::{PartitionAnswer, ProduceAnswer, ProduceFrame, ProducePartition};
@@ -60,9 +63,6 @@ const ADMIN_CLIENT_ID: &str = "__admin_client";
 /// The memory that a request, and each of its batches, takes beside the frame until it is answered.
 const REQUEST_MEMORY_BYTES: usize = 1536;
 const BATCH_MEMORY_BYTES: usize = 768;
-
-/// Nearly every request is for one or two partitions.
-type Pendings = SmallVec<[Pending; 2]>;
 
 /// Appends the batches of a request.
 pub fn answer(
@@ -85,7 +85,8 @@ pub fn answer(
     };
     connection.note_memory(REQUEST_MEMORY_BYTES + BATCH_MEMORY_BYTES * frame.partitions.len());
     let patience = Duration::from_millis(u64::try_from(frame.timeout_ms).unwrap_or(0));
-    let (acks, deadline) = (frame.acks, Instant::now() + patience);
+    let (acks, now) = (frame.acks, Clocks::read());
+    let deadline = (acks != 0).then(|| Instant::from_std(now.steady + patience));
     let hints = Hints::of(broker, connection);
     let request = Request { broker: broker.clone(), header, throttle_ms, acks, deadline, hints };
     if !(-1..=1).contains(&acks) {
@@ -93,12 +94,12 @@ pub fn answer(
     }
     let caller = Caller::new(broker, connection, PRODUCE);
     match Question::of(broker, caller, request.header.version, &frame) {
-        Ok(None) => request.deliver(frame, &Verified::default(), connection),
+        Ok(None) => request.deliver(frame, &Verified::default(), connection, now),
         Ok(Some(question)) => {
             let connection = connection.clone();
             Reply::Blocking(Box::pin(async move {
                 let verified = question.put(&request.broker).await;
-                request.deliver(frame, &verified, &connection)
+                request.deliver(frame, &verified, &connection, Clocks::read())
             }))
         }
         Err(code) => request.refuse(frame, code),
@@ -112,23 +113,31 @@ struct Request {
     throttle_ms: i32,
     acks: i16,
     /// Counts from its arrival: the answers before it may have waited for the same shard.
-    deadline: Instant,
+    /// A request without an answer has none.
+    deadline: Option<Instant>,
     hints: Hints,
 }
 
 impl Request {
     fn refuse(self, frame: ProduceFrame, error: ErrorCode) -> Reply {
         let refused = frame.partitions.iter().map(|it| PartitionAnswer::refused(it.index, error));
-        Reply::Later(Box::pin(self.answer(frame.topics, refused.map(Pending::from).collect())))
+        self.reply(frame.topics, refused.map(Pending::from).collect(), Shares::default())
     }
 
     /// Takes the request apart: each batch goes to its partition.
-    fn deliver(self, frame: ProduceFrame, txns: &Verified, connection: &ConnectionInfo) -> Reply {
+    fn deliver(
+        self,
+        frame: ProduceFrame,
+        txns: &Verified,
+        connection: &ConnectionInfo,
+        now: Clocks,
+    ) -> Reply {
         let broker = self.broker.clone();
         let verified = frame.transactional_id.is_some().then_some(txns);
         let caller = Caller::new(&broker, connection, PRODUCE);
         let by_admin = self.header.client_id.as_deref() == Some(ADMIN_CLIENT_ID);
-        let mut pendings = Pendings::with_capacity(frame.partitions.len());
+        let count = frame.partitions.len();
+        let (mut pendings, mut shares) = (Pendings::with_capacity(count), Shares::default());
         let (mut partitions, mut shards) =
             (frame.partitions.into_iter(), SmallVec::<[_; 8]>::new());
         for group in &frame.topics {
@@ -138,17 +147,30 @@ impl Request {
                 }
                 other => other,
             };
-            for sent in partitions.by_ref().take(group.partitions) {
+            for left in (0..group.partitions).rev() {
+                let sent = partitions.next().expect("the topics' counts add up");
+                if let Ok(topic) = &topic {
+                    let id = |index: i32| (topic.id, PartitionId(index.cast_unsigned()));
+                    broker.prefetch(
+                        partitions.as_slice()[..left]
+                            .iter()
+                            .map(|it| (id(it.index), it.batch.len())),
+                    );
+                }
                 let header = BatchHeader::decode(&sent.batch).ok();
                 let sequenced = header.and_then(|it| Sequenced::of(&group.key, sent.index, &it));
-                let routed = txns.check_routed(pendings.len());
+                let (place, routed) = (pendings.len(), txns.check_routed(pendings.len()));
                 let location = routed.and_then(|()| broker.location(topic.as_deref(), sent.index));
                 let deliver = |follows_gap| match (&topic, location) {
                     (Ok(topic), Ok(location)) => {
                         if !shards.contains(&location.shard) {
                             shards.push(location.shard);
                         }
-                        self.deliver_one(sent, topic, location, verified, follows_gap)
+                        match self.check(sent, topic, location, verified, follows_gap) {
+                            Ok(it) if location.shard == broker.shard => it.append(&broker, now),
+                            Ok(it) => shares.add(&broker, it, place, count),
+                            Err(refused) => refused.into(),
+                        }
                     }
                     (&Err(code), _) | (_, Err(code)) => {
                         PartitionAnswer::refused(sent.index, code).into()
@@ -158,7 +180,8 @@ impl Request {
             }
         }
         connection.wants(shards.iter().copied());
-        let reply = Reply::Later(Box::pin(self.answer(frame.topics, pendings)));
+        shares.send(&broker, self.deadline);
+        let reply = self.reply(frame.topics, pendings, shares);
         shards.retain(|shard| *shard != broker.shard && broker.peers.channel.is_full(*shard));
         if shards.is_empty() {
             return reply;
@@ -172,14 +195,14 @@ impl Request {
 
     /// Checks what needs no partition, the CRC above all, here where the bytes are warm. `verified`
     /// is of a request with a transactional id.
-    fn deliver_one(
+    fn check(
         &self,
         ProducePartition { index, batch }: ProducePartition,
         topic: &Topic,
         location: Location,
         verified: Option<&Verified>,
         follows_gap: bool,
-    ) -> Pending {
+    ) -> Result<PartitionAppend, PartitionAnswer> {
         let batch = RecordBatch::decode(batch).map_err(AppendError::from);
         let (header, version) = (batch.as_ref().map(RecordBatch::header), self.header.version);
         let name = || TopicPartition { topic: topic.name.clone(), partition: location.partition };
@@ -192,9 +215,8 @@ impl Request {
         };
         match guard {
             Ok(guard) => {
-                let acks = Acks::of(&self.broker, self.acks, self.deadline);
-                PartitionAppend { index, location, batch, guard, follows_gap, acks }
-                    .deliver(&self.broker)
+                let acks = Acks::of(&self.broker, self.acks);
+                Ok(PartitionAppend { index, location, batch, guard, follows_gap, acks })
             }
             Err(refusal) => {
                 // That one comes again and again while transactions follow one another.
@@ -202,7 +224,7 @@ impl Request {
                     self.broker.complain(|| format!("{}: {refusal}", name()));
                 }
                 let answer = PartitionAnswer::refused(index, refusal.code);
-                PartitionAnswer { message: Some(refusal.message), ..answer }.into()
+                Err(PartitionAnswer { message: Some(refusal.message), ..answer })
             }
         }
     }
@@ -210,29 +232,29 @@ impl Request {
     /// Waits until every batch is due, or the client's patience ends. The frame counts against the
     /// limits of connection and shard until all are, answered or not: else a producer that is
     /// faster than the disk would fill the memory.
-    async fn answer(self, topics: TopicGroups, mut pendings: Pendings) -> Answer {
-        if self.acks == 0 {
-            all_due(&mut pendings).await;
-            let failed = pendings.iter().map(Pending::answer).find(|it| !it.error.is_none());
-            return failed.map_or(Answer::Nothing, unanswered);
-        }
-        if timeout_at(self.deadline, all_due(&mut pendings)).await.is_ok() {
-            return self.encode(&topics, &pendings);
-        }
-        for pending in &mut pendings {
-            // The batches after the one that was waited for may be due.
-            let _ = pin!(unconstrained(pending)).poll(&mut Context::from_waker(Waker::noop()));
-        }
-        match self.encode(&topics, &pendings) {
-            Answer::Parts(parts) => {
-                Answer::Early(parts, Box::pin(async move { all_due(&mut pendings).await }))
+    fn reply(self, topics: TopicGroups, mut pendings: Pendings, mut shares: Shares) -> Reply {
+        Reply::Later(Box::pin(async move {
+            let is_due_here = pending::wait(&self.broker, &mut pendings, self.deadline).await;
+            let is_due = shares.wait(&mut pendings, self.deadline).await && is_due_here;
+            if self.acks == 0 {
+                let failed = pendings.iter().map(Pending::answer).find(|it| !it.error.is_none());
+                return failed.map_or(Answer::Nothing, unanswered);
             }
-            other => other,
-        }
+            match self.encode(&topics, &pendings) {
+                Answer::Parts(parts) if !is_due => {
+                    let rest = async move {
+                        pending::released(&self.broker, pendings).await;
+                        shares.released(&self.broker).await;
+                    };
+                    Answer::Early(parts, Box::pin(rest))
+                }
+                other => other,
+            }
+        }))
     }
 
     fn encode(&self, topics: &TopicGroups, pendings: &[Pending]) -> Answer {
-        let mut partitions: SmallVec<[_; 2]> = pendings.iter().map(Pending::answer).collect();
+        let mut partitions: SmallVec<[_; 1]> = pendings.iter().map(Pending::answer).collect();
         let nodes = self.hints.for_produce(&self.broker, topics, &mut partitions);
         let answer = ProduceAnswer {
             version: self.header.version,
@@ -246,12 +268,6 @@ impl Request {
             Ok(frame) => Answer::bytes(frame.freeze()),
             Err(error) => Answer::Close(format!("Produce: {error}")),
         }
-    }
-}
-
-async fn all_due(pendings: &mut [Pending]) {
-    for pending in pendings {
-        pending.await;
     }
 }
 

@@ -3,6 +3,7 @@
 //!
 //! [`crate::replica::healing`] decides; this file inspects, cuts and reopens the logs.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -48,9 +49,7 @@ pub async fn run(broker: Rc<BrokerShard>) {
 impl Healer {
     async fn look(&mut self) {
         let broker = self.broker.clone();
-        let mut faulty = broker.open_partitions_where(|id, partition| {
-            Fault::of(partition).is_some() || broker.replicas.health(id) != Health::Sound
-        });
+        let mut faulty = self.faulty();
         self.healing.prune(&faulty, broker.uptime_ms());
         let closed = broker.replicas.closed.borrow().keys().copied().collect::<Vec<Id>>();
         faulty.extend(closed);
@@ -66,6 +65,19 @@ impl Healer {
                 (None, _) => {}
             }
         }
+    }
+
+    /// The open replicas that have a fault or are not sound yet.
+    fn faulty(&self) -> BTreeSet<Id> {
+        let broker = &self.broker;
+        let mut ids = broker.replicas.unsound();
+        ids.extend(broker.engine.suspects().iter().map(|it| (it.topic, it.partition)));
+        ids.retain(|id| {
+            broker.open_partition(id.0, id.1).is_some_and(|partition| {
+                Fault::of(&partition).is_some() || broker.replicas.health(*id) != Health::Sound
+            })
+        });
+        ids
     }
 
     async fn heal(&mut self, topic: &Arc<Topic>, replica: &Replica, partition: &Partition) {

@@ -102,6 +102,7 @@ pub(super) fn activate(broker: &BrokerShard, topic: &Topic, partition: &Partitio
     partition.catch_up();
     if topic.name.is_internal() {
         partition.keep_writable();
+        partition.prioritize();
     }
 }
 

@@ -179,6 +179,7 @@ impl MetadataLog {
         };
         // Kafka appends to this log before it finds the folder that makes it refuse the directory.
         partition.write_through();
+        partition.prioritize();
         // A skipped change may be an ACL, so that is left to `repair` and its operator.
         partition.refuse_damage();
         let (reserve, pause_ms) = (shared.log_dir().reserve.clone(), shared.config.loss_pause_ms);

@@ -14,8 +14,12 @@ pub const SHARDS_MAX: usize = 256;
 pub fn shard_of(topic: TopicId, partition: PartitionId, shards: usize) -> usize {
     assert!(shards > 0, "a broker has at least one shard");
     let count = u128::try_from(shards).expect("a count fits 128 bits");
-    let start = u128::from_be_bytes(topic.0) % count;
-    let shard = (start + u128::from(partition.0)) % count;
+    let (start, number) = (u128::from_be_bytes(topic.0), u128::from(partition.0));
+    // A fetch asks this for each partition, and a division of 128 bits is a slow library call.
+    let shard = match count.is_power_of_two() {
+        true => start.wrapping_add(number) & (count - 1),
+        false => (start % count + number) % count,
+    };
     usize::try_from(shard).expect("the remainder is below the number of shards")
 }
 

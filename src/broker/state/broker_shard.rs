@@ -2,7 +2,7 @@
 //! the controller.
 
 use std::cell::{Cell, Ref, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -262,6 +262,23 @@ impl BrokerShard {
         self.partitions.borrow().get(&topic)?.get(&number).cloned()
     }
 
+    /// The partitions of a topic that are open on this shard.
+    pub(crate) fn open_partitions(&self, topic: TopicId) -> Option<Ref<'_, Own>> {
+        Ref::filter_map(self.partitions.borrow(), |it| it.get(&topic)).ok()
+    }
+
+    /// Prefetches for the next two appends, each given by its partition and its size.
+    pub(crate) fn prefetch(&self, next: impl Iterator<Item = (Id, usize)>) {
+        let partitions = self.partitions.borrow();
+        for (((topic, number), bytes), is_next) in next.zip([true, false]) {
+            match partitions.get(&topic).and_then(|own| own.get(&number)) {
+                Some(partition) if is_next => partition.prefetch_tail(bytes),
+                Some(partition) => partition.prefetch(),
+                None => {}
+            }
+        }
+    }
+
     /// Clients find the partition from here on.
     pub(crate) fn keep(&self, topic: TopicId, number: PartitionId, partition: Partition) {
         self.partitions.borrow_mut().entry(topic).or_default().insert(number, partition);
@@ -296,17 +313,6 @@ impl BrokerShard {
             partitions.remove(&topic);
         }
         taken
-    }
-
-    /// The open partitions that `is_wanted` picks.
-    pub(crate) fn open_partitions_where(
-        &self,
-        is_wanted: impl Fn(Id, &Partition) -> bool,
-    ) -> BTreeSet<Id> {
-        let partitions = self.partitions.borrow();
-        let all = partitions.iter().flat_map(|(topic, own)| own.iter().map(|it| (*topic, it)));
-        let named = all.map(|(topic, (number, partition))| ((topic, *number), partition));
-        named.filter(|(id, partition)| is_wanted(*id, partition)).map(|(id, _)| id).collect()
     }
 
     /// The topic that a request names.

@@ -60,6 +60,12 @@ impl Replicas {
         Health::of(self.is_failed(id), self.is_refilling(id))
     }
 
+    /// The replicas that are failed or refilling.
+    pub(crate) fn unsound(&self) -> BTreeSet<Id> {
+        let (causes, refilling) = (self.causes.borrow(), self.refilling.borrow());
+        causes.keys().chain(refilling.iter()).copied().collect()
+    }
+
     pub(crate) fn count_healed(&self) {
         self.healed.update(|it| it + 1);
     }

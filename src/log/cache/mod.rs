@@ -32,6 +32,9 @@ use crate::disk::plan::{Blocks, Parts, Steps};
 use crate::disk::{BLOCK_BYTES, FileId, Place, Step};
 use crate::units::{ByteCount, Offset, Position, Timestamp, byte_count, u64_of, usize_of};
 
+/// A log whose writes have so many bytes gets chunks that hold a whole write.
+const BUSY_BYTES: usize = 512 << 10;
+
 /// The sizes of a shard's write cache.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CacheLimits {
@@ -42,13 +45,15 @@ pub struct CacheLimits {
     /// Fewer whole blocks than this are written through the page cache, together with the
     /// remainder: a direct write would cost a second round trip to the device.
     pub direct_bytes_min: ByteCount,
+    /// A busy shard writes out what has waited for so long.
+    pub unwritten_ms_max: u64,
 }
 
 impl CacheLimits {
     /// The usual sizes for a cache of so many bytes.
     pub fn new(bytes_max: ByteCount) -> CacheLimits {
         let (chunk_bytes_min, direct_bytes_min) = (ByteCount(16 << 10), ByteCount(32 << 10));
-        CacheLimits { bytes_max, chunk_bytes_min, direct_bytes_min }
+        CacheLimits { bytes_max, chunk_bytes_min, direct_bytes_min, unwritten_ms_max: 1_000 }
     }
 }
 
@@ -63,8 +68,10 @@ pub(super) struct LogCache {
     pub is_write_through: bool,
     /// Whether a reader has asked for an offset since this was last cleared.
     pub was_read: bool,
+    /// The chunk that the next batch continues. It is `None` only if there is no older one.
+    newest: Option<Extent>,
     /// Oldest first, which is also the order of their files and positions.
-    extents: VecDeque<Extent>,
+    older: VecDeque<Extent>,
     direct_bytes_min: ByteCount,
     /// Length of the last write, from which the size of the next chunk is chosen.
     last_write: ByteCount,
@@ -112,7 +119,8 @@ impl LogCache {
             unwritten_since: None,
             is_write_through: false,
             was_read: false,
-            extents: VecDeque::new(),
+            newest: None,
+            older: VecDeque::new(),
             direct_bytes_min: ByteCount(0),
             last_write: ByteCount(0),
         }
@@ -121,24 +129,36 @@ impl LogCache {
     /// Copies as many of the bytes as the newest chunk can continue with; returns their number.
     pub fn append(&mut self, to: Location, bytes: &[u8]) -> usize {
         let continues = |it: &&mut Extent| it.file == to.file && it.range.end == to.at;
-        let Some(extent) = self.extents.back_mut().filter(continues) else { return 0 };
+        let Some(extent) = self.newest.as_mut().filter(continues) else { return 0 };
         let count = extent.chunk.append(bytes);
         extent.range.end += byte_count(count);
         count
     }
 
+    /// Has the processor fetch the memory for the next bytes.
+    pub fn prefetch(&self, bytes: usize) {
+        self.newest.iter().for_each(|it| it.chunk.prefetch(bytes));
+    }
+
     /// How large the chunk should be that `bytes` more need. A busy log gets large ones, so that
-    /// most of its writes come from one chunk; a quiet log wastes little.
+    /// most of its writes come from one chunk. Other logs are many, and must waste little.
     pub fn chunk_wanted(&self, to: Location, bytes: usize) -> usize {
         let unwritten = to.at - self.written_in(to.segment);
-        2 * usize_of(unwritten.max(self.last_write).0).max(bytes)
+        let write = usize_of(unwritten.max(self.last_write).0);
+        (2 * bytes).max(if BUSY_BYTES <= write { 2 * write } else { write / 8 })
     }
 
     /// Takes an empty chunk for the bytes from `to` on.
     pub fn add(&mut self, to: Location, serial: u64, mut chunk: Chunk, limits: CacheLimits) {
         let Location { segment, file, at } = to;
         chunk.skip(usize_of((at - block_start(at)).0));
-        self.extents.push_back(Extent { serial, segment, file, range: at..at, chunk });
+        self.older.extend(self.newest.replace(Extent {
+            serial,
+            segment,
+            file,
+            range: at..at,
+            chunk,
+        }));
         self.direct_bytes_min = limits.direct_bytes_min;
     }
 
@@ -180,51 +200,82 @@ impl LogCache {
 
     /// What is cached of the end of a range.
     pub fn suffix(&self, file: FileId, range: Range<Position>) -> CachedSuffix {
+        let is_before = |it: &Extent| (it.file, it.range.start) < (file, range.end);
+        let newest = self.newest.as_ref().filter(|it| is_before(it));
         let count =
-            self.extents.partition_point(|it| (it.file, it.range.start) < (file, range.end));
-        let extents = self.extents.range(..count).rev().take_while(|it| it.file == file);
+            newest.map_or_else(|| self.older.partition_point(is_before), |_| self.older.len());
+        let extents =
+            self.older.range(..count).chain(newest).rev().take_while(|it| it.file == file);
         let newest_first = extents.map(|it| Some((it.range.clone(), it.slice())));
         CachedSuffix::collect(range, newest_first)
+    }
+
+    /// The bytes of a range that is empty, or is all cached and ends with the newest chunk.
+    pub fn newest_bytes(
+        &self,
+        file: FileId,
+        range: Range<Position>,
+    ) -> impl Iterator<Item = &[u8]> {
+        let newest = self.newest.as_ref().filter(|_| !range.is_empty());
+        let (mut start, mut count) = (range.end, 0);
+        for extent in self.older.iter().chain(newest).rev() {
+            if start <= range.start {
+                break;
+            }
+            assert_eq!((extent.file, extent.range.end), (file, start));
+            (start, count) = (extent.range.start, count + 1);
+        }
+        assert!(start <= range.start, "staged bytes are never evicted");
+        let older = self.older.range(self.older.len() + 1 - count.max(1)..);
+        older.chain(newest).map(move |it| &it.chunk.bytes()[it.indexes_from(range.start)])
     }
 
     /// Takes out the oldest chunk if its file has all its bytes and its serial is at most `serial`.
     pub fn evict(&mut self, serial: u64) -> Option<Chunk> {
         let written = (self.written.segment, self.written.at);
-        let oldest = self.extents.front()?;
+        let oldest = self.older.front().or(self.newest.as_ref())?;
         let may_go = oldest.serial <= serial && (oldest.segment, oldest.range.end) <= written;
-        may_go.then(|| self.extents.pop_front().expect("it was just seen").chunk)
+        may_go.then(|| self.older.pop_front().or_else(|| self.newest.take()))?.map(|it| it.chunk)
     }
 
     /// Evicts the oldest chunk if its file has all its bytes. The newest chunk always stays,
     /// because the next batch continues it.
     pub fn evict_full(&mut self) -> Option<Chunk> {
-        let newest = self.extents.back()?.serial;
+        let newest = self.newest.as_ref()?.serial;
         self.evict(newest.checked_sub(1)?)
     }
 
     /// Whether the chunk with this serial is still here.
     pub fn has(&self, serial: u64) -> bool {
-        self.extents.binary_search_by_key(&serial, |it| it.serial).is_ok()
+        self.newest.as_ref().is_some_and(|it| it.serial == serial)
+            || self.older.binary_search_by_key(&serial, |it| it.serial).is_ok()
     }
 
     /// Forgets the bytes after `end`, whose appends have failed.
     pub fn truncate(&mut self, end: Target) {
-        self.extents.retain(|it| (it.segment, it.range.start) < (end.segment, end.at));
-        if let Some(last) = self.extents.back_mut().filter(|it| it.segment == end.segment) {
+        self.older.extend(self.newest.take());
+        self.older.retain(|it| (it.segment, it.range.start) < (end.segment, end.at));
+        self.newest = self.older.pop_back();
+        if let Some(last) = self.newest.as_mut().filter(|it| it.segment == end.segment) {
             last.range.end = last.range.end.min(end.at);
         }
     }
 
     /// Takes out all chunks, written or not.
     pub fn drain(&mut self) -> impl Iterator<Item = Chunk> + '_ {
-        self.extents.drain(..).map(|it| it.chunk)
+        self.older.drain(..).chain(self.newest.take()).map(|it| it.chunk)
     }
 }
 
 impl Extent {
     fn slice(&self) -> ChunkSlice {
+        self.chunk.slice(self.indexes_from(self.range.start))
+    }
+
+    /// Where in the chunk its bytes from a position on are.
+    fn indexes_from(&self, from: Position) -> Range<usize> {
         let index = |at: Position| usize_of((at - block_start(self.range.start)).0);
-        self.chunk.slice(index(self.range.start)..index(self.range.end))
+        index(self.range.start.max(from))..index(self.range.end)
     }
 }
 
@@ -237,13 +288,13 @@ impl CachedSuffix {
     /// Collects backwards from the end of `range`, up to the first gap or evicted part.
     fn collect(
         range: Range<Position>,
-        newest_first: impl Iterator<Item = Option<(Range<Position>, ChunkSlice)>>,
+        mut newest_first: impl Iterator<Item = Option<(Range<Position>, ChunkSlice)>>,
     ) -> CachedSuffix {
         let mut suffix = CachedSuffix::empty(range.end);
-        for (held, slice) in newest_first.map_while(|it| it) {
-            if suffix.start == range.start || held.end < suffix.start {
-                break;
-            }
+        while suffix.start != range.start
+            && let Some((held, slice)) = newest_first.next().flatten()
+            && suffix.start <= held.end
+        {
             let start = held.start.max(range.start);
             let index = |at: Position| usize_of((at - held.start).0);
             suffix.parts.push(slice.narrow(index(start)..index(suffix.start)));
@@ -307,6 +358,7 @@ mod tests {
         bytes_max: ByteCount(1 << 20),
         chunk_bytes_min: ByteCount(4096),
         direct_bytes_min: ByteCount(8192),
+        unwritten_ms_max: 1_000,
     };
 
     fn target(at: u64) -> Target {

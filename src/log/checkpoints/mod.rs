@@ -181,6 +181,10 @@ impl PartitionLog {
         }
         let end = (point.segment, point.at);
         self.checkpoints.seen = Some(Seen { end, shape: self.shape(), is_indexed: wants_indexes });
+        // The write-out that the point needs takes the entries along, so no append waits for them.
+        if self.has_unplanned_cached() {
+            self.active.stop_holding_entries();
+        }
         let has_held_entries = self.active.release_entries();
         let noted = Noted { point, has_producers, wants_indexes, has_held_entries };
         self.checkpoints.noted = Some(Box::new(noted));

@@ -244,8 +244,8 @@ impl PartitionLog {
                 next = (!known_wrong.is_empty()).then_some(Phase::Replace(rebuilt));
             }
             CheckOutcome::Damaged { .. } if segment.trust.is_unread => {
-                let finding = "is unusable, and its damaged segment does not expire; stop the \
-                               server and run `uringlog repair`";
+                let finding = "is unusable, so neither its damaged segment nor later ones expire \
+                               by time; stop the server and run `uringlog repair`";
                 self.note_mismatch(Mismatch::of_segment(base, FileKind::TimeIndex, finding));
             }
             // The index may be all that still knows the time of a damaged batch.

@@ -68,8 +68,12 @@ impl Circle {
     }
 
     fn is_free(&self, from: u64, to: u64) -> bool {
-        let is_apart = |span: &Span| span.at + span.bytes <= from || to <= span.at;
-        self.start <= from && to <= self.end && self.live.iter().all(is_apart)
+        let is_apart = match self.live.front() {
+            None => true,
+            Some(oldest) if oldest.at < self.head => self.head <= from || to <= oldest.at,
+            Some(oldest) => self.head <= from && to <= oldest.at,
+        };
+        self.start <= from && to <= self.end && is_apart
     }
 
     /// Records before `tail` are needed no more.

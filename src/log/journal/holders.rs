@@ -104,6 +104,15 @@ impl Holders {
         self.order.first().map(|(sequence, _)| *sequence)
     }
 
+    /// A log that needs that record.
+    pub fn first_owner(&self) -> Option<u32> {
+        self.order.first().map(|(_, owner)| *owner)
+    }
+
+    pub fn len(&self) -> usize {
+        self.by_owner.len()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.by_owner.is_empty()
     }
@@ -247,7 +256,7 @@ mod tests {
         let mut holders = Holders::default();
         for sequence in 0..100 {
             holders.note(1, sequence, Offset(sequence + 1), SYNC_BYTES);
-            // As above an eighth, where nobody asks for the heaviest.
+            // As in a filling journal, where nobody asks for the heaviest.
             holders.sync_begins(1);
             holders.sync_ended(1, true);
             if sequence % 7 == 0 {

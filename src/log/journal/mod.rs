@@ -26,6 +26,7 @@
 mod circle;
 mod file;
 mod holders;
+mod reclaim;
 mod replay;
 
 use crate::disk::plan::Steps;
@@ -48,9 +49,6 @@ const RECORD_BYTES_MAX: usize = 2 << 20;
 /// Kept free for records that carry no data: they are what gets a full journal going again. No more
 /// than an eighth of the journal.
 const RESERVE_BYTES: u64 = 64 << 10;
-/// How many syncs are in flight for the journal's sake, by how many eighths of it are in use. Early
-/// and few at a time: a sync of much at once is what a record then waits for at the device.
-const SYNCS_MAX: [usize; 8] = [0, 1, 2, 4, 8, 16, 32, 32];
 
 /// What a log is to do at the end of a turn.
 #[expect(clippy::large_enum_variant, reason = "a value that is matched where it is returned")]
@@ -141,6 +139,12 @@ pub struct Journal {
     tail: u64,
     /// A record that the tail is wanted to pass, whatever room there is.
     passing: Option<u64>,
+    /// The newest record that has batches; 0 if there is none.
+    last_with_data: u64,
+    /// The syncs that are owed for the records so far; see `reclaim`.
+    debt: u64,
+    /// Whether batches have found no place since the tail last moved.
+    was_full: bool,
     building: Building,
     writing: Option<Writing>,
     /// At home while no write is in flight.
@@ -194,6 +198,9 @@ impl Journal {
             next: 1,
             tail: 1,
             passing: None,
+            last_with_data: 0,
+            debt: 0,
+            was_full: false,
             building: Building::default(),
             writing: None,
             buffer: Some(Box::new(Aligned::new(record_bytes_max))),
@@ -263,10 +270,21 @@ impl Journal {
         self.tail
     }
 
-    /// Wants the tail to pass a record, although there may be room: somebody is about to change
-    /// files that it has data of.
-    pub fn pass(&mut self, record: u64) {
-        self.passing = self.passing.max(Some(record)).filter(|record| self.tail <= *record);
+    /// Whether a log's staged batches are for a record, once there is one with space.
+    pub fn takes(&self, log: &PartitionLog) -> bool {
+        self.bytes_taken(log).is_some()
+    }
+
+    fn bytes_taken(&self, log: &PartitionLog) -> Option<usize> {
+        let bytes = log.recordable_bytes().filter(|_| self.state == JournalState::Serving);
+        bytes.filter(|it| byte_count(*it) <= self.plan_bytes_max)
+    }
+
+    /// Where a record with batches goes; `None` if the journal is full.
+    fn place_data(&mut self, bytes: usize) -> Option<Position> {
+        let at = self.circle.place(u64_of(bytes), self.reserve_bytes);
+        self.was_full |= at.is_none();
+        at
     }
 
     /// What a log does at the end of a turn. With `may_write_behind`, batches that are in the write
@@ -296,7 +314,7 @@ impl Journal {
             let is_first = self.building.builder.entries() == 0;
             return if is_first { plan_of(log, now) } else { PlanDecision::Later };
         }
-        let Some(at) = self.circle.place(u64_of(padded), self.reserve_bytes) else {
+        let Some(at) = self.place_data(padded) else {
             self.counters.full += 1;
             return plan_of(log, now);
         };
@@ -314,6 +332,7 @@ impl Journal {
         let plan = log.plan_journaled(&mut record, writes_behind);
         self.building.members.push(log.number());
         self.holders.note(log.number(), self.next, log.cursors().next, u64_of(bytes));
+        self.last_with_data = self.next;
         self.counters.plans += 1;
         self.counters.copied += u64_of(bytes);
         plan
@@ -359,6 +378,7 @@ impl Journal {
         let header = RecordHeader { generation: self.superblock.generation, sequence, tail };
         let length = builder.finish(buffer.memory_mut(), header);
         buffer.set_length(length);
+        self.add_debt(u64_of(length));
         self.circle.push(sequence, at, u64_of(length));
         self.next += 1;
         self.counters.records += 1;
@@ -370,24 +390,8 @@ impl Journal {
     /// Whether [`Journal::seal`] has something to do although no log has.
     pub fn wants_seal(&self) -> bool {
         let is_free = self.writing.is_none() && self.state == JournalState::Serving;
-        is_free && (0 < self.building.builder.entries() || self.wants_tail())
-    }
-
-    /// Whether space is held only because no durable record says yet that it is free.
-    fn wants_tail(&self) -> bool {
-        let first = self.holders.first().unwrap_or(self.next);
-        let is_passed = |record: u64| self.tail <= record && record < first;
-        self.tail < first && (self.is_filling() || self.passing.is_some_and(is_passed))
-    }
-
-    /// Whether a log needs a record that is wanted to be passed.
-    fn is_passing(&self) -> bool {
-        let first = self.holders.first();
-        self.passing.zip(first).is_some_and(|(record, first)| first <= record)
-    }
-
-    fn is_filling(&self) -> bool {
-        self.circle.capacity().0 < 2 * self.circle.used().0
+        let has_block = || self.circle.place(u64_of(BLOCK_BYTES), 0).is_some();
+        is_free && (0 < self.building.builder.entries() || (self.wants_tail() && has_block()))
     }
 
     /// Takes the outcome of a plan of its own.
@@ -405,6 +409,7 @@ impl Journal {
                 match finished.result {
                     Ok(()) => {
                         assert!(self.tail <= tail && tail <= sequence);
+                        self.was_full &= self.tail == tail;
                         self.tail = tail;
                         self.passing = self.passing.filter(|record| tail <= *record);
                         self.circle.release(tail);
@@ -423,10 +428,17 @@ impl Journal {
         }
     }
 
+    /// Takes back the list of a record's logs, which saves the next record its allocations.
+    pub fn recycle(&mut self, Written { mut members, .. }: Written) {
+        assert!(self.building.members.is_empty(), "no turn has ended since");
+        members.clear();
+        self.building.members = members;
+    }
+
     fn started_anew(&mut self, superblock: Superblock, closes: bool) {
         self.superblock = superblock;
         self.circle.clear();
-        self.tail = self.next;
+        (self.tail, self.was_full) = (self.next, false);
         self.state = if closes { JournalState::Closed } else { JournalState::Serving };
     }
 
@@ -453,25 +465,6 @@ impl Journal {
     /// The log is no more: deleted, or closed with everything synced.
     pub fn forget(&mut self, owner: u32) {
         self.holders.forget(owner);
-    }
-
-    /// The log whose files should be synced next ([`PartitionLog::sync_segments`]); `None` while
-    /// there is no hurry or enough is in flight. Begins early and takes the oldest first, so that
-    /// there is never much to do at once.
-    pub fn next_segment_sync(&mut self) -> Option<u32> {
-        let (used, capacity) = (self.circle.used().0, self.circle.capacity().0);
-        let is_frozen = matches!(self.state, JournalState::Frozen(_));
-        let eighth = if is_frozen { 7 } else { usize_of(8 * used / capacity).min(7) };
-        let syncing = self.holders.syncing();
-        let owner = match () {
-            () if syncing < SYNCS_MAX[eighth] => self.holders.oldest()?,
-            () if syncing == 0 && self.is_passing() => self.holders.oldest()?,
-            () if syncing == 0 => self.holders.heaviest()?,
-            () => return None,
-        };
-        self.holders.sync_begins(owner);
-        self.counters.segment_syncs += 1;
-        Some(owner)
     }
 
     /// Starts a frozen journal anew once no file depends on it.

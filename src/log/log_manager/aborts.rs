@@ -28,7 +28,7 @@ impl Logs {
     pub(super) fn roll_back(&mut self) {
         let Some(journal) = &mut self.journal else { return };
         self.aborts.retain(|number| {
-            self.entries.get_mut(number).is_some_and(|entry| !journal.roll_back(&mut entry.log))
+            self.entries.get_mut(*number).is_some_and(|entry| !journal.roll_back(&mut entry.log))
         });
     }
 }

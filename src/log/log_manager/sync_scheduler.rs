@@ -5,20 +5,23 @@
 //!
 //! A busy log of the device tier is synced anyway, by its plans or to free the journal's space.
 //! Its point waits for that sync: it is noted, and asks for no sync until the interval is over.
+//! The point of a log with little in the journal is *deferred*: it is noted when the journal syncs
+//! the log, and gets a sync of its own only after a longer interval.
 //!
 //! Where a load is spread over many logs, a plan has one batch, and two of its three writes would
 //! be index entries. There they wait for the log's next point, and the index files may stay closed.
 
 use std::collections::VecDeque;
-use std::mem::take;
+use std::mem::{replace, take};
 
+use super::entries::Timer;
 use super::{Entry, Logs};
 use crate::disk::writeback::WritebackPriority;
 use crate::format::durable_points::Frame;
 use crate::format::journal::PartitionName;
 use crate::log::LogState;
 use crate::log::checkpoints::CheckpointProgress;
-use crate::units::{ByteCount, Timestamp};
+use crate::units::{ByteCount, Offset, Timestamp};
 
 /// Logs of a shard that are synced at a time; the journal's writes queue behind them.
 const IN_FLIGHT_MAX: usize = 4;
@@ -40,7 +43,9 @@ const MS_PER_SECOND: u64 = 1_000;
 pub struct SyncPolicy {
     /// A log is synced so long after it grew.
     pub interval_ms: u64,
-    /// Or earlier, when all together have grown by this much.
+    /// In a busy shard, a small tail that is durable in the journal is synced only after so long.
+    pub journaled_interval_ms: u64,
+    /// A log is synced earlier when all together have grown by this much.
     pub bytes: ByteCount,
     /// Producers of the page-cache tier wait while so much of large tails is not synced.
     pub unsynced_max: Option<ByteCount>,
@@ -53,6 +58,9 @@ pub struct SyncPolicy {
 impl SyncPolicy {
     /// With fewer logs the files show every entry at once, as Kafka's do, and it costs little.
     pub const CROWDED_FROM: usize = 512;
+    /// This is shorter than the time for which a server leaves bytes unwritten, so that one chain
+    /// both writes and syncs them.
+    pub const JOURNALED_INTERVAL_MS: u64 = 8_000;
 }
 
 /// Times are the caller's uptime: the wall clock may be set back.
@@ -65,8 +73,10 @@ pub(super) struct SyncScheduler {
     looked_ms: u64,
     /// Thousandths of syncs that were taken in advance.
     debt: u64,
-    /// The sum of all logs' ends, and when it last changed.
-    appended: (u64, u64),
+    /// When a log was last seen to have grown.
+    appended_ms: u64,
+    /// The sum of all [`Since::tail`].
+    tails: u64,
 }
 
 /// Since when a log waits for a point, and for one with indexes.
@@ -80,6 +90,11 @@ pub(super) struct Since {
     noted: u64,
     /// Whether that point waits for a sync that comes anyway.
     is_riding: bool,
+    /// Whether a point is to be noted when the journal syncs the log.
+    is_deferred: bool,
+    /// The log's next offset, and its bytes after the newest point, at the last look.
+    next: Offset,
+    tail: u64,
 }
 
 /// In the order of urgency.
@@ -101,25 +116,15 @@ struct Due {
 impl Logs {
     /// Begins the syncs that are due; to be called a few times a second.
     pub fn schedule_syncs(&mut self, policy: SyncPolicy, uptime_ms: u64, now: Timestamp) {
-        if policy.crowded_from <= self.entries.len() {
-            self.entries.values_mut().for_each(|it| it.log.hold_entries());
-        }
-        let ends = self.entries.values().map(|it| it.log.cursors().next.0);
-        let ends = ends.fold(0, u64::wrapping_add);
-        if self.scheduler.appended.0 != ends {
-            self.scheduler.appended = (ends, uptime_ms);
-        }
-        let is_idle = policy.interval_ms <= uptime_ms - self.scheduler.appended.1;
+        self.look_at_active(policy, uptime_ms);
+        let is_idle = policy.interval_ms <= uptime_ms - self.scheduler.appended_ms;
         let rate = policy.syncs_per_second * if is_idle { IDLE_FACTOR } else { 1 };
-        let passed_ms = uptime_ms - std::mem::replace(&mut self.scheduler.looked_ms, uptime_ms);
-        let is_over_limit = self.grant(policy.unsynced_max) || policy.bytes <= self.tail_bytes();
+        let passed_ms = uptime_ms - replace(&mut self.scheduler.looked_ms, uptime_ms);
+        let is_over_limit =
+            self.grant(policy.unsynced_max) || policy.bytes.0 <= self.scheduler.tails;
         let due = self.due(policy, uptime_ms, is_idle, is_over_limit);
         let (riders, due) = due.into_iter().partition::<Vec<_>, _>(|it| it.may_ride);
-        for Due { number, .. } in riders {
-            self.change(number, |log| log.note_checkpoint(false));
-            let since = &mut self.entries.get_mut(&number).expect("it is due").since;
-            (since.noted, since.is_riding) = (uptime_ms, true);
-        }
+        riders.iter().for_each(|it| self.note_rider(it.number));
         self.scheduler.enqueue(due, rate * passed_ms.min(MS_PER_SECOND));
         self.advance_checkpoints(now);
         if is_idle && self.scheduler.in_flight.is_empty() {
@@ -140,26 +145,29 @@ impl Logs {
 
     /// Bytes behind the newest points.
     pub fn tail_bytes(&self) -> ByteCount {
-        ByteCount(self.entries.values().map(|it| it.log.tail_bytes().0).sum())
+        let anew = |sum, it: &Entry| sum - it.since.tail + it.log.tail_bytes().0;
+        ByteCount(self.entries.active(Timer::Syncs).fold(self.scheduler.tails, anew))
     }
 
     /// For how long the oldest acknowledged record has been waiting for its sync; to be asked after
     /// each [`Logs::schedule_syncs`].
     pub fn unsynced_ms(&mut self, uptime_ms: u64) -> u64 {
-        let ages = self.entries.values_mut().filter_map(|entry| {
+        let mut oldest = uptime_ms;
+        self.entries.visit(Timer::Syncs, |entry| {
             let is_behind = entry.log.cursors().durable_end < entry.log.stored_end();
             let since = &mut entry.since.unsynced;
             *since = is_behind.then(|| since.unwrap_or(uptime_ms));
-            Some(uptime_ms - (*since)?)
+            oldest = oldest.min(since.unwrap_or(uptime_ms));
+            true
         });
-        ages.max().unwrap_or(0)
+        uptime_ms - oldest
     }
 
     /// How soon the syncs of large tails are needed; to be asked after [`Logs::unsynced_ms`].
     pub fn writeback_priority(&self, policy: SyncPolicy, uptime_ms: u64) -> WritebackPriority {
         let late_ms = policy.interval_ms + policy.interval_ms / 2;
         let (mut backlog, mut is_awaited, mut is_late) = (0, false, false);
-        for Entry { log, since, .. } in self.entries.values().map(Box::as_ref) {
+        for Entry { log, since, .. } in self.entries.active(Timer::Syncs) {
             let bytes = log.unsynced_bytes().0;
             if LARGE_BYTES <= bytes && log.state() == LogState::Serving {
                 backlog += bytes;
@@ -186,6 +194,39 @@ impl Logs {
         }
     }
 
+    /// The journal is about to sync the log, which a deferred point has waited for.
+    pub(super) fn note_deferred_checkpoint(&mut self, number: u32) {
+        if self.entries.known(number).since.is_deferred {
+            self.note_rider(number);
+        }
+    }
+
+    /// Notes a point that waits for a sync which comes anyway.
+    fn note_rider(&mut self, number: u32) {
+        let Entry { log, since, .. } = self.entries.known(number);
+        log.note_checkpoint(false);
+        (since.noted, since.is_riding, since.is_deferred) = (self.scheduler.looked_ms, true, false);
+    }
+
+    /// Brings the sums up to date, and drops the logs that have all their points.
+    fn look_at_active(&mut self, policy: SyncPolicy, uptime_ms: u64) {
+        let (is_crowded, scheduler) =
+            (policy.crowded_from <= self.entries.len(), &mut self.scheduler);
+        self.entries.visit(Timer::Syncs, |Entry { log, since, .. }| {
+            if is_crowded {
+                log.hold_entries();
+            }
+            let (cursors, tail) = (log.cursors(), log.tail_bytes().0);
+            if replace(&mut since.next, cursors.next) != cursors.next {
+                scheduler.appended_ms = uptime_ms;
+            }
+            scheduler.tails = scheduler.tails - replace(&mut since.tail, tail) + tail;
+            let is_unsynced = cursors.durable_end < cursors.log_end;
+            since.unsynced.take_if(|_| !is_unsynced);
+            is_unsynced || since.is_riding || log.lag().is_some()
+        });
+    }
+
     fn due(
         &mut self,
         policy: SyncPolicy,
@@ -193,33 +234,12 @@ impl Logs {
         is_idle: bool,
         is_over_limit: bool,
     ) -> Vec<Due> {
-        let index_wait_ms = if is_idle { 0 } else { policy.interval_ms * INDEX_INTERVALS };
-        let due = self.entries.iter_mut().filter_map(|(number, entry)| {
-            if entry.since.is_riding {
-                return entry.ride_over(*number, uptime_ms.checked_sub(policy.interval_ms));
-            }
-            let (lag, Since { point, indexes, .. }) = (entry.log.lag()?, &mut entry.since);
-            let is_late = index_wait_ms <= uptime_ms - *indexes.get_or_insert(uptime_ms);
-            // With time to spare all records come before any index.
-            let wants_indexes = is_late && !(is_idle && lag.has_changed);
-            let since_ms = *if lag.has_changed { point } else { indexes }.get_or_insert(uptime_ms);
-            let is_cheap = !lag.needs_sync || LARGE_BYTES <= lag.bytes.0;
-            let is_old = policy.interval_ms <= uptime_ms - since_ms;
-            let is_due = lag.has_changed && (is_old || (is_over_limit && is_cheap));
-            let is_early = is_over_limit && lag.has_changed && !is_old && !wants_indexes;
-            let is_busy = lag.needs_sync && LARGE_BYTES.min(policy.bytes.0) <= lag.bytes.0;
-            let may_ride = is_early && is_busy && entry.log.is_device_tier();
-            (is_due || wants_indexes || may_ride).then_some(Due {
-                is_for_indexes_only: is_idle && !lag.has_changed,
-                since_ms,
-                number: *number,
-                is_due,
-                wants_indexes,
-                rationed_syncs: u64::from(!is_cheap),
-                may_ride,
-            })
+        let mut due = Vec::new();
+        self.entries.visit(Timer::Syncs, |entry| {
+            due.extend(entry.due(policy, uptime_ms, is_idle, is_over_limit));
+            true
         });
-        due.collect()
+        due
     }
 
     fn advance_checkpoints(&mut self, now: Timestamp) {
@@ -228,14 +248,21 @@ impl Logs {
         while in_flight.len() < IN_FLIGHT_MAX
             && let Some((number, wants_indexes)) = self.scheduler.queue.pop_front()
         {
-            let Some(entry) = self.entries.get_mut(&number) else { continue };
+            let Some(entry) = self.entries.get_mut(number) else { continue };
             entry.log.note_checkpoint(wants_indexes);
-            let indexes = entry.since.indexes.filter(|_| !wants_indexes);
-            let Since { unsynced, noted, is_riding, .. } = entry.since;
+            let indexes = entry.since.indexes.filter(|_| !wants_indexes || entry.since.is_riding);
+            let Since { noted, is_riding, .. } = entry.since;
             // What came during that wait has been waiting since.
             let point = is_riding.then_some(noted);
             let noted = point.unwrap_or(self.scheduler.looked_ms);
-            entry.since = Since { point, indexes, unsynced, noted, is_riding: false };
+            entry.since = Since {
+                point,
+                indexes,
+                noted,
+                is_riding: false,
+                is_deferred: false,
+                ..entry.since
+            };
             if self.pursue(number, now) {
                 in_flight.push(number);
             }
@@ -245,7 +272,7 @@ impl Logs {
 
     /// Whether the log's point is still in flight.
     fn pursue(&mut self, number: u32, now: Timestamp) -> bool {
-        let Some(entry) = self.entries.get_mut(&number) else { return false };
+        let Some(entry) = self.entries.get_mut(number) else { return false };
         match entry.log.advance_checkpoint() {
             CheckpointProgress::Writing => {
                 if entry.log.active.are_entries_due() {
@@ -268,15 +295,51 @@ impl Logs {
 
     /// Only a record says that those before it need no replay, and an idle shard writes none.
     fn release_journal(&mut self) {
-        let last = self.entries.values().filter_map(|it| it.log.journaled.last()).max();
-        if let (Some(journal), Some(last)) = (&mut self.journal, last) {
-            journal.pass(last);
+        if let Some(journal) = &mut self.journal {
+            journal.pass_all();
             self.is_begun |= journal.wants_seal();
         }
     }
 }
 
 impl Entry {
+    fn due(
+        &mut self,
+        policy: SyncPolicy,
+        uptime_ms: u64,
+        is_idle: bool,
+        is_over_limit: bool,
+    ) -> Option<Due> {
+        let number = self.log.number();
+        let may_defer = !is_idle && self.log.is_device_tier() && self.since.tail < LARGE_BYTES;
+        let wait_ms = if may_defer { policy.journaled_interval_ms } else { policy.interval_ms };
+        if self.since.is_riding {
+            return self.ride_over(number, uptime_ms.checked_sub(wait_ms));
+        }
+        let (lag, Since { point, indexes, is_deferred, .. }) = (self.log.lag()?, &mut self.since);
+        let index_wait_ms = if is_idle { 0 } else { policy.interval_ms * INDEX_INTERVALS };
+        let is_late = index_wait_ms <= uptime_ms - *indexes.get_or_insert(uptime_ms);
+        // With time to spare all records come before any index.
+        let wants_indexes = is_late && !(is_idle && lag.has_changed);
+        let since_ms = *if lag.has_changed { point } else { indexes }.get_or_insert(uptime_ms);
+        let is_cheap = !lag.needs_sync || LARGE_BYTES <= lag.bytes.0;
+        let is_old = policy.interval_ms <= uptime_ms - since_ms;
+        *is_deferred = lag.has_changed && is_old && !is_cheap && uptime_ms - since_ms < wait_ms;
+        let is_due = lag.has_changed && !*is_deferred && (is_old || (is_over_limit && is_cheap));
+        let is_early = is_over_limit && lag.has_changed && !is_old && !wants_indexes;
+        let is_busy = lag.needs_sync && LARGE_BYTES.min(policy.bytes.0) <= lag.bytes.0;
+        let may_ride = is_early && is_busy && self.log.is_device_tier();
+        (is_due || wants_indexes || may_ride).then_some(Due {
+            is_for_indexes_only: is_idle && !lag.has_changed,
+            since_ms,
+            number,
+            is_due,
+            wants_indexes,
+            rationed_syncs: u64::from(!is_cheap),
+            may_ride,
+        })
+    }
+
     /// A point that waits for another sync is due once its records are synced, if they came by
     /// `old_ms`, or if the log has left the device tier.
     fn ride_over(&self, number: u32, old_ms: Option<u64>) -> Option<Due> {
@@ -296,6 +359,11 @@ impl Entry {
 }
 
 impl SyncScheduler {
+    /// A log was removed.
+    pub(super) fn forget(&mut self, since: &Since) {
+        self.tails -= since.tail;
+    }
+
     /// Forgets the points of a log that nobody has taken yet.
     pub(super) fn drop_reached(&mut self, name: Option<PartitionName>) {
         self.reached.retain(|(other, _)| Some(*other) != name);

@@ -14,6 +14,7 @@ use std::collections::VecDeque;
 use std::mem::{replace, take};
 
 use super::Logs;
+use super::entries::Timer;
 use super::sync_scheduler::LARGE_BYTES;
 use crate::log::{LogState, PartitionLog};
 use crate::units::{ByteCount, Timestamp};
@@ -90,7 +91,8 @@ impl Logs {
             self.throttle.granted = None;
             return false;
         };
-        let logs = self.entries.values().map(|it| &it.log).filter(|it| is_concerned(it));
+        let logs =
+            self.entries.active(Timer::Syncs).map(|it| &it.log).filter(|it| is_concerned(it));
         let tails = logs.map(|it| it.unsynced_bytes().0).filter(|it| LARGE_BYTES <= *it);
         self.throttle.look(tails.sum(), limit.0)
     }

@@ -46,7 +46,7 @@ impl Logs {
     /// when no reader needs them.
     pub fn replace_truncated(&mut self, truncated: TruncatedLog) -> Vec<FileId> {
         let TruncatedLog { mut log, first_file, keeps_records } = truncated;
-        let entry = self.entries.get_mut(&log.number()).expect("it is in flight");
+        let entry = self.entries.known(log.number());
         assert_eq!(entry.log.files, first_file, "the old log has opened nothing meanwhile");
         self.write_behind.iter_mut().for_each(|it| it.forget(entry));
         log.succeed(&entry.log, keeps_records);

@@ -9,10 +9,10 @@
 //! slows its producer to the pace of the disk.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap, VecDeque};
+use std::collections::{BinaryHeap, VecDeque};
 use std::mem::{replace, take};
 
-use super::{Entry, Logs};
+use super::{Entries, Entry, Logs};
 use crate::disk::mmap::Chunk;
 use crate::log::cache::{CacheLimits, Pool};
 use crate::log::{LogState, PartitionLog};
@@ -20,8 +20,6 @@ use crate::units::{ByteCount, Timestamp};
 
 /// A shard without appends for so long writes out everything, so that tools see it in the files.
 const IDLE_MS: u64 = 20;
-/// A busy shard writes out what has waited for so long.
-const UNWRITTEN_MS_MAX: u64 = 1_000;
 /// How long a written chunk is kept, and how long a log counts as having readers.
 const RETAINED_MS: u64 = 4_000;
 /// Write-outs of this module in flight at a time; appends queue behind them in the kernel.
@@ -56,6 +54,8 @@ pub(super) struct WriteBehind {
     is_short: bool,
     /// The sum of all [`Account::unwritten`].
     unwritten: ByteCount,
+    /// The sum of all [`Account::stuck`].
+    stuck: u64,
     unwritten_max: ByteCount,
     full: u64,
 }
@@ -71,12 +71,12 @@ struct Handout {
 #[derive(Debug, Default)]
 pub(super) struct Account {
     unwritten: ByteCount,
+    /// The unwritten bytes while the log is out of service, when no write-out frees them.
+    stuck: u64,
     /// Whether the log stands in [`WriteBehind::waiting`].
     is_waiting: bool,
     last_read: Option<Timestamp>,
 }
-
-type Entries = BTreeMap<u32, Box<Entry>>;
 
 impl Logs {
     /// Gives the shard a write cache: a journaled append is acknowledged before its file has it.
@@ -92,12 +92,13 @@ impl Logs {
             is_short: false,
             unwritten: ByteCount(0),
             unwritten_max: ByteCount(u64::MAX),
+            stuck: 0,
             full: 0,
         });
     }
 
-    /// Bounds the disk space that a replay may need. Beyond it, appends are written to their files
-    /// before they are acknowledged.
+    /// Bounds the disk space that a replay may need. Beyond it, appends wait for write-outs, or
+    /// are written to their files before they are acknowledged.
     pub fn limit_unwritten(&mut self, bytes_max: ByteCount) {
         self.write_behind.iter_mut().for_each(|it| it.unwritten_max = bytes_max);
     }
@@ -117,7 +118,23 @@ impl Logs {
 
     /// Starts the write-outs that are due.
     pub fn write_out(&mut self, now: Timestamp) {
-        while let Some(number) = self.next_due_write_out(now) {
+        self.start_write_outs(false, now);
+    }
+
+    /// Starts write-outs whatever their age, for appends that wait. Returns whether any is in
+    /// flight.
+    pub(super) fn write_out_oldest(&mut self, now: Timestamp) -> bool {
+        self.start_write_outs(true, now);
+        self.write_behind.as_ref().is_some_and(|it| !it.in_flight.is_empty())
+    }
+
+    /// Producers that wait for space send nothing more, which must not pass for an idle shard.
+    pub(super) fn note_busy(&mut self, now: Timestamp) {
+        self.write_behind.iter_mut().for_each(|it| it.last_append = now);
+    }
+
+    fn start_write_outs(&mut self, is_awaited: bool, now: Timestamp) {
+        while let Some(number) = self.next_due_write_out(is_awaited, now) {
             self.log_mut(number).housekeeping.wants_write_out = true;
             // If it is blocked, the completion of the log's other plan starts it.
             let is_started = self.start_housekeeping(number, now);
@@ -145,23 +162,29 @@ impl Logs {
         let Some(cache) = &mut self.write_behind else { return };
         cache.last_append = now;
         let entries = &mut self.entries;
-        while let Some((to, wanted)) = entry(entries, number).log.cache_staged() {
+        while let Some((to, wanted)) = entries.known(number).log.cache_staged() {
             let Some(chunk) = cache.allocate(wanted, entries, now) else {
                 (cache.is_short, cache.full) = (true, cache.full + 1);
                 return;
             };
             cache.serials += 1;
             cache.chunks.push_back(Handout { serial: cache.serials, number, since: now });
-            entry(entries, number).log.cache.add(to, cache.serials, chunk, cache.pool.limits());
+            entries.known(number).log.cache.add(to, cache.serials, chunk, cache.pool.limits());
         }
     }
 
-    /// After a plan or a journal record of the log has completed.
-    pub(super) fn continue_write_behind(&mut self, number: u32, now: Timestamp) {
+    /// Notes what the log's files lack, after its plan or its journal record has completed.
+    pub(super) fn count_unwritten(&mut self, number: u32, now: Timestamp) {
         let Some(cache) = &mut self.write_behind else { return };
-        let entry = entry(&mut self.entries, number);
+        let entry = self.entries.known(number);
         cache.recount(entry);
         cache.enqueue(entry, now);
+    }
+
+    /// Frees the chunks that a plan of the log has written, and starts the next write-out.
+    pub(super) fn release_written(&mut self, number: u32, now: Timestamp) {
+        let Some(cache) = &mut self.write_behind else { return };
+        let entry = self.entries.known(number);
         cache.release_unread(entry, now);
         if cache.in_flight.contains(&number) && !entry.log.housekeeping.is_writing_out() {
             cache.in_flight.retain(|it| *it != number);
@@ -178,16 +201,17 @@ impl Logs {
         cache.pool.shrink(now);
     }
 
-    fn next_due_write_out(&mut self, now: Timestamp) -> Option<u32> {
+    fn next_due_write_out(&mut self, is_awaited: bool, now: Timestamp) -> Option<u32> {
         let cache = self.write_behind.as_mut()?;
         while cache.in_flight.len() < IN_FLIGHT_MAX {
             cache.is_short &= !cache.waiting.is_empty();
             let Reverse((since, number)) = *cache.waiting.peek()?;
-            if !cache.is_urgent(now) && elapsed_ms(since, now) < UNWRITTEN_MS_MAX {
+            let is_old = cache.pool.limits().unwritten_ms_max <= elapsed_ms(since, now);
+            if !(is_awaited || is_old || cache.is_urgent(now)) {
                 return None;
             }
             cache.waiting.pop();
-            let Some(entry) = self.entries.get_mut(&number) else { continue };
+            let Some(entry) = self.entries.get_mut(number) else { continue };
             entry.account.is_waiting = false;
             if entry.log.cache.unwritten_since == Some(since) {
                 return Some(number);
@@ -205,20 +229,30 @@ impl WriteBehind {
         self.unwritten + entry.log.staged_bytes() <= self.unwritten_max
     }
 
+    /// Whether the log's staged bytes could stay in the cache if others were written out first.
+    pub(super) fn lacks_space(&self, entry: &Entry) -> bool {
+        let log = &entry.log;
+        let could_fit = || self.stuck + log.staged_bytes().0 <= self.unwritten_max.0;
+        !self.admits(entry) && could_fit() && !log.active.needs_steps()
+    }
+
     pub(super) fn recount(&mut self, Entry { log, account, .. }: &mut Entry) {
         let before = replace(&mut account.unwritten, log.unwritten_bytes());
         self.unwritten = ByteCount(self.unwritten.0 - before.0) + account.unwritten;
+        let stuck = if log.state() == LogState::Serving { 0 } else { account.unwritten.0 };
+        self.stuck = self.stuck - replace(&mut account.stuck, stuck) + stuck;
     }
 
     /// The log was deleted or closed.
     pub(super) fn forget(&mut self, Entry { log, account, .. }: &mut Entry) {
         self.unwritten = ByteCount(self.unwritten.0 - take(&mut account.unwritten).0);
+        self.stuck -= take(&mut account.stuck);
         self.in_flight.retain(|it| *it != log.number());
         log.cache.drain().for_each(drop);
     }
 
     fn is_urgent(&self, now: Timestamp) -> bool {
-        let is_filling = self.unwritten_max.0 / 4 * 3 < self.unwritten.0;
+        let is_filling = self.unwritten_max.0 / 8 * 7 < self.unwritten.0;
         self.is_short || is_filling || IDLE_MS <= elapsed_ms(self.last_append, now)
     }
 
@@ -258,7 +292,7 @@ impl WriteBehind {
     /// Returns `false` if the oldest chunk has unwritten bytes; it counts as the newest then.
     fn evict_oldest(&mut self, entries: &mut Entries, now: Timestamp) -> bool {
         let oldest = self.chunks.pop_front().expect("the caller has looked");
-        let Some(entry) = entries.get_mut(&oldest.number) else { return true };
+        let Some(entry) = entries.get_mut(oldest.number) else { return true };
         while let Some(chunk) = entry.log.cache.evict(oldest.serial) {
             self.pool.release(chunk, now);
         }
@@ -268,10 +302,6 @@ impl WriteBehind {
         }
         !stays
     }
-}
-
-fn entry(entries: &mut Entries, number: u32) -> &mut Entry {
-    entries.get_mut(&number).expect("the log was inserted")
 }
 
 /// A clock that was set back makes everything due, rather than nothing for a long time.

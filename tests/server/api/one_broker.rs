@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::{FetchRequest, ProduceRequest};
+use tempfile::TempDir;
 use uringlog::config::{ServerConfig, Sources};
 use uringlog::disk::faults::FaultHook;
 use uringlog::server::{EngineChoice, Listen, Server, ServerOptions};
@@ -131,8 +132,8 @@ fn pipelined_requests_for_all_shards_are_answered_in_order_and_share_messages() 
             assert_eq!(produced(&mut client), [(0, number); 16], "{host}");
         }
         let (errands, messages) = (broker.count("handovers"), broker.count("handover_messages"));
-        assert_eq!(errands, 2 * 12 * 100, "{host}: there and back, but for its own four");
-        assert!(messages <= 3 * 100 + errands / 2, "{host}: {messages}");
+        assert_eq!(errands, 2 * 3 * 100, "{host}: to each other shard and back, once a request");
+        assert!(messages < errands, "{host}: {messages}");
         for it in 0..16 {
             let expected = (0..100).map(|number| (number, format!("{it} {number}").into_bytes()));
             assert_eq!(batch::consume(&mut client, TOPIC, it, 0), Vec::from_iter(expected));
@@ -286,9 +287,8 @@ fn an_idempotent_producer_keeps_its_order_on_all_shards_through_kills() {
     }
 }
 
-#[test]
-fn a_shard_that_hangs_costs_its_own_partitions_only_and_comes_back() {
-    let (directory, faults) = (tempfile::tempdir().expect("a directory"), FaultHook::new());
+/// A server of two shards in this process, in which each durable append syncs its own file.
+fn with_faults(engine: EngineChoice, directory: &TempDir, faults: &FaultHook) -> Server {
     // A background sync would take the delay that is meant for an append.
     let set = [STAYS, "journal.enable=false", "uringlog.sync.interval.ms=0"];
     let set = Vec::from(set.map(str::to_owned));
@@ -299,12 +299,43 @@ fn a_shard_that_hangs_costs_its_own_partitions_only_and_comes_back() {
         listen,
         advertise: None,
         shards: 2,
-        // Its syncs block the thread.
-        engine: EngineChoice::PlainFile,
+        engine,
         log_levels: None,
         faults: Some(faults.clone()),
     });
-    let server = server.expect("it starts");
+    server.expect("it starts")
+}
+
+#[test]
+fn a_late_partition_makes_only_its_own_batch_time_out_on_any_shard() {
+    let (directory, faults) = (tempfile::tempdir().expect("a directory"), FaultHook::new());
+    let server = with_faults(EngineChoice::Uring, &directory, &faults);
+    let mut client = Client::open(server.addresses().next().expect("a port").port());
+    client.create(TOPIC, 2, &[]);
+    client.create("unsynced", 2, &[("flush.messages", "1000000")]);
+    let mut request = produce_all(2, |_| batch::of(&["a"])).with_timeout_ms(300);
+    let name = produce_request("unsynced", 0, Vec::new().into(), -1).topic_data.remove(0).name;
+    request.topic_data.push(request.topic_data[0].clone().with_name(name));
+    faults.hold_syncs();
+    // On a busy machine the other shard may miss its time to answer, so the request is repeated.
+    let mut sent = 0;
+    wait::until("only the batches that wait for a sync time out", || {
+        sent += 1;
+        let topics = client.call(&request, PRODUCE).responses;
+        let errors = topics.iter().flat_map(|it| &it.partition_responses).map(|it| it.error_code);
+        errors.eq([TIMED_OUT, TIMED_OUT, 0, 0])
+    });
+    faults.release_syncs();
+    assert_eq!([0, 1].map(|it| client.accepted(TOPIC, it, batch::of(&["b"]))), [sent; 2]);
+    drop(client);
+    server.stop().expect("in order");
+}
+
+#[test]
+fn a_shard_that_hangs_costs_its_own_partitions_only_and_comes_back() {
+    let (directory, faults) = (tempfile::tempdir().expect("a directory"), FaultHook::new());
+    // The syncs of this engine block the thread.
+    let server = with_faults(EngineChoice::PlainFile, &directory, &faults);
     let connect = || Client::open(server.addresses().next().expect("a port").port());
     let mut client = connect();
     client.create(TOPIC, 2, &[]);
@@ -344,7 +375,7 @@ fn a_shard_that_hangs_costs_its_own_partitions_only_and_comes_back() {
 }
 
 #[test]
-fn more_batches_than_a_mailbox_holds_arrive_in_order() {
+fn thousands_of_batches_cross_in_one_message_and_arrive_in_order() {
     let broker = Launch::new("uring").shards(2).start();
     let mut client = broker.connect();
     client.create(TOPIC, 2, &[]);
@@ -355,7 +386,7 @@ fn more_batches_than_a_mailbox_holds_arrive_in_order() {
     let answers = (0..2).map(|_| client.collect::<ProduceRequest>(PRODUCE).expect("an answer"));
     let partitions = answers.flat_map(|mut answer| answer.responses.remove(0).partition_responses);
     assert!(partitions.map(|it| it.base_offset).eq((0..20_000).map(|it| it / 2)));
-    assert_eq!(broker.count("handovers"), 2 * (10_000 + 2), "each request has waited for room");
+    assert_eq!(broker.count("handovers"), 2 * 2);
 }
 
 #[test]

@@ -1,14 +1,15 @@
 //! Quiet partitions: those that have neither records nor an error for their reader. Most partitions
 //! of a large request are quiet, so they get a small [`Seen`] and no [`Reading`].
 //!
-//! Every request compares each of its partitions with the log itself. No state of a log is cached
-//! between requests, so a change needs no notification to be seen by the next request.
+//! Every request compares each of its partitions with the log or its [`Summary`], which no change
+//! of the log outlives. So a change needs no notification to be seen by the next request.
 
-use super::share::{Consumer, Reader, Reading, Share, Wanted, check, diverging};
+use super::share::{Consumer, Reader, Reading, Share, Wanted, check, check_epoch, diverging};
 use super::{follower, leader};
 use crate::broker::state::BrokerShard;
+use crate::log::Summary;
 use crate::shard::{Partition, ReaderEnd, Watch};
-use crate::units::Offset;
+use crate::units::{LeaderEpoch, Offset};
 use crate::wire::error::ErrorCode;
 use crate::wire::fetch::PartitionAnswer;
 
@@ -49,6 +50,12 @@ impl Seen {
         end: Offset(0),
     };
 
+    fn quiet(Summary { log_start, last_stable, high_watermark, .. }: Summary, end: Offset) -> Seen {
+        let [log_start, last_stable, high_watermark] =
+            [log_start, last_stable, high_watermark].map(Offset::to_wire);
+        Seen { is_quiet: true, high_watermark, last_stable, log_start, end }
+    }
+
     pub fn of<R>(reading: &Reading<R>) -> Seen {
         let PartitionAnswer { high_watermark, last_stable, log_start, .. } = reading.answer;
         Seen { is_quiet: false, high_watermark, last_stable, log_start, end: reading.end }
@@ -67,6 +74,25 @@ impl Seen {
 }
 
 impl Share {
+    /// Finds the partitions whose summaries show that a consumer is at their end.
+    pub fn compare_summaries(&self, broker: &BrokerShard) -> Vec<Seen> {
+        let mut seen = Vec::with_capacity(self.wanted.len());
+        let applies = matches!(&self.reader, Reader::Consumer(it) if it.nearer.is_empty());
+        for of_topic in self.wanted.chunk_by(|a, b| a.location.topic == b.location.topic) {
+            let open = broker.open_partitions(of_topic[0].location.topic).filter(|_| applies);
+            let compare = |Wanted { location, asked, .. }: &Wanted| {
+                let summary = open.as_ref()?.get(&location.partition)?.summary()?;
+                let end = self.reader.end().of_summary(&summary)?;
+                let is_quiet = end.to_wire() == asked.offset
+                    && asked.last_fetched_epoch == LeaderEpoch::NONE
+                    && check_epoch(asked.leader_epoch, summary.leader_epoch).is_ok();
+                is_quiet.then(|| Seen::quiet(summary, end))
+            };
+            seen.extend(of_topic.iter().map(|it| compare(it).unwrap_or(Seen::NOTHING)));
+        }
+        seen
+    }
+
     /// Returns a partition's offsets if it is quiet. With `is_new`, which says that the request has
     /// just arrived, a follower's offset is recorded whether the partition is quiet or not.
     pub fn compare(&self, broker: &BrokerShard, wanted: &Wanted, is_new: bool) -> Option<Seen> {

@@ -105,7 +105,7 @@ impl Share {
             Some(seen) => self.changed(broker, seen).await,
             None => None,
         };
-        let mut seen = known.unwrap_or_else(|| vec![Seen::NOTHING; self.wanted.len()]);
+        let mut seen = known.unwrap_or_else(|| self.compare_summaries(broker));
         let unknown = self.wanted.iter().zip(&seen).filter(|(_, seen)| !seen.is_quiet);
         let locations = unknown.map(|(wanted, _)| wanted.location);
         match self.reader {

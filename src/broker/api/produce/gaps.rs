@@ -5,7 +5,7 @@
 
 use std::cell::RefMut;
 
-use super::append::Pending;
+use super::pending::Pending;
 use crate::broker::clients::sequence_gaps::{SequenceGaps, Sequenced};
 use crate::format::batch::BatchHeader;
 use crate::log::AppendError;

@@ -105,6 +105,8 @@ impl Shard {
     /// From now on no file is synced to give the journal its space back.
     pub fn keep_records(&mut self) {
         self.keeps_records = true;
+        // Producers would wait for those syncs before the journal is full.
+        (0..self.partitions).for_each(|number| self.logs.prioritize(number));
     }
 
     /// What was handed to the disk since this was asked last.

@@ -1,0 +1,135 @@
+//! A request's batches for other shards. Each shard gets its *share* in one call, and returns all
+//! answers in one.
+//!
+//! That shard keeps the request's deadline, so a partition that is late makes only its own batch
+//! time out.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use smallvec::SmallVec;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::answers::timed_out;
+use super::append::PartitionAppend;
+use super::pending::{self, Due, Pending, Pendings};
+use crate::broker::state::BrokerShard;
+use crate::broker::state::peers::Asked;
+use crate::shard::{Clocks, runtime};
+use crate::wire::produce::PartitionAnswer;
+
+/// The time after the deadline in which another shard may tell which of its batches are due.
+const GRACE: Duration = Duration::from_millis(100);
+
+/// The shares of one request.
+#[derive(Default)]
+pub struct Shares(Vec<Share>);
+
+struct Share {
+    shard: usize,
+    /// Where its batches stand in the request.
+    places: SmallVec<[usize; 1]>,
+    unsent: Vec<PartitionAppend>,
+    asked: Option<Asked<Outcome>>,
+    late: Option<oneshot::Receiver<()>>,
+}
+
+struct Outcome {
+    answers: SmallVec<[PartitionAnswer; 1]>,
+    /// After a timeout, this is told when the batches take no more memory.
+    late: Option<oneshot::Receiver<()>>,
+}
+
+impl Shares {
+    /// Adds the batch at this place of a request that has `count` of them.
+    pub fn add(
+        &mut self,
+        broker: &BrokerShard,
+        append: PartitionAppend,
+        place: usize,
+        count: usize,
+    ) -> Pending {
+        let (shard, answer) = (append.location.shard, timed_out(append.index));
+        if broker.peers.is_unresponsive(shard) {
+            return answer.into();
+        }
+        let at = self.0.iter().position(|it| it.shard == shard).unwrap_or_else(|| {
+            let room = (2 * count).div_ceil(broker.shared.shards);
+            let (places, unsent) = (SmallVec::with_capacity(room), Vec::with_capacity(room));
+            self.0.push(Share { shard, places, unsent, asked: None, late: None });
+            self.0.len() - 1
+        });
+        self.0[at].places.push(place);
+        self.0[at].unsent.push(append);
+        Pending { answer, due: Due::Elsewhere }
+    }
+
+    /// Hands each share to its shard, after those of earlier requests.
+    pub fn send(&mut self, broker: &BrokerShard, deadline: Option<Instant>) {
+        for share in &mut self.0 {
+            let appends = std::mem::take(&mut share.unsent);
+            share.asked =
+                Some(broker.peers.ask(share.shard, move |it| append(it, appends, deadline)));
+        }
+    }
+
+    /// Puts the other shards' answers in their places. Returns whether none of them is late.
+    pub async fn wait(&mut self, pendings: &mut [Pending], deadline: Option<Instant>) -> bool {
+        for share in &mut self.0 {
+            let asked = share.asked.as_mut().expect("the shares were sent");
+            let Some(outcome) = pending::until(deadline.map(|it| it + GRACE), asked).await else {
+                continue;
+            };
+            share.asked = None;
+            // The batches of an unresponsive shard have timed out.
+            let Ok(Outcome { answers, late }) = outcome else { continue };
+            share.late = late;
+            for (place, answer) in share.places.iter().zip(answers) {
+                pendings[*place] = answer.into();
+            }
+        }
+        self.0.iter().all(|it| it.asked.is_none() && it.late.is_none())
+    }
+
+    /// Waits until the late batches take no more memory, or their shards are unresponsive.
+    pub async fn released(self, broker: &BrokerShard) {
+        for Share { shard, asked, mut late, .. } in self.0 {
+            if let Some(asked) = asked {
+                late = asked.await.ok().and_then(|it| it.late);
+            }
+            if let Some(late) = late {
+                let _ = broker.peers.ask(shard, |_| late).await;
+            }
+        }
+    }
+}
+
+/// Appends a share on its own shard, before the returned future is polled.
+fn append(
+    broker: Rc<BrokerShard>,
+    appends: Vec<PartitionAppend>,
+    deadline: Option<Instant>,
+) -> impl Future<Output = Outcome> {
+    let now = Clocks::read();
+    let (mut pendings, mut appends) = (Pendings::with_capacity(appends.len()), appends.into_iter());
+    let bytes = |it: &PartitionAppend| it.batch.as_ref().map_or(0, |it| it.as_bytes().len());
+    while let Some(append) = appends.next() {
+        broker.prefetch(appends.as_slice().iter().map(|it| (it.location.id(), bytes(it))));
+        pendings.push(append.append(&broker, now));
+    }
+    async move {
+        let is_due = pending::wait(&broker, &mut pendings, deadline).await;
+        let answers = pendings.iter().map(Pending::answer).collect();
+        let late = (!is_due).then(|| {
+            let (tell, told) = oneshot::channel();
+            runtime::spawn(async move {
+                pending::released(&broker, pendings).await;
+                // The request's shard may have given this one up.
+                let _ = tell.send(());
+            });
+            told
+        });
+        Outcome { answers, late }
+    }
+}

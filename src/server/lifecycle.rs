@@ -155,8 +155,9 @@ impl Server {
             (true, ..) => tracing::warn!(target: LOGGER, "the last stop was not clean: recovering"),
             (false, ..) => {}
         }
+        let part_bytes = memory::replay_part_bytes(&options.config);
         let replay = |root: &DataDirectory| {
-            let journals = journals::start(root.path(), root.id(), shards, wanted)?;
+            let journals = journals::start(root.path(), root.id(), shards, wanted, part_bytes)?;
             tracing::info!(target: LOGGER, "durability: {}", journals.line);
             Ok(journals)
         };

@@ -4,6 +4,7 @@ use super::cgroup::Cgroups;
 use super::cores::default_shards;
 use crate::config::ServerConfig;
 use crate::disk::mmap;
+use crate::log::journal::REPLAY_PART_BYTES_MIN;
 use crate::units::{ByteCount, usize_of};
 
 /// Allocations from this fraction of the budget on go back to the kernel when they are freed.
@@ -24,6 +25,15 @@ pub fn fit(config: &mut ServerConfig) -> usize {
     let shards = config.shards.unwrap_or_else(|| default_shards().min(config.memory.shards_max()));
     config.fit_memory(cgroup_limit(), shards);
     shards
+}
+
+/// The memory for a journal's entries while it is replayed, when nothing else has taken its share.
+/// Each further part of a replay would sync all partitions again.
+pub(super) fn replay_part_bytes(config: &ServerConfig) -> usize {
+    /// This holds a full journal of the default size.
+    const REPLAY_PART_BYTES_MAX: usize = 128 << 20;
+    let share = config.memory.bytes.map_or(usize::MAX, |it| usize_of(it.0 / 8));
+    share.clamp(REPLAY_PART_BYTES_MIN, REPLAY_PART_BYTES_MAX)
 }
 
 /// Keeps freed memory from counting against the budget. This affects the whole process.

@@ -16,7 +16,9 @@ use crate::disk::{
 };
 use crate::format::journal::{Superblock, file_name};
 use crate::format::properties::{self, DirectoryId};
-use crate::log::journal::{Conflict, Wanted, are_retired, make, quarantine, replay, retire};
+use crate::log::journal::{
+    Conflict, REPLAY_PART_BYTES_MIN, Replay, Wanted, are_retired, make, quarantine, retire,
+};
 use crate::log::{JournalError, JournalReplay};
 use crate::ring::limits;
 use crate::shard::error::EngineError;
@@ -149,8 +151,9 @@ pub fn start(
     directory: DirectoryId,
     shards: u32,
     options: JournalOptions,
+    part_bytes_max: usize,
 ) -> Result<Journals, JournalError> {
-    let replayed = replay_journals(root, directory, shards)?;
+    let replayed = replay_within(root, directory, shards, part_bytes_max)?;
     let (files, line) = match prepare_journals(root, directory, shards, options) {
         Ok((files, probed)) => {
             let mib = options.bytes.0 >> 20;
@@ -182,6 +185,15 @@ pub fn replay_journals(
     directory: DirectoryId,
     shards: u32,
 ) -> Result<JournalReplay, JournalError> {
+    replay_within(root, directory, shards, REPLAY_PART_BYTES_MIN)
+}
+
+fn replay_within(
+    root: &Path,
+    directory: DirectoryId,
+    shards: u32,
+    part_bytes_max: usize,
+) -> Result<JournalReplay, JournalError> {
     let mut disk =
         Reopening::new(recovery_disk(FILES_MAX, None), limits::read().descriptors_for_files());
     // Without, the files are synced one after the other.
@@ -189,8 +201,8 @@ pub fn replay_journals(
     if let Some(writeback) = disk.below().writeback() {
         writeback.set_writeback_priority(WritebackPriority::Full);
     }
-    let replayed =
-        with_progress(|| replay(&mut disk, OWNER, &root.into(), directory, shards, nonce()))?;
+    let replay = Replay { root: root.into(), directory, shards, nonce: nonce(), part_bytes_max };
+    let replayed = with_progress(|| replay.run(&mut disk, OWNER))?;
     if replayed.is_lossy() {
         tracing::error!("{replayed}");
     } else if !replayed.is_uneventful() {
@@ -307,7 +319,7 @@ pub fn of_directory(
     root: &Path,
     options: JournalOptions,
 ) -> Result<Option<JournalFile>, EngineError> {
-    let mut journals = start(root, directory_id(root)?, 1, options)?;
+    let mut journals = start(root, directory_id(root)?, 1, options, REPLAY_PART_BYTES_MIN)?;
     let mut conflicts = journals.replayed.conflicts.into_iter();
     if let Some(error) = conflicts.find_map(|Conflict { file: path, folder, offset, .. }| {
         Some(JournalError::Foreign { path, partition: folder?, offset })

@@ -8,7 +8,7 @@ use uringlog::disk::{
     Disk, DiskError, FileId, Finished, Lane, Place, Plan, PlanTag, Step, StepFailure,
 };
 use uringlog::format::journal::RECORDS_START;
-use uringlog::log::journal::{Journal, replay};
+use uringlog::log::journal::{Journal, Replay, replay};
 use uringlog::log::{JournalError, JournalReplay};
 use uringlog::units::{ByteCount, Position};
 
@@ -126,6 +126,20 @@ pub fn by_hand(world: &mut World, steps: impl IntoIterator<Item = Step>) {
 
 fn replayed(world: &mut World) -> Result<JournalReplay, JournalError> {
     replay(&mut world.disk, MAKER, &World::root(), DIRECTORY_ID, 1, 1)
+}
+
+#[test]
+fn a_replay_with_enough_memory_syncs_a_segment_once() {
+    let [whole, in_parts] = [1 << 20, 1].map(|part_bytes_max| {
+        let mut world = world();
+        (0..4).for_each(|_| world.appended(SMALL_BYTES));
+        world.swap_disk(SimDisk::reopen);
+        let (root, directory, before) = (World::root(), DIRECTORY_ID, world.hook.syncs());
+        let replay = Replay { root, directory, shards: 1, nonce: 1, part_bytes_max };
+        replay.run(&mut world.disk, MAKER).expect("nothing is damaged");
+        world.hook.syncs() - before
+    });
+    assert_eq!(whole + 3, in_parts);
 }
 
 /// Kafka was started on a directory that a crash had left, and has acknowledged something where the

@@ -42,7 +42,10 @@ use circle::Circle;
 use holders::Holders;
 
 pub use file::{JournalError, Wanted, make, retire};
-pub use replay::{Conflict, JournalReplay, Replayed, are_retired, quarantine, replay};
+pub use replay::{
+    Conflict, JournalReplay, REPLAY_PART_BYTES_MIN, Replay, Replayed, are_retired, quarantine,
+    replay,
+};
 
 /// A record is no longer than this, nor than a quarter of the journal.
 const RECORD_BYTES_MAX: usize = 2 << 20;

@@ -10,6 +10,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::parts::REPLAY_PART_BYTES_MIN;
 use super::place::OpenJournal;
 use super::scan::Stored;
 use super::source::Source;
@@ -101,7 +102,9 @@ impl Kept {
         let superblock = Superblock::newest(&head).map_err(|_| damaged())?;
         let journal =
             OpenJournal { file: files.open(file_name).map_err(failed)?, path: path.clone() };
-        let mut source = Source::scan(files, journal, superblock, length, true).map_err(failed)?;
+        let mut source =
+            Source::scan(files, journal, superblock, length, true, REPLAY_PART_BYTES_MIN)
+                .map_err(failed)?;
         let (mut first, mut count) = (None, 0);
         source.each_part(files, |_, entries| {
             for entry in entries.into_values().flatten() {

@@ -39,6 +39,7 @@ pub(super) use conflicts::advice;
 pub use conflicts::{Conflict, quarantine};
 use folders::Folders;
 use found::{Found, Head};
+pub use parts::REPLAY_PART_BYTES_MIN;
 use place::OpenJournal;
 use placing::Attempt;
 use source::Source;
@@ -168,13 +169,8 @@ pub fn replay(
     shards: u32,
     nonce: u64,
 ) -> Result<JournalReplay, JournalError> {
-    let mut files = Files::new(disk, root.clone(), owner);
-    let run = Run { root: root.clone(), directory, shards, nonce };
-    let replayed = run.all(&mut files);
-    if replayed.is_err() {
-        files.abandon();
-    }
-    replayed
+    let part_bytes_max = REPLAY_PART_BYTES_MIN;
+    Replay { root: root.clone(), directory, shards, nonce, part_bytes_max }.run(disk, owner)
 }
 
 /// Whether the journals are as a stop in order leaves them, so that [`replay`] would find nothing.
@@ -194,14 +190,34 @@ pub fn are_retired(
     found.map(|found| found.conflicts.is_empty() && found.journals.iter().all(|it| it.is_retired))
 }
 
-struct Run {
-    root: Arc<Path>,
-    directory: DirectoryId,
-    shards: u32,
-    nonce: u64,
+/// The arguments of a [`replay`], and the memory that it may take.
+pub struct Replay {
+    /// The data directory.
+    pub root: Arc<Path>,
+    /// The id that its journals must have.
+    pub directory: DirectoryId,
+    /// How many journals there will be.
+    pub shards: u32,
+    /// A random number.
+    pub nonce: u64,
+    /// More entries are put in place in several parts, each of which syncs all its files.
+    pub part_bytes_max: usize,
 }
 
-impl Run {
+impl Replay {
+    /// Carries the replay out.
+    ///
+    /// # Errors
+    /// As [`replay`].
+    pub fn run(&self, disk: &mut dyn Disk, owner: u32) -> Result<JournalReplay, JournalError> {
+        let mut files = Files::new(disk, self.root.clone(), owner);
+        let replayed = self.all(&mut files);
+        if replayed.is_err() {
+            files.abandon();
+        }
+        replayed
+    }
+
     fn all(&self, files: &mut Files<'_>) -> Result<JournalReplay, JournalError> {
         let failed = |error| JournalError::disk(&self.root, error);
         let mut found = Found::of(files, self.directory)?;
@@ -221,7 +237,7 @@ impl Run {
             files.close(file).map_err(failed)?;
         }
         self.refuse_swapped(&report)?;
-        Run::name_kept(files, &mut report).map_err(failed)?;
+        Replay::name_kept(files, &mut report).map_err(failed)?;
         self.clear(files, &found, &report).map_err(failed)?;
         Ok(report)
     }
@@ -292,7 +308,8 @@ impl Run {
         let failed = |error| JournalError::disk(&self.root, error);
         let path = self.root.join(file_name(superblock.shard));
         let journal = OpenJournal { file, path: path.clone() };
-        let source = Source::scan(files, journal, superblock, length, is_counted);
+        let source =
+            Source::scan(files, journal, superblock, length, is_counted, self.part_bytes_max);
         let mut source = source.map_err(failed)?;
         if source.scanned.is_superseded {
             return Err(JournalError::Superblock { path, error: SuperblockError::Checksum });

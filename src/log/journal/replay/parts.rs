@@ -16,8 +16,8 @@ use crate::log::recovery::files::Files;
 use crate::log::recovery::walk::Window;
 use crate::units::{Position, usize_of};
 
-/// The memory for the entries of one part.
-const REPLAY_PART_BYTES_MAX: usize = 16 << 20;
+/// The memory for the entries of one part, unless the caller knows that there is more.
+pub const REPLAY_PART_BYTES_MIN: usize = 16 << 20;
 
 /// The sequence numbers of a part's records.
 pub(super) type Part = RangeInclusive<u64>;
@@ -27,6 +27,7 @@ pub(super) type Part = RangeInclusive<u64>;
 pub(super) struct Origins {
     by_sequence: BTreeMap<u64, Origin>,
     notes_bytes: usize,
+    part_bytes_max: usize,
     is_abridged: bool,
     /// The part of an abridged journal whose entries are in memory.
     loaded: Option<Part>,
@@ -41,6 +42,10 @@ struct Origin {
 }
 
 impl Origins {
+    pub fn new(part_bytes_max: usize) -> Origins {
+        Origins { part_bytes_max, ..Origins::default() }
+    }
+
     /// Forgets a record that the journal's tail has passed.
     pub fn remove(&mut self, sequence: u64) {
         self.notes_bytes -= self.by_sequence.remove(&sequence).map_or(0, |it| it.notes_bytes);
@@ -61,7 +66,7 @@ impl Scanned {
         origins.notes_bytes += notes_bytes;
         if origins.is_abridged {
             abridge(notes);
-        } else if REPLAY_PART_BYTES_MAX < origins.notes_bytes {
+        } else if origins.part_bytes_max < origins.notes_bytes {
             origins.is_abridged = true;
             self.records.values_mut().for_each(abridge);
         }
@@ -83,7 +88,9 @@ impl Scanned {
         for (&sequence, origin) in self.origins.by_sequence.range(..end) {
             bytes += origin.notes_bytes;
             match parts.last_mut() {
-                Some(last) if bytes <= REPLAY_PART_BYTES_MAX => *last = *last.start()..=sequence,
+                Some(last) if bytes <= self.origins.part_bytes_max => {
+                    *last = *last.start()..=sequence
+                }
                 Some(_) | None => {
                     parts.push(sequence..=sequence);
                     bytes = origin.notes_bytes;

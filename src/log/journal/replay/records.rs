@@ -74,6 +74,7 @@ mod tests {
     use crate::format::journal::{
         BLOCK_BYTES, Data, Entry, Generation, Record, RecordBuilder, RecordHeader,
     };
+    use crate::log::journal::replay::parts::Origins;
     use crate::units::{LeaderEpoch, Offset, PartitionId, Position, TopicId};
 
     const GENERATION: Generation = Generation { number: 3, nonce: 7 };
@@ -100,7 +101,7 @@ mod tests {
 
     /// A journal of these records, all of them needed, some damaged.
     fn journal(records: &[&[Entry<'static>]], damaged: &[usize]) -> Scanned {
-        let mut scanned = Scanned::default();
+        let mut scanned = Scanned { origins: Origins::new(usize::MAX), ..Scanned::default() };
         for (number, entries) in records.iter().enumerate() {
             let mut memory = vec![0; BLOCK_BYTES];
             let mut builder = RecordBuilder::default();

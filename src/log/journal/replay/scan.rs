@@ -66,8 +66,10 @@ pub(super) fn scan(
     file: FileId,
     length: ByteCount,
     Superblock { generation: own, .. }: Superblock,
+    part_bytes_max: usize,
 ) -> Result<Scanned, OpenError> {
-    let (mut scanned, mut window) = (Scanned::default(), Window::new(file, length));
+    let mut scanned = Scanned { origins: Origins::new(part_bytes_max), ..Scanned::default() };
+    let mut window = Window::new(file, length);
     let is_doubtful = Superblock::is_doubtful(window.get(files, Position(0), RECORDS_START, 0)?);
     let (mut at, mut broken) = (Position(RECORDS_START), Vec::new());
     while at < window.length {

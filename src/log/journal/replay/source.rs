@@ -32,11 +32,12 @@ impl Source {
         superblock: Superblock,
         length: ByteCount,
         must_be_whole: bool,
+        part_bytes_max: usize,
     ) -> Result<Source, OpenError> {
         let is_cut = must_be_whole && length < superblock.length;
         let (file, length) = (journal.file, length.min(superblock.length));
         let (mut scanned, mut window) =
-            (scan(files, file, length, superblock)?, Window::new(file, length));
+            (scan(files, file, length, superblock, part_bytes_max)?, Window::new(file, length));
         let whole = usable(&scanned, is_cut);
         let (records, damaged) = (u64_of(whole.records.len()), whole.damaged);
         let parts = scanned.parts(files, &mut window, damaged)?;

@@ -102,6 +102,8 @@ fn segments_roll_early_when_their_indexes_exceed_the_share() {
 }
 
 const PARTITIONS: i32 = 100;
+/// With this budget a journal is replayed in parts of 16 MiB.
+const SMALL_PARTS: &str = "uringlog.memory.bytes.max=134217728";
 
 /// Kills a server without a budget whose journal holds 200 KB for each of so many requests, and
 /// takes from its segments all that was not synced, as a power cut may.
@@ -139,7 +141,7 @@ fn a_journal_that_is_larger_than_the_memory_is_replayed() {
 #[test]
 fn a_replay_in_parts_ends_at_a_damaged_record() {
     const REQUESTS: i64 = 130;
-    let launch = killed_with_a_long_journal(REQUESTS);
+    let launch = killed_with_a_long_journal(REQUESTS).set(SMALL_PARTS);
     let journal = fs::File::options().write(true).open(launch.place().join("shard-0.journal"));
     journal.expect("it is there").write_all_at(&[0xff; 8192], 20 << 20).expect("it is written");
     let broker = launch.start();
@@ -153,7 +155,7 @@ fn a_replay_in_parts_ends_at_a_damaged_record() {
 #[test]
 fn a_conflict_keeps_the_entries_of_all_parts() {
     const REQUESTS: i64 = 100;
-    let launch = killed_with_a_long_journal(REQUESTS);
+    let launch = killed_with_a_long_journal(REQUESTS).set(SMALL_PARTS);
     let path = launch.place().join(format!("topic-7/{:020}.log", 0));
     let (own, another) = (fs::read(&path).expect("it is there"), batch::of(&["another"]));
     let another = batch::patched(&another, 0, &1_i64.to_be_bytes());

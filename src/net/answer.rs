@@ -16,6 +16,7 @@ use crate::shard::runtime;
 use crate::shard::{ReadError, ReadSlice};
 use crate::units::{byte_count, usize_of};
 
+/// Longer answers leave in pieces, which count against the memory for responses.
 const SMALL_BYTES_MAX: usize = 16 << 10;
 
 /// A piece of an answer's frame.

@@ -19,7 +19,7 @@ const LARGE_BUFFERS_MAX: usize = 4;
 /// The large buffers of a shard that are not lent. Each gets its memory when it is first used.
 pub struct LargeBuffers(RefCell<Vec<Vec<u8>>>);
 
-/// What one connection has received, and no frame has taken.
+/// The bytes that one connection has received, and no frame has taken.
 pub(super) struct ReadAhead<'a> {
     own: Vec<u8>,
     /// A borrowed buffer and how many of its bytes were taken. `own` is empty meanwhile.

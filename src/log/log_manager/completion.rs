@@ -1,4 +1,4 @@
-//! What follows when a plan or a journal record has completed.
+//! The completion of a plan or a journal record, and the work that had to wait for it.
 
 use smallvec::SmallVec;
 

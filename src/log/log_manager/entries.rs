@@ -47,7 +47,7 @@ pub(super) enum Timer {
     Syncs,
 }
 
-/// What a consumer at the end is told of a log that leads, is readable and has no known damage.
+/// The offsets that consumers are told of a log that leads, is readable and has no known damage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Summary {
     /// First offset still readable.

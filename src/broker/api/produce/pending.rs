@@ -28,7 +28,7 @@ pub struct Pending {
     pub due: Due,
 }
 
-/// What an answer waits for.
+/// The event that an answer waits for.
 pub enum Due {
     Now,
     Stored(StoredWait),
@@ -82,7 +82,7 @@ pub async fn until<F: Future + Unpin>(deadline: Option<Instant>, mut wait: F) ->
 }
 
 impl Pending {
-    /// What is told now. A batch that isn't due has timed out, and may be durable all the same.
+    /// The answer as of now. A batch that isn't due has timed out, and may be durable all the same.
     pub fn answer(&self) -> PartitionAnswer {
         if matches!(self.due, Due::Now) {
             self.answer.clone()

@@ -5,6 +5,8 @@ pub mod cpu;
 
 pub mod mapping;
 
+pub mod priority;
+
 pub mod write_ring;
 
 use std::fs::File;

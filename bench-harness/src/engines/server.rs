@@ -13,16 +13,20 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
-use rustix::thread::{CpuSet, sched_setaffinity};
+use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use uringlog::client::{Client, ClientOptions};
+use uringlog::ring::affinity::allowed_cores;
 
 use crate::cell::{Context, Endings, EngineName, Tier};
 use crate::failure::{Doing, DoingTo, Failure};
+use crate::parameters::Scale;
 
 /// The setting for more shards than one; with an empty value, as many as the server chooses.
 pub const SHARDS: &str = "uringlog.shards";
 /// The name that the floor has in the place of an engine's.
 pub const FLOOR: &str = "floor";
+/// The same for Kafka with its default of no syncs, where it stands beside durable servers.
+pub const KAFKA_NO_SYNC: &str = "kafka-no-sync";
 
 const ANY_PORT: &str = "127.0.0.1:0";
 /// Where the project has it.
@@ -131,11 +135,8 @@ impl Server {
     }
 
     /// Starts the [floor](crate::floor), whose data is one `NUMBER.log` for each partition.
-    pub fn start_floor(
-        context: &Context,
-        partitions: i32,
-        journal_bytes: u64,
-    ) -> Result<Server, Failure> {
+    pub fn start_floor(context: &Context, partitions: i32) -> Result<Server, Failure> {
+        let journal_bytes = if context.scale == Scale::Quick { 4 << 20 } else { 64 << 20 };
         let data = context.folder.join(FLOOR).join("data");
         let log = context.logs.join(context.file_name(FLOOR)).with_added_extension("server.log");
         let mut command = Command::new(std::env::current_exe().doing("find this program")?);
@@ -466,6 +467,15 @@ pub fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.doing("make a runtime for the client")?;
     tokio::task::LocalSet::new().block_on(&runtime, work)
+}
+
+/// Like [`block_on`], on the last core. A server's only shard takes the first, and a round trip
+/// differs by half between a client that shares that core and one that does not.
+pub fn block_on_last_core<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    let cores = sched_getaffinity(None).doing("ask for this thread's cores")?;
+    allowed_cores().pop().map_or(Ok(()), crate::measure::pin)?;
+    let done = block_on(work);
+    sched_setaffinity(None, &cores).doing("give this thread its cores back").and(done)
 }
 
 #[cfg(test)]

@@ -15,21 +15,23 @@
 //! | `memory` | the most that was resident in the three together |
 //! | `compiler_share` | of the brokers' CPU time that Java's compilers took |
 //! | `paced_cpu_per_gb`, `paced_p50`, `paced_p99` | at `rate`, if the contender kept up |
+//! | `paced_compiler_share`, `generator_late_p99` | what disturbed those |
 
 use std::time::{Duration, Instant};
 
-use uringlog::client::{NewTopic, timestamp};
+use uringlog::client::NewTopic;
 use uringlog::ring::affinity::allowed_cores;
 
-use super::load::drive::drive;
+use super::load::drive::drive_whole;
 use super::load::{Kind, Measured, Pace, Plan, Reach};
 use super::loads::contender::{Cores, Spent, settle};
 use super::warm;
 use crate::cell::rounds::order;
 use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::server::cluster::Cluster;
-use crate::engines::server::{Server, block_on};
+use crate::engines::server::{KAFKA_NO_SYNC, Server, block_on};
 use crate::engines::stored::{self, StoredBatch};
+use crate::engines::topic::await_partitions;
 use crate::failure::Failure;
 use crate::measure::{f64_of, u64_of};
 use crate::parameters::{Parameter, Scaled, number, scaled};
@@ -43,7 +45,7 @@ pub const EXPERIMENT: Experiment = Experiment {
     engines: &[],
     tiers: &[Tier::Device],
     file_systems: true,
-    seconds: Scaled { quick: 70, normal: 380, full: 1200 },
+    seconds: Scaled { quick: 70, normal: 950, full: 2500 },
     run,
 };
 
@@ -51,8 +53,14 @@ const MB: u64 = 1_000_000;
 const PARAMETERS: &[Parameter] = &[
     number("partitions", scaled(3, 12, 12), 1..=1000, "", "each with three replicas"),
     number("producers", scaled(3, 24, 24), 1..=1000, "", "each of which writes to one partition"),
-    number("turns", scaled(1, 5, 11), 1..=1000, "", "of each contender"),
-    number("turn_ms", scaled(300, 3000, 6000), 10..=60_000, "ms", "at full speed, and at `rate`"),
+    number("turns", scaled(1, 11, 30), 1..=1000, "", "of each contender"),
+    number(
+        "turn_ms",
+        scaled(300, 3000, 6000),
+        10..=60_000,
+        "ms",
+        "at full speed; 2.5 times that at `rate`",
+    ),
     number(
         "turn_bytes",
         scaled(8 * MB, 300 * MB, 1000 * MB),
@@ -60,8 +68,8 @@ const PARAMETERS: &[Parameter] = &[
         "bytes",
         "at which the time at full speed ends early",
     ),
-    number("rate", scaled(MB, 6 * MB, 6 * MB), 100_000..=1000 * MB, "bytes/s", "for latencies"),
-    number("kafka_warm_up_ms", scaled(0, 150_000, 400_000), 0..=3_600_000, "ms", "of load"),
+    number("rate", scaled(MB, 3 * MB, 3 * MB), 100_000..=1000 * MB, "bytes/s", "for latencies"),
+    number("kafka_warm_up_ms", scaled(0, 300_000, 600_000), 0..=3_600_000, "ms", "of load"),
     warm::REST,
 ];
 
@@ -91,7 +99,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     }
     notes(context, recorder);
     let kafka = Cluster::start(context, EngineName::Kafka)?;
-    let plain = Contender { context, name: "kafka-no-sync", cluster: &kafka, setting: None };
+    let plain = Contender { context, name: KAFKA_NO_SYNC, cluster: &kafka, setting: None };
     let synced = Contender { name: "kafka", setting: Some(("flush.messages", "1")), ..plain };
     warm_up([&plain, &plain, &synced])?;
     kafka.pause()?;
@@ -99,6 +107,27 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let ours = Cluster::start(context, EngineName::Uring)?;
     ours.pause()?;
     let contenders = [Contender { name: "uring", cluster: &ours, ..plain }, plain, synced];
+    take_turns(context, recorder, &contenders, |it, turn, recorder| {
+        it.with_topic(&format!("turn-{turn}"), |topic| it.at_full_speed(topic, recorder))
+    })?;
+    // The fixed rate comes last and keeps its topics, because a deletion disturbs the disk.
+    warm::rest(context);
+    take_turns(context, recorder, &contenders, |it, turn, recorder| {
+        let topic = format!("{}-paced", it.name);
+        if turn == 0 {
+            it.create_topic(&topic)?;
+            it.flat_out(&topic, 4)?;
+        }
+        it.at_rate(&topic, recorder)
+    })
+}
+
+fn take_turns(
+    context: &Context,
+    recorder: &mut Recorder,
+    contenders: &[Contender<'_>],
+    work: impl Fn(&Contender<'_>, u32, &mut Recorder) -> Result<(), Failure>,
+) -> Result<(), Failure> {
     let turns = context.parameters.length("turns");
     let progress = context.progress(u64_of(turns), "turns");
     for turn in (0..).take(turns) {
@@ -106,10 +135,9 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
         for contender in order(contenders.len(), turn).into_iter().map(|at| &contenders[at]) {
             recorder.as_engine(contender.name);
             contender.cluster.resume()?;
-            contender.with_topic(&format!("turn-{turn}"), |it| contender.turn(it, recorder))?;
+            work(contender, turn, recorder)?;
             contender.cluster.pause()?;
             recorder.flush();
-            warm::rest(context);
         }
         progress.advance(1);
     }
@@ -121,7 +149,9 @@ fn warm_up(kafka: [&Contender<'_>; 3]) -> Result<(), Failure> {
     let started = Instant::now();
     for (number, it) in kafka.iter().cycle().enumerate().take_while(|_| started.elapsed() < time) {
         it.with_topic(&format!("warm-up-{number}"), |topic| {
-            (0..WARM_UP_TURNS_OF_A_TOPIC).try_for_each(|_| it.flat_out(topic, 1).map(drop))
+            (0..WARM_UP_TURNS_OF_A_TOPIC).try_for_each(|_| it.flat_out(topic, 1).map(drop))?;
+            // A light load takes other paths, and leaves the compilers more of the cores.
+            it.load(topic, it.pace(), Duration::ZERO, it.turn_time()).map(drop)
         })?;
     }
     Ok(())
@@ -133,47 +163,41 @@ impl Contender<'_> {
         name: &str,
         work: impl FnOnce(&str) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let (name, partitions) =
-            (format!("{}-{name}", self.name), self.context.parameters.small("partitions"));
-        // An acknowledgement then needs all three, whatever becomes of the ISR.
-        let configs = [("min.insync.replicas", "3"), ("file.delete.delay.ms", "0")];
-        let configs = configs.into_iter().chain(self.setting);
-        let configs = configs.map(|it| (it.0.to_owned(), it.1.to_owned())).collect();
-        let topic = NewTopic { name: name.clone(), partitions, replication_factor: 3, configs };
-        let broker = &self.cluster.brokers[0];
-        block_on(async {
-            let client = broker.client().await?;
-            client.create_topic(&topic).await?;
-            // The controller answers before the brokers have made the partitions.
-            for partition in 0..partitions {
-                client.list_offsets(&name, partition, timestamp::LATEST).await?;
-            }
-            Ok(())
-        })?;
+        let name = format!("{}-{name}", self.name);
+        self.create_topic(&name)?;
         work(&name)?;
+        let broker = &self.cluster.brokers[0];
         block_on(async { Ok(broker.client().await?.delete_topic(&name).await?) })?;
         settle(self.context, &self.cluster.brokers)
     }
 
-    fn turn(&self, topic: &str, recorder: &mut Recorder) -> Result<(), Failure> {
+    fn create_topic(&self, name: &str) -> Result<(), Failure> {
+        let partitions = self.context.parameters.small("partitions");
+        // An acknowledgement then needs all three, whatever becomes of the ISR.
+        let configs = [("min.insync.replicas", "3"), ("file.delete.delay.ms", "0")];
+        let configs = configs.into_iter().chain(self.setting);
+        let configs = configs.map(|it| (it.0.to_owned(), it.1.to_owned())).collect();
+        let topic = NewTopic { name: name.to_owned(), partitions, replication_factor: 3, configs };
+        let broker = &self.cluster.brokers[0];
+        block_on(async {
+            let client = broker.client().await?;
+            client.create_topic(&topic).await?;
+            Ok(await_partitions(&client, name, 0..partitions).await?)
+        })
+    }
+
+    fn at_full_speed(&self, topic: &str, recorder: &mut Recorder) -> Result<(), Failure> {
         let (context, brokers) = (self.context, self.cluster.brokers.as_slice());
         warm::touch_and_free(3 * self.number("turn_bytes"));
         let lead_in = self.flat_out(topic, 4)?.tally.bytes();
-        let (mut fast, mut paced) = (Spent::default(), Spent::default());
+        let mut fast = Spent::default();
         fast.count(context, brokers, |moved| {
             let measured = self.flat_out(topic, 1)?;
             (moved.bytes, moved.time) = (measured.tally.bytes(), measured.after);
             Ok(())
         })?;
-        let (rate, time) = (f64_of(self.number("rate")), self.turn_time());
-        paced.count(context, brokers, |moved| {
-            let measured = self.load(topic, Pace::Rate(rate / f64_of(BATCH_BYTES)), time)?;
-            (moved.bytes, moved.time) = (measured.tally.bytes(), measured.after);
-            moved.latency = measured.tally.latencies;
-            Ok(())
-        })?;
-        record(recorder, &fast, (0.95 * rate <= paced.moved.per_second()).then_some(&paced));
-        let bytes = lead_in + fast.moved.bytes + paced.moved.bytes;
+        record(recorder, &fast);
+        let bytes = lead_in + fast.moved.bytes;
         let stored = brokers.iter().map(|broker| self.stored(broker, topic, bytes));
         let stored = stored.collect::<Result<Vec<u64>, Failure>>()?;
         let source = "each broker's files have all that was acknowledged, with valid CRCs";
@@ -181,13 +205,47 @@ impl Contender<'_> {
         Ok(())
     }
 
+    fn at_rate(&self, topic: &str, recorder: &mut Recorder) -> Result<(), Failure> {
+        let (mut paced, mut reached, time) = (Spent::default(), 0.0, self.turn_time());
+        paced.count(self.context, &self.cluster.brokers, |moved| {
+            let measured = self.load(topic, self.pace(), time / 4, time * 5 / 2)?;
+            reached = measured.bytes_rate();
+            (moved.bytes, moved.late_p99) =
+                (measured.tally.bytes_ever(), measured.tally.late_p99());
+            moved.latency = measured.tally.latencies;
+            Ok(())
+        })?;
+        if 0.95 * f64_of(self.number("rate")) <= reached {
+            recorder.figure(
+                "paced_cpu_per_gb",
+                per_gb(paced.cpu, &paced),
+                unit::CPU_SECONDS_PER_GB,
+            );
+            recorder.latency("paced", &paced.moved.latency);
+        }
+        let share = paced.compiler_cpu.div_duration_f64(paced.cpu);
+        recorder.figure("paced_compiler_share", share, unit::RATIO);
+        recorder.figure("generator_late_p99", paced.moved.late_p99, unit::NS.told());
+        Ok(())
+    }
+
+    fn pace(&self) -> Pace {
+        Pace::Rate(f64_of(self.number("rate")) / f64_of(BATCH_BYTES))
+    }
+
     /// For one part in so many of a turn.
     fn flat_out(&self, topic: &str, parts: u32) -> Result<Measured, Failure> {
         let requests_max = self.number("turn_bytes") / BATCH_BYTES / u64::from(parts);
-        self.load(topic, Pace::Closed { requests_max }, self.turn_time() / parts)
+        self.load(topic, Pace::Closed { requests_max }, Duration::ZERO, self.turn_time() / parts)
     }
 
-    fn load(&self, topic: &str, pace: Pace, counted: Duration) -> Result<Measured, Failure> {
+    fn load(
+        &self,
+        topic: &str,
+        pace: Pace,
+        warm_up: Duration,
+        counted: Duration,
+    ) -> Result<Measured, Failure> {
         let plan = Plan {
             partitions: self.context.parameters.small("partitions"),
             pace,
@@ -196,10 +254,11 @@ impl Contender<'_> {
             in_flight: IN_FLIGHT,
             batch_records: BATCH_RECORDS,
             record_bytes: RECORD_BYTES,
+            warm_up,
             counted,
             ..Plan::new(Kind::Produce, &self.cluster.brokers[0].address, topic)
         };
-        block_on(drive(plan, &mut |_, _| self.context.check()))?.whole()
+        drive_whole(self.context, plan)
     }
 
     /// The bytes of the topic's batches in a broker's files, once they are as many as expected.
@@ -228,25 +287,23 @@ impl Contender<'_> {
     }
 }
 
-fn record(recorder: &mut Recorder, fast: &Spent, paced: Option<&Spent>) {
-    let per_gb = |cpu: Duration, of: &Spent| {
-        cpu.saturating_sub(of.compiler_cpu).as_secs_f64() * 1e9 / f64_of(of.moved.bytes)
-    };
+fn per_gb(cpu: Duration, of: &Spent) -> f64 {
+    cpu.saturating_sub(of.compiler_cpu).as_secs_f64() * 1e9 / f64_of(of.moved.bytes)
+}
+
+fn record(recorder: &mut Recorder, fast: &Spent) {
     let machine = fast.machine_cpu.saturating_sub(fast.harness_cpu);
     recorder.figure("throughput", fast.moved.per_second(), unit::BYTES_PER_SECOND);
     recorder.figure("cpu_per_gb", per_gb(fast.cpu, fast), unit::CPU_SECONDS_PER_GB);
     recorder.figure("machine_cpu_per_gb", per_gb(machine, fast), unit::CPU_SECONDS_PER_GB);
     recorder.figure("memory", fast.memory, MEMORY);
     recorder.figure("compiler_share", fast.compiler_cpu.div_duration_f64(fast.cpu), unit::RATIO);
-    if let Some(paced) = paced {
-        recorder.figure("paced_cpu_per_gb", per_gb(paced.cpu, paced), unit::CPU_SECONDS_PER_GB);
-        recorder.latency("paced", &paced.moved.latency);
-    }
 }
 
 /// The method, for the report.
 fn notes(context: &Context, recorder: &mut Recorder) {
     let number = |name: &str| context.parameters.number(name);
+    let seconds = f64_of(number("turn_ms")) / 1e3;
     recorder.note(&format!(
         "Each cluster has three brokers and an Apache Kafka controller. {} producers, each with \
          {IN_FLIGHT} requests in flight, write batches of 16 KB with `acks=all` to {} partitions \
@@ -255,20 +312,18 @@ fn notes(context: &Context, recorder: &mut Recorder) {
         number("partitions"),
     ));
     recorder.note(&format!(
-        "The contenders take {} turns in changing order, and are paused in between. A turn has up \
-         to {ms} ms at full speed, then {ms} ms at the fixed rate. After each, all three brokers' \
-         files are read back, and must have every acknowledged byte.",
+        "The contenders take turns in changing order, and are paused in between. They have {} rounds \
+         of up to {seconds} s at full speed, then as many of {} s at the fixed rate. After each turn \
+         at full speed, the files of all three brokers must have every acknowledged byte.",
         number("turns"),
-        ms = number("turn_ms"),
+        2.5 * seconds,
     ));
     recorder.note(&format!(
         "uringlog has one shard a broker, in device mode. Kafka has a heap of 1 GiB a broker and \
-         socket buffers that the kernel sizes, and is warmed up under this load for {} s. What its \
-         compilers still take is left out of its CPU time, but not of its throughput and latency.",
+         socket buffers that the kernel sizes, and is warmed up under this load for {} s.",
         number("kafka_warm_up_ms") / 1000,
     ));
     recorder.note(
-        "CPU time and memory are those of the three brokers together, and a byte counts once. \
-         Writeback and interrupts are only in the machine's busy time, given without the clients'.",
+        "CPU time and memory are those of the three brokers together, and a byte counts once.",
     );
 }

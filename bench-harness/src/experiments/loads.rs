@@ -4,8 +4,8 @@
 //! their servers run at once and take turns of about a second, in changing order. The
 //! [notes](findings::notes) that it records tell the method.
 //!
-//! The presets [`end_to_end`], [`scale`], [`grid`] and [`floor`] ask other questions with the same
-//! load generator. Each chooses loads and servers, and most have [`point`] or [`turns`] measure.
+//! The presets in the public modules ask other questions with the same load generator. Each chooses
+//! loads and servers, and most have [`point`], [`turns`] or [`steady`] measure.
 //!
 //! # Figures
 //!
@@ -25,12 +25,16 @@
 //! | `achieved`, `p50`, `p99` | of `keyed` at each offered `rate` in bytes/s; `backlog` has a p99 |
 
 pub(super) mod contender;
+pub mod cores;
 pub mod end_to_end;
 mod findings;
 pub mod floor;
 pub mod grid;
+pub mod growth;
+pub mod one_host;
 mod point;
 pub mod scale;
+mod steady;
 pub(super) mod turns;
 mod work;
 

@@ -44,7 +44,7 @@ use futures_util::future::try_join_all;
 use tokio::time::sleep;
 
 use super::roll_by_size::workload::{KIB_RECORDS_ONLY, NUMBERED_RECORDS, Workload};
-use super::roll_by_size::{DETAILS, OF_THE_WORKLOAD};
+use super::roll_by_size::{DETAILS, OF_THE_WORKLOAD, reads_files};
 use super::through::THROUGH;
 use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::library;
@@ -177,10 +177,12 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     }
     if !is_library || through != "library" {
         recorder.vary("through", "wire");
-        let server = Server::start_writing_through(context, "server", &CHECKS)?;
-        let seen = server::block_on(all_stages(context, &Reach::Wire(&server), &runs))?;
-        server.stop()?;
-        record(context, &seen, &runs, recorder);
+        if reads_files(context) {
+            let server = Server::start_writing_through(context, "server", &CHECKS)?;
+            let seen = server::block_on(all_stages(context, &Reach::Wire(&server), &runs))?;
+            server.stop()?;
+            record(context, &seen, &runs, recorder);
+        }
     }
     // The same way for all engines: the library's figures lack the network.
     if parameters.flag("cost") && through != "library" {

@@ -46,6 +46,11 @@ pub const OF_THE_WORKLOAD: &[&str] = &[
 pub const DETAILS: Parameter =
     flag("details", true, "false: only the main picture and the default server's latencies");
 
+/// Whether a round repeats what the files show. Without details, later rounds only time requests.
+pub fn reads_files(context: &Context) -> bool {
+    context.round == 0 || context.parameters.flag(DETAILS.name)
+}
+
 const PARAMETERS: &[Parameter] = &[
     number("record_size", same(1024), 0..=1 << 20, "bytes", "value of a record"),
     number("records", same(4000), 1..=10_000_000, "", "records, without the small ones"),
@@ -93,6 +98,9 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let mut workloads = vec![asked.clone()];
     if parameters.flag("details") && !parameters.is_any_set(OF_THE_WORKLOAD) {
         workloads.extend([KIB_RECORDS_ONLY, NUMBERED_RECORDS, TWO_PARTITIONS]);
+    }
+    if !reads_files(context) {
+        workloads.clear();
     }
     reach::by_each(context, recorder, async |reach, recorder| {
         for (number, workload) in workloads.iter().enumerate() {

@@ -58,8 +58,8 @@ mod times;
 use uringlog::shard::JournalMode;
 use uringlog::{LogConfig, Timestamp};
 
-use super::roll_by_size::DETAILS;
 use super::roll_by_size::workload::{KIB_RECORDS, TOPIC, Workload};
+use super::roll_by_size::{DETAILS, reads_files};
 use super::through::THROUGH;
 use crate::cell::{Context, EngineName, Experiment, Tier};
 use crate::engines::library;
@@ -177,7 +177,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     }
     times::pictures(recorder);
     recorder.vary("through", "library");
-    if is_library && context.parameters.flag("cost") {
+    if is_library && context.parameters.flag("cost") && reads_files(context) {
         sweep::run(context, recorder)?;
         if details {
             search::run(context, recorder)?;
@@ -226,7 +226,7 @@ fn through_the_wire(
     server.stop()?;
     // Default settings, and nothing in the write cache, which would answer without the index.
     let server = Server::start(&context.in_tier(Tier::Device), "server", &[])?;
-    server::block_on(async {
+    server::block_on_last_core(async {
         let times = Sink::attach(&server, times::TOPIC, 1).await?;
         times::latencies(context, &times, first, server.pid(), recorder).await
     })?;

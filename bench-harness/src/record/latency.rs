@@ -43,6 +43,11 @@ impl Latency {
         Latency { started: Instant::now(), slice: SLICE, slices: Vec::new() }
     }
 
+    /// Empty, and without slices: making and merging those holds a load generator up.
+    pub fn unsliced() -> Latency {
+        Latency { slice: Duration::from_nanos(NS_MAX), ..Latency::new() }
+    }
+
     /// An operation that took so long is over now.
     pub fn record(&mut self, took: Duration) {
         self.record_at(self.started.elapsed(), took);

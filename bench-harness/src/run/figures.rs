@@ -18,19 +18,23 @@ use crate::report::publish;
 
 /// The run's folder inside `--out` until it is published.
 const WORK: &str = "run-figures";
-const EXPERIMENTS: [&str; 6] =
-    ["roll-by-size", "sparse-index", "retention", "loads", "costs", "restart"];
+const EXPERIMENTS: [&str; 7] =
+    ["roll-by-size", "sparse-index", "retention", "one-host", "growth", "costs", "restart"];
+/// These experiments have one cell, and the parameter counts their rounds.
+const TURNS: [(&str, &str); 4] =
+    [("one-host", "turns"), ("one-host", "paced_turns"), ("growth", "turns"), ("cluster", "turns")];
 const SETTINGS: [&str; 5] = [
     "roll-by-size.details=false",
     "sparse-index.details=false",
     "retention.details=false",
-    "retention.cost_interval_us=10000",
+    "retention.cost_interval_us=5000",
     "restart.part=startup",
 ];
-const SETTINGS_UNLESS_QUICK: [&str; 6] = [
-    "retention.cost_segments=5000",
-    "retention.cost_before_ms=2000",
+const SETTINGS_UNLESS_QUICK: [&str; 7] = [
+    "retention.cost_segments=3000",
+    "retention.cost_before_ms=1000",
     "retention.file_delete_delay_ms=2000",
+    "sparse-index.time_records=30000",
     "sparse-index.cold_lookups=1000",
     "restart.startup_partitions=100",
     "restart.startup_bytes=500000000",
@@ -46,7 +50,7 @@ pub struct Options {
     /// Rough figures in a few minutes, to try the command.
     #[arg(long)]
     quick: bool,
-    /// How often each measurement is made [default: 1 with --quick or --cluster, else 5].
+    /// How often each measurement is made [default: 1 with --quick, else 3 to 21].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: Option<u32>,
     /// Go on with the run that the same command began and did not publish.
@@ -55,7 +59,7 @@ pub struct Options {
     /// Leave Kafka out.
     #[arg(long)]
     without_kafka: bool,
-    /// Measure three brokers instead, in about 6 minutes, and keep the other figures.
+    /// Measure only three brokers, in about 16 minutes, and keep the other figures.
     #[arg(long, conflicts_with = "without_kafka")]
     cluster: bool,
     /// Measure on this folder's file system, and not on that of --out.
@@ -82,7 +86,7 @@ pub fn run(options: &Options) -> Result<(), Failure> {
             it.state.state == State::Complete && it.state.command == command
         });
     if !is_measured {
-        let narrowed = |choice: &mut Choice| narrow(choice, options.quick);
+        let narrowed = |choice: &mut Choice| narrow(choice, options);
         let measured = super::run_narrowed(of_run(options, &work)?, &narrowed);
         let measured = measured.and_then(|()| if options.quick { Ok(()) } else { whole(&work) });
         if measured.is_err() && work.join(RUN_FILE).exists() {
@@ -115,8 +119,12 @@ fn check(options: &Options, work: &Path) -> Result<(), Failure> {
 fn of_run(options: &Options, work: &Path) -> Result<super::Options, Failure> {
     let engines = EngineName::KNOWN.iter().copied();
     let more = SETTINGS_UNLESS_QUICK.iter().filter(|_| !options.quick);
-    let names = if options.cluster { &["cluster"][..] } else { &EXPERIMENTS };
+    let mut names = if options.cluster { Vec::new() } else { EXPERIMENTS.to_vec() };
+    names.extend((!options.without_kafka).then_some("cluster"));
     let settings = SETTINGS.iter().chain(more).filter(|_| !options.cluster);
+    let turns = TURNS.iter().filter(|it| names.contains(&it.0));
+    let turns = turns.filter_map(|it| Some(format!("{}.{}={}", it.0, it.1, options.rounds?)));
+    let settings = settings.map(|it| (*it).to_owned()).chain(turns);
     let settings = settings.map(|it| it.parse().expect("key=value"));
     let place = |path: &PathBuf| Ok(Where { path: path.clone(), label: file_system(path)? });
     Ok(super::Options {
@@ -126,7 +134,7 @@ fn of_run(options: &Options, work: &Path) -> Result<super::Options, Failure> {
         fs: options.dir.iter().map(place).collect::<Result<_, Failure>>()?,
         quick: options.quick,
         full: false,
-        rounds: options.rounds.or((!options.quick).then_some(if options.cluster { 1 } else { 5 })),
+        rounds: options.rounds.or((!options.quick).then_some(21)),
         out: Some(work.to_owned()),
         resume: options.resume,
         seed: 1,
@@ -136,25 +144,24 @@ fn of_run(options: &Options, work: &Path) -> Result<super::Options, Failure> {
 }
 
 /// Only the engines and modes that the pages show, and the time of the parts that are run.
-fn narrow(choice: &mut Choice, is_quick: bool) {
-    let experiment = choice.experiments[0];
-    choice.engines.retain(|it| experiment.engines.is_empty() || experiment.engines.contains(it));
-    choice.tiers.retain(|it| *it == Tier::Device || experiment.name == "costs");
-    match experiment.name {
-        // 90 minutes allow five contenders, and a pool beats this form in every load.
-        "loads" => choice.engines.retain(|it| *it != EngineName::PlainFile),
-        "cluster" => {}
-        "costs" => choice.rounds = choice.rounds.min(3),
-        "restart" => {
-            choice.engines.retain(|it| [EngineName::Uring, EngineName::Kafka].contains(it));
-            choice.rounds = choice.rounds.min(3);
-            choice.seconds = (!is_quick).then_some(70);
-        }
-        _ => {
-            choice.engines.retain(|it| *it != EngineName::Kafka);
-            choice.seconds = (!is_quick).then_some(15);
-        }
-    }
+fn narrow(choice: &mut Choice, options: &Options) {
+    use EngineName::{Kafka, PlainDirect, PlainFile, PlainPool, Uring};
+    let name = choice.experiments[0].name;
+    let usual = |rounds: u32| options.rounds.unwrap_or(rounds);
+    // With one request in flight, plain files do best without a pool. Under load they need it.
+    let (engines, rounds_max, seconds): (&[EngineName], u32, Option<u64>) = match name {
+        "roll-by-size" => (&[Uring, PlainFile], usual(13), Some(8)),
+        "sparse-index" => (&[Uring, PlainFile], usual(21), Some(3)),
+        "retention" => (&[Uring, PlainFile], usual(13), Some(10)),
+        "restart" => (&[Uring, Kafka], 3, Some(45)),
+        "costs" => (&[Uring, Kafka], 3, Some(40)),
+        "growth" | "cluster" => (&[Uring, Kafka], 1, None),
+        _ => (&[Uring, PlainPool, PlainDirect, Kafka], 1, None),
+    };
+    choice.engines.retain(|it| engines.contains(it));
+    choice.tiers.retain(|it| *it == Tier::Device || name == "costs");
+    choice.rounds = choice.rounds.min(rounds_max);
+    choice.seconds = seconds.filter(|_| !options.quick);
 }
 
 /// A set with a gap is not published. What was skipped counts as failed, so `--resume` repeats it.

@@ -12,9 +12,13 @@ use uringlog::client::{
 use super::alarm::Alarm;
 use super::tally::{Measured, Tally};
 use super::{consume, send};
+use crate::cell::Context;
 use crate::engines::batches;
+use crate::engines::server::block_on;
 use crate::failure::Failure;
 use crate::measure::{self, f64_of, u64_of, usize_of};
+use crate::record::Latency;
+use crate::sys::priority::punctually;
 
 /// What a connection is told to send, by turns.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -90,6 +94,8 @@ pub struct Plan {
     pub warm_up: Duration,
     /// And what is scheduled in the time after it does.
     pub counted: Duration,
+    /// Whether latencies are kept by time, for a picture of them.
+    pub is_sliced: bool,
 }
 
 /// What is written beforehand takes as long as it takes.
@@ -116,6 +122,7 @@ impl Plan {
             fetch_bytes: 1 << 20,
             warm_up: Duration::ZERO,
             counted: Duration::ZERO,
+            is_sliced: true,
         }
     }
 
@@ -189,10 +196,14 @@ pub async fn drive(plan: Plan, watch: Watch<'_>) -> Result<Measured, Failure> {
     let ends = ends(client, &plan).await?;
     let places = plan.in_flight * usize_of(u64::from(plan.connections.unsigned_abs()));
     let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let mut tally = Tally::new();
+    if !plan.is_sliced {
+        (tally.latencies, tally.acknowledged) = (Latency::unsliced(), Latency::unsliced());
+    }
     let run = Rc::new(Run {
         start: Instant::now(),
         id: u64::try_from(since_1970.as_nanos()).unwrap_or(u64::MAX),
-        tally: RefCell::new(Tally::new()),
+        tally: RefCell::new(tally),
         places: Semaphore::new(places),
         alarm: Alarm::new()?,
         plan,
@@ -212,6 +223,17 @@ pub async fn drive(plan: Plan, watch: Watch<'_>) -> Result<Measured, Failure> {
         tokio::task::spawn_local(send::serve(run.clone(), connection, partitions, due));
     }
     Ok(measured(&run, queues, watch).await)
+}
+
+/// Carries the load out with the least delay of the generator's own.
+///
+/// # Errors
+/// Any request that failed or was not answered.
+pub fn drive_whole(context: &Context, plan: Plan) -> Result<Measured, Failure> {
+    let is_paced = matches!(plan.pace, Pace::Rate(_));
+    let work = || block_on(drive(Plan { is_sliced: false, ..plan }, &mut |_, _| context.check()));
+    let measured = if is_paced { punctually(work) } else { work() };
+    measured?.whole()
 }
 
 async fn measured(

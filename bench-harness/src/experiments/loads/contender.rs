@@ -125,7 +125,8 @@ impl<'a> Contender<'a> {
         let mut settings = settings.to_vec();
         let is_kafka = engine == EngineName::Kafka;
         if is_kafka {
-            settings.extend(KAFKA);
+            // The last value of a setting counts.
+            settings.splice(..0, KAFKA);
         } else {
             // By default a timed probe decides, which could give the engines different write paths.
             settings.push(("journal.enable", "true"));
@@ -216,7 +217,16 @@ impl Spent {
 
 /// Waits until the servers are idle and the page cache is clean.
 pub fn settle(context: &Context, servers: &[Server]) -> Result<(), Failure> {
-    let until = Instant::now() + QUIET_AFTER_MAX;
+    settle_within(context, servers, QUIET_AFTER_MAX)
+}
+
+/// Like [`settle`], for servers that may be busy for as long as `patience`.
+pub fn settle_within(
+    context: &Context,
+    servers: &[Server],
+    patience: Duration,
+) -> Result<(), Failure> {
+    let until = Instant::now() + patience;
     loop {
         context.check()?;
         let before = cpu(servers);
@@ -237,7 +247,7 @@ fn cpu(servers: &[Server]) -> Duration {
 }
 
 /// The CPU time of Java's compiler threads so far, in ticks of 10 ms.
-fn compiler_cpu(server: &Server) -> Duration {
+pub fn compiler_cpu(server: &Server) -> Duration {
     let threads = fs::read_dir(format!("/proc/{}/task", server.pid().as_raw_nonzero()));
     let ticks = threads.into_iter().flatten().flatten().filter_map(|thread| {
         let stat = fs::read_to_string(thread.path().join("stat")).ok()?;

@@ -14,7 +14,7 @@ use crate::measure::{f64_of, file_system, usize_of};
 use crate::record::{Better, Recorder, Table, Unit, unit};
 
 const CORES: Unit = Unit { name: "cores", better: Better::None };
-const MEMORY: Unit = Unit { name: "bytes", better: Better::Lower };
+pub const MEMORY: Unit = Unit { name: "bytes", better: Better::Lower };
 const NEWEST_BYTES: u64 = 4 << 20;
 
 pub struct Findings<'a> {

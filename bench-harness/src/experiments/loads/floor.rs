@@ -22,13 +22,13 @@ use uringlog::ring::affinity::allowed_cores;
 use super::contender::{Contender, Cores, Spent, run_on};
 use super::work::{at_rate, create_topic};
 use crate::cell::{Context, EngineName, Experiment, Tier, rounds};
-use crate::engines::server::{FLOOR, Server, block_on};
-use crate::experiments::load::drive::drive;
+use crate::engines::server::{FLOOR, Server};
+use crate::experiments::load::drive::drive_whole;
 use crate::experiments::load::{Kind, Pace, Plan, Reach};
 use crate::experiments::warm;
 use crate::failure::{DoingTo, Failure};
 use crate::measure::{f64_of, u64_of};
-use crate::parameters::{Parameter, Scale, Scaled, choice, number, same, scaled};
+use crate::parameters::{Parameter, Scaled, choice, number, same, scaled};
 use crate::record::{Recorder, Table, unit};
 
 /// See the module.
@@ -157,7 +157,7 @@ fn measure(context: &Context, cores: &Cores, plan: &Plan) -> Result<Vec<Entrant>
         let server = &entrant.server;
         let plan = Plan { bootstrap: server.address.clone(), ..plan.clone() };
         entrant.spent.count(context, slice::from_ref(server), |moved| {
-            let measured = block_on(drive(plan, &mut |_, _| context.check()))?.whole()?;
+            let measured = drive_whole(context, plan)?;
             moved.bytes += measured.tally.bytes();
             moved.time += measured.after;
             moved.latency.append(&measured.tally.latencies);
@@ -183,9 +183,8 @@ impl Entrant {
             create_topic(&server, NewTopic { name, partitions, replication_factor: 1, configs })?;
             server
         } else {
-            let journal_bytes = if context.scale == Scale::Quick { 4 << 20 } else { 64 << 20 };
             run_on(cores.of_server())?;
-            let server = Server::start_floor(context, plan.partitions, journal_bytes)?;
+            let server = Server::start_floor(context, plan.partitions)?;
             run_on(cores.of_clients())?;
             server
         };
@@ -198,7 +197,7 @@ impl Entrant {
             counted: Duration::from_millis(compiling_ms + parameters.number("turn_ms") / 3),
             ..plan.clone()
         };
-        let measured = block_on(drive(warm_up, &mut |_, _| context.check()))?.whole()?;
+        let measured = drive_whole(context, warm_up)?;
         server.pause()?;
         if is_kafka {
             server.spread_over(cores.of_server())?;

@@ -314,11 +314,7 @@ pub fn create_topic(server: &Server, new: NewTopic) -> Result<(), Failure> {
     block_on(async {
         let client = server.client().await?;
         topic::create(&client, new).await?;
-        // A server answers before it has made the last partitions.
-        for partition in 0..partitions {
-            client.list_offsets(&name, partition, timestamp::LATEST).await?;
-        }
-        Ok(())
+        Ok(topic::await_partitions(&client, &name, 0..partitions).await?)
     })
 }
 
@@ -331,7 +327,7 @@ pub fn keyed_batch_bytes() -> u64 {
     u64_of(keyed_batch(KEYED_RECORDS, &[0; KEYED_VALUE_BYTES]).len())
 }
 
-fn paced(bytes_per_second: u64) -> Pace {
+pub fn paced(bytes_per_second: u64) -> Pace {
     Pace::Rate(f64_of(bytes_per_second) / f64_of(keyed_batch_bytes()))
 }
 

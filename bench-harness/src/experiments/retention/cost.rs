@@ -18,7 +18,7 @@ use uringlog::{Partition, RecordBatch, Timestamp, now};
 use super::{CHECK_MS, pause};
 use crate::cell::Context;
 use crate::engines::reach::{NO_LIMIT, Reach};
-use crate::engines::server::{Server, block_on};
+use crate::engines::server::{Server, block_on_last_core};
 use crate::engines::sink::Sink;
 use crate::engines::{batches, files, library};
 use crate::experiments::page_cache::sync_file_system;
@@ -92,7 +92,7 @@ pub fn run(
         let point = Point::new(*segments, context.parameters.number("cost_partitions"));
         recorder.vary("cost_segments", *segments);
         let measured = match server {
-            Some(server) => block_on(measure(context, &Reach::Wire(server), &point))?,
+            Some(server) => block_on_last_core(measure(context, &Reach::Wire(server), &point))?,
             None => by_library(context, &point)?,
         };
         record(&point, &measured, recorder, &mut table);

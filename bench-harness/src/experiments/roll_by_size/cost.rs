@@ -10,7 +10,7 @@ use futures_util::future::try_join_all;
 use uringlog::{Engine, LogConfig, Partition, RecordBatch, now};
 
 use crate::cell::Context;
-use crate::engines::server::{Server, block_on};
+use crate::engines::server::{Server, block_on_last_core};
 use crate::engines::sink::Sink;
 use crate::engines::{batches, files, library};
 use crate::failure::Failure;
@@ -187,7 +187,7 @@ pub fn through_the_wire(context: &Context, recorder: &mut Recorder) -> Result<()
     let server = Server::start(context, "default-server", &[])?;
     let progress = context.progress(point.turns(), "rolls, through the wire");
     let (mut roll, mut other) = (Latency::new(), Latency::new());
-    let directory = block_on(async {
+    let directory = block_on_last_core(async {
         let settings = [("segment.bytes", SEGMENT_BYTES), ("max.message.bytes", SEGMENT_BYTES)];
         let sink = Sink::wire(&server, TOPIC, 1, &settings).await?;
         for turn in 0..point.turns() {

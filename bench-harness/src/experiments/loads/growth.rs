@@ -1,0 +1,114 @@
+//! What does the same load cost when it is spread over more and more partitions?
+//!
+//! The figures are those of [`steady`], for each number of `partitions`. Kafka does not sync here,
+//! because one core could not sync this many batches one by one.
+
+use std::time::Duration;
+
+use itertools::Itertools;
+use uringlog::ring::affinity::allowed_cores;
+
+use super::contender::Cores;
+use super::steady::{self, Entrant};
+use super::work::IN_FLIGHT;
+use crate::cell::{Context, EngineName, Experiment, Tier};
+use crate::engines::server::{KAFKA_NO_SYNC, Server, block_on};
+use crate::engines::topic;
+use crate::experiments::load::{Kind, Pace, Plan, Reach};
+use crate::experiments::warm;
+use crate::failure::Failure;
+use crate::measure::f64_of;
+use crate::parameters::{Parameter, Scaled, number, numbers, same, scaled, sweep};
+use crate::record::Recorder;
+
+/// See the module.
+pub const EXPERIMENT: Experiment = Experiment {
+    name: "growth",
+    question: "What does the same load cost on 10 partitions, and on 10,000?",
+    parameters: PARAMETERS,
+    engines: &[],
+    tiers: &[Tier::Device],
+    file_systems: true,
+    seconds: Scaled { quick: 5, normal: 950, full: 2500 },
+    run,
+};
+
+const PARAMETERS: &[Parameter] = &[
+    numbers("partitions", sweep(&[10, 30], &[10, 100, 1000, 10_000]), 10..=10_000, "", "in turn"),
+    number("requests", same(400), 1..=100_000, "requests/s", "each with ten batches"),
+    number("turns", scaled(1, 5, 15), 1..=1000, "", "of each contender at each point"),
+    // With its lead-in, a turn spans two of the intervals at which uringlog syncs slow partitions.
+    number("turn_ms", scaled(100, 15_000, 15_000), 10..=600_000, "ms", "after a lead-in"),
+    number("memory_cap", same(2 << 30), 128 << 20..=1 << 40, "bytes", "twice Kafka's heap"),
+    number("kafka_warm_up_ms", scaled(0, 45_000, 300_000), 0..=600_000, "ms", "at each point"),
+    warm::REST,
+];
+
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+    warm::keep_heap();
+    let (cores, parameters) = (Cores(allowed_cores()), &context.parameters);
+    let start = |engine: &EngineName| steady::start(context, *engine, None, &cores, &[]);
+    let servers: Vec<Server> = context.engines.iter().map(start).try_collect()?;
+    let entrants = Vec::from_iter(context.engines.iter().zip(&servers).map(|(engine, server)| {
+        let name = if *engine == EngineName::Kafka { KAFKA_NO_SYNC } else { engine.name() };
+        Entrant { name, server }
+    }));
+    let mut plan = plan(context, recorder);
+    entrants.iter().try_for_each(|it| it.create_topic(&plan))?;
+    for partitions in parameters.numbers("partitions").into_iter().sorted().dedup() {
+        let before = plan.partitions;
+        plan.partitions = i32::try_from(partitions).expect("bounded by the table");
+        // At full speed a short warm-up reaches every partition and its indexes.
+        let pace = Pace::Closed { requests_max: u64::MAX };
+        let warm_up = Plan { pace, counted: plan.counted / 5, ..plan.clone() };
+        for entrant in &entrants {
+            grow(entrant, &plan, before)?;
+            entrant.warm_up(context, &cores, &warm_up)?;
+        }
+        warm::rest(context);
+        recorder.vary("partitions", partitions);
+        steady::compare(context, recorder, &entrants, &plan, parameters.length("turns"))?;
+    }
+    servers.into_iter().try_for_each(Server::discard)
+}
+
+fn grow(entrant: &Entrant<'_>, plan: &Plan, before: i32) -> Result<(), Failure> {
+    entrant.server.resume()?;
+    block_on(async {
+        let (client, name) = (entrant.server.client().await?, entrant.topic(plan));
+        // Kafka opens all new partitions before it serves one, which has to fit a client's timeout.
+        for from in (before..plan.partitions).step_by(1000) {
+            let total = plan.partitions.min(from + 1000);
+            client.add_partitions(&name, total).await?;
+            topic::await_partitions(&client, &name, from..total).await?;
+        }
+        Ok(())
+    })?;
+    entrant.server.pause()
+}
+
+/// Returns the plan for one partition, and records its description.
+fn plan(context: &Context, recorder: &mut Recorder) -> Plan {
+    let [rate, turns, ms] =
+        ["requests", "turns", "turn_ms"].map(|it| context.parameters.number(it));
+    let counted = Duration::from_millis(ms);
+    recorder.note(&format!(
+        "Eight producers together send {rate} requests a second. A request has ten batches of two \
+         250-byte records, for the next ten partitions. Each server has one core and no memory \
+         cap, and takes {turns} turns of {} s at each point.",
+        counted.as_secs_f64(),
+    ));
+    Plan {
+        is_direct: true,
+        pace: Pace::Rate(f64_of(rate)),
+        connections: 8,
+        reach: Reach::Keyed,
+        in_flight: IN_FLIGHT,
+        request_batches: 10,
+        batch_records: 2,
+        record_bytes: 234,
+        warm_up: counted / 20,
+        counted,
+        ..Plan::new(Kind::Produce, "", "growing")
+    }
+}

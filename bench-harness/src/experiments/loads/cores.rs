@@ -53,8 +53,20 @@ const PARAMETERS: &[Parameter] = &[
         "",
         "unless this is set, only up to half the cores",
     ),
-    number("partitions", scaled(4, 64, 64), 1..=1000, "", "of each generator, with as many producers"),
-    number("point_ms", scaled(60, 5000, 30_000), 10..=600_000, "ms", "the disk must hold this much"),
+    number(
+        "partitions",
+        scaled(4, 64, 64),
+        1..=1000,
+        "",
+        "of each generator, with as many producers",
+    ),
+    number(
+        "point_ms",
+        scaled(60, 5000, 30_000),
+        10..=600_000,
+        "ms",
+        "the disk must hold this much",
+    ),
     warm::REST,
 ];
 
@@ -140,7 +152,8 @@ fn measure(
     let (cpu, started) = (server.cpu(), Instant::now());
     let all: Vec<Measured> = thread::scope(|scope| {
         let threads = Vec::from_iter(generators.iter().map(|&core| {
-            let plan = Plan { bootstrap: server.address.clone(), topic: topic(core), ..plan.clone() };
+            let plan =
+                Plan { bootstrap: server.address.clone(), topic: topic(core), ..plan.clone() };
             scope.spawn(move || pin(core).and_then(|()| drive_whole(context, plan)))
         }));
         threads.into_iter().map(|it| it.join().expect("a load doesn't panic")).try_collect()

@@ -40,7 +40,7 @@ const PARAMETERS: &[Parameter] = &[
     // With its lead-in, a turn spans two of the intervals at which uringlog syncs slow partitions.
     number("turn_ms", scaled(100, 15_000, 15_000), 10..=600_000, "ms", "after a lead-in"),
     number("memory_cap", same(2 << 30), 128 << 20..=1 << 40, "bytes", "twice Kafka's heap"),
-    number("kafka_warm_up_ms", scaled(0, 45_000, 300_000), 0..=600_000, "ms", "at each point"),
+    number("kafka_warm_up_ms", scaled(0, 30_000, 300_000), 0..=600_000, "ms", "at each point"),
     warm::REST,
 ];
 
@@ -58,11 +58,12 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     for partitions in parameters.numbers("partitions").into_iter().sorted().dedup() {
         let before = plan.partitions;
         plan.partitions = i32::try_from(partitions).expect("bounded by the table");
-        // At full speed a short warm-up reaches every partition and its indexes.
         let pace = Pace::Closed { requests_max: u64::MAX };
         let warm_up = Plan { pace, counted: plan.counted / 5, ..plan.clone() };
         for entrant in &entrants {
             grow(entrant, &plan, before)?;
+            // The first entry of an index is far dearer than the others, so each one gets it here.
+            entrant.fill(context, &plan, 3 * partitions)?;
             entrant.warm_up(context, &cores, &warm_up)?;
         }
         warm::rest(context);

@@ -48,7 +48,7 @@ const PARAMETERS: &[Parameter] = &[
         "bytes",
         "of each server's cgroup; half of it is Kafka's heap",
     ),
-    number("kafka_warm_up_ms", scaled(0, 90_000, 300_000), 0..=600_000, "ms", "for each load"),
+    number("kafka_warm_up_ms", scaled(0, 40_000, 300_000), 0..=600_000, "ms", "for each load"),
 ];
 
 /// Retention bounds the disk space of the 1 MB batches.
@@ -82,6 +82,11 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     run_on(cores.of_clients())?;
     let with_floor = [&entrants[..], &[Entrant { name: FLOOR, server: &floor }]].concat();
     let tail = Plan { kind: Kind::EndToEnd, is_direct: false, ..large.clone() };
+    // Java compiles by the number of calls, which large batches would take many minutes to reach.
+    for kafka in entrants.iter().filter(|it| it.name == KAFKA_NO_SYNC) {
+        kafka.warm_up(context, &cores, &keyed)?;
+        kafka.warm_up(context, &cores, &Plan { batch_records: 4, ..tail.clone() })?;
+    }
     // The large batches come first and fill the page cache, as it is on a broker in service.
     for (load, plan, entrants) in
         [("large", &large, &entrants), ("tail", &tail, &entrants), ("keyed", &keyed, &with_floor)]

@@ -34,7 +34,7 @@ use crate::failure::Failure;
 use crate::measure::{f64_of, machine_cpu, process_cpu, u64_of};
 use crate::record::{Recorder, unit};
 
-/// Kafka is warm when Java's compilers take less of its CPU time in a turn.
+/// Kafka is warm when Java's compilers take less of its CPU time in two turns running.
 const WARM_COMPILER_SHARE: f64 = 0.02;
 /// Writing out and syncing 10,000 partitions takes seconds.
 const QUIET_AFTER_MAX: Duration = Duration::from_secs(10);
@@ -109,6 +109,11 @@ impl Entrant<'_> {
         self.server.pause()
     }
 
+    /// Sends so many requests at full speed, however long that takes.
+    pub fn fill(&self, context: &Context, plan: &Plan, requests: u64) -> Result<(), Failure> {
+        self.turn(context, &plan.fill(requests)).map(drop)
+    }
+
     /// Runs one turn that does not count. Kafka gets more, on all cores, while Java compiles.
     pub fn warm_up(&self, context: &Context, cores: &Cores, plan: &Plan) -> Result<(), Failure> {
         if !self.is_kafka() {
@@ -117,9 +122,14 @@ impl Entrant<'_> {
         let time = Duration::from_millis(context.parameters.number("kafka_warm_up_ms"));
         let until = Instant::now() + time;
         self.server.spread_over(&cores.0)?;
-        while WARM_COMPILER_SHARE < self.turn(context, plan)?.compiler_share()
-            && Instant::now() < until
-        {}
+        let mut quiet_turns = 0;
+        loop {
+            let is_quiet = self.turn(context, plan)?.compiler_share() < WARM_COMPILER_SHARE;
+            quiet_turns = if is_quiet { quiet_turns + 1 } else { 0 };
+            if quiet_turns == 2 || until < Instant::now() {
+                break;
+            }
+        }
         self.server.spread_over(cores.of_server())
     }
 

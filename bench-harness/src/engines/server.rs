@@ -25,7 +25,7 @@ use crate::parameters::Scale;
 pub const SHARDS: &str = "uringlog.shards";
 /// The name that the floor has in the place of an engine's.
 pub const FLOOR: &str = "floor";
-/// The same for Kafka with its default of no syncs, where it stands beside durable servers.
+/// The name of Kafka with its default of no syncs, where it stands beside durable servers.
 pub const KAFKA_NO_SYNC: &str = "kafka-no-sync";
 
 const ANY_PORT: &str = "127.0.0.1:0";

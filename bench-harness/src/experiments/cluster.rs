@@ -312,9 +312,10 @@ fn notes(context: &Context, recorder: &mut Recorder) {
         number("partitions"),
     ));
     recorder.note(&format!(
-        "The contenders take turns in changing order, and are paused in between. They have {} rounds \
-         of up to {seconds} s at full speed, then as many of {} s at the fixed rate. After each turn \
-         at full speed, the files of all three brokers must have every acknowledged byte.",
+        "The contenders take turns in changing order, and are paused in between. They have {} \
+         rounds of up to {seconds} s at full speed, then as many of {} s at the fixed rate. After \
+         each turn at full speed, the files of all three brokers must have every acknowledged \
+         byte.",
         number("turns"),
         2.5 * seconds,
     ));

@@ -182,6 +182,10 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
             let seen = server::block_on(all_stages(context, &Reach::Wire(&server), &runs))?;
             server.stop()?;
             record(context, &seen, &runs, recorder);
+        } else {
+            // Figures of different rounds belong together only if their parameters are the same.
+            runs[0].1.declare(recorder);
+            recorder.vary("rule", runs[0].0.name());
         }
     }
     // The same way for all engines: the library's figures lack the network.

@@ -63,6 +63,7 @@ fn throughput(bytes: f64) -> String {
 /// A ratio, to the percent where it is near 1.
 pub fn factor(ratio: f64) -> String {
     match ratio {
+        0.01..0.1 => rounded(ratio, 3),
         0.1..1.2 => rounded(ratio, 2),
         1.2..10.0 => rounded(ratio, 1),
         _ => digits(ratio),

@@ -17,6 +17,9 @@ const HEIGHT_AMONG: f64 = 170.0;
 const MARKERS_MAX: usize = 40;
 /// These have the same colour in every picture.
 const ENGINES: [&str; 4] = ["uring", "plain-file", "kafka", "plain-direct"];
+/// These take the colour of an engine that shares no picture of the page with them.
+const STAND_INS: [(&str, &str); 2] =
+    [("plain-pool", "plain-file"), ("kafka-no-sync", "plain-direct")];
 
 /// The chart as the text of an SVG file.
 pub fn svg(chart: &Chart) -> String {
@@ -40,9 +43,14 @@ pub fn svg(chart: &Chart) -> String {
             true => plot(&mut svg, panel, top, height),
             false => bars(&mut svg, panel, top),
         };
-        top = bottom + BELOW + 6.0;
+        top = bottom + if is_bare(panel) { LINE } else { BELOW } + 6.0;
     }
     svg.finish(&chart.title, top - 8.0)
+}
+
+/// Bars carry their values, so they do without an axis that has no label.
+fn is_bare(panel: &Panel) -> bool {
+    !panel.bars.is_empty() && panel.y.label.is_empty()
 }
 
 /// An axis with its place in the picture.
@@ -181,7 +189,9 @@ fn bars(svg: &mut Svg, panel: &Panel, top: f64) -> f64 {
     let names = heads.fold(widest(rows.iter().flat_map(|it| &it.1)), f64::max);
     let from = 2.0 * MARGIN + names.min(WIDTH / 2.0);
     let ruler = Ruler { axis: &panel.y, range: panel.y_range(), from, to: WIDTH - 70.0 };
-    ruler.draw_below(svg, top, bottom);
+    if !is_bare(panel) {
+        ruler.draw_below(svg, top, bottom);
+    }
     events(svg, panel, &ruler, top, bottom);
     for (of, name, level) in rows {
         svg.block("end", (from - 8.0, level), &name);
@@ -210,6 +220,9 @@ fn widest<'a>(lines: impl Iterator<Item = &'a String>) -> f64 {
 }
 
 fn colour(panel: &Panel, engine: &str) -> String {
+    let is_drawn = |engine: &str| panel.legend().iter().any(|it| it.1 == engine);
+    let stand_in = STAND_INS.into_iter().find(|it| it.0 == engine && !is_drawn(it.1));
+    let engine = stand_in.map_or(engine, |it| it.1);
     let all = unique(ENGINES.into_iter().chain(panel.legend().into_iter().map(|it| it.1)));
     format!("c{}", all.iter().position(|it| *it == engine).unwrap_or_default() % COLOURS)
 }

@@ -26,6 +26,10 @@ pub fn of(page: &Page) -> String {
         }
         Event::Start(Tag::Link { .. }) | Event::End(TagEnd::Link) => None,
         Event::Html(text) | Event::InlineHtml(text) => Some(Event::Text(text)),
+        // A figure stays on one line with its unit.
+        Event::Text(it) => {
+            Some(Event::Text(it.replace(" %", "\u{a0}%").replace(" MB", "\u{a0}MB").into()))
+        }
         other => Some(other),
     });
     let mut html = format!(

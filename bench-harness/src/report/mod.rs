@@ -1,5 +1,5 @@
-//! The report, made from the recorded files of one or several runs: one page, as Markdown and as
-//! HTML, and an appendix with a file for each experiment.
+//! The report, made from the recorded files of one or several runs: a page and its appendix, as
+//! Markdown and as HTML, and a file with all figures of each experiment.
 
 pub mod chart;
 mod derived;
@@ -57,7 +57,7 @@ struct Layout {
     folder: PathBuf,
     /// Keeps two reports in one folder apart; empty for `report.md`.
     prefix: String,
-    /// A published set has `figures.md` in place of an appendix.
+    /// A published set has no file for each experiment.
     is_published: bool,
 }
 
@@ -74,6 +74,10 @@ impl Layout {
 
     fn appendix(&self, name: &str) -> String {
         format!("{}appendix/{}.md", self.prefix, file_name(name))
+    }
+
+    fn tables(&self) -> String {
+        format!("{}figures.md", self.prefix)
     }
 
     fn picture(&self, name: &str) -> String {
@@ -120,19 +124,19 @@ pub fn write(options: &Options) -> Result<PathBuf, Failure> {
             layout.write(&layout.appendix(&name), &markdown::experiment(&runs, &name, &drawn))?;
         }
     }
-    runs.iter_mut().for_each(Run::drop_unfinished);
-    if is_published {
-        layout.write("figures.md", &page::manual::of(&runs, &layout))?;
-    }
     let apart = options.folders.iter().map(|it| it.join(publish::CLUSTER_DATA));
-    let apart = apart.filter(|it| it.is_dir()).map(|it| Run::load(&it));
-    let apart = apart.collect::<Result<Vec<Run>, Failure>>()?;
-    let of_cluster = if apart.is_empty() { &runs } else { &apart };
-    let page = page::of(&runs, of_cluster, &layout, options.note.as_deref().unwrap_or_default());
+    for folder in apart.filter(|it| it.is_dir()) {
+        // A cluster that was measured apart is the newer one, and the first run counts.
+        runs.insert(0, Run::load(&folder)?);
+    }
+    runs.iter_mut().for_each(Run::drop_unfinished);
+    let page = page::of(&runs, &layout, options.note.as_deref().unwrap_or_default());
     for (path, svg) in &page.pictures {
         layout.write(path, svg)?;
     }
-    fs::write(&path, &page.text).doing_to("write", &path)?;
+    let (text, tables) = page.text.split_at(page.appendix_at.unwrap_or_default());
+    layout.write(&layout.tables(), &format!("{}\n", tables.trim_end()))?;
+    fs::write(&path, format!("{}\n", text.trim_end())).doing_to("write", &path)?;
     let html = path.with_extension("html");
     fs::write(&html, html::of(&page)).doing_to("write", &html)?;
     Ok(path)

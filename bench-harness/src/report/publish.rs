@@ -17,7 +17,7 @@ use crate::record::{Line, figure, latency};
 
 /// The set's folder for its run.
 pub const DATA: &str = "data";
-/// And for the run of `cluster`, which is made and replaced apart from the other.
+/// And for a later run of `cluster` alone.
 pub const CLUSTER_DATA: &str = "data/three-brokers";
 /// The set's files, one a line.
 const LIST: &str = "data/files.txt";
@@ -37,7 +37,7 @@ pub fn check(out: &Path) -> Result<(), Failure> {
 }
 
 /// Makes the set of a run inside that run's folder, then puts it in place of the set in `out`.
-/// The old set's data of the other kind of run stays.
+/// A run of `cluster` alone keeps the old set's other data; any other run replaces everything.
 ///
 /// # Errors
 /// Files that are in the way, or can't be written.
@@ -46,7 +46,7 @@ pub fn replace(run: &Path, out: &Path, is_cluster: bool) -> Result<(), Failure> 
     let new = tempfile::tempdir_in(run).doing_to("make a folder in", run)?;
     let new = new.path();
     let is_data = |it: &PathBuf| it.starts_with(DATA) && it != Path::new(LIST);
-    let is_kept = |it: &PathBuf| is_data(it) && it.starts_with(CLUSTER_DATA) != is_cluster;
+    let is_kept = |it: &PathBuf| is_cluster && is_data(it) && !it.starts_with(CLUSTER_DATA);
     for name in listed(out).into_iter().filter(is_kept) {
         put(&new.join(&name), &fs::read(out.join(&name)).doing_to("read", &name)?)?;
     }

@@ -10,9 +10,10 @@ use crate::clock;
 use crate::failure::{DoingTo, Failure};
 use crate::machine::Where;
 use crate::measure::file_system;
-use crate::parameters::Setting;
+use crate::parameters::{Setting, check_keys};
 use crate::record::Output;
 use crate::record::output::{RUN_FILE, State};
+use crate::registry;
 use crate::report::load::Run;
 use crate::report::publish;
 
@@ -121,6 +122,13 @@ fn of_run(options: &Options, work: &Path) -> Result<super::Options, Failure> {
     let more = SETTINGS_UNLESS_QUICK.iter().filter(|_| !options.quick);
     let mut names = if options.cluster { Vec::new() } else { EXPERIMENTS.to_vec() };
     names.extend((!options.without_kafka).then_some("cluster"));
+    // Scripts set parameters of `loads`, which then runs too and gets a table in the appendix.
+    let declared = Vec::from_iter(EXPERIMENTS.iter().map(|it| (*it).to_owned()));
+    let declared = Vec::from_iter(registry::chosen(&declared)?.iter().map(|it| it.declared()));
+    let of_loads = [registry::chosen(&["loads".to_owned()])?[0].declared()];
+    let is_of_loads =
+        |it: &[Setting]| check_keys(&of_loads, it).is_ok() && check_keys(&declared, it).is_err();
+    names.extend((!options.cluster && options.set.chunks(1).any(is_of_loads)).then_some("loads"));
     let settings = SETTINGS.iter().chain(more).filter(|_| !options.cluster);
     let turns = TURNS.iter().filter(|it| names.contains(&it.0));
     let turns = turns.filter_map(|it| Some(format!("{}.{}={}", it.0, it.1, options.rounds?)));
@@ -155,6 +163,7 @@ fn narrow(choice: &mut Choice, options: &Options) {
         "retention" => (&[Uring, PlainFile], usual(13), Some(10)),
         "restart" => (&[Uring, Kafka], 3, Some(45)),
         "costs" => (&[Uring, Kafka], 3, Some(40)),
+        "loads" => (EngineName::KNOWN, usual(5), None),
         "growth" | "cluster" => (&[Uring, Kafka], 1, None),
         _ => (&[Uring, PlainPool, PlainDirect, Kafka], 1, None),
     };

@@ -340,14 +340,51 @@ fn every_small_load_runs_against_the_floor() {
     let out = folder.path().join("out");
     let said = succeed(&out, &["floor", "--quick", "--engines", "uring"], &["wide_partitions=3"]);
     assert!(said.contains("÷ floor"), "{said}");
-    let page = fs::read_to_string(out.join("report.md")).expect("a page");
-    assert!(page.contains("| CPU per request | the floor | io_uring | ÷ the floor |"), "{page}");
+    let page = fs::read_to_string(out.join("figures.md")).expect("a page");
+    assert!(page.contains("| figure | uringlog | the floor | uringlog ÷ the floor |"), "{page}");
     for load in ["keyed", "tiny", "wide", "spread", "alone"] {
         assert_eq!(numbers(&out, "cpu_per_request", &[("load", Value::from(load))]).len(), 2);
-        assert!(page.contains(&format!("| {load} | ")), "{page}");
+        assert!(page.contains(&format!("| {load}, `cpu_per_request` | ")), "{page}");
     }
     // The schedule has 400 requests a second for 100 ms.
     assert_eq!(numbers(&out, "produce_count", &[("load", Value::from("spread"))]), [40.0, 40.0]);
+}
+
+#[test]
+fn servers_that_stay_up_take_every_turn_of_every_load() {
+    let folder = folder();
+    let out = folder.path().join("out");
+    succeed(&out, &["one-host", "--quick", "--engines", "uring"], &["turns=2"]);
+    // The floor takes part in the small batches.
+    for (load, turns) in [("large", 2), ("tail", 2), ("keyed", 4), ("paced", 2)] {
+        let costs = numbers(&out, "cpu_per_batch", &[("load", Value::from(load))]);
+        assert_eq!(costs.iter().filter(|it| 0.0 < **it).count(), turns, "{load}");
+    }
+}
+
+#[test]
+fn growth_offers_the_same_load_at_every_number_of_partitions() {
+    let folder = folder();
+    let out = folder.path().join("out");
+    succeed(&out, &["growth", "--quick", "--engines", "uring"], &["turns=2"]);
+    for partitions in [10, 30] {
+        // The schedule has 400 requests a second for 100 ms.
+        let counts = numbers(&out, "produce_count", &[("partitions", Value::from(partitions))]);
+        assert_eq!(counts, [40.0, 40.0]);
+    }
+    assert!(whole_report(&out).contains("](pictures/growth.svg)"));
+}
+
+#[test]
+fn cores_runs_three_loads_on_each_number_of_shards() {
+    let folder = folder();
+    let out = folder.path().join("out");
+    let said = succeed(&out, &["cores", "--quick"], &["shards=1,2"]);
+    assert!(said.contains("shards busy"), "{said}");
+    for shards in [1, 2] {
+        let costs = numbers(&out, "cpu_per_gb", &[("shards", Value::from(shards))]);
+        assert_eq!(costs.iter().filter(|it| 0.0 < **it).count(), 3);
+    }
 }
 
 #[test]

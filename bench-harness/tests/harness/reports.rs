@@ -1,8 +1,9 @@
-//! The page, its publication, and `pairs`. The page is tried on made-up figures.
+//! The page, its publication, and `pairs`. The page is tried on made-up figures, and on the
+//! committed ones.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::{Value, json};
@@ -13,10 +14,10 @@ fn text(path: &Path) -> &str {
     path.to_str().expect("a path of ours")
 }
 
-const LOADS: [&str; 3] = ["keyed", "large", "retention"];
+const LOADS: [&str; 3] = ["keyed", "large", "tail"];
 
-/// Figures of `loads` on a machine whose speed changes from round to round. An engine's factor is
-/// how much better it is in everything.
+/// Figures of `one-host` on a machine whose speed changes from round to round. An engine's factor
+/// is how much better it is in everything.
 fn figures(rounds: u32, engines: &[(&str, f64)]) -> Vec<Value> {
     let mut all = Vec::new();
     for (round, (engine, factor)) in
@@ -24,20 +25,15 @@ fn figures(rounds: u32, engines: &[(&str, f64)]) -> Vec<Value> {
     {
         let speed = factor * f64::from(8 + round) / 10.0;
         let mut add = |parameters: Value, figure: &str, unit: &str, value: f64| {
-            all.push(json!({"experiment": "loads", "engine": engine, "tier": "device",
+            all.push(json!({"experiment": "one-host", "engine": engine, "tier": "device",
                 "round": round, "file_system": "xfs", "figure": figure, "unit": unit,
                 "better": "lower", "parameters": parameters, "value": value}));
         };
         for load in LOADS {
             add(json!({"load": load}), "throughput", "bytes/s", 1e8 * speed);
-            add(json!({"load": load}), "cpu_per_gb", "CPU s/GB", 6.0 / speed);
-            add(json!({"load": load}), "client_busy", "cores", f64::min(1.0, 0.3 * speed));
+            add(json!({"load": load}), "cpu_per_batch", "ns", 6e4 / speed);
         }
-        for (rate, p99) in [(5e7, 1e6), (1e8, 777e6)] {
-            let at = json!({"load": "keyed", "rate": rate});
-            add(at.clone(), "achieved", "bytes/s", f64::min(rate, 1e8 * speed));
-            add(at, "produce_p99", "ns", p99 / speed);
-        }
+        add(json!({"load": "paced", "rate": 5e7}), "produce_p99", "ns", 777e6 / speed);
     }
     all
 }
@@ -76,7 +72,7 @@ fn page(run: &Path) -> String {
 fn check(figures: &[Value], parts: &[&str]) -> String {
     let run = folder();
     record(run.path(), figures, "", json!([]));
-    let page = page(run.path());
+    let page = page(run.path()) + &fs::read_to_string(run.path().join("figures.md")).expect("it");
     for part in parts {
         assert!(page.contains(part), "{part} is not in {page}");
     }
@@ -84,67 +80,76 @@ fn check(figures: &[Value], parts: &[&str]) -> String {
 }
 
 fn of(uring: f64, direct: f64) -> Vec<Value> {
-    let others = [("plain-file", 0.7), ("plain-pool", 1.0), ("kafka", 0.2)];
+    let others = [("kafka-no-sync", 0.5), ("plain-pool", 1.0), ("kafka", 0.2)];
     figures(5, &[&[("uring", uring), ("plain-direct", direct)], &others[..]].concat())
 }
 
-#[test]
-fn a_win_is_split_into_direct_writes_and_the_rest() {
-    let parts = [
-        "less CPU time per GB (0.25× in all 3 comparisons), more throughput (4× in all 3 \
-         comparisons) and less latency (0.25×: p99 at 50 MB/s), and shows no gain",
-        "get about 50 % of these gains in CPU time and throughput too; io_uring is ahead of them \
-         in 6 of the 6",
-        "it has no loss that these rounds can show",
-        "same durability, io_uring's throughput is higher in 3 of 3 loads (20×).",
-        "| small keyed batches; 1 MB batches; retention deleting | `uring` | `plain-direct` |",
-        "| 1 MB batches | 400 MB/s | 100 MB/s | **4×** (4 to 4) | 200 MB/s |",
-        "xfs with a journal, where appending 4 KiB and syncing took 4 us",
-        "It loses 0 of",
-        "able to do more, in: small keyed batches (io_uring); 1 MB batches (io_uring);",
-    ];
-    check(&of(4.0, 2.0), &parts);
-    check(&of(2.0, 2.0), &["get all of the", "in 0 of the 6", "| `uring` or `plain-direct` |"]);
-    check(&of(2.0, 1.0), &["get none of the"]);
+fn results() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../results")
 }
 
 #[test]
-fn a_loss_and_a_tie_are_called_that() {
+fn the_sentences_and_the_tables_have_the_same_figures() {
     let parts = [
-        "more CPU time per GB (2× in all 3 comparisons) and less throughput (0.5× in all 3",
-        "io_uring has no gain that these rounds can show",
-        "| `plain-pool` | `plain-pool` |",
-        "- `plain-pool`: `--engine plain-file --set uringlog.plain.syncs=pool`\n",
-        "| CPU time, 1 MB batches | plain files | 12 s/GB | 6 s/GB | **2×** (2 to 2) |",
+        "**8.0 times the throughput of default Kafka**, which does not sync, and 20.0 times",
+        "| small batches, throughput | 400 MB/s | 50 MB/s | 20 MB/s | **8×** (8 to 8) | **20×**",
+        "| 1 MB batches, CPU per batch | 15 us | 30 us | 60 us | **0.5×** (0.5 to 0.5) | **0.25×**",
+        "xfs with a journal, where appending 4 KiB and syncing took 4 us",
     ];
-    check(&of(0.5, 0.8), &parts);
-    let either = "| `uring` or `plain-pool` or `plain-direct` |";
-    check(&of(1.04, 1.0), &["CPU time is level in 3 of 3 loads (within 4 %)", either]);
+    check(&of(4.0, 2.0), &parts);
+}
+
+#[test]
+fn the_committed_data_confirm_every_claim_and_other_data_do_not() {
+    let packed = fs::File::open(results().join("data/results.json.gz")).expect("a published set");
+    let text = std::io::read_to_string(flate2::read::GzDecoder::new(packed)).expect("text");
+    let mut figures: Vec<Value> = serde_json::from_str(&text).expect("figures");
+    let used = ["throughput", "cpu_per_batch", "cpu_per_gb", "produce_p50", "produce_p99"];
+    figures.retain(|it| {
+        it["parameters"]["turn"].is_u64() && used.iter().any(|of| it["figure"] == *of)
+    });
+    let page = check(&figures, &[]);
+    assert!(!page.contains("does not confirm"), "rewrite the sentence in answer.rs: {page}");
+    let (first_screen, _) = page.split_once("\n## ").expect("sections");
+    assert_eq!([".\n", ". ", "!["].map(|it| first_screen.matches(it).count()), [5, 0, 1]);
+    for (experiment, engine, figure, factor, subject) in [
+        ("one-host", "kafka", "throughput", 20.0, "one broker"),
+        ("cluster", "uring", "cpu_per_gb", 10.0, "three brokers"),
+        ("one-host", "plain-pool", "cpu_per_batch", 2.0, "the design and direct I/O"),
+        ("one-host", "plain-direct", "throughput", 0.5, "io_uring"),
+        ("one-host", "uring", "produce_p50", 0.5, "where default Kafka is ahead"),
+        ("growth", "uring", "cpu_per_batch", 3.0, "more partitions"),
+    ] {
+        let mut changed = figures.clone();
+        for it in changed.iter_mut().filter(|it| it["experiment"] == experiment) {
+            if it["engine"] == engine && it["figure"] == figure {
+                it["value"] = (factor * it["value"].as_f64().expect("a number")).into();
+            }
+        }
+        let page = check(&changed, &[&format!("does not confirm the usual finding on {subject}.")]);
+        assert_eq!(page.matches("does not confirm").count(), 1, "{page}");
+    }
 }
 
 #[test]
 fn what_is_missing_or_not_to_be_quoted_is_not_on_the_page() {
     check(&[], &["this run has no figures"]);
-    check(&figures(5, &[("uring", 1.0)]), &["this run can't tell", "not enough to recommend"]);
-    let two = figures(2, &[("uring", 2.0), ("plain-file", 1.0)]);
-    let page = check(&two, &["Few rounds", "undecided in 3 of 3", "2×, may be noise"]);
-    assert!(!page.contains("loses") && !page.contains("| choose |"), "{page}");
+    let two = figures(2, &[("uring", 2.0), ("plain-pool", 1.0)]);
+    check(&two, &["Few rounds", "2×, may be noise", "the usual finding on one broker"]);
 
     let mut all = of(4.0, 2.0);
-    for it in all.iter_mut().filter(|it| it["engine"] == "plain-direct") {
+    for it in all.iter_mut().filter(|it| it["engine"] == "plain-pool") {
+        let round = it["round"].as_u64().expect("one");
         match it["figure"].as_str() {
             Some("produce_p99") => it["better"] = "none".into(),
-            Some("cpu_per_gb") => {
-                it["value"] = (1_u64 << it["round"].as_u64().expect("one")).into()
-            }
+            Some("throughput") => it["value"] = (100_000_000_u64 << round).into(),
             _ => {}
         }
     }
     let parts = [
-        "| p99 at 100 MB/s | 194 ms |  |  |\n",
-        "reached in every round: p99 at 50 MB/s (Kafka); p99 at 100 MB/s (plain files, Kafka)",
-        "Too few samples for the percentile: p99 at 50 MB/s (plain files with direct I/O)",
-        "| 2 s/GB to 8 s/GB |",
+        "Too few samples for the percentile: small batches, p99 at 50 MB/s (plain files)",
+        "| 400 MB/s | **2×** (2 to 2) | [a wide range](figures.md#wide-ranges) |",
+        "| 1 MB batches, throughput | io_uring ÷ plain files | 0.3× to 3.2× |",
     ];
     assert!(!check(&all, &parts).contains("777"));
 }
@@ -152,12 +157,13 @@ fn what_is_missing_or_not_to_be_quoted_is_not_on_the_page() {
 #[test]
 fn a_failed_round_does_not_count() {
     let run = folder();
-    let failed = json!([{"experiment": "loads", "engine": "uring", "tier": "device", "round": 0,
-        "file_system": "xfs", "state": "failed", "reason": "records were lost", "seconds": 1}]);
+    let failed = json!([{"experiment": "one-host", "engine": "uring", "tier": "device",
+        "round": 0, "file_system": "xfs", "state": "failed", "reason": "records were lost",
+        "seconds": 1}]);
     record(run.path(), &of(4.0, 2.0), "", failed);
     let page = page(run.path());
-    assert!(page.contains("| 1 MB batches | 420 MB/s |"), "{page}");
-    assert!(page.contains("Rounds that failed: loads on uring (records were lost)"), "{page}");
+    assert!(page.contains("| 1 MB batches, throughput | 420 MB/s |"), "{page}");
+    assert!(page.contains("Rounds that failed: one-host on uring (records were lost)"), "{page}");
 }
 
 #[test]
@@ -176,7 +182,7 @@ fn the_page_of_many_runs_is_short_and_its_html_stands_alone() {
     for picture in files(out.path(), ".svg") {
         let svg = fs::read_to_string(picture).expect("a picture");
         assert!(svg.contains("abc1234") && !svg.contains("<b>") && !svg.contains("NaN"), "{svg}");
-        assert!(2 <= svg.matches("\"middle x\"").count(), "{svg}");
+        assert!(svg.contains(">15 us<"), "{svg}");
     }
     let output = harness(&["report", text(run.path()), "--without", "misspelt"]);
     assert!(said(&output).contains("--without misspelt: no run has that"));
@@ -207,7 +213,7 @@ fn publishing_replaces_the_last_set_and_nothing_else() {
     assert!(told.contains("published: "), "{told}");
     let read = |name: &str| fs::read_to_string(out.join(name)).expect(name);
     let (report, further) = (read("report.md"), read("figures.md"));
-    assert!(further.contains("| throughput, 1 MB batches | 400 MB/s | 20 MB/s |"), "{further}");
+    assert!(further.contains("| 1 MB batches, throughput | 400 MB/s | 50 MB/s |"), "{further}");
     assert!(further.contains("## TLS\n\nSo.\n") && further.contains("| on | 3 (2 to 4) |"));
     fs::remove_file(out.join("report.md")).expect("it was there");
     assert_eq!((page(out), read("figures.md")), (report, further));
@@ -243,19 +249,16 @@ fn three_brokers_are_published_beside_the_other_figures() {
     let output = harness(&["figures", "--cluster", "--quick", "--out", text(out), "--resume"]);
     assert!(output.status.success(), "{}", said(&output));
     let after = read();
-    let section = after.find("## Three brokers").zip(after.find("## Method"));
-    let section = section.map(|(from, to)| &after[from..to]).expect(&after);
-    for part in ["0.25× that of Kafka without", "8× that of Kafka with syncs", "about scaling"] {
-        assert!(section.contains(part), "{part} is not in {section}");
+    for part in ["have 4.0 times the throughput of default Kafka, and need 75 %", "**8.0 times"] {
+        assert!(after.contains(part), "{part} is not in {after}");
     }
-    assert_eq!(after.replace(section, ""), before);
-    publish(out, &of(3.0, 2.0));
-    assert!(read().contains(section) && read() != after);
+    publish(out, &of(4.0, 2.0));
+    assert_eq!(read(), before, "a whole run leaves no figure of another one");
 }
 
 #[test]
 fn the_committed_pages_are_what_their_data_gives() {
-    let (results, copy) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("../../results"), folder());
+    let (results, copy) = (results(), folder());
     let list = fs::read_to_string(results.join("data/files.txt")).expect("a published set");
     let (data, pages): (Vec<_>, Vec<_>) = list.lines().partition(|it| it.starts_with("data/"));
     for name in data {

@@ -1,11 +1,10 @@
 //! A section each for segment rolling, the sparse index and retention.
 
 use hdrhistogram::Histogram;
-use itertools::Itertools;
+use itertools::{Itertools, iproduct};
 
 use super::Page;
-use super::ratio::{Direction, Ratio};
-use super::row::{CONTENDERS, Only, PLAIN, RING, Row, Source, amount, compared};
+use super::row::{Contender, Only, PLAIN, RING, Row, Source, amount, only};
 use crate::measure::f64_of;
 use crate::record::Picture;
 use crate::record::latency::total;
@@ -19,6 +18,11 @@ const ABOVE_MIN: f64 = 10.0;
 const BINS_A_DECADE: f64 = 12.0;
 const QUANTILES: [&str; 2] = ["p50", "p90"];
 const COLD: &str = "read_at_offset_cold";
+/// With one request in flight, plain files do best when they sync on the shard's own thread.
+const PLAIN_FORMS: [Contender; 2] = [("plain-file", PLAIN.1), PLAIN];
+
+/// A heading's statement, and the rows besides latencies from which it follows.
+type Finding<'a> = Option<(String, Vec<Row<'a>>)>;
 
 struct Subject {
     experiment: &'static str,
@@ -28,7 +32,7 @@ struct Subject {
     /// Names and what they are of; the one that the section is about comes first.
     latencies: [(&'static str, &'static str); 2],
     /// From the figures, and the parameters of the phenomenon's picture.
-    finding: fn(&Source, &Only) -> Option<String>,
+    finding: for<'a> fn(&Source<'a>, &Only) -> Finding<'a>,
 }
 
 const SUBJECTS: [Subject; 3] = [
@@ -61,37 +65,38 @@ const SUBJECTS: [Subject; 3] = [
     },
 ];
 
-fn rolling(source: &Source, _: &Only) -> Option<String> {
-    let rolls = source.row("", "wire_append_that_rolls_p50", &[]);
-    let others = source.row_like(&rolls, "", "wire_other_append_p50", &[]);
-    let at = rolls.cells.iter().position(Option::is_some)?;
-    let ratio = Ratio::paired(&rolls.get(at)?.values, &others.get(at)?.values)?;
-    let (name, times) = (CONTENDERS[at].name, factor(ratio.of.median));
-    let found = match ratio.direction {
-        Direction::Level => format!("are {}", ratio.against("the others")),
-        Direction::Open => format!("took {times}× as long as the others in this run"),
-        Direction::Higher | Direction::Lower => format!("take {times}× as long as the others"),
-    };
-    Some(format!("with {name}, appends that roll {found}"))
-}
-
-fn index(source: &Source, only: &Only) -> Option<String> {
-    let only = [only, &[("sweep_intervals".to_owned(), serde_json::Value::from(4096))]].concat();
-    let value = |name| source.figures(name, &only).first()?.number();
-    let percent = digits(100.0 * value("sweep_index_bytes")? / value("sweep_log_bytes")?);
-    let scanned = amount(value("walked_bytes_mean")?, "bytes");
-    let parameters = &source.figures("sweep_log_bytes", &only).first()?.parameters;
-    let batch = amount(parameters.get("sweep_batches")?.as_f64()?, "bytes");
-    Some(format!(
-        "by default, with batches of {batch}, it takes {percent} % of the log's size and a lookup \
-         scans {scanned}"
+fn rolling<'a>(source: &Source<'a>, _: &Only) -> Finding<'a> {
+    let median = |name| Some(source.row("", name, &[]).get(RING)?.of.median);
+    let times = factor(median("wire_append_that_rolls_p50")? / median("wire_other_append_p50")?);
+    Some((
+        format!("with io_uring, the median append takes {times} times as long if it rolls"),
+        vec![],
     ))
 }
 
-fn retention(source: &Source, only: &Only) -> Option<String> {
-    let kept = *source.figures("kept_bytes", only).first()?;
-    let times = factor(kept.number()? / kept.parameters.get("retention_bytes")?.as_f64()?);
-    Some(format!("only whole segments are deleted, so this log keeps {times}× its size limit"))
+fn index<'a>(source: &Source<'a>, drawn: &Only) -> Finding<'a> {
+    let by_default = [drawn, &only("sweep_intervals", 4096)].concat();
+    let log = source.row("size of the segment", "sweep_log_bytes", &by_default);
+    let index = source.row("size of its index", "sweep_index_bytes", &by_default);
+    let scan = source.row("scanned by a lookup, mean", "walked_bytes_mean", &by_default);
+    let text = format!(
+        "with batches of {} it takes {} % of a segment's size, and a lookup scans {}",
+        amount(log.parameter("sweep_batches")?, "bytes"),
+        digits(100.0 * index.value()? / log.value()?),
+        amount(scan.value()?, "bytes"),
+    );
+    Some((text, vec![log, index, scan]))
+}
+
+fn retention<'a>(source: &Source<'a>, drawn: &Only) -> Finding<'a> {
+    let mut kept = source.row("", "kept_bytes", drawn);
+    let limit = kept.parameter("retention_bytes")?;
+    kept.what = format!("kept under a limit of {}", amount(limit, "bytes"));
+    let times = factor(kept.value()? / limit);
+    Some((
+        format!("only whole segments are deleted, so this log keeps {times} times its limit"),
+        vec![kept],
+    ))
 }
 
 /// Adds the sections that the runs have data for.
@@ -99,15 +104,29 @@ pub fn sections(page: &mut Page, runs: &[Run]) {
     for subject in &SUBJECTS {
         let Some(source) = Source::of(runs, subject.experiment) else { continue };
         let [phenomenon, latency] = subject.pictures.map(|it| declared(&source, it));
+        let [drawn_with, timed_with] =
+            [&phenomenon, &latency].map(|it| it.as_ref().map_or(&[][..], |it| &it.only));
         let finding =
-            (subject.finding)(&source, phenomenon.as_ref().map_or(&[][..], |it| &it.only));
-        let finding = finding.map_or_else(String::new, |it| format!(": {it}"));
+            (subject.finding)(&source, drawn_with).map(|it| (format!(": {}", it.0), it.1));
+        let (finding, mut rows) = finding.unwrap_or_default();
         page.text += &format!("## {}{finding}\n\n", subject.title);
+        let mut kinds = subject.latencies.to_vec();
+        let read = source.figures(&format!("{COLD}_device_bytes"), timed_with);
+        if read.iter().any(|it| it.number() == Some(0.0)) {
+            kinds.retain(|it| it.0 != COLD);
+            page.left_out.push(("Nothing was read from a device", "cold fetches".to_owned()));
+        }
+        rows.extend(iproduct!(&kinds, QUANTILES).map(|((name, words), it)| {
+            source.row(&format!("{words}, {it}"), &format!("{name}_{it}"), timed_with)
+        }));
+        let has = |form: &Contender| rows.iter().any(|it| it.get(*form).is_some());
+        let contenders = [RING, PLAIN_FORMS.into_iter().find(has).unwrap_or(PLAIN_FORMS[0])];
+        page.compare(&rows, &[&contenders[..], &[("kafka", "Kafka")]].concat());
         if let Some((picture, chart)) = phenomenon.and_then(|it| drawn(&source, it)) {
             page.show(subject.experiment, &chart, &picture.see);
         }
         if let Some(picture) = latency {
-            latencies(page, &source, subject, &picture);
+            histograms(page, &source, &kinds, contenders, &picture);
         }
     }
 }
@@ -151,51 +170,32 @@ fn drawn(source: &Source, picture: Picture) -> Option<(Picture, Chart)> {
     Some((picture, chart))
 }
 
-fn latencies(page: &mut Page, source: &Source, subject: &Subject, picture: &Picture) {
-    let (only, mut kinds) = (&picture.only, subject.latencies.to_vec());
-    let read = source.figures(&format!("{COLD}_device_bytes"), only);
-    if read.iter().any(|it| it.number() == Some(0.0)) {
-        kinds.retain(|it| it.0 != COLD);
-        page.leave_out("Nothing was read from a device", "cold fetches".to_owned());
-    }
-    let lead = source.row("", &format!("{}_p50", kinds[0].0), only);
-    let rows = kinds.iter().flat_map(|(name, words)| {
-        let row =
-            |it| source.row_like(&lead, &format!("{words}, {it}"), &format!("{name}_{it}"), only);
-        QUANTILES.map(row)
-    });
-    let rows: Vec<Row> = rows.collect();
-    let mut histograms = Vec::new();
-    for (name, words) in &kinds {
-        for at in [RING, PLAIN] {
-            let Some(cell) = &lead.cells[at] else { continue };
-            let mut files = files(source, name, only);
-            files.retain(|it| it.place.engine == cell.engine);
-            histograms.extend(median_round(&files).map(|it| (at, *words, it)));
-        }
-    }
-    histograms.retain(|it| !it.2.is_empty());
-    if let Some((_, words, _)) = histograms.first() {
-        let shown = rows.iter().find(|it| it.what.starts_with(words));
-        let title = match shown.and_then(|it| it.ratio(RING, PLAIN)) {
-            Some(it) => {
-                format!("For {words}, io_uring's median is {}", it.against("that of plain files"))
-            }
-            None => format!("The latency of {words}"),
-        };
-        let subtitle = format!("Each curve is the median round by p90; {}", super::setting(source));
-        let chart = Chart { title, subtitle, panels: panels(&histograms, words) };
-        page.show(&format!("{}-latency", subject.experiment), &chart, &picture.see);
-    }
-    page.text += &compared("latency", &rows);
-    if let Some(cell) = &lead.cells[PLAIN] {
-        page.text += &format!("Plain files are `{}` here. ", super::answer::options(cell.engine));
-    }
-    let folder = page.layout.link(&source.run.folder.join(subject.experiment));
-    let names: Vec<_> = kinds.iter().map(|it| format!("`{}.*.hlog`", it.0)).collect();
-    let (name, names) = (plain(&folder), names.join(" and "));
-    page.text += &format!("The raw logs are {names} in [{name}](<{folder}>).\n\n");
-    page.rows.extend(rows);
+fn histograms(
+    page: &mut Page,
+    source: &Source,
+    kinds: &[(&str, &str)],
+    contenders: [Contender; 2],
+    picture: &Picture,
+) {
+    let experiment = &source.place.experiment;
+    let all = Vec::from_iter(iproduct!(kinds, contenders).filter_map(|((name, words), of)| {
+        let mut files = files(source, name, &picture.only);
+        files.retain(|it| it.place.engine == of.0);
+        Some((of, *words, median_round(&files).filter(|it| !it.is_empty())?))
+    }));
+    let Some((_, words, _)) = all.first() else { return };
+    let title = format!("The latency of {words}");
+    let subtitle = format!("Each curve is the median round by p90; {}", super::setting(source));
+    let chart = Chart { title, subtitle, panels: panels(&all, words) };
+    page.show(&format!("{experiment}-latency"), &chart, &picture.see);
+    let folder = page.layout.link(&source.run.folder.join(experiment));
+    page.text += &format!(
+        "Plain files are uringlog without io_uring (`{}`). The raw logs are {} in \
+         [{}](<{folder}>).\n\n",
+        contenders[1].0,
+        kinds.iter().map(|it| format!("`{}.*.hlog`", it.0)).join(" and "),
+        plain(&folder),
+    );
 }
 
 /// In a sum of all rounds, the tail would be that of the machine's worst minute.
@@ -205,7 +205,7 @@ fn median_round(files: &[LatencyFile]) -> Option<Histogram<u64>> {
 }
 
 /// The histogram of one kind of request, and the percentiles of all kinds.
-fn panels(histograms: &[(usize, &str, Histogram<u64>)], first: &str) -> Vec<Panel> {
+fn panels(histograms: &[(Contender, &str, Histogram<u64>)], first: &str) -> Vec<Panel> {
     let time = || Axis::log("latency", Scale::Time);
     let mut shares = Panel::new(time(), Axis::linear(&format!("% of {first}"), Scale::Plain));
     let mut percentiles = Panel::new(Axis::log("percentile", Scale::Percentile), time());
@@ -214,10 +214,9 @@ fn panels(histograms: &[(usize, &str, Histogram<u64>)], first: &str) -> Vec<Pane
     let both = || histograms.iter().filter(|it| it.1 == first).map(|it| &it.2);
     let from = bin(both().map(Histogram::min).min().unwrap_or(1)) - 1.0;
     let to = bin(both().map(Histogram::max).max().unwrap_or(1)) + 1.0;
-    for (at, words, histogram) in histograms {
-        let (name, count) = (CONTENDERS[*at].name, f64_of(histogram.len()));
-        let curve =
-            |label, points| Curve { label, engine: CONTENDERS[*at].engines[0].into(), points };
+    for ((engine, name), words, histogram) in histograms {
+        let count = f64_of(histogram.len());
+        let curve = |label, points| Curve { label, engine: (*engine).to_owned(), points };
         let mut points = select::percentile_points(histogram);
         // The least value is chance, and a line that ends before the median says nothing.
         points.retain(|it| 1.0 < it.x && it.x.max(2.0) * ABOVE_MIN <= count);

@@ -1,27 +1,24 @@
-//! The one page that is read: the answer, the three experiments, the loads, where io_uring loses,
-//! and the method. Every sentence that states a result is computed from the figures.
+//! The page that is read, and its appendix. The page has the answer, the three experiments, the
+//! ring against plain files, and growth.
 
 mod answer;
-mod cluster;
+mod appendix;
 pub mod experiments;
-mod floor;
 mod loads;
-pub mod manual;
 mod ratio;
 mod row;
 
 use super::chart::{Chart, Scale, unique};
 use super::load::Run;
-use super::markdown::{fenced, plain, table};
+use super::markdown::{plain, table};
 use super::{Layout, draw, names};
-use crate::measure::f64_of;
+use crate::measure::{f64_of, usize_of};
 use crate::record::output::State;
-use crate::stats::{interval_of, spread};
-use loads::Loads;
-use ratio::ROUNDS_MIN;
-use row::{CONTENDERS, KAFKA, PLAIN, RING, Row, Source};
+use crate::stats::spread;
+use ratio::{ROUNDS_MIN, Ratio};
+use row::{Contender, Row, Source};
 
-pub const TITLE: &str = "What does io_uring buy a partition log?";
+pub const TITLE: &str = "How fast is uringlog, and why?";
 
 /// The page as it is being written.
 pub struct Page<'a> {
@@ -29,47 +26,68 @@ pub struct Page<'a> {
     pub text: String,
     /// Paths from the page's folder, and their SVG.
     pub pictures: Vec<(String, String)>,
+    /// Where in `text` the appendix begins.
+    pub appendix_at: Option<usize>,
     layout: &'a Layout,
     /// All comparisons so far.
-    rows: Vec<Row>,
+    ratios: Vec<Ratio>,
+    /// Table rows with the wide comparisons that the page leaves to the appendix.
+    ranges: Vec<Vec<String>>,
     /// Why, and what.
     left_out: Vec<(&'static str, String)>,
 }
 
-/// Builds the page from runs that hold finished cells only. `of_cluster` may have been measured
-/// apart from `runs`.
-pub(super) fn of<'a>(runs: &[Run], of_cluster: &[Run], layout: &'a Layout, note: &str) -> Page<'a> {
-    let mut page = Page::new(TITLE, layout);
+/// Builds the page from runs that hold finished cells only.
+pub(super) fn of<'a>(runs: &[Run], layout: &'a Layout, note: &str) -> Page<'a> {
+    let (text, (pictures, ratios, ranges, left_out)) =
+        (format!("# {TITLE}\n\n"), Default::default());
+    let mut page = Page { text, pictures, appendix_at: None, layout, ratios, ranges, left_out };
     page.warn(runs, note);
-    let loads = Source::of(runs, "loads").map(Loads::of);
-    let top = page.text.len();
-    page.text += &machines(runs);
+    answer::first_screen(&mut page, runs);
     experiments::sections(&mut page, runs);
-    page.text.insert_str(top, &answer::of(loads.as_ref(), &page.rows));
-    if let Some(loads) = loads {
-        loads.sections(&mut page);
-    }
-    page.losses();
-    floor::section(&mut page, runs);
-    cluster::section(&mut page, of_cluster);
-    page.method(runs);
+    loads::ring(&mut page, runs);
+    loads::growth(&mut page, runs);
+    page.closing(runs);
+    page.appendix_at = Some(page.text.len());
+    appendix::add(&mut page, runs);
     page
 }
 
-impl<'a> Page<'a> {
-    fn new(title: &str, layout: &'a Layout) -> Page<'a> {
-        let text = format!("# {title}\n\n");
-        Page { text, pictures: Vec::new(), layout, rows: Vec::new(), left_out: Vec::new() }
-    }
-
+impl Page<'_> {
     fn show(&mut self, name: &str, chart: &Chart, caption: &str) {
         let path = self.layout.picture(name);
-        self.text += &format!("![{}]({path})\n\n{}\n\n", plain(&chart.title), plain(caption));
+        let shown = format!("![{}]({path})\n\n{}", plain(&chart.title), plain(caption));
+        self.text += &format!("{}\n\n", shown.trim_end());
         self.pictures.push((path, draw::svg(chart)));
     }
 
-    fn leave_out(&mut self, why: &'static str, what: String) {
-        self.left_out.push((why, what));
+    /// Adds a table of the contenders' medians, and of the first one's ratios to the others.
+    fn compare(&mut self, rows: &[Row], contenders: &[Contender]) {
+        let (first, rivals) = (contenders[0], &contenders[1..]);
+        let quotients = Vec::from_iter(rivals.iter().map(|it| format!("{} ÷ {}", first.1, it.1)));
+        let mut lines = Vec::new();
+        for row in rows {
+            let mut cells = vec![row.what.clone()];
+            cells.extend(contenders.iter().map(|it| row.shown(*it).unwrap_or_default()));
+            for (rival, head) in rivals.iter().zip(&quotients) {
+                let ratio = row.ratio(first, *rival).filter(|_| row.is_judged());
+                let mut cell = ratio.map(|it| it.shown()).unwrap_or_default();
+                if self.appendix_at.is_none() && ratio.is_some_and(|it| it.is_wide()) {
+                    self.ranges.push(vec![row.what.clone(), head.clone(), cell]);
+                    cell = format!("[a wide range]({}#wide-ranges)", self.layout.tables());
+                }
+                self.ratios.extend(ratio);
+                cells.push(cell);
+            }
+            for it in contenders.iter().filter(|it| row.is_thin(**it)) {
+                let what = format!("{} ({})", row.what, it.1);
+                self.left_out.push(("Too few samples for the percentile", what));
+            }
+            lines.push(cells);
+        }
+        let heads = ["figure"].into_iter().chain(contenders.iter().map(|it| it.1));
+        self.text +=
+            &table(&Vec::from_iter(heads.chain(quotients.iter().map(String::as_str))), lines);
     }
 
     /// What a reader must know before quoting anything.
@@ -87,9 +105,8 @@ impl<'a> Page<'a> {
             if run.machine.build == "debug" || run.machine.scale == "quick" {
                 all.push("**Not for quoting:** a quick run or a debug build is too rough.".into());
             }
-            let needs_rounds =
-                run.figures.iter().any(|it| it.place.experiment != cluster::EXPERIMENT);
-            if needs_rounds && rounds(run) < ROUNDS_MIN {
+            let needs_rounds = run.figures.iter().any(|it| !it.parameters.contains_key("turn"));
+            if needs_rounds && usize_of(run.machine.rounds.into()) < ROUNDS_MIN {
                 all.push(
                     "**Few rounds:** one or two show the behaviour and the size of a figure, but \
                      can't tell a difference between engines from noise. Use `--rounds 5` for that."
@@ -100,72 +117,28 @@ impl<'a> Page<'a> {
         self.text.extend(unique(all.into_iter()).iter().map(|it| format!("> {it}\n\n")));
     }
 
-    fn losses(&mut self) {
-        let pairs = self.rows.iter().flat_map(|row| (PLAIN..=KAFKA).map(move |at| (row, at)));
-        let ratios = pairs.filter_map(|(row, at)| Some((row, at, row.ratio(RING, at)?)));
-        let judged: Vec<_> = ratios.filter(|it| it.2.direction != ratio::Direction::Open).collect();
-        if judged.is_empty() {
-            return;
-        }
-        let lost = judged.iter().filter(|it| it.0.loses(RING, it.1)).map(|(row, at, ratio)| {
-            let [ours, theirs] = [RING, *at].map(|it| row.shown(it).unwrap_or_default());
-            vec![row.what.clone(), CONTENDERS[*at].name.to_owned(), ours, theirs, ratio.shown()]
-        });
-        let lost: Vec<_> = lost.collect();
-        let (count, all) = (lost.len(), judged.len());
-        self.text += "## Where io_uring loses\n\n";
-        self.text += &format!("It loses {count} of the {all} comparisons on this page.\n\n");
-        self.text += &table(&["figure", "against", "io_uring", "the other", "ratio"], lost);
-    }
-
-    fn method(&mut self, runs: &[Run]) {
-        let rounds = runs.iter().map(rounds).min().unwrap_or_default();
-        let sure = match rounds {
-            ..ROUNDS_MIN => String::new(),
-            _ => format!(
-                " With {rounds} rounds it holds the true median with {:.0} % confidence, whatever \
-                 the distribution of the noise, so one disturbed round can widen it much. It is \
-                 not corrected for the number of comparisons.",
-                100.0 * interval_of(rounds).1
-            ),
-        };
+    fn closing(&mut self, runs: &[Run]) {
         self.text += &format!(
-            "## Method\n\n\
-             - The contenders alternate within each round. A figure is the median of its rounds. \
-             Where their middle half spans more than a factor of three, that range stands \
-             instead.\n\
-             - A ratio is the median of each round's ratio, so it can differ from the quotient of \
-             two figures. Its interval, in brackets, is that of the sign test.{sure}\n\
-             - *Level, within N %* means that the interval includes 1 or that the difference is \
-             under 10 %. N is the far end of the interval; beyond 100 the table says *too noisy*.\n\
-             - *Plain files* are uringlog with ordinary system calls, writing through the page \
-             cache. Their forms sync on the shard's thread, on a pool of threads, or on a pool and \
-             without uringlog's write cache. Of those that were run, the best counts in each row \
-             of throughput, CPU time and memory; a load's p99 is that of its fastest form.\n"
+            "## More cores\n\nThese figures say nothing about scaling. On a larger host, `cargo \
+             run --release -p bench-harness -- run cores` measures it. `docs/dev/scaling.md` \
+             estimates the limits.\n\n## About the figures\n\n{}A ratio is bold if the rounds show \
+             a difference of 10 % or more, and its interval follows in brackets. [The \
+             appendix]({}) has the method, the tables against Kafka, and what other features \
+             cost.\n\n",
+            machines(runs),
+            self.layout.tables(),
         );
-        self.text += &notes(runs, "loads");
-        let commands = unique(runs.iter().map(|it| it.state.command.as_str()));
-        self.text += &format!("\n{}\n", fenced(&commands));
-        self.omissions(runs);
-        if self.layout.is_published {
-            self.text += "[Further figures](figures.md) has what other features cost.\n";
-        } else {
+        self.leave_out_unfinished(runs);
+        self.omissions();
+        if !self.layout.is_published {
             let link = |it: &str| format!("[{}]({})", plain(it), self.layout.appendix(it));
-            let links: Vec<_> =
-                names(runs).iter().map(|it| link(it)).chain([link("runs")]).collect();
-            self.text +=
-                &format!("The appendix has all checks and figures: {}.\n", links.join(", "));
+            let links = Vec::from_iter(names(runs).iter().map(|it| link(it)).chain([link("runs")]));
+            self.text += &format!("All checks and figures: {}.\n\n", links.join(", "));
         }
     }
 
-    fn omissions(&mut self, runs: &[Run]) {
-        let mut all = std::mem::take(&mut self.left_out);
-        for row in &self.rows {
-            all.extend(row.left_out().map(|(why, _)| {
-                let who = Vec::from_iter(row.left_out().filter(|it| it.0 == why).map(|it| it.1));
-                (why, format!("{} ({})", row.what, who.join(", ")))
-            }));
-        }
+    fn leave_out_unfinished(&mut self, runs: &[Run]) {
+        let all = &mut self.left_out;
         for run in runs {
             let skipped = run.state.skipped.iter().filter(|it| !it.contains("no such thing"));
             all.extend(skipped.map(|it| ("Not run", plain(it))));
@@ -183,7 +156,10 @@ impl<'a> Page<'a> {
                 ));
             }
         }
-        let all = unique(all.into_iter());
+    }
+
+    fn omissions(&mut self) {
+        let all = unique(self.left_out.drain(..));
         let list = unique(all.iter().map(|it| it.0)).into_iter().map(|why| {
             let what: Vec<_> =
                 all.iter().filter(|it| it.0 == why).map(|it| it.1.as_str()).collect();
@@ -195,26 +171,12 @@ impl<'a> Page<'a> {
     }
 }
 
-fn rounds(run: &Run) -> usize {
-    crate::measure::usize_of(run.machine.rounds.into())
-}
-
-/// What an experiment says of its method, as items of a list.
-fn notes(runs: &[Run], experiment: &str) -> String {
-    let lines = runs.iter().flat_map(|it| it.lines(experiment));
-    let notes = lines.filter_map(|it| match it {
-        crate::record::Line::Note { text, .. } => Some(format!("- {text}\n")),
-        _ => None,
-    });
-    unique(notes).concat()
-}
-
 /// For a picture that is passed on alone.
 fn setting(source: &Source) -> String {
     let (machine, place) = (&source.run.machine, source.place);
-    let mode = if place.tier == "page-cache" { "page-cache" } else { "device" };
+    let mode = if place.tier == "page-cache" { "page-cache mode, " } else { "" };
     let (cores, revision) = (machine.cores, &machine.revision);
-    format!("{mode} mode, {}, {cores} cores, revision {revision}", place.file_system)
+    format!("{mode}{}, a host with {cores} cores, revision {revision}", place.file_system)
 }
 
 /// The machine and its disk, in a line for each run.

@@ -1,39 +1,27 @@
-//! One figure for every contender, without what is not to be quoted; and tables of such rows.
+//! One figure of every contender, in all rounds.
 
 use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::ratio::{Direction, Ratio};
+use super::ratio::Ratio;
 use crate::record::{Better, Figure, Place};
-use crate::report::chart::{Scale, digits};
+use crate::report::chart::{Bar, Scale, digits};
 use crate::report::load::Run;
-use crate::report::markdown::{plain, table};
-use crate::stats::{Spread, middle_half, spread};
+use crate::report::markdown::plain;
+use crate::stats::{Spread, middle_half};
 
-/// A column of the page.
-pub struct Contender {
-    pub name: &'static str,
-    /// The engines that may stand for it. The first one gives it its colour.
-    pub engines: &'static [&'static str],
-}
+/// An engine as the figures name it, and as the page does.
+pub type Contender = (&'static str, &'static str);
 
-pub const CONTENDERS: [Contender; 4] = [
-    Contender { name: "io_uring", engines: &["uring"] },
-    Contender {
-        name: "plain files",
-        engines: &["plain-file", "plain-pool", "plain-no-write-cache"],
-    },
-    Contender { name: "plain files with direct I/O", engines: &["plain-direct"] },
-    Contender { name: "Kafka", engines: &["kafka"] },
-];
-pub const RING: usize = 0;
-pub const PLAIN: usize = 1;
-pub const DIRECT: usize = 2;
-pub const KAFKA: usize = 3;
-
-/// A median is of no use if the middle half of the rounds spans a greater factor.
-const SCATTER_MAX: f64 = 3.0;
+pub const URINGLOG: Contender = ("uring", "uringlog");
+pub const KAFKA: Contender = (crate::engines::server::KAFKA_NO_SYNC, "default Kafka");
+pub const SYNCING_KAFKA: Contender = ("kafka", "Kafka with syncs");
+pub const FLOOR: Contender = (crate::engines::server::FLOOR, "the floor");
+/// Beside its own variants, uringlog is named by its engine.
+pub const RING: Contender = ("uring", "io_uring");
+pub const PLAIN: Contender = ("plain-pool", "plain files");
+pub const DIRECT: Contender = ("plain-direct", "plain files with direct I/O");
 
 /// Parameters and the values that they must have; null for one that must be absent.
 pub type Only = [(String, Value)];
@@ -45,20 +33,17 @@ pub struct Source<'a> {
     pub place: &'a Place,
 }
 
-/// A contender's figure in each round.
+/// A contender's figure by round and turn.
 pub struct Rounds {
-    pub engine: &'static str,
-    pub values: BTreeMap<u32, f64>,
+    pub values: BTreeMap<(u32, u64), f64>,
+    /// The median, in the middle half of the values.
     pub of: Spread,
-    /// Why it is not to be quoted.
-    pub doubt: Option<&'static str>,
 }
 
-/// A figure of each of [`CONTENDERS`].
-pub struct Row {
+#[derive(Default)]
+pub struct Row<'a> {
     pub what: String,
-    pub unit: String,
-    pub cells: [Option<Rounds>; 4],
+    figures: Vec<&'a Figure>,
 }
 
 impl<'a> Source<'a> {
@@ -82,49 +67,16 @@ impl<'a> Source<'a> {
         all.filter(|it| self.has(&it.place, &it.parameters, only)).collect()
     }
 
-    /// Builds a figure's row. If several engines may stand for a contender, the best median counts.
-    pub fn row(&self, what: &str, name: &str, only: &Only) -> Row {
-        let figures = self.figures(name, only);
-        let unit = figures.first().map_or_else(String::new, |it| it.unit.clone());
-        let sign = if is_rate(&unit) { 1.0 } else { -1.0 };
-        let cells = CONTENDERS.map(|contender| {
-            let all = contender.engines.iter().filter_map(|it| rounds(&figures, it));
-            all.max_by(|one, other| (sign * one.of.median).total_cmp(&(sign * other.of.median)))
-        });
-        Row { what: what.to_owned(), unit, cells }
-    }
-
-    /// With the same engines as another row, so that a contender is one configuration in both.
-    pub fn row_like(&self, other: &Row, what: &str, name: &str, only: &Only) -> Row {
-        let (figures, mut row) = (self.figures(name, only), self.row(what, name, only));
-        for (cell, like) in row.cells.iter_mut().zip(&other.cells) {
-            if let Some(like) = like {
-                *cell = rounds(&figures, like.engine);
-            }
-        }
-        row
+    /// In `what`, the word RATE stands for the rate that was offered.
+    pub fn row(&self, what: &str, name: &str, only: &Only) -> Row<'a> {
+        let row = Row { what: String::new(), figures: self.figures(name, only) };
+        let rate = amount(row.parameter("rate").unwrap_or_default(), "bytes/s");
+        Row { what: what.replace("RATE", &rate), ..row }
     }
 }
 
-/// Collects one engine's values from the figures.
-pub fn rounds(figures: &[&Figure], engine: &'static str) -> Option<Rounds> {
-    let own = || figures.iter().filter(|it| it.place.engine == engine);
-    let values: BTreeMap<u32, f64> =
-        own().filter_map(|it| Some((it.place.round, it.number()?))).collect();
-    let list: Vec<f64> = values.values().copied().collect();
-    // The recorder marks a quantile that has fewer than ten values above it.
-    let is_thin = own().any(|it| it.unit == "ns" && it.better == Better::None);
-    let doubt = is_thin.then_some("Too few samples for the percentile");
-    Some(Rounds { engine, values, of: spread(&list)?, doubt })
-}
-
-/// The middle half, if that is all that can be said.
-fn scatter(values: &[f64]) -> Option<Spread> {
-    middle_half(values).filter(|it| SCATTER_MAX * it.min < it.max)
-}
-
-fn is_rate(unit: &str) -> bool {
-    unit.ends_with("/s")
+pub fn only(parameter: &str, value: impl Into<Value>) -> [(String, Value); 1] {
+    [(parameter.to_owned(), value.into())]
 }
 
 /// A value with its unit.
@@ -133,54 +85,64 @@ pub fn amount(value: f64, unit: &str) -> String {
         "ns" | "bytes/s" => Scale::of_unit(unit).shown(value),
         "s" => Scale::Time.shown(1e9 * value),
         "bytes" => Scale::Throughput.shown(value).replace("/s", ""),
-        "ratio" | "count" => digits(value),
+        "ratio" => format!("{:.0} %", 100.0 * value),
         _ => format!("{} {}", digits(value), plain(unit.trim_start_matches("CPU "))),
     }
 }
 
-impl Row {
-    /// A contender's figure, if it may be quoted.
-    pub fn get(&self, at: usize) -> Option<&Rounds> {
-        self.cells[at].as_ref().filter(|it| it.doubt.is_none())
-    }
-
-    pub fn shown(&self, at: usize) -> Option<String> {
-        let (rounds, shown) = (self.get(at)?, |it| amount(it, &self.unit));
-        Some(match scatter(&Vec::from_iter(rounds.values.values().copied())) {
-            Some(of) => format!("{} to {}", shown(of.min), shown(of.max)),
-            None => shown(rounds.of.median),
-        })
-    }
-
-    pub fn ratio(&self, one: usize, other: usize) -> Option<Ratio> {
-        Ratio::paired(&self.get(one)?.values, &self.get(other)?.values)
-    }
-
-    /// Whether the rounds show the one contender to be worse than the other.
-    pub fn loses(&self, one: usize, other: usize) -> bool {
-        let worse = if is_rate(&self.unit) { Direction::Lower } else { Direction::Higher };
-        self.ratio(one, other).is_some_and(|it| it.direction == worse)
-    }
-
-    /// What was measured and is not shown: why, and of whom.
-    pub fn left_out(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
-        let cells = self.cells.iter().zip(CONTENDERS);
-        cells.filter_map(|(cell, contender)| Some((cell.as_ref()?.doubt?, contender.name)))
+impl Rounds {
+    pub fn new(values: BTreeMap<(u32, u64), f64>) -> Option<Rounds> {
+        Some(Rounds { of: middle_half(&Vec::from_iter(values.values().copied()))?, values })
     }
 }
 
-/// The contenders' medians, each rival's followed by io_uring's ratio to it.
-pub fn compared(head: &str, rows: &[Row]) -> String {
-    let mut heads = vec![head, CONTENDERS[RING].name];
-    heads.extend(CONTENDERS[PLAIN..].iter().flat_map(|it| [it.name, "io_uring ÷ that"]));
-    let cells = |row: &Row| {
-        let ratio = |at: usize| {
-            row.get(RING).and(row.get(at))?;
-            Some(row.ratio(RING, at).map_or("too noisy".to_owned(), |it| it.shown()))
-        };
-        let rivals = (PLAIN..=KAFKA).map(|at| [row.shown(at), ratio(at)]);
-        let cells = [Some(row.what.clone()), row.shown(RING)].into_iter().chain(rivals.flatten());
-        cells.map(Option::unwrap_or_default).collect()
-    };
-    table(&heads, rows.iter().map(cells).collect())
+impl Row<'_> {
+    pub fn unit(&self) -> &str {
+        self.figures.first().map_or("", |it| &it.unit)
+    }
+
+    pub fn parameter(&self, name: &str) -> Option<f64> {
+        self.figures.first()?.parameters.get(name)?.as_f64()
+    }
+
+    /// The value of a figure that is read from the files, and so is the same on every engine.
+    pub fn value(&self) -> Option<f64> {
+        self.figures.first()?.number()
+    }
+
+    /// Whether the figure is a cost or a speed, and not a description of the run.
+    pub fn is_judged(&self) -> bool {
+        self.figures.iter().any(|it| matches!(it.better, Better::Lower | Better::Higher))
+    }
+
+    /// Whether the recorder has marked a percentile as having fewer than ten values above it.
+    pub fn is_thin(&self, of: Contender) -> bool {
+        let is_marked = |it: &Figure| it.unit == "ns" && it.better == Better::None;
+        self.of(of).any(|it| is_marked(it) && !it.figure.starts_with("generator"))
+    }
+
+    /// A contender's figure, if it may be quoted.
+    pub fn get(&self, of: Contender) -> Option<Rounds> {
+        let turn = |it: &Figure| it.parameters.get("turn").and_then(Value::as_u64).unwrap_or(0);
+        let values = self.of(of).filter_map(|it| Some(((it.place.round, turn(it)), it.number()?)));
+        Rounds::new(values.collect()).filter(|_| !self.is_thin(of))
+    }
+
+    pub fn shown(&self, of: Contender) -> Option<String> {
+        Some(amount(self.get(of)?.of.median, self.unit()))
+    }
+
+    pub fn ratio(&self, one: Contender, other: Contender) -> Option<Ratio> {
+        Ratio::paired(&self.get(one)?, &self.get(other)?)
+    }
+
+    pub fn bar(&self, of: Contender) -> Option<Bar> {
+        let Spread { min: low, median: value, max: high } = self.get(of)?.of;
+        let (engine, label) = (of.0.to_owned(), of.1.to_owned());
+        Some(Bar { group: String::new(), label, engine, low, value, high })
+    }
+
+    fn of(&self, of: Contender) -> impl Iterator<Item = &Figure> {
+        self.figures.iter().copied().filter(move |it| it.place.engine == of.0)
+    }
 }

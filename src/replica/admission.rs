@@ -74,6 +74,8 @@ pub struct BrokerFacts {
     pub directories: Vec<DirectoryId>,
     /// The names of its listeners.
     pub listeners: Vec<String>,
+    /// Whether it is neither fenced nor shutting down.
+    pub is_active: bool,
 }
 
 /// Why the node stays out, and what to do about it.
@@ -299,7 +301,8 @@ impl Applicant<'_> {
     }
 
     fn check_listener(&self, cluster: &ClusterFacts) -> Result<(), NotAdmitted> {
-        let others = cluster.brokers.iter().filter(|it| it.id != self.node);
+        // A stopped broker may come back with other listeners than it has registered.
+        let others = cluster.brokers.iter().filter(|it| it.id != self.node && it.is_active);
         let mut found = Vec::from_iter(others.flat_map(|it| it.listeners.iter().cloned()));
         if found.is_empty() || found.iter().any(|it| it == self.inter_broker_listener) {
             return Ok(());

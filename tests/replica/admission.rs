@@ -14,7 +14,7 @@ struct Case {
 
 fn broker(id: u8, epoch: i64) -> BrokerFacts {
     let (directories, listeners) = (vec![DirectoryId([id; 16])], vec!["INTERNAL".to_owned()]);
-    BrokerFacts { id: BrokerId(id.into()), epoch, directories, listeners }
+    BrokerFacts { id: BrokerId(id.into()), epoch, directories, listeners, is_active: true }
 }
 
 /// Node 4 comes back after a clean stop.
@@ -68,6 +68,14 @@ fn each_refusal_has_its_reason() {
     refuses(|it| it.cluster.features.push(("next.version".into(), 1)), "too new: next.version");
     refuses(|it| it.applicant.inter_broker_listener = "OTHER", "named OTHER, only INTERNAL");
     refuses(|it| it.cluster.has_acls = true, "authorizer");
+}
+
+#[test]
+fn a_listener_may_be_renamed_while_all_brokers_are_stopped() {
+    let renamed = |it: &mut Case| {
+        (it.applicant.inter_broker_listener, it.cluster.brokers[0].is_active) = ("OTHER", false);
+    };
+    assert_eq!(decision(renamed), Ok(()));
 }
 
 #[test]

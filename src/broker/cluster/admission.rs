@@ -56,6 +56,7 @@ pub(super) fn facts(id: &str, image: &Image) -> ClusterFacts {
         epoch: it.epoch,
         directories: it.directories.to_vec(),
         listeners: it.endpoints.iter().map(|it| it.name.clone()).collect(),
+        is_active: !it.is_fenced && !it.is_shutting_down,
     };
     ClusterFacts {
         id: id.to_owned(),

@@ -53,6 +53,8 @@ impl PartitionLog {
             return Err(AppendError::RecordListTooLarge { size, limit });
         }
         self.make_room(&batch, now);
+        let expiration_ms = self.config.producer_expiration_ms;
+        self.producers.make_room_for(batch.header().producer_id, now, expiration_ms);
         match self.producers.check(batch.header(), origin)? {
             SequenceCheck::New => Ok(self.stage(batch, log_append_time, None, now)),
             SequenceCheck::Duplicate { base_offset, last_offset, timestamp } => Ok(Appended {

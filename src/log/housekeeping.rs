@@ -251,6 +251,11 @@ impl PartitionLog {
         self.producers.expire(now, self.config.producer_expiration_ms);
     }
 
+    /// Forgets the producers whose last record is that old, for a shard that needs their room.
+    pub fn forget_outdated_producers(&mut self, now: Timestamp) {
+        self.producers.forget_outdated(now, self.config.producer_expiration_ms);
+    }
+
     /// Whether the files of deleted segments are unlinked without `file.delete.delay.ms`. Readers
     /// that have one open read on either way.
     pub fn skip_delete_delay(&mut self, skips: bool) {

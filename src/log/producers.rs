@@ -12,6 +12,8 @@
 //! written to snapshots, which stay what Kafka's would be. A transactional batch may go on with the
 //! producer's open transaction; to begin one here its coordinator must have vouched for it.
 
+mod eviction;
+
 mod recall;
 
 mod saved;
@@ -206,6 +208,8 @@ pub struct Producers {
     // clients, which could aim at the weakness of a fixed hash function.
     producers: BTreeMap<ProducerId, Producer>,
     forgotten: u64,
+    /// When the full table was last searched for room.
+    searched_at: Option<Timestamp>,
     transactions: Transactions,
     /// The next one's [`Producer::arrival`].
     arrivals: u64,
@@ -300,7 +304,8 @@ impl Producers {
         let is_retry = producer.transaction.is_none() && marker.epoch == producer.epoch;
         let is_newer = producer.epoch < marker.epoch;
         let is_right = match marker.raises_epoch {
-            true => is_newer || is_retry,
+            // The largest epoch cannot be raised (KAFKA-20090).
+            true => is_newer || is_retry || marker.epoch == ProducerEpoch(i16::MAX),
             false => producer.epoch <= marker.epoch,
         };
         if !is_right {
@@ -492,19 +497,6 @@ impl Producers {
 
     fn is_known(&self, producer_id: ProducerId) -> bool {
         self.producers.contains_key(&producer_id)
-    }
-
-    /// Makes room in a replay: a log of Kafka's, or one of many expired producers, may name more
-    /// than the limit. Those that wrote longest ago go, many at once, since finding them takes a
-    /// walk over all.
-    fn forget_oldest(&mut self) {
-        let mut offsets: Vec<Offset> = self.producers.values().map(|it| it.last_offset).collect();
-        let (_, newest_to_go, _) = offsets.select_nth_unstable(FORGOTTEN_AT_ONCE - 1);
-        let newest_to_go = *newest_to_go;
-        let before = self.producers.len();
-        self.producers.retain(|_, producer| newest_to_go < producer.last_offset);
-        self.count_listed();
-        self.forgotten += crate::units::u64_of(before - self.producers.len());
     }
 }
 

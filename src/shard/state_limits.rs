@@ -87,9 +87,23 @@ async fn run(core: Rc<Core>, limits: StateLimits) {
         if checked.replace(state) == Some(state) && woken.is_err() {
             continue;
         }
-        let producers = core.cells().iter().map(|it| it.log().producers().len()).sum();
-        core.state_usage.producers.set(producers);
+        let producers = || core.cells().iter().map(|it| it.log().producers().len()).sum();
+        // Room is made early, because a refusal is fatal to most producers.
+        if limits.producers_max / 4 * 3 <= producers() {
+            forget_outdated_producers(&core);
+        }
+        core.state_usage.producers.set(producers());
         roll_largest(&core, limits.active_index_bytes_max);
+    }
+}
+
+fn forget_outdated_producers(core: &Core) {
+    let now = now();
+    for cell in core.cells() {
+        let expiration_ms = cell.log().config().producer_expiration_ms;
+        if cell.log().producers().has_outdated(now, expiration_ms) {
+            cell.log_mut().forget_outdated_producers(now);
+        }
     }
 }
 

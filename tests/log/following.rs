@@ -4,6 +4,7 @@ mod damage;
 mod engine;
 mod high_watermark;
 mod leading;
+mod producers;
 mod readers;
 mod truncation;
 

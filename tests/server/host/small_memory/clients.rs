@@ -3,6 +3,8 @@
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{FetchRequest, MetadataRequest, ProduceRequest, TopicName};
 use uringlog::format::batch::Codec;
+use uringlog::format::record::{BatchBuilder, NewRecord};
+use uringlog::units::{ProducerEpoch, ProducerId, Sequence, Timestamp};
 
 use super::{MIB, problems};
 use crate::support::batch::{self, large, packed, sequenced};
@@ -150,6 +152,24 @@ fn a_shard_refuses_new_producers_beyond_its_share_and_keeps_the_old() {
     assert_eq!(client.accepted("topic", 0, batch(0, 0)), 0, "a duplicate is still recognised");
     assert_eq!(client.accepted("topic", 0, batch(0, 1)), PRODUCERS);
     assert!(problems(&broker).contains("2048 of 2048 producer ids"), "{}", problems(&broker));
+}
+
+#[test]
+fn producers_of_old_records_make_room_in_a_shard_and_the_last_ones_stay() {
+    let broker = Launch::new("auto").shards(8).set("uringlog.memory.bytes.max=33554432").start();
+    let mut client = broker.connect();
+    client.create("topic", 1, &[("flush.messages", "1000000"), ("retention.ms", "-1")]);
+    let old = |id| {
+        let builder = BatchBuilder::new(Codec::None);
+        let mut builder = builder.with_producer(ProducerId(id), ProducerEpoch(0), Sequence(0));
+        builder.push(&NewRecord::value(Timestamp(1), b"value"));
+        builder.build().as_bytes().to_vec()
+    };
+    for id in 0..2048 {
+        client.accepted("topic", 0, old(id));
+    }
+    wait::until("there is room", || client.produce("topic", 0, old(2048)).error_code == 0);
+    assert_eq!(client.accepted("topic", 0, old(2047)), 2047, "a duplicate is still recognised");
 }
 
 #[test]

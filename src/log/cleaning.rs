@@ -140,6 +140,11 @@ impl PartitionLog {
         self.cleaning.first_dirty
     }
 
+    /// Whether the log is compacted, or was under an earlier policy.
+    pub fn is_or_was_compacted(&self) -> bool {
+        self.config.cleanup_policy.compact || self.first_dirty().is_some()
+    }
+
     /// Takes what `cleaner-offset-checkpoint` says, or forgets what it said. A value outside of the
     /// log is noticed by [`PartitionLog::cleanable`].
     pub fn set_first_dirty(&mut self, first_dirty: Option<Offset>) {

@@ -29,7 +29,8 @@ use crate::units::{Offset, Position};
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Truncation {
     /// Every batch that has this offset or a later one. The log then ends after the last batch that
-    /// stays, which is before this offset if it lies inside a batch or a gap.
+    /// stays, which is before this offset if it lies inside a batch or a gap. A cut into the part
+    /// that the cleaner has been through empties the log.
     To(Offset),
     /// Everything. The log begins anew at this offset, above or below its old ones.
     RestartAt(Offset),
@@ -112,7 +113,13 @@ impl PartitionLog {
     pub(super) fn truncation_job(&mut self, truncation: Truncation) -> TruncationJob {
         assert_eq!(self.truncation, Some(Stage::Aborting), "the cut was prepared");
         self.truncation = Some(Stage::Cutting);
+        let cleaned_to = self.first_dirty().unwrap_or_default().min(self.cursors.high_watermark);
         let (log_start, kept) = match truncation {
+            // The cleaner has dropped records for later ones that now go, and markers of
+            // transactions that the older snapshots list as open.
+            Truncation::To(offset) if offset < cleaned_to => {
+                (offset.min(self.cursors.log_start), None)
+            }
             Truncation::To(offset) if self.cursors.log_start < offset.min(self.cursors.next) => {
                 (self.cursors.log_start, Some(self.kept_part(offset.min(self.cursors.next))))
             }
@@ -136,6 +143,7 @@ impl PartitionLog {
             size: segment.size,
             search_from: self.indexed_before(segment.base, limit),
             cursors: self.cursors,
+            first_dirty: self.first_dirty(),
             epochs: self.epochs.clone(),
             points: self.checkpoints_for_cut(),
         }

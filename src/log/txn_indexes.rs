@@ -81,7 +81,7 @@ impl PartitionLog {
             segment,
             end,
             open: open.cloned(),
-            is_compacted: self.config.cleanup_policy.compact || self.first_dirty().is_some(),
+            is_compacted: self.is_or_was_compacted(),
         })
     }
 

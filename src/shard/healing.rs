@@ -90,9 +90,14 @@ mod server {
         }
 
         /// Cuts the replica before its damage. Nobody may count on what it has confirmed.
+        ///
+        /// A compacted replica is emptied. Its leader may have dropped the markers and tombstones
+        /// after the cut, so what came before would keep open transactions and deleted keys.
         pub(crate) async fn heal(&self) -> Result<(), TruncateError> {
             let Some(offset) = self.damaged_from() else { return Ok(()) };
-            self.truncate_to(offset).await?;
+            let is_compacted = self.cell.log().is_or_was_compacted();
+            let start = self.cursors().log_start;
+            self.truncate_to(if is_compacted { start.min(offset) } else { offset }).await?;
             // An earlier finding may have come meanwhile.
             if self.damaged_from() == Some(offset) && !self.cell.is_removed() {
                 self.set_damaged_from(None);

@@ -216,7 +216,7 @@ fn open_marks(broker: &BrokerShard) -> Vec<Mark> {
             position: position.0,
             unwritten: 0,
             first_dirty: log.first_dirty().map(|it| it.0),
-            is_compacted: log.config().cleanup_policy.compact || log.first_dirty().is_some(),
+            is_compacted: log.is_or_was_compacted(),
         };
         marks.push((point.offline.is_none().then_some(cell.number), point));
     }

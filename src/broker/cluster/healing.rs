@@ -190,7 +190,7 @@ impl Fault {
             ),
             Fault::Damaged(offset) => (
                 format!("it lacks records from offset {offset} on"),
-                "it is cut there and fetches them again once another broker leads; check the disk",
+                "it is cut and fetches them again once another broker leads; check the disk",
             ),
         }
     }

@@ -113,6 +113,7 @@ impl ReplicaLoader {
             high_watermark: state.checkpoints.high_watermark(key).unwrap_or_default(),
             is_last_copy: !self.has_other_leader(),
             has_readers: loader.past == Past::Failed,
+            first_dirty: confirmed.first_dirty,
         });
         let points = state.points.found(loader.name);
         let options = |opening| OpenOptions { replica, ..OpenOptions::at(opening, &points) };
@@ -144,6 +145,7 @@ impl ReplicaLoader {
             );
         }
         let found = self.missing_segments(&log, &report, lines).or_else(|| lost_marker(&report));
+        let found = found.or_else(|| cut_of_compacted(&log, &report, lines));
         let damaged_from = first_loss(directory, found);
         let is_cut = end < reached || report.is_lossy();
         if is_cut || damaged_from.is_some() {
@@ -229,6 +231,18 @@ fn must_not_lead(lost: &str) -> LoadFailure {
          resort, and can lose acknowledged records"
     );
     why.into()
+}
+
+/// Recovery only cuts at damage, and a compacted replica has to be healed from its start.
+fn cut_of_compacted(log: &PartitionLog, report: &RecoveryReport, lines: Lines) -> Option<Loss> {
+    let is_compacted = log.is_or_was_compacted() || lines.first_dirty.is_some();
+    let is_due =
+        is_compacted && report.cut_at_damage.is_some() && report.log_start < report.log_end;
+    is_due.then(|| Loss {
+        kind: LossKind::Damaged,
+        from: Some(report.log_start),
+        ..Loss::default()
+    })
 }
 
 /// Damage in the part of the last segment that recovery has trusted, if it has taken a marker.

@@ -278,7 +278,9 @@ impl PartitionLog {
             files: self.files,
             limit: cursors.log_end,
             synced: cursors.log_end,
-            replica: self.is_replica().then(|| ReplicaOpening::in_service(cursors.high_watermark)),
+            replica: self
+                .is_replica()
+                .then(|| ReplicaOpening::in_service(cursors.high_watermark, self.first_dirty())),
             ..Start::PLAIN
         };
         let points = self.checkpoints.last.as_slice();

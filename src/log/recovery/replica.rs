@@ -34,19 +34,29 @@ pub struct ReplicaOpening {
     pub is_last_copy: bool,
     /// Whether this process has served the log before, so that responses may still use its files.
     pub has_readers: bool,
+    /// How far the cleaner has come. Gaps before that are harmless, whatever the policy is now.
+    pub first_dirty: Option<Offset>,
 }
 
 impl ReplicaOpening {
     /// Returns the state for a server's start, when lost records can be fetched from other
     /// replicas.
     pub fn new(high_watermark: Offset) -> ReplicaOpening {
-        ReplicaOpening { high_watermark, is_last_copy: false, has_readers: false }
+        ReplicaOpening {
+            high_watermark,
+            is_last_copy: false,
+            has_readers: false,
+            first_dirty: None,
+        }
     }
 
     /// Returns the state for a resume or a truncation. The replica may be in the ISR, so recovery
     /// must not drop records from it.
-    pub(super) fn in_service(high_watermark: Offset) -> ReplicaOpening {
-        ReplicaOpening { high_watermark, is_last_copy: true, has_readers: true }
+    pub(super) fn in_service(
+        high_watermark: Offset,
+        first_dirty: Option<Offset>,
+    ) -> ReplicaOpening {
+        ReplicaOpening { high_watermark, is_last_copy: true, has_readers: true, first_dirty }
     }
 }
 
@@ -126,7 +136,7 @@ impl Examination<'_, '_> {
             (at, next) = (at + header.size, header.last_offset().map(|last| Offset(last.0 + 1)));
         }
         self.files.close(window.file)?;
-        let is_compacted = self.config.cleanup_policy.compact;
+        let is_compacted = self.is_compacted_before(next_base);
         let follows = |next| next == next_base || (is_compacted && next < next_base);
         Ok(at == window.length && next.is_some_and(follows))
     }
@@ -144,7 +154,7 @@ impl Examination<'_, '_> {
         let is_complete = walked.next == self.limit || next_base == Some(walked.next);
         if walked.end == window.length {
             let is_hole =
-                !is_complete && next_base.is_some_and(|it| self.is_hole(walked.next..it, segment));
+                !is_complete && next_base.is_some_and(|it| self.is_hole(walked.next..it, broken));
             return if is_hole { Err(self.damaged(cut)) } else { Ok(Left::Batches(())) };
         }
         if !is_complete && (next_base.is_some() || !self.is_tail(broken, window, replica)?) {
@@ -160,10 +170,18 @@ impl Examination<'_, '_> {
     /// Whether the offsets that are missing before the next segment are lost records. Compaction
     /// leaves harmless gaps, but in the page-cache tier a power cut leaves gaps too. An append
     /// leaves one only where the leader's log has a gap that no index can span.
-    fn is_hole(&self, gap: Range<Offset>, segment: Seen) -> bool {
+    fn is_hole(&self, gap: Range<Offset>, broken: &Broken<'_>) -> bool {
         let is_durable = self.config.durability() == Durability::Device || gap.end <= self.synced;
-        let is_cleaned = self.config.cleanup_policy.compact && is_durable;
-        segment.is_emptied() || !(is_cleaned || relative(gap.start, gap.end).is_none())
+        // A replica that has copied a compacted log has gaps, although its cleaner never ran.
+        let is_copy =
+            broken.walked.has_gaps && self.replica.is_some_and(|it| it.first_dirty.is_none());
+        let is_cleaned = (self.is_compacted_before(gap.end) || is_copy) && is_durable;
+        broken.segment.is_emptied() || !(is_cleaned || relative(gap.start, gap.end).is_none())
+    }
+
+    fn is_compacted_before(&self, offset: Offset) -> bool {
+        let first_dirty = self.replica.and_then(|it| it.first_dirty);
+        self.config.cleanup_policy.compact || Some(offset) <= first_dirty
     }
 
     /// Whether the rest of the last segment is a torn tail that may be truncated in place.

@@ -42,6 +42,7 @@ pub(in crate::log) struct KeptPart {
     /// The position in that segment at which the search for the cut begins.
     pub search_from: Position,
     pub cursors: Cursors,
+    pub first_dirty: Option<Offset>,
     pub epochs: LeaderEpochs,
     /// The log's durable points, newest first.
     pub points: Vec<Arc<RecoveryCheckpoint>>,
@@ -101,7 +102,9 @@ impl TruncationJob {
         let how = Opening { recovery_point, log_start: Some(self.log_start), ..Opening::UNKNOWN };
         let points = self.kept.iter().flat_map(|it| &it.points).filter(|it| it.next <= end);
         let points = Vec::from_iter(points.cloned());
-        let replica = ReplicaOpening::in_service(cursors.map_or(end, |it| it.high_watermark));
+        let high_watermark = cursors.map_or(end, |it| it.high_watermark);
+        let first_dirty = self.kept.as_ref().and_then(|it| it.first_dirty);
+        let replica = ReplicaOpening::in_service(high_watermark, first_dirty);
         let start =
             Start { files: files.count, synced: end, replica: Some(replica), ..Start::PLAIN };
         let recovery = Recovery { spec: self.spec.clone(), how, now, start, points: &points };

@@ -292,6 +292,8 @@ pub(super) struct Walked {
     pub is_existing_right: bool,
     /// Whether every entry of the existing time index belongs to a batch.
     pub are_times_right: bool,
+    /// Whether offsets are missing between two of the batches.
+    pub has_gaps: bool,
     pub largest: Largest,
     pub first_timestamp: Option<Timestamp>,
     pub last_batch: Option<BatchMark>,
@@ -450,6 +452,7 @@ impl Walked {
         Walked {
             end: Position(0),
             next: base,
+            has_gaps: false,
             index: IndexBytes::default(),
             is_existing_right: true,
             are_times_right: true,
@@ -465,6 +468,7 @@ impl Walked {
         self.first_timestamp.get_or_insert(header.max_timestamp);
         self.last_batch =
             Some(BatchMark { at: self.end, crc: header.crc, epoch: header.leader_epoch });
+        self.has_gaps |= 0 < self.batches && Some(self.next) < header.base();
         self.end += header.size;
         self.next = header.last_offset().expect("checked by the walk") + 1;
         self.batches += 1;

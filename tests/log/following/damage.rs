@@ -103,6 +103,27 @@ fn nothing_is_kept_after_a_segment_that_is_gone_or_short() {
 }
 
 #[test]
+fn the_gaps_of_an_earlier_compaction_are_no_holes() {
+    let (tier, size) = (Durability::Device, stamped(0, 0, 2).size().0);
+    let opens = |step: u64, first_dirty: Option<u64>, how: Opening| {
+        let batches = (0..2 * PER_SEGMENT).map(|it| stamped(it * step, 1, 2));
+        let mut replica = committed(config(tier), batches.collect());
+        replica.close();
+        let mut disk = replica.disk.reopen();
+        shorten(&mut disk, segment(0), ByteCount(3 * size));
+        let (first_dirty, usual) = (first_dirty.map(Offset), ReplicaOpening::new(Offset::MAX));
+        let replica = Some(ReplicaOpening { is_last_copy: true, first_dirty, ..usual });
+        let options = OpenOptions { replica, ..OpenOptions::at(how, &[]) };
+        PartitionLog::open(&mut disk, spec_of(config(tier)), options, START).is_ok()
+    };
+    for how in [CLEAN, KILLED] {
+        assert!(opens(2, Some(2 * PER_SEGMENT), how), "the cleaner has passed the gap");
+        assert!(opens(3, None, how), "the segment has further gaps");
+        assert!(!opens(3, Some(2 * PER_SEGMENT), how) && !opens(2, None, how));
+    }
+}
+
+#[test]
 fn a_damaged_marker_is_not_written_anew() {
     let (tier, batches) = (Durability::Device, leader().batches_from(Offset(0)));
     let marker = batches.iter().position(|it| it.header().is_control()).expect("there is one");

@@ -162,7 +162,7 @@ fn keyed(offset: u64) -> RecordBatch {
 }
 
 #[test]
-fn a_cut_ends_a_round_of_the_cleaner_and_takes_its_offset_back() {
+fn a_cut_ends_a_round_of_the_cleaner_and_empties_a_log_that_was_cleaned_beyond_it() {
     let cleanup_policy = CleanupPolicy { compact: true, delete: false };
     let config = LogConfig { cleanup_policy, ..config(Durability::Device) };
     for plans in 0.. {
@@ -177,11 +177,14 @@ fn a_cut_ends_a_round_of_the_cleaner_and_takes_its_offset_back() {
         }
         let was_cleaned = replica.log.first_dirty().is_some();
         let mut replica = truncate_to(replica, 28);
-        let active = replica.log.segments().last().expect("there is one").base;
-        assert_eq!(replica.log.first_dirty(), was_cleaned.then_some(active));
+        assert_eq!(replica.log.first_dirty(), None);
         assert!(!replica.log.is_cleaning());
-        // No round has dropped these: their keys come again only in the active segment.
-        assert_eq!(replica.read_from(Offset(15)), Vec::from_iter((15..28).map(|it| (it, it))));
+        if was_cleaned {
+            assert_eq!(replica.log.cursors().log_end, Offset(0));
+        } else {
+            // No round has dropped these: their keys come again only in the active segment.
+            assert_eq!(replica.read_from(Offset(15)), Vec::from_iter((15..28).map(|it| (it, it))));
+        }
         let names = replica.disk.list(Path::new("/topic-0")).expect("it is there");
         assert!(names.iter().all(|it| !it.name.ends_with(".cleaned")), "{names:?}");
         if was_cleaned {

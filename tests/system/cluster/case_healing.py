@@ -215,6 +215,24 @@ def what_a_stopped_node_has_lost_is_fetched_again(cluster):
 
 
 @case(quick=True)
+def a_compacted_replica_is_healed_from_its_start(cluster):
+    compacted = {"cleanup.policy": "compact", "min.compaction.lag.ms": 3_600_000}
+    node = cluster.join(*SCRUBBER)
+    scrubbed, cut = (filled(cluster, node, compacted) for _ in range(2))
+    assert node.stop() == 0
+    for topic in (scrubbed, cut):
+        (node.work / topic).hardlink_to(segments(node, topic)[0])
+    flip_a_bit(segments(node, scrubbed)[1])
+    second = segments(node, cut)[1]
+    second.write_bytes(second.read_bytes()[:500_000])
+    node.start()
+    for topic in (scrubbed, cut):
+        node.wait_to_say(f"{topic}-0 is online again")
+        assert_healed(cluster, node, topic)
+        assert not (node.work / topic).samefile(segments(node, topic)[0])
+
+
+@case(quick=True)
 def damage_that_the_scrubber_finds_is_healed(cluster):
     node = cluster.join(*SCRUBBER)
     topic = filled(cluster, node)

@@ -146,7 +146,7 @@ impl Scrubber {
                 directory: log.directory().clone(),
                 segment,
                 active,
-                is_compacted: log.config().cleanup_policy.compact || log.first_dirty().is_some(),
+                is_compacted: log.is_or_was_compacted(),
             })
         })
     }

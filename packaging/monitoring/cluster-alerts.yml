@@ -51,6 +51,14 @@ groups:
           summary: "ISRs led by {{ $labels.instance }} have shrunk again and again for 30 minutes"
           description: A follower cannot keep up or keeps failing. The status page shows its lag.
 
+      - alert: UringlogCommittedRecordsCut
+        expr: uringlog_replica_truncated_bytes > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has cut committed records that a leader lacked"
+          description: The *.truncated files in its data directory keep them. Read them with uringlog dump, then move them away.
+
       - alert: UringlogIsrChangesFail
         expr: rate(uringlog_isr_failed_changes_total[2m]) > 0
         for: 10m

@@ -1,4 +1,4 @@
-//! `uringlog cluster found`, `seed` and `leave`: what was done, and what comes next.
+//! `uringlog cluster found`, `seed`, `leave` and `accept`: what was done, and what comes next.
 
 use std::io::Write;
 use std::path::Path;
@@ -7,7 +7,8 @@ use super::args::convert::Convert;
 use super::command::CommandError;
 use super::output;
 use crate::inspect::convert::{
-    ConvertError, FoundOptions, Founded, LeaveOptions, Left, Seeded, found, leave, seed,
+    Accepted, ConvertError, FoundOptions, Founded, LeaveOptions, Left, Seeded, accept, found,
+    leave, seed,
 };
 use crate::inspect::words::plural;
 use crate::units::{BrokerId, u64_of};
@@ -20,7 +21,10 @@ const DRY_RUN: &str = "dry run, nothing was changed. A real one would say:";
 /// [`CommandError::Usage`] when it is refused, or a file can't be written.
 pub fn run(action: &Convert, out: &mut impl Write) -> Result<(), CommandError> {
     let lines = convert(action).map_err(|it| CommandError::Usage(it.to_string()))?;
-    if let Convert::Found { dry_run: true, .. } | Convert::Leave { dry_run: true, .. } = action {
+    if let Convert::Found { dry_run: true, .. }
+    | Convert::Leave { dry_run: true, .. }
+    | Convert::Accept { dry_run: true, .. } = action
+    {
         output::print(out, &format!("{DRY_RUN}\n"))?;
     }
     output::print(out, &(lines.join("\n") + "\n"))
@@ -47,7 +51,36 @@ fn convert(action: &Convert) -> Result<Vec<String>, ConvertError> {
                 LeaveOptions { directory: dir, accepts_loss: accept_loss, is_dry_run: dry_run };
             Ok(left(&options.directory, &leave(&options)?))
         }
+        Convert::Accept { dir, dry_run } => Ok(accepted(&dir, &accept(&dir, dry_run)?)),
     }
+}
+
+fn accepted(directory: &Path, accepted: &Accepted) -> Vec<String> {
+    let (directory, mut lines) = (directory.display(), Vec::new());
+    if accepted.was_unreadable {
+        lines.push(format!("{directory} had unreadable marks, which are cleared"));
+    }
+    if accepted.is_other_log {
+        lines.push(format!(
+            "{directory} joins the controllers' new log at its next start, and renames the \
+             partitions that this log lacks to *-stray"
+        ));
+    }
+    if let Some(folder) = &accepted.old_metadata {
+        let folder = folder.display();
+        lines.push(format!("the old metadata is now {folder}; `uringlog cluster image` reads it"));
+    }
+    if let Some(first) = accepted.old_copy.first().map(|it| output::printable(it)) {
+        let count = plural(u64_of(accepted.old_copy.len()), "partition");
+        lines.push(format!(
+            "{directory} is an old copy, and may now lead {count} (first: {first}); other replicas \
+             then cut the acknowledged records that it lacks"
+        ));
+    }
+    if lines.is_empty() {
+        lines.push(format!("{directory} has no mark, so there is nothing to accept"));
+    }
+    lines
 }
 
 fn founded(options: &FoundOptions, founded: &Founded) -> Vec<String> {

@@ -7,12 +7,12 @@ use super::address::{self, HostPort};
 use super::cluster_security::{self, ClientSettings};
 use super::cluster_settings::{
     BOOTSTRAP, CORDONED, FOLLOWER_RATE, IGNORE_ACLS, JOIN, LEADER_RATE, RACK, ROLES, SELECTOR,
-    VOTERS,
+    TRUNCATED_BYTES_MAX, VOTERS,
 };
 use super::source::Given;
 use super::value::items;
 use super::{ConfigFault, ServerConfig, listeners};
-use crate::units::BrokerId;
+use crate::units::{BrokerId, ByteCount};
 
 /// Longest `broker.rack`. Every Metadata answer of the cluster repeats it.
 const RACK_BYTES_MAX: usize = 255;
@@ -65,6 +65,8 @@ pub struct ClusterConfig {
     pub new_topics: NewTopicsConfig,
     /// [`ClusterConfig::IGNORE_ACLS`].
     pub ignores_acls: bool,
+    /// [`ClusterConfig::TRUNCATED_BYTES_MAX`].
+    pub truncated_bytes_max: ByteCount,
 }
 
 /// How the metadata log is fetched.
@@ -124,6 +126,9 @@ impl ClusterConfig {
     /// The setting that lets a broker without an authorizer join a cluster that has ACLs.
     pub const IGNORE_ACLS: &str = IGNORE_ACLS;
 
+    /// The setting that limits the copies of committed batches that followers have cut.
+    pub const TRUNCATED_BYTES_MAX: &str = TRUNCATED_BYTES_MAX;
+
     /// `config` has its listeners already.
     pub(super) fn read(
         written: &[Given],
@@ -162,6 +167,7 @@ impl ClusterConfig {
             commit_timeout_ms: config.parsed("offsets.commit.timeout.ms"),
             new_topics: NewTopicsConfig::read(config),
             ignores_acls: config.parsed(IGNORE_ACLS),
+            truncated_bytes_max: ByteCount(config.parsed(TRUNCATED_BYTES_MAX)),
         })
     }
 }

@@ -19,6 +19,7 @@ pub(super) const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 pub(super) const LEADER_RATE: &str = "leader.replication.throttled.rate";
 pub(super) const SELECTOR: &str = "replica.selector.class";
 pub(super) const IGNORE_ACLS: &str = "uringlog.ignore.cluster.acls";
+pub(super) const TRUNCATED_BYTES_MAX: &str = "uringlog.truncated.bytes.max";
 
 /// The protocol has 16 bits for it.
 const FACTOR: Kind = Kind::Int(1, 32_767);
@@ -70,6 +71,13 @@ pub(super) const CLUSTER: &[Setting] = &[
         Some("false"),
         "Join a cluster that has ACLs without an authorizer: every client of this broker may then \
          read all of its replicas.",
+    ),
+    of(
+        TRUNCATED_BYTES_MAX,
+        Kind::LONG_NOT_NEGATIVE,
+        Some("10737418240"),
+        "The total size of the files that keep committed records which a leader lacks. A replica \
+         whose records don't fit is not cut, and stays offline.",
     ),
     of(
         CORDONED,

@@ -22,6 +22,12 @@ pub const LOG_STARTS_MARKER: &str = "log-start-offset-checkpoint.tmp";
 pub const BOOT_ID: &str = "boot-id";
 /// The marker of a directory that a member of a cluster has used.
 pub const CLUSTER_MEMBER: &str = "cluster-member";
+/// The findings of a member that outlast its run.
+pub const CLUSTER_MARKS: &str = "cluster-marks.json";
+/// The end of the name of each file with committed batches that a follower has cut.
+pub const TRUNCATED_SUFFIX: &str = ".truncated";
+/// The name of such a file until it is complete.
+pub const TRUNCATED_DRAFT: &str = "unfinished.truncated.tmp";
 /// A standalone server's metadata, for the controllers of a new cluster.
 pub const CLUSTER_FOUNDING: &str = "cluster-founding.checkpoint";
 /// The retention and access settings of the last server.
@@ -43,6 +49,7 @@ const OWN: &[&str] = &[
     REMOTE_INDEXES,
     BOOT_ID,
     CLUSTER_MEMBER,
+    CLUSTER_MARKS,
     CLUSTER_FOUNDING,
     SETTINGS,
     SCRUB_POSITION,

@@ -50,6 +50,8 @@ impl<'a> Member<'a> {
         });
         let help = "The largest lag of any replica behind its leader's high watermark.";
         out.single("uringlog_max_replica_lag_records", help, Some(self.largest_lag()));
+        let help = "Size of the files that keep committed records which followers have cut.";
+        out.single("uringlog_replica_truncated_bytes", help, Some(self.truncated_bytes()));
         for (at, (name, _, help, _)) in COUNTERS.iter().enumerate() {
             out.single(&format!("uringlog_{name}_total"), help, Some(self.total(at)));
         }
@@ -136,6 +138,13 @@ impl<'a> Member<'a> {
             let named = first_of(self.in_state(state));
             problems.extend(named.map(|it| format!("{word}: {it}. {remedy}")));
         }
+        if let bytes @ 1.. = self.truncated_bytes() {
+            problems.push(format!(
+                "Committed records were cut because a leader lacked them. The *.truncated files in \
+                 the data directory keep {bytes} bytes of them; read these files with uringlog \
+                 dump, and then move them away."
+            ));
+        }
         let stalled = self.in_state(ReplicaState::InSync).filter(|(_, it)| it.reason.is_some());
         problems.extend(first_of(stalled).map(|it| format!("Not being fetched: {it}.")));
         problems.extend(self.survey.unserved().problems("this broker"));
@@ -155,6 +164,10 @@ impl<'a> Member<'a> {
         state: ReplicaState,
     ) -> impl Iterator<Item = (&'a Row<'a>, &'a Replica)> + use<'a> {
         self.replicas().filter(move |(_, it)| it.state == state)
+    }
+
+    fn truncated_bytes(&self) -> u64 {
+        self.membership.truncated.bytes().unwrap_or_default().0
     }
 
     fn largest_lag(&self) -> u64 {

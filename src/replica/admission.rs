@@ -145,10 +145,9 @@ pub enum NotAdmitted {
     /// The node has run elsewhere since the directory's last stop.
     #[error(
         "the data directory is a restored or old copy: it stopped at broker epoch {stopped}, and \
-         the node has registered since, at {registered}; move it aside and join with an empty \
-         directory, and keep the copy until all partitions are online. Without its {CLEAN_MARKER} \
-         the copy would start, but it could lead, and the other replicas would lose the \
-         acknowledged records that it lacks"
+         the node has registered since, at {registered}; put the right directory back, or remove \
+         its {CLEAN_MARKER} to have it healed: no replica then leads before it has caught up with \
+         another broker"
     )]
     Restored {
         /// In the clean marker.
@@ -156,6 +155,14 @@ pub enum NotAdmitted {
         /// In the registration.
         registered: i64,
     },
+    /// The controllers' metadata log does not continue the one that the directory has followed.
+    #[error(
+        "the controllers lack metadata that this node has seen committed: they were formatted anew \
+         or have lost data. The data directory may have the last record of the topics, so keep it, \
+         and restore the controllers as docs/cluster-recovery.md says. To give up the topics that \
+         they lack instead, run `uringlog cluster accept` on the directory"
+    )]
+    OtherLog,
     /// A feature's level is below what the node supports.
     #[error(
         "the cluster is too old: {name} is {level}, and this node needs at least {needed}; \

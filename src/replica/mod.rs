@@ -7,6 +7,8 @@
 
 pub mod observer;
 
+pub mod lineage;
+
 pub mod follower;
 
 pub mod leader;

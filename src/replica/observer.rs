@@ -20,6 +20,7 @@ use bytes::BytesMut;
 pub use messages::{Action, Answer, Fault, LogEnd, Piece, Request, Settings, Trouble, Wanted};
 use search::Search;
 
+use super::lineage::LastBatch;
 use crate::format::batch::{BatchHeader, HEADER_BYTES, RecordBatch};
 use crate::format::kraft_snapshot::{Snapshot, SnapshotId};
 use crate::units::{LeaderEpoch, Offset, Position, u64_of, usize_of};
@@ -48,6 +49,7 @@ pub struct Observer {
     high_watermark: Option<Offset>,
     /// The last batch of the log of an earlier run, until the leader has sent the same.
     witness: Option<BatchHeader>,
+    last_batch: LastBatch,
     download: Option<Download>,
     /// Until then, what has been applied can still be thrown away.
     has_published: bool,
@@ -75,6 +77,7 @@ impl Observer {
             pending: VecDeque::new(),
             high_watermark: None,
             witness: None,
+            last_batch: LastBatch::Unknown,
             download: None,
             has_published: false,
             requests: 0,
@@ -85,6 +88,11 @@ impl Observer {
     /// With the log of an earlier run, which is applied but for its `last` batch.
     pub fn resume(settings: Settings, applied: LogEnd, last: BatchHeader) -> Observer {
         Observer { applied, witness: Some(last), ..Observer::new(settings) }
+    }
+
+    /// The leader's answer for the last batch of an earlier run.
+    pub fn last_batch(&self) -> LastBatch {
+        self.last_batch
     }
 
     /// The next request should not leave before this time.
@@ -217,7 +225,10 @@ impl Observer {
             self.check(&header)?;
             let batch = RecordBatch::decode(records.split_to(usize_of(header.size.0)));
             self.pending.push_back(batch.map_err(|error| error.to_string())?);
-            (self.witness, pending_bytes) = (None, pending_bytes + header.size.0);
+            pending_bytes += header.size.0;
+            if self.witness.take().is_some() {
+                self.last_batch = LastBatch::Confirmed;
+            }
         }
         Ok(())
     }
@@ -281,6 +292,7 @@ impl Observer {
 
     fn discard(&mut self, actions: &mut Vec<Action>) {
         (self.applied, self.high_watermark, self.witness) = (LogEnd::default(), None, None);
+        self.last_batch = LastBatch::Contradicted;
         self.pending.clear();
         actions.push(Action::Discard);
     }

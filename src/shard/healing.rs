@@ -68,11 +68,12 @@ impl Partition {
 mod server {
     use std::time::Duration;
 
-    use super::{LossReport, Offset, Partition, on};
+    use super::{LossReport, Offset, Partition, ReadError, on};
     use crate::format::journal::PartitionName;
     use crate::log::LogState;
     use crate::shard::engine::Engine;
     use crate::shard::truncation::TruncateError;
+    use crate::units::ByteCount;
 
     /// The journal's tail is awaited in so many pauses of this length, at most.
     const TAIL_PAUSES_MAX: u32 = 100;
@@ -89,15 +90,33 @@ mod server {
             self.damaged_from().is_none() && !matches!(self.state(), LogState::Offline(_))
         }
 
-        /// Cuts the replica before its damage. Nobody may count on what it has confirmed.
+        /// Cuts the replica at an offset below its high watermark.
         ///
         /// A compacted replica is emptied. Its leader may have dropped the markers and tombstones
         /// after the cut, so what came before would keep open transactions and deleted keys.
-        pub(crate) async fn heal(&self) -> Result<(), TruncateError> {
-            let Some(offset) = self.damaged_from() else { return Ok(()) };
+        pub(crate) async fn truncate_committed(&self, to: Offset) -> Result<Offset, TruncateError> {
             let is_compacted = self.cell.log().is_or_was_compacted();
             let start = self.cursors().log_start;
-            self.truncate_to(if is_compacted { start.min(offset) } else { offset }).await?;
+            self.truncate_to(if is_compacted { start.min(to) } else { to }).await
+        }
+
+        /// The size of the batches that have `offset` or a later one.
+        pub(crate) async fn stored_bytes_from(
+            &self,
+            offset: Offset,
+        ) -> Result<ByteCount, ReadError> {
+            let Some(first) = self.locate_stored(offset, ByteCount(1), true).await? else {
+                return Ok(ByteCount(0));
+            };
+            let (log, base) = (self.cell.log(), first.pin().expect("a slice of this log").segment);
+            let bytes: u64 = log.segments().filter(|it| base <= it.base).map(|it| it.size.0).sum();
+            Ok(ByteCount(bytes.saturating_sub(first.at.0)))
+        }
+
+        /// Cuts the replica before its damage. Nobody may count on what it has confirmed.
+        pub(crate) async fn heal(&self) -> Result<(), TruncateError> {
+            let Some(offset) = self.damaged_from() else { return Ok(()) };
+            self.truncate_committed(offset).await?;
             // An earlier finding may have come meanwhile.
             if self.damaged_from() == Some(offset) && !self.cell.is_removed() {
                 self.set_damaged_from(None);

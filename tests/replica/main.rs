@@ -12,6 +12,7 @@ mod healing;
 mod image;
 mod leader;
 mod lifecycle;
+mod lineage;
 #[cfg(feature = "server")]
 mod observer;
 mod simulation;

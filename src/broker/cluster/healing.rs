@@ -15,7 +15,7 @@ use crate::broker::metadata::image::Topic;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::openings::{Id, Pending};
 use crate::log::LogState;
-use crate::replica::assignment::{Health, Replica};
+use crate::replica::assignment::{Health, Leader, Replica};
 use crate::replica::healing::{Condition, Healing, Timing, Transition};
 use crate::shard::Partition;
 use crate::units::Offset;
@@ -43,6 +43,7 @@ pub async fn run(broker: Rc<BrokerShard>) {
     while !healer.is_stopping() {
         tokio::time::sleep(LOOK_EVERY).await;
         healer.look().await;
+        healer.save_marks().await;
     }
 }
 
@@ -64,6 +65,15 @@ impl Healer {
                 (Some(replica), None) => self.reopen(topic, &replica),
                 (None, _) => {}
             }
+        }
+    }
+
+    /// One write covers all replicas that have caught up since the last. A mark that stays on disk
+    /// is safe, so a failure is only tried again.
+    async fn save_marks(&self) {
+        let changed = self.broker.shared.cluster.as_ref().filter(|it| it.marks.is_changed());
+        if let Some(membership) = changed.filter(|_| !self.is_stopping()).cloned() {
+            drop(self.broker.engine.spawn_blocking(move || membership.marks.save()).await);
         }
     }
 
@@ -100,7 +110,15 @@ impl Healer {
                 return self.fail(topic, replica, partition, fault).await;
             }
             Some(Transition::EndFailure) => _ = roles::set_failure(&broker, id, None),
-            Some(Transition::EndRefill) => broker.note_refilling(id, false),
+            Some(Transition::EndRefill) => {
+                let key = (topic.name.clone(), id.1);
+                // Without a leader a refill ends before the replica has caught up.
+                if broker.shared.is_old_copy(&key) && replica.leader != Leader::Other {
+                    return;
+                }
+                broker.shared.clear_old_copy(&key);
+                broker.note_refilling(id, false);
+            }
         }
         if broker.replicas.health(id) == Health::Sound {
             roles::update(&broker, [id]);

@@ -21,10 +21,12 @@ use tokio::sync::oneshot;
 
 use crate::broker::cluster::agent::{Agent, MemberState};
 use crate::broker::cluster::fault::ClusterFault;
-use crate::broker::cluster::observer::{Observed, Observer};
+use crate::broker::cluster::marking::Comparison;
+use crate::broker::cluster::observer::{Observed, Observer, ObserverError};
 use crate::broker::cluster::publisher::Publisher;
 use crate::broker::cluster::{admission, assignments, hung_shards, isr_changes, registration};
 use crate::broker::files::directory::DataDirectory;
+use crate::broker::files::marks::ControllerLog;
 use crate::broker::files::member::Candidate;
 use crate::broker::listeners::Listeners;
 use crate::broker::state::Shared;
@@ -33,8 +35,10 @@ use crate::broker::state::membership::Membership;
 use crate::client::Controllers;
 use crate::config::{ClusterConfig, ServerConfig};
 use crate::format::clean_shutdown::EPOCH_NONE;
+use crate::replica::admission::NotAdmitted;
 use crate::replica::lifecycle::State;
 use crate::shard::{Inbox, Mailbox, now};
+use crate::tasks;
 use crate::wire::topics::NodeEndpoint;
 
 /// How often a wait asks whether it is to be given up.
@@ -93,7 +97,7 @@ impl Member {
     /// Returns when the node is registered.
     ///
     /// # Errors
-    /// The reason. Unless it is about writing to the directory, that is as it was.
+    /// The reason. Unless it is about writing to the directory, only the marks have changed there.
     pub fn join(
         joining: Joining<'_>,
         gives_up: GivesUp<'_>,
@@ -112,14 +116,25 @@ impl Member {
         let limit_ms = cluster.registration_timeout_ms;
         let observing = admission::observe(&mut observer, &applicant, &candidate.facts, limit_ms);
         let observed = runtime.block_on(unless(gives_up, observing))?;
-        admit(joining, &candidate, &observed)?;
+        let comparison = Comparison {
+            root: directory,
+            node: config.node_id,
+            candidate: &candidate,
+            observed: &observed,
+        };
+        let admitted = admit(joining, &candidate, &observed);
+        if let Err(ClusterFault::NotAdmitted(NotAdmitted::Restored { .. })) = admitted {
+            comparison.mark_old_copy()?;
+        }
+        admitted?;
         if !applicant.handles_acls {
             let asking = admission::check_open_to_clients(&controllers, config, limit_ms);
             runtime.block_on(unless(gives_up, asking))?;
         }
         let request =
             registration::request(config, endpoints, &observed.cluster_id, vec![candidate.id]);
-        let membership = Arc::new(Membership::new(controllers, to_brokers));
+        let marks = comparison.marks(request.incarnation)?;
+        let membership = Arc::new(Membership::new(controllers, to_brokers, marks));
         let clean_epoch = candidate.facts.clean_epoch.unwrap_or(EPOCH_NONE);
         let agent = Agent::new(cluster.clone(), membership, request, clean_epoch);
         // A crash must not leave the old epoch beside a newer registration, as a restore does.
@@ -131,7 +146,11 @@ impl Member {
             candidate.claim(member.agent.state().lifecycle.clean_epoch(false))?;
             return Err(fault);
         }
-        Ok((member, candidate.open(&observed.cluster_id, now())?))
+        let directory = candidate.open(&observed.cluster_id, now())?;
+        let marks = &member.agent.membership.marks;
+        marks.note_controller_log(ControllerLog::Same);
+        marks.save_run()?;
+        Ok((member, directory))
     }
 
     /// What the shards know of it.
@@ -297,6 +316,13 @@ async fn follow(agent: &Agent, observer: Observer, attached: oneshot::Receiver<A
     let publisher = Publisher::new(agent, &shared, &shards);
     let observing = async {
         let error = observer.run(shared.log_dir().id(), agent.images.clone()).await;
+        if let ObserverError::Log(_) = error {
+            let membership = agent.membership.clone();
+            membership.marks.note_controller_log(ControllerLog::Other);
+            if let Ok(Err(error)) = tasks::spawn_blocking(move || membership.marks.save()).await {
+                tracing::warn!("the reason for this stop can't be saved: {error}");
+            }
+        }
         agent.fail(ClusterFault::Controllers(error.to_string()));
     };
     let assigning = async {

@@ -17,6 +17,8 @@ pub mod fault;
 
 mod admission;
 
+mod marking;
+
 mod agent;
 
 mod registration;

@@ -6,6 +6,7 @@
 mod applier;
 mod error;
 mod identity;
+mod lineage;
 mod link;
 mod local_log;
 mod store;
@@ -20,15 +21,20 @@ use tokio::time::{Instant, sleep_until};
 
 pub use applier::{Applier, Published};
 pub use error::ObserverError;
+pub(super) use lineage::summary;
 use link::Link;
+pub use local_log::LocalCopy;
+use local_log::LocalLog;
 use store::Store;
 
 use crate::broker::metadata::image::Image;
 use crate::client::{ControllerError, ControllerFault, Controllers};
 use crate::config::{MetadataLogConfig, ServerConfig};
+use crate::format::kraft_snapshot::{Snapshot, SnapshotId};
 use crate::format::names::CLUSTER_METADATA;
 use crate::format::properties::DirectoryId;
-use crate::replica::observer::{self as pure, Action, Settings, Trouble};
+use crate::replica::lineage::LastBatch;
+use crate::replica::observer::{self as pure, Action, Fault, Settings, Trouble};
 use crate::tasks;
 use crate::units::BrokerId;
 
@@ -43,6 +49,10 @@ const SAID_MAX: usize = 8;
 pub struct Observed {
     /// As the controllers say.
     pub cluster_id: String,
+    /// The metadata that the data directory has.
+    pub local: Option<LocalCopy>,
+    /// The leader's answer for the last batch of that metadata.
+    pub last_batch: LastBatch,
     /// At the high watermark.
     pub image: Arc<Image>,
     /// The voters, and the controllers that have registered.
@@ -55,6 +65,8 @@ pub struct Observer {
     machine: pure::Observer,
     settings: Settings,
     applier: Applier,
+    /// Handed on with [`Observed`].
+    local: Option<LocalCopy>,
     node: BrokerId,
     /// `__cluster_metadata-0`.
     directory: PathBuf,
@@ -92,6 +104,7 @@ impl Observer {
             machine: pure::Observer::new(settings),
             settings,
             applier: Applier::default(),
+            local: None,
             node: config.node_id,
             directory: data_directory.join(format!("{CLUSTER_METADATA}-0")),
             log_config: config.metadata_log,
@@ -122,7 +135,8 @@ impl Observer {
                 let mut controller_ids = self.controller_ids.clone().unwrap_or_default();
                 controller_ids.extend(image.controller_ids());
                 let cluster_id = self.link.cluster_id.clone();
-                return Ok(Observed { cluster_id, image, controller_ids });
+                let (local, last_batch) = (self.local.take(), self.machine.last_batch());
+                return Ok(Observed { cluster_id, local, last_batch, image, controller_ids });
             }
             let addresses = self.link.controllers.addresses();
             let is_hopeless = addresses.iter().all(|it| self.unusable.contains(it));
@@ -178,11 +192,14 @@ impl Observer {
         let (cluster_id, ids) = identity::ask(controllers, known, limit).await?;
         controllers.note_cluster_id(&cluster_id);
         let directory = self.directory.clone();
-        if let Ok(Some((applier, last))) =
+        if let Ok(Some(LocalLog { copy, applier, last })) =
             tasks::spawn_blocking(move || local_log::read(&directory)).await
         {
-            self.machine = pure::Observer::resume(self.settings, applier.end(), last);
-            self.applier = applier;
+            self.local = Some(copy);
+            if let Some(last) = last {
+                self.machine = pure::Observer::resume(self.settings, applier.end(), last);
+                self.applier = applier;
+            }
         }
         (self.link.cluster_id, self.controller_ids) = (cluster_id, Some(ids));
         Ok(())
@@ -200,12 +217,7 @@ impl Observer {
         for action in self.machine.answered(request.number, answer, self.now_ms()) {
             match action {
                 Action::Discard => self.applier = Applier::default(),
-                Action::Load(id, snapshot) => {
-                    let older = std::mem::take(&mut self.applier);
-                    let loading = tasks::spawn_blocking(move || older.replaced_by(id, snapshot));
-                    self.applier = loading.await.map_err(|_| ObserverError::Interrupted)??;
-                    self.store.iter_mut().for_each(Store::lose_track);
-                }
+                Action::Load(id, snapshot) => self.load(id, snapshot).await?,
                 Action::Apply(batch) => {
                     self.applier.apply(&batch)?;
                     self.store.iter_mut().for_each(|it| it.append(&batch));
@@ -217,6 +229,21 @@ impl Observer {
         }
         self.store.iter_mut().for_each(Store::flush);
         Ok(published)
+    }
+
+    async fn load(&mut self, id: SnapshotId, snapshot: Snapshot) -> Result<(), ObserverError> {
+        let (older, own) = (std::mem::take(&mut self.applier), self.link.replica);
+        let loading = tasks::spawn_blocking(move || {
+            let (image, end) = (older.image().clone(), older.end());
+            let newer = older.replaced_by(id, snapshot)?;
+            match own.is_none_or(|own| lineage::continues(newer.image(), &image, own)) {
+                true => Ok(newer),
+                false => Err(ObserverError::Log(Fault::Diverged(end))),
+            }
+        });
+        self.applier = loading.await.map_err(|_| ObserverError::Interrupted)??;
+        self.store.iter_mut().for_each(Store::lose_track);
+        Ok(())
     }
 
     fn publish(&mut self) -> Option<Published> {

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use crate::broker::cluster::admission::Reasons;
 use crate::broker::cluster::agent::Agent;
 use crate::broker::cluster::fault::ClusterFault;
+use crate::broker::files::marks::RUN_ID_BYTES;
 use crate::broker::metadata::features::SUPPORTED;
 use crate::client::ControllerClient;
 use crate::config::ServerConfig;
@@ -38,7 +39,7 @@ pub(super) fn request(
     BrokerRegistration {
         broker: config.node_id,
         cluster_id: cluster_id.to_owned(),
-        incarnation: [0; 16],
+        incarnation: TopicId::random().0,
         listeners: listeners.collect(),
         features: SUPPORTED.map(feature).into(),
         rack: config.cluster.as_ref().and_then(|it| it.rack.clone()),
@@ -84,11 +85,13 @@ struct Sender<'a> {
 impl Sender<'_> {
     async fn register(&mut self, Registration { incarnation, previous_epoch }: Registration) {
         let Agent { registration, membership, .. } = self.agent;
-        let request = BrokerRegistration {
+        let mut request = BrokerRegistration {
             incarnation: self.incarnations[usize::from(incarnation)],
             previous_broker_epoch: previous_epoch,
             ..registration.clone()
         };
+        request.incarnation[..RUN_ID_BYTES]
+            .copy_from_slice(&registration.incarnation[..RUN_ID_BYTES]);
         let answer = self.client.call(&request, membership.controllers.request_timeout()).await;
         let (outcome, reason) = match answer {
             Ok(Ok(epoch)) => (RegistrationOutcome::Accepted(epoch), String::new()),

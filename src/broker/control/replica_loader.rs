@@ -24,6 +24,16 @@ use crate::shard::EngineError;
 use crate::shard::losses::LossReport;
 use crate::units::Offset;
 
+const OLD_COPY_MUST_NOT_LEAD: &str = "the data directory is an old copy, so this replica waits to \
+    catch up with another broker. Start the other replicas' brokers; if none is elected, run \
+    `uringlog cluster elect --unclean` for the topic, which loses what the new leader lacks. To \
+    serve the old records and lose the later ones, stop this broker and run `uringlog cluster \
+    accept` on its directory";
+
+const OLD_COPY_IN_THE_WAY: &str = "the data directory is an old copy, and the folder of this name \
+    is unusable or another topic's; move the folder out of the directory, and the replica is \
+    fetched anew";
+
 /// Opens or makes one replica.
 pub(super) struct ReplicaLoader {
     pub loader: LogLoader,
@@ -49,8 +59,15 @@ impl ReplicaLoader {
             self.give_up(conflict)?;
             return self.run(disk, spec);
         }
-        match strays::occupant(self.loader.log_dir().path(), &self.loader.key, Some(spec.topic_id))?
-        {
+        let LogLoader { shared, key, past, .. } = &self.loader;
+        let occupant = strays::occupant(self.loader.log_dir().path(), key, Some(spec.topic_id))?;
+        if (*past, occupant) == (Past::New, Occupant::Nothing) {
+            shared.clear_old_copy(key);
+        }
+        if shared.is_old_copy(key) && !self.has_other_leader() {
+            return Err(OLD_COPY_MUST_NOT_LEAD.to_owned().into());
+        }
+        match occupant {
             Occupant::Own => self.open(disk, spec),
             Occupant::Nothing => self.create(disk, spec),
             Occupant::Stray => self.replace(disk, spec),
@@ -70,7 +87,7 @@ impl ReplicaLoader {
         tracing::error!("{conflict}; the replica is fetched anew");
         let root = self.loader.log_dir().path();
         if conflict.folder == Some(folder_in(root, &self.loader.key)) {
-            strays::tell(&[strays::put_aside(root, &self.loader.key)?]);
+            self.put_aside()?;
         }
         let path = conflict.file.clone();
         let renamed = fs::rename(&path, path.with_extension("journal-stray"));
@@ -79,8 +96,16 @@ impl ReplicaLoader {
     }
 
     fn replace(&self, disk: &mut PlainDisk, spec: LogSpec) -> Outcome {
-        strays::tell(&[strays::put_aside(self.loader.log_dir().path(), &self.loader.key)?]);
+        self.put_aside()?;
         self.create(disk, spec)
+    }
+
+    fn put_aside(&self) -> Result<(), LoadFailure> {
+        if self.loader.shared.is_old_copy(&self.loader.key) {
+            return Err(OLD_COPY_IN_THE_WAY.to_owned().into());
+        }
+        strays::tell(&[strays::put_aside(self.loader.log_dir().path(), &self.loader.key)?]);
+        Ok(())
     }
 
     fn create(&self, disk: &mut PlainDisk, spec: LogSpec) -> Outcome {

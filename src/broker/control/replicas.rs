@@ -208,6 +208,9 @@ pub(super) async fn open(broker: Rc<BrokerShard>, id: Id) {
 fn register(broker: &BrokerShard, id @ (topic, number): Id, partition: &Partition) {
     let image = broker.image();
     let topic = image.topic_by_id(topic).expect("a replica is retired before its topic goes");
+    if broker.shared.is_old_copy(&(topic.name.clone(), number)) {
+        broker.note_refilling(id, true);
+    }
     broker.replicas.closed.borrow_mut().remove(&id);
     broker.keep(topic.id, number, partition.clone());
     log_loader::activate(broker, topic, partition);

@@ -43,7 +43,15 @@ pub(super) fn begin(shared: &Shared, image: &Image) {
         for key in state.names.iter().filter(|key| key.0 != TopicName::cluster_metadata()) {
             let topic = image.topic(key.0.as_str());
             let wanted = topic.filter(|it| image.role(it, key.1, shared.node) != Role::None);
-            let freed = occupant(log_dir.path(), key, wanted.map(|it| it.id)).and_then(|it| {
+            let found = occupant(log_dir.path(), key, wanted.map(|it| it.id));
+            if matches!(found, Ok(Occupant::Stray)) && shared.is_old_copy(key) {
+                let (topic, partition) = key;
+                left.push(format!(
+                    "{topic}-{partition} of the old copy is no replica of this node"
+                ));
+                continue;
+            }
+            let freed = found.and_then(|it| {
                 (it == Occupant::Stray).then(|| put_aside(log_dir.path(), key)).transpose()
             });
             match freed {
@@ -80,6 +88,10 @@ pub(super) fn occupant(
         && error.kind() != ErrorKind::NotFound
     {
         return Err(DirectoryError::File { path, error });
+    }
+    // The first read may have failed for a moment.
+    if wanted.is_some_and(|topic| found.topic_id == Some(topic) || is_of_topic(&folder, topic)) {
+        return Ok(Occupant::Own);
     }
     let is_unfinished = wanted.is_some() && found.topic_id.is_none() && !found.has_records;
     Ok(if is_unfinished { Occupant::Nothing } else { Occupant::Stray })

@@ -22,6 +22,10 @@ pub mod founding;
 
 pub mod member;
 
+pub mod marks;
+
+pub mod truncated;
+
 pub mod settings_record;
 
 pub(crate) mod log_files;

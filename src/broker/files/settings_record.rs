@@ -164,7 +164,7 @@ fn is_marked(root: &Path) -> bool {
     text::of(&found).is_some_and(|it| it.trim() == marker(root).trim())
 }
 
-fn checksum(settings: &Value) -> u32 {
+pub(super) fn checksum(settings: &Value) -> u32 {
     let mut sorted = settings.clone();
     sorted.sort_all_objects();
     crc32c::crc32c(sorted.to_string().as_bytes())

@@ -7,6 +7,10 @@ use std::time::Instant;
 
 use tokio::sync::{Notify, watch};
 
+use crate::broker::files::directory::PartitionKey;
+use crate::broker::files::marks::MarkFile;
+use crate::broker::files::truncated::TruncatedFiles;
+use crate::broker::state::Shared;
 use crate::broker::state::commands::ProducerIdBlock;
 use crate::client::{Controllers, Security};
 use crate::replica::assignment::{Health, ReplicaId};
@@ -20,6 +24,10 @@ pub struct Membership {
     pub controllers: Arc<Controllers>,
     /// For the inter-broker listener of other brokers.
     pub to_brokers: Security,
+    /// The findings that outlast this run.
+    pub marks: MarkFile,
+    /// The committed batches that followers have cut.
+    pub truncated: TruncatedFiles,
     spare_producer_ids: Mutex<Option<ProducerIdBlock>>,
     broker_epoch: AtomicI64,
     is_shutting_down: watch::Sender<bool>,
@@ -45,12 +53,26 @@ pub struct MemberStatus {
     pub applied_end: Offset,
 }
 
+impl Shared {
+    /// Whether the partition dates from an old copy of the data directory, and has not caught up.
+    pub(crate) fn is_old_copy(&self, key: &PartitionKey) -> bool {
+        self.cluster.as_ref().is_some_and(|it| it.marks.is_old_copy(key))
+    }
+
+    /// Ends that. The shards' healing tasks save the change.
+    pub(crate) fn clear_old_copy(&self, key: &PartitionKey) {
+        self.cluster.iter().for_each(|it| it.marks.clear(key));
+    }
+}
+
 impl Membership {
     /// Before the registration.
-    pub fn new(controllers: Arc<Controllers>, to_brokers: Security) -> Membership {
+    pub fn new(controllers: Arc<Controllers>, to_brokers: Security, marks: MarkFile) -> Membership {
         Membership {
             controllers,
             to_brokers,
+            marks,
+            truncated: TruncatedFiles::default(),
             spare_producer_ids: Mutex::default(),
             broker_epoch: AtomicI64::new(-1),
             is_shutting_down: watch::Sender::new(false),

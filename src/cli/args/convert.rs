@@ -1,4 +1,4 @@
-//! `uringlog cluster found`, `seed` and `leave`.
+//! `uringlog cluster found`, `seed`, `leave` and `accept`.
 
 use std::path::PathBuf;
 
@@ -51,6 +51,18 @@ pub enum Convert {
         #[arg(long)]
         accept_loss: bool,
         /// Check everything, and change nothing.
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Let a stopped broker go on that has found a new controller log, or is an old copy.
+    ///
+    /// With a new controller log, the broker renames the partitions that the log lacks to *-stray.
+    /// An old copy may lead again, and other replicas then cut the records that it lacks.
+    Accept {
+        /// The broker's data directory.
+        #[arg(value_name = "DIR")]
+        dir: PathBuf,
+        /// Show the broker's findings, and change nothing.
         #[arg(long)]
         dry_run: bool,
     },

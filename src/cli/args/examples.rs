@@ -63,6 +63,7 @@ const EXAMPLES: &[&str] = &[
     "uringlog cluster found /var/lib/uringlog/data",
     "uringlog cluster seed cluster-founding.checkpoint /var/lib/kafka/metadata",
     "uringlog cluster leave /var/lib/uringlog/data --dry-run",
+    "uringlog cluster accept /var/lib/uringlog/data --dry-run",
     "uringlog user add ada --password-file ada.txt",
     "uringlog user list --command-config admin.properties",
     "uringlog user delete ada",

@@ -16,6 +16,7 @@ use super::records::{self, Contents};
 use super::root::{self, PUBLIC, Root, metadata_key};
 use crate::broker::files::directory::{PartitionKey, is_of_topic, subdirectories};
 use crate::broker::files::founding::{self, Founding};
+use crate::broker::files::marks::{self, Marks};
 use crate::broker::files::member;
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::metadata::registration::Registration;
@@ -73,6 +74,9 @@ pub fn leave(options: &LeaveOptions) -> Result<Left, ConvertError> {
     let is_vouched_for = image.broker(node).is_some_and(|it| it.epoch == clean_epoch);
     let mut losses = Vec::from_iter(others.iter().filter_map(|it| lost_state(it)));
     losses.extend(kept.iter().filter_map(|it| incomplete(&root, it, is_vouched_for)));
+    if Marks::read(&root.path).is_ok_and(|it| !it.old_copy.is_empty()) {
+        losses.push("the directory is an old copy that has not caught up".to_owned());
+    }
     losses.extend(lost_denials(&image));
     if !losses.is_empty() && !options.accepts_loss {
         let reason = format!(
@@ -188,6 +192,7 @@ fn convert(
     root::rename(&prepared, &root.metadata_log())?;
     root.withdraw_epoch()?;
     root.remove(founding::FILE_NAME)?;
+    root.remove(marks::FILE_NAME)?;
     strays.iter().try_for_each(|key| root.put_aside(key).map(drop))?;
     // Last, since a second run is refused without it.
     root.remove(member::FILE_NAME)

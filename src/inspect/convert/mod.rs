@@ -1,5 +1,5 @@
 //! Between a standalone server and a cluster, on stopped directories: `uringlog cluster found`,
-//! `seed` and `leave`.
+//! `seed` and `leave`; and `accept`, which clears a broker's marks.
 //!
 //! No record of a partition is touched. Each command checks everything before it changes anything,
 //! and after a crash a second run finishes it. The file `cluster-member` decides what a directory
@@ -19,6 +19,9 @@ mod found;
 
 mod leave;
 
+mod accept;
+
+pub use accept::{Accepted, accept};
 pub use error::ConvertError;
 pub use found::{FoundOptions, Founded, found};
 pub use leave::{LeaveOptions, Left, leave};

@@ -186,7 +186,7 @@ fn dump(
 ) -> Result<(), DumpError> {
     printer.print(&Item::File(path))?;
     match path.extension().and_then(|it| it.to_str()) {
-        Some("log" | "checkpoint") => log::dump(path, options, printer, findings),
+        Some("log" | "checkpoint" | "truncated") => log::dump(path, options, printer, findings),
         Some("index") => indexes::dump_offsets(path, options, printer, findings),
         Some("timeindex") => indexes::dump_times(path, options, printer, findings),
         Some("snapshot") => small::dump_snapshot(path, printer, complaints),

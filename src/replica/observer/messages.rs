@@ -141,8 +141,8 @@ pub enum Fault {
     /// Records that were committed are gone.
     #[error(
         "the active controller lacks metadata that was committed (up to offset {} in epoch {}): \
-         the controllers have lost data or were formatted anew; restore them before this node is \
-         started again",
+         the controllers have lost data or were formatted anew; this node stays out until they are \
+         restored as docs/cluster-recovery.md says",
         .0.offset,
         .0.epoch
     )]

@@ -80,7 +80,7 @@ def a_directory_that_is_not_the_nodes_own_is_refused(cluster):
 
     older = {"version": 0, "brokerEpoch": clean_epoch(node) - 1}
     (node.data / MARKER).write_text(json.dumps(older))
-    refuses(node, "restored or old copy")
+    assert "restored or old copy" in node.refusal().splitlines()[-1]
     (node.data / "uringlog-backup.json").write_text("{}")
     refuses(node, "is a backup")
     node.flags |= {"join": None, "rack": None}

@@ -73,6 +73,15 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'uringlog_replica_truncated_bytes{instance="ill"}', values: 0x9 4096x50}
+      - {series: 'uringlog_replica_truncated_bytes{instance="well"}', values: 0x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogCommittedRecordsCut", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
       - {series: 'uringlog_isr_failed_changes_total{instance="ill"}', values: 0+2x60}
       - {series: 'uringlog_isr_failed_changes_total{instance="well"}', values: 0x9 40x50}
     promql_expr_test:

@@ -5,6 +5,7 @@
 //! links send requests and hand the answers over. What those mean for the logs is done by
 //! [`tasks`].
 
+mod keeping;
 mod link;
 
 mod tasks;
@@ -20,6 +21,7 @@ use crate::broker::state::BrokerShard;
 use crate::broker::state::membership::Membership;
 use crate::config::ClusterConfig;
 use crate::replica::follower::{Ends, Follower, Key, Logs, Moment};
+use crate::shard::runtime;
 use crate::units::{BrokerId, LeaderEpoch, Offset, Timestamp};
 use link::{Link, Target};
 
@@ -40,6 +42,9 @@ struct Driver {
 /// Follows until the shard ends. In standalone mode it returns at once.
 pub async fn run(broker: Rc<BrokerShard>) {
     let Some(driver) = Driver::new(broker) else { return };
+    if driver.broker.shard == 0 {
+        runtime::spawn(keeping::count(driver.clone()));
+    }
     let mut is_shutting_down = false;
     loop {
         driver.update();

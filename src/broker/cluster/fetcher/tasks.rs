@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
-use super::Driver;
+use super::{Driver, keeping};
 use crate::broker::control::roles;
 use crate::replica::follower::{Action, Append, Key, Reason, Task, Ticket};
 use crate::shard::{Partition, runtime};
@@ -72,6 +72,11 @@ async fn cut(
     action: Action,
 ) -> Result<(), String> {
     let before = partition.cursors();
+    if let Action::Truncate(to) | Action::Restart(to) = action
+        && to.max(before.log_start) < before.high_watermark
+    {
+        return cut_committed(driver, key, &partition, to).await;
+    }
     let cut = match &action {
         Action::Truncate(to) => partition.truncate_to(*to).await,
         Action::Restart(at) => partition.restart_at(*at).await,
@@ -83,9 +88,9 @@ async fn cut(
     match action {
         Action::Append(append) => return store(driver, partition, append).await,
         _ if end < before.next => {
-            // An empty log has nothing to lose.
-            let committed = Some(before.high_watermark).filter(|it| before.log_start < *it);
-            log_truncation(driver, key, before.next, end, committed);
+            let (name, from) = (driver.broker.partition_name(key), before.next);
+            driver.broker.replication.count_truncation(false);
+            tracing::info!("truncated {name} from offset {from} to {end} to match its leader");
         }
         _ if before.next < end => {
             let name = driver.broker.partition_name(key);
@@ -96,22 +101,39 @@ async fn cut(
     Ok(())
 }
 
-fn log_truncation(
+/// Cuts below the high watermark, but only once the batches are kept. Until then the replica is
+/// offline, and its leader orders the cut again with each fetch.
+async fn cut_committed(
     driver: &Driver,
     key: Key,
-    from: Offset,
+    partition: &Partition,
     to: Offset,
-    high_watermark: Option<Offset>,
-) {
-    let (name, above) = (driver.broker.partition_name(key), high_watermark.filter(|it| to < *it));
-    driver.broker.replication.count_truncation(above.is_some());
-    match above {
-        None => tracing::info!("truncated {name} from offset {from} to {to} to match its leader"),
-        Some(high_watermark) => tracing::error!(
-            "truncated {name} from offset {from} to {to}, below the high watermark \
-             {high_watermark}: its leader lacks committed records, as after an unclean election"
-        ),
-    }
+) -> Result<(), String> {
+    let (name, before) = (driver.broker.partition_name(key), partition.cursors());
+    let (from, high_watermark) = (before.next, before.high_watermark);
+    let kept = keeping::keep(driver, key, partition, to).await.map_err(|why| {
+        if driver.broker.open_partition(key.0, key.1).is_some() {
+            driver.broker.note_refilling(key, true);
+        }
+        format!(
+            "its leader lacks the committed records from offset {to} to {high_watermark}, and it \
+             stays offline until it can keep a copy of them: {why}. To lose them instead, stop \
+             this broker and remove the folder {name}"
+        )
+    })?;
+    let cut = match to < before.log_start {
+        true => partition.restart_at(to).await,
+        false => partition.truncate_committed(to).await,
+    };
+    cut.map_err(|error| error.to_string())?;
+    driver.broker.replication.count_truncation(true);
+    tracing::error!(
+        "truncated {name} from offset {from} to {to}, below the high watermark {high_watermark}: \
+         its leader lacks committed records, as after an unclean election. They are kept in {}, \
+         which `uringlog dump` reads",
+        kept.display()
+    );
+    Ok(())
 }
 
 fn spawn(

@@ -66,6 +66,11 @@ impl Applier {
         Some(Published { image, end: current.log_end })
     }
 
+    /// The image as far as it has been applied.
+    pub fn image(&self) -> &Image {
+        self.replay.image()
+    }
+
     /// The end of the last batch or snapshot.
     pub fn end(&self) -> LogEnd {
         self.end

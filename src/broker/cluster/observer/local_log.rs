@@ -4,10 +4,12 @@
 //! all of it.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use super::applier::Applier;
 use crate::broker::control::metadata_log::snapshot_files;
 use crate::broker::files::log_files::{LogFiles, SegmentReader};
+use crate::broker::metadata::image::Image;
 use crate::disk::fs;
 use crate::disk::log_file::LogFile;
 use crate::format::batch::BatchHeader;
@@ -16,9 +18,29 @@ use crate::units::{ByteCount, Offset};
 /// Kafka's controllers write no larger batch.
 const BATCH_BYTES_MAX: ByteCount = ByteCount(8 << 20);
 
-/// Everything before the log's last sound batch, and the header of that, by which the log is
-/// compared with the leader's. `None` if there is no such batch after the newest snapshot.
-pub(super) fn read(directory: &Path) -> Option<(Applier, BatchHeader)> {
+/// The metadata that the data directory had at the start.
+#[derive(Clone, Debug)]
+pub struct LocalCopy {
+    /// The image before the copy's last batch.
+    pub image: Arc<Image>,
+    /// The offset after that batch.
+    pub end: Offset,
+    /// Whether all records are committed. Apache Kafka also writes those that are not.
+    pub is_committed: bool,
+}
+
+/// A local log that has been read.
+pub(super) struct LocalLog {
+    pub copy: LocalCopy,
+    /// Everything before the last sound batch.
+    pub applier: Applier,
+    /// The header of that batch, by which the log is compared with the leader's. `None` if there
+    /// is no batch after the newest snapshot.
+    pub last: Option<BatchHeader>,
+}
+
+/// `None` if the log is missing or can't be applied.
+pub(super) fn read(directory: &Path) -> Option<LocalLog> {
     let mut applier = Applier::default();
     if let Some(newest) = snapshot_files::newest(directory, 1, Offset::MAX).ok()?.0.pop() {
         applier = applier.replaced_by(newest.id, newest.snapshot).ok()?;
@@ -29,7 +51,8 @@ pub(super) fn read(directory: &Path) -> Option<(Applier, BatchHeader)> {
         let log = fs::with_path(path, |it| LogFile::open(&it)).ok()?;
         Some(SegmentReader::new(log, BATCH_BYTES_MAX))
     };
-    let readers = files.segments_from(start)?.iter().map_while(|(_, path)| open(path));
+    let readers =
+        files.segments_from(start).unwrap_or_default().iter().map_while(|(_, path)| open(path));
     let batches = readers.flat_map(|mut it| std::iter::from_fn(move || it.next_batch().ok()?));
     let (mut next, mut last) = (Some(start), None);
     for batch in batches.skip_while(|it| it.header().last_offset() < Some(start)) {
@@ -41,5 +64,7 @@ pub(super) fn read(directory: &Path) -> Option<(Applier, BatchHeader)> {
             applier.apply(&earlier).ok()?;
         }
     }
-    Some((applier, *last?.header()))
+    let is_committed = !fs::exists(directory.join("quorum-state"));
+    let copy = LocalCopy { image: Arc::new(applier.image().clone()), end: next?, is_committed };
+    Some(LocalLog { copy, applier, last: last.map(|it| *it.header()) })
 }

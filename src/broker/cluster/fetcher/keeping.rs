@@ -1,0 +1,98 @@
+//! Copies committed batches to a [file of their own](crate::broker::files::truncated) before the
+//! follower cuts them. No other replica may have them any more.
+
+use std::io::{self, Write};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::Driver;
+use crate::broker::files::directory::sync_directory;
+use crate::broker::files::truncated::{self, NotKept, TruncatedFiles};
+use crate::disk::fs;
+use crate::format::batch::BatchHeader;
+use crate::replica::follower::Key;
+use crate::shard::Partition;
+use crate::units::{ByteCount, LeaderEpoch, Offset, usize_of};
+
+const READ_BYTES: ByteCount = ByteCount(1 << 20);
+
+/// How soon monitoring shows that the operator has removed files.
+const COUNT_EVERY: Duration = Duration::from_secs(5);
+
+/// Keeps the batches from offset `from` on, durably, and returns the file that has them.
+pub(super) async fn keep(
+    driver: &Driver,
+    (topic_id, number): Key,
+    partition: &Partition,
+    from: Offset,
+) -> Result<PathBuf, NotKept> {
+    let _copying = driver.membership.truncated.copying.lock().await;
+    let name = driver.broker.image().topic_by_id(topic_id).map(|it| it.name.clone());
+    let key = (name.ok_or_else(|| io::Error::other("its topic is gone"))?, number);
+    let offsets = from.max(partition.cursors().log_start)..partition.stored_end();
+    let epoch = partition.last_epoch().unwrap_or(LeaderEpoch::NONE);
+    let root = driver.broker.shared.log_dir().path();
+    let path = truncated::path_of(root, (&key, topic_id), &offsets, epoch);
+    // A crash may have come between the copy and the cut.
+    let own = path.clone();
+    if on_files(driver, move |_, root| fs::is_file(own) && sync_directory(root).is_ok()).await {
+        return Ok(path);
+    }
+    let copied = copy(driver, partition, offsets, path.clone()).await;
+    on_files(driver, |_, root| truncated::discard_draft(root)).await;
+    copied.map(|()| path)
+}
+
+/// Counts the files at the start, and again as long as there are any. One shard runs this.
+pub(super) async fn count(driver: Rc<Driver>) {
+    let files = &driver.membership.truncated;
+    loop {
+        if files.bytes() != Some(ByteCount(0)) {
+            let _copying = files.copying.lock().await;
+            // The next round tries again.
+            drop(on_files(&driver, TruncatedFiles::count).await);
+        }
+        tokio::time::sleep(COUNT_EVERY).await;
+    }
+}
+
+async fn copy(
+    driver: &Driver,
+    partition: &Partition,
+    mut offsets: Range<Offset>,
+    path: PathBuf,
+) -> Result<(), NotKept> {
+    let size = partition.stored_bytes_from(offsets.start).await.map_err(io::Error::other)?;
+    let limit = driver.config.truncated_bytes_max;
+    let mut draft = on_files(driver, move |files, root| files.begin(root, size, limit)).await?;
+    while !offsets.is_empty() {
+        let read = partition.read_stored(offsets.start, READ_BYTES).await;
+        let batches = read.map_err(io::Error::other)?;
+        let Some(end) = end_of(&batches)? else { break };
+        offsets.start = end;
+        draft = on_files(driver, move |_, _| draft.write_all(&batches).map(|()| draft)).await?;
+    }
+    Ok(on_files(driver, move |files, root| files.finish(root, &draft, &path)).await?)
+}
+
+/// The offset after the last of these batches.
+fn end_of(mut batches: &[u8]) -> io::Result<Option<Offset>> {
+    let mut end = None;
+    while !batches.is_empty() {
+        let header = BatchHeader::decode(batches).map_err(io::Error::other)?;
+        end = header.last_offset().map(|it| it + 1);
+        batches = batches.get(usize_of(header.size.0)..).unwrap_or_default();
+    }
+    Ok(end)
+}
+
+async fn on_files<T: Send + 'static>(
+    driver: &Driver,
+    work: impl FnOnce(&TruncatedFiles, &Path) -> T + Send + 'static,
+) -> T {
+    let (shared, membership) = (driver.broker.shared.clone(), driver.membership.clone());
+    let work = move || work(&membership.truncated, shared.log_dir().path());
+    driver.broker.engine.spawn_blocking(work).await
+}

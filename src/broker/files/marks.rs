@@ -1,0 +1,198 @@
+//! `cluster-marks.json`: the findings of a cluster's member that must outlast its run, because a
+//! supervisor starts it again within seconds. Kafka and earlier releases ignore the file.
+//!
+//! ```text
+//! {"version":1,"crc":...,"marks":{"controller_log":"same","old_copy":["orders-0"],"runs":[...]}}
+//! ```
+//!
+//! `crc` is computed as in [`settings_record`](super::settings_record).
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::broker::files::directory::{DirectoryError, PartitionKey, replace};
+use crate::broker::files::settings_record::checksum;
+use crate::disk::fs;
+use crate::format::{root_files, text};
+
+/// Name of the file.
+pub const FILE_NAME: &str = root_files::CLUSTER_MARKS;
+
+/// All incarnation ids of one run begin with so many equal bytes, which are the run's id.
+pub const RUN_ID_BYTES: usize = 8;
+
+const VERSION: u64 = 1;
+
+/// The file's content.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Default, Debug)]
+pub struct Marks {
+    /// The last finding about the controllers' metadata log.
+    pub controller_log: ControllerLog,
+    /// The folder names of the partitions that belong to an old copy and have not caught up.
+    pub old_copy: BTreeSet<String>,
+    /// The ids of the directory's last run and of the run that was registered before it. A later
+    /// registration by any other run shows that the directory is an old copy.
+    pub runs: Vec<String>,
+}
+
+/// How the controllers' metadata log relates to the one that the directory has followed.
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Default, Debug)]
+#[serde(rename_all = "snake_case")]
+pub enum ControllerLog {
+    /// Nothing speaks against it.
+    #[default]
+    Same,
+    /// It is a new log, or has lost committed records.
+    Other,
+    /// The operator has accepted another log, and the node has not joined it yet.
+    Accepted,
+}
+
+/// Why the file says nothing although it exists.
+#[derive(Debug, thiserror::Error)]
+#[error("{FILE_NAME} cannot be read: {0}")]
+pub struct Unreadable(String);
+
+/// The marks of a running node, which all its threads share.
+#[derive(Debug)]
+pub struct MarkFile {
+    root: PathBuf,
+    marks: Mutex<Marks>,
+    is_changed: AtomicBool,
+    /// Held during a write, so that the shards never wait for the disk to read `marks`.
+    writing: Mutex<()>,
+}
+
+/// The id of the run that has an incarnation id.
+pub fn run_id(incarnation: [u8; 16]) -> String {
+    format!("{:032x}", u128::from_be_bytes(incarnation))[..2 * RUN_ID_BYTES].to_owned()
+}
+
+/// The name by which [`Marks::old_copy`] lists a partition.
+pub fn name_of((topic, partition): &PartitionKey) -> String {
+    format!("{topic}-{partition}")
+}
+
+impl Marks {
+    /// Reads the file. A directory without it has no marks.
+    ///
+    /// # Errors
+    /// The file can't be read, is damaged, or has another version.
+    pub fn read(root: &Path) -> Result<Marks, Unreadable> {
+        match fs::read(root.join(FILE_NAME)) {
+            Ok(bytes) => Marks::decode(&bytes)
+                .ok_or_else(|| Unreadable("it is damaged, or a newer uringlog wrote it".into())),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Marks::default()),
+            Err(error) => Err(Unreadable(error.to_string())),
+        }
+    }
+
+    /// The file's text.
+    pub fn encode(&self) -> String {
+        let marks = json!(self);
+        format!("{:#}\n", json!({"version": VERSION, "crc": checksum(&marks), "marks": marks}))
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Marks> {
+        let file: Value = serde_json::from_str(text::of(bytes)?).ok()?;
+        let is_sound = file["version"] == VERSION && file["crc"] == checksum(&file["marks"]);
+        Marks::deserialize(&file["marks"]).ok().filter(|_| is_sound)
+    }
+}
+
+impl MarkFile {
+    /// Takes marks that are yet to be written.
+    pub fn new(root: &Path, marks: Marks) -> MarkFile {
+        let (marks, is_changed) = (Mutex::new(marks), AtomicBool::new(true));
+        MarkFile { root: root.to_owned(), marks, is_changed, writing: Mutex::new(()) }
+    }
+
+    /// Whether the partition's folder, or its absence, dates from an old copy of the directory.
+    pub fn is_old_copy(&self, key: &PartitionKey) -> bool {
+        self.marks().old_copy.contains(&name_of(key))
+    }
+
+    /// Clears a partition's mark in memory.
+    pub fn clear(&self, key: &PartitionKey) {
+        if self.marks().old_copy.remove(&name_of(key)) {
+            self.is_changed.store(true, Ordering::Release);
+        }
+    }
+
+    /// Changes the finding about the controllers' log in memory.
+    pub fn note_controller_log(&self, found: ControllerLog) {
+        if std::mem::replace(&mut self.marks().controller_log, found) != found {
+            self.is_changed.store(true, Ordering::Release);
+        }
+    }
+
+    /// Whether the file lacks a change.
+    pub fn is_changed(&self) -> bool {
+        self.is_changed.load(Ordering::Acquire)
+    }
+
+    /// Replaces the file durably if it lacks a change. Blocks.
+    ///
+    /// # Errors
+    /// The file can't be written, and still lacks the change.
+    pub fn save(&self) -> Result<(), DirectoryError> {
+        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        if !self.is_changed.swap(false, Ordering::AcqRel) {
+            return Ok(());
+        }
+        let marks = self.marks().clone();
+        let written = replace(&self.root.join(FILE_NAME), marks.encode().as_bytes());
+        written.inspect_err(|_| self.is_changed.store(true, Ordering::Release))
+    }
+
+    /// Saves the run's id before the node registers with it. A node has to start on a full disk
+    /// too, so a file without findings is removed if it can't be replaced.
+    ///
+    /// # Errors
+    /// The file can't be written, and has findings or can't be removed.
+    pub fn save_run(&self) -> Result<(), DirectoryError> {
+        let Err(error) = self.save() else { return Ok(()) };
+        let path = self.root.join(FILE_NAME);
+        let is_gone = || fs::remove_file(&path).is_ok() || !fs::exists(&path);
+        if self.marks().old_copy.is_empty() && is_gone() { Ok(()) } else { Err(error) }
+    }
+
+    fn marks(&self) -> MutexGuard<'_, Marks> {
+        self.marks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SAMPLE: &str = include_str!("../../../tests/data/samples/marks-1/cluster-marks.json");
+
+    fn sample() -> Marks {
+        let old_copy = ["orders-0".to_owned(), "orders-1".to_owned()].into();
+        Marks { controller_log: ControllerLog::Other, old_copy, runs: vec![run_id([7; 16])] }
+    }
+
+    #[test]
+    fn version_1_is_read_as_written_and_as_an_editor_saves_it() {
+        let saved = format!("\u{feff}{}", SAMPLE.replace('\n', "\r\n"));
+        for text in [SAMPLE, &saved, &sample().encode()] {
+            assert_eq!(Marks::decode(text.as_bytes()), Some(sample()));
+        }
+    }
+
+    #[test]
+    fn no_flipped_bit_changes_a_mark_unnoticed() {
+        for bit in 0..8 * SAMPLE.len() {
+            let mut bytes = SAMPLE.as_bytes().to_vec();
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            assert!(Marks::decode(&bytes).is_none_or(|it| it == sample()), "bit {bit}");
+        }
+    }
+}

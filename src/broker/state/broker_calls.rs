@@ -1,10 +1,13 @@
 //! A shard's requests to other brokers about transactions.
 //!
 //! Each API has a queue of its own for each broker, so a marker that waits for replication holds up
-//! neither a verification nor another broker. What has queued up leaves as one request.
+//! neither a verification nor another broker. A request is answered when its slowest entry is, and
+//! blocks its connection until then. So only entries that wait for the same partitions share a
+//! request, and a stalled partition leaves the other connections to the other entries.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,8 +24,12 @@ use crate::wire::StrBytes;
 use crate::wire::cluster::{AdditionEntry, MarkerEntry, PartitionErrors, TxnEntry, TxnRequest};
 use crate::wire::error::ErrorCode;
 
-/// Connections of one queue. The second is opened when the first is busy.
-pub const CONNECTIONS_MAX: usize = 2;
+/// Connections of one queue. Another is opened only when all are busy. They suffice for all 50
+/// partitions that `__transaction_state` has by default.
+pub const CONNECTIONS_MAX: usize = 100;
+
+/// Requests of one queue in flight that wait for the same partitions.
+pub const GROUP_REQUESTS_MAX: usize = 2;
 
 /// Transactions in one queue. Further ones fail at once, and their senders try again.
 pub const QUEUED_MAX: usize = 10_000;
@@ -62,16 +69,27 @@ struct Target {
 /// Where the error codes of an entry's partitions go. Closed when the entry is no longer wanted.
 type Reply = oneshot::Sender<Vec<ErrorCode>>;
 
+/// A hash of the partitions whose replication an entry's answer waits for.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct Group(u64);
+
+struct Queued<E> {
+    entry: E,
+    group: Group,
+    reply: Reply,
+}
+
 struct Queue<E> {
     target: Target,
     membership: Arc<Membership>,
     options: ConnectionOptions,
     request_timeout: Duration,
-    entries: RefCell<VecDeque<(E, Reply)>>,
+    entries: RefCell<VecDeque<Queued<E>>>,
     arrived: Notify,
     /// Tasks that serve the queue, each with one connection.
     tasks: Cell<usize>,
-    idle_tasks: Cell<usize>,
+    /// The number of unanswered requests of each group that has any.
+    in_flight: RefCell<HashMap<Group, usize>>,
     /// Whether the last request has failed, which is then in the log.
     is_failing: Cell<bool>,
 }
@@ -85,10 +103,19 @@ impl<E> Default for Queues<E> {
 impl<E: TxnEntry + 'static> Queues<E> {
     /// Sends an entry once, and gives the error code of each of its partitions, in their order;
     /// [`UNANSWERED`] if there is none. An entry whose future is dropped in time is not sent.
-    pub async fn call(&self, broker: &BrokerShard, to: BrokerId, entry: E) -> Vec<ErrorCode> {
+    /// The other broker answers when it has replicated a write to the partitions `awaited`.
+    pub async fn call(
+        &self,
+        broker: &BrokerShard,
+        to: BrokerId,
+        awaited: &[TopicPartition],
+        entry: E,
+    ) -> Vec<ErrorCode> {
+        let mut hasher = DefaultHasher::new();
+        awaited.iter().for_each(|it| (it.topic.as_str(), it.partition.0).hash(&mut hasher));
         let (count, (reply, replied)) = (entry.partitions().len(), oneshot::channel());
         match self.queue(broker, to) {
-            Some(queue) => queue.push(entry, reply),
+            Some(queue) => queue.push(Queued { entry, group: Group(hasher.finish()), reply }),
             None => drop(reply),
         }
         replied.await.unwrap_or_else(|_| vec![UNANSWERED; count])
@@ -117,7 +144,7 @@ impl<E: TxnEntry + 'static> Queues<E> {
             entries: RefCell::default(),
             arrived: Notify::new(),
             tasks: Cell::new(0),
-            idle_tasks: Cell::new(0),
+            in_flight: RefCell::default(),
             is_failing: Cell::new(false),
         });
         queues.retain(|_, it| 0 < it.tasks.get());
@@ -127,17 +154,32 @@ impl<E: TxnEntry + 'static> Queues<E> {
 }
 
 impl<E: TxnEntry + 'static> Queue<E> {
-    fn push(self: &Rc<Self>, entry: E, reply: Reply) {
-        let mut entries = self.entries.borrow_mut();
-        if QUEUED_MAX <= entries.len() {
+    fn push(self: &Rc<Self>, queued: Queued<E>) {
+        if self.entries.borrow().len() < QUEUED_MAX {
+            self.entries.borrow_mut().push_back(queued);
+            self.dispatch();
+        }
+    }
+
+    /// Finds a task for the next request, if one may be sent.
+    fn dispatch(self: &Rc<Self>) {
+        if self.next_group().is_none() {
             return;
         }
-        entries.push_back((entry, reply));
-        if self.idle_tasks.get() == 0 && self.tasks.get() < CONNECTIONS_MAX {
+        let busy: usize = self.in_flight.borrow().values().sum();
+        if busy == self.tasks.get() && busy < CONNECTIONS_MAX {
             self.tasks.update(|it| it + 1);
             runtime::spawn(self.clone().serve());
         }
-        self.arrived.notify_one();
+        // Waking the task that was busy last lets spare connections reach their idle limit.
+        self.arrived.notify_last();
+    }
+
+    /// The group of the oldest entry that may be sent now.
+    fn next_group(&self) -> Option<Group> {
+        let (entries, in_flight) = (self.entries.borrow(), self.in_flight.borrow());
+        let has_room = |it: &Group| in_flight.get(it).is_none_or(|it| *it < GROUP_REQUESTS_MAX);
+        entries.iter().map(|it| it.group).find(has_room)
     }
 
     async fn serve(self: Rc<Self>) {
@@ -151,7 +193,7 @@ impl<E: TxnEntry + 'static> Queue<E> {
                 }
             };
             let outcome = match peer {
-                Ok(peer) => self.send(&peer).await.map(|()| peer),
+                Ok(peer) => self.send_next(&peer).await.map(|()| peer),
                 Err(error) => {
                     self.entries.borrow_mut().clear();
                     Err(error)
@@ -168,42 +210,55 @@ impl<E: TxnEntry + 'static> Queue<E> {
         self.tasks.update(|it| it - 1);
     }
 
-    /// Waits for an entry; `false` if none comes within [`IDLE_MAX`].
+    /// Waits for an entry that may be sent; `false` if none comes within [`IDLE_MAX`].
     async fn has_work(&self) -> bool {
-        while self.entries.borrow().is_empty() {
-            self.idle_tasks.update(|it| it + 1);
-            let woken = tokio::time::timeout(IDLE_MAX, self.arrived.notified()).await;
-            self.idle_tasks.update(|it| it - 1);
-            if woken.is_err() {
-                break;
+        while self.next_group().is_none() {
+            if tokio::time::timeout(IDLE_MAX, self.arrived.notified()).await.is_err() {
+                return self.next_group().is_some();
             }
         }
-        !self.entries.borrow().is_empty()
+        true
     }
 
-    /// The oldest entries that are still wanted, as many as one request may have.
-    fn take(&self) -> (Vec<E>, Vec<Reply>) {
+    /// The group's oldest entries that are still wanted, as many as one request may have.
+    fn take(&self, group: Group) -> (Vec<E>, Vec<Reply>) {
         let (mut queued, mut taken) = (self.entries.borrow_mut(), (Vec::new(), Vec::new()));
         let (mut keys, mut partitions) = (BTreeSet::new(), 0);
-        while let Some((entry, reply)) = queued.pop_front() {
-            if reply.is_closed() {
-                continue;
-            }
+        let mut fits = |entry: &E| {
             partitions += entry.partitions().len();
             let is_full = JOINED_MAX <= keys.len() || TRANSACTION_PARTITIONS_MAX < partitions;
-            if (is_full && !keys.is_empty()) || !keys.insert(entry.key()) {
-                queued.push_front((entry, reply));
-                self.arrived.notify_one();
-                break;
+            (!is_full || keys.is_empty()) && keys.insert(entry.key())
+        };
+        for it in std::mem::take(&mut *queued).into_iter().filter(|it| !it.reply.is_closed()) {
+            if it.group == group && fits(&it.entry) {
+                taken.0.push(it.entry);
+                taken.1.push(it.reply);
+            } else {
+                queued.push_back(it);
             }
-            taken.0.push(entry);
-            taken.1.push(reply);
         }
         taken
     }
 
-    async fn send(&self, peer: &Peer) -> Result<(), ClientError> {
-        let (entries, replies) = self.take();
+    async fn send_next(self: &Rc<Self>, peer: &Peer) -> Result<(), ClientError> {
+        let Some(group) = self.next_group() else { return Ok(()) };
+        let (entries, replies) = self.take(group);
+        *self.in_flight.borrow_mut().entry(group).or_default() += 1;
+        self.dispatch();
+        let outcome = self.send(peer, entries, replies).await;
+        self.in_flight.borrow_mut().retain(|it, count| {
+            *count -= usize::from(*it == group);
+            0 < *count
+        });
+        outcome
+    }
+
+    async fn send(
+        &self,
+        peer: &Peer,
+        entries: Vec<E>,
+        replies: Vec<Reply>,
+    ) -> Result<(), ClientError> {
         if entries.is_empty() {
             return Ok(());
         }

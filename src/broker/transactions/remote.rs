@@ -120,7 +120,7 @@ async fn call<E: TxnEntry + 'static>(
     };
     tokio::select! {
         biased;
-        codes = queues.call(broker, leader, entry) => codes,
+        codes = queues.call(broker, leader, led, entry) => codes,
         () = replaced => vec![UNANSWERED; count],
     }
 }

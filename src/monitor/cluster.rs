@@ -38,6 +38,8 @@ impl<'a> Member<'a> {
     pub fn write(&self, out: &mut Exposition) {
         let help = "1 unless the controller's last answer said that this broker is unfenced.";
         out.single("uringlog_cluster_fenced", help, Some(u8::from(!self.status.is_unfenced)));
+        let help = "1 while the data directory's disk does not answer.";
+        out.single("uringlog_disk_hung", help, Some(u8::from(self.membership.disk.is_hung())));
         let help = "The epoch of this broker's registration.";
         out.single("uringlog_cluster_broker_epoch", help, Some(self.membership.broker_epoch()));
         let help = "The offset after the last metadata record that is applied.";
@@ -125,6 +127,11 @@ impl<'a> Member<'a> {
         let mut problems = Vec::from_iter(self.status.heartbeat_failure.as_ref().map(|why| {
             format!("Heartbeats fail ({why}). The controllers fence a broker that they don't hear.")
         }));
+        if self.membership.disk.is_hung() {
+            let text = "The disk hangs. Until it answers, this broker leads only partitions that \
+                        have no other replica in sync. Check the disk.";
+            problems.push(text.to_owned());
+        }
         if !self.status.is_unfenced {
             let text =
                 "Fenced: this broker leads nothing, joins no ISR, and clients are not told of it.";

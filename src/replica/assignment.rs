@@ -179,6 +179,20 @@ impl Replica {
     }
 }
 
+/// Gives up the replicas of a broker whose disk hangs, and says whether it is to be fenced.
+///
+/// Fencing also keeps clients and new partitions away. But a last in-sync replica can still serve
+/// reads from memory, so a broker that has one stays, and reports its other replicas as failed.
+pub fn withdraw(replicas: &mut [Replica]) -> bool {
+    let stays = replicas.iter().any(|it| it.leader == Leader::This && !it.has_other_in_isr);
+    for replica in replicas {
+        if replica.directory == Some(Directory::Lost) || (stays && replica.is_dispensable()) {
+            replica.health = Health::Failed;
+        }
+    }
+    !stays
+}
+
 /// The assignments that the image does not show yet.
 #[derive(Default, Debug)]
 pub struct Assignments {

@@ -5,6 +5,9 @@
 //!      ^______________|  a loss was found after a clean stop had been claimed
 //! ```
 //!
+//! A running broker goes through `Reregistering` and `Unfencing` to [leave the
+//! ELRs](super::eligibility).
+//!
 //! One request is in flight at a time. The caller gives each heartbeat one interval to be
 //! answered, and reports every request's outcome. Times are milliseconds of a monotonic clock.
 
@@ -40,6 +43,9 @@ pub enum State {
     Unfencing,
     /// It has been unfenced. If it is fenced later, its next heartbeat undoes that.
     Running,
+    /// It serves, but sends registrations of a new incarnation in place of heartbeats. The
+    /// controller accepts one when the session has ended.
+    Reregistering,
     /// It asks to be taken out of the ISRs.
     ShuttingDown,
     /// It sends nothing more.
@@ -79,7 +85,7 @@ pub enum Action {
 /// What varies between registrations.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Registration {
-    /// Which of this process's incarnation ids to send.
+    /// Changes whenever a new incarnation id is to be sent.
     pub incarnation: u8,
     /// The epoch of a clean stop, which promises that nothing confirmed was lost; else -1.
     pub previous_epoch: i64,
@@ -136,6 +142,8 @@ pub struct Lifecycle {
     /// The epoch that the controller has for this id, as far as it is known to be ours.
     broker_epoch: i64,
     is_recovered: bool,
+    wants_fence: bool,
+    wants_new_registration: bool,
     applied_end: Offset,
     /// The end of the newest image, and the epoch that it has for this id.
     observed: (Offset, Option<i64>),
@@ -154,6 +162,8 @@ impl Lifecycle {
             registration: Registration { incarnation: 0, previous_epoch: clean_epoch },
             broker_epoch: clean_epoch,
             is_recovered: false,
+            wants_fence: false,
+            wants_new_registration: false,
             applied_end: Offset(0),
             observed: (Offset(0), None),
             is_in_flight: false,
@@ -181,11 +191,12 @@ impl Lifecycle {
         if self.is_in_flight {
             return Action::WaitUntil(u64::MAX);
         }
+        self.follow_wish_to_register();
         if now_ms < self.due_ms {
             return Action::WaitUntil(self.due_ms);
         }
         self.is_in_flight = true;
-        if self.state == State::Registering {
+        if matches!(self.state, State::Registering | State::Reregistering) {
             return Action::Register(self.registration);
         }
         // From the sending on, so that a slow answer does not stretch the interval.
@@ -193,7 +204,7 @@ impl Lifecycle {
         Action::Heartbeat(Heartbeat {
             broker_epoch: self.broker_epoch,
             metadata_offset: self.applied_end.to_wire() - 1,
-            wants_fence: self.state == State::Recovering,
+            wants_fence: self.state == State::Recovering || self.wants_fence,
             wants_shutdown: self.state == State::ShuttingDown,
         })
     }
@@ -207,9 +218,10 @@ impl Lifecycle {
             RegistrationOutcome::Unknown => self.broker_epoch = EPOCH_NONE,
             RegistrationOutcome::Deferred | RegistrationOutcome::Refused => {}
         }
-        if self.state != State::Registering {
+        if !matches!(self.state, State::Registering | State::Reregistering) {
             return;
         }
+        self.wants_new_registration &= !matches!(outcome, RegistrationOutcome::Accepted(_));
         match outcome {
             RegistrationOutcome::Accepted(_) if self.is_recovered => self.enter(State::Unfencing),
             RegistrationOutcome::Accepted(_) => self.enter(State::Recovering),
@@ -270,6 +282,20 @@ impl Lifecycle {
         }
     }
 
+    /// Whether heartbeats ask for the broker to be fenced, as they do while its disk hangs.
+    pub fn want_fence(&mut self, is_wanted: bool) {
+        self.wants_new_registration &= !is_wanted;
+        if std::mem::replace(&mut self.wants_fence, is_wanted) != is_wanted {
+            self.due_ms = 0;
+        }
+    }
+
+    /// Whether a running broker is to register anew, without the claim of a clean stop. An
+    /// accepted registration ends the wish.
+    pub fn want_new_registration(&mut self, is_wanted: bool) {
+        self.wants_new_registration = is_wanted;
+    }
+
     /// The broker is to stop. One that has never asked to be unfenced has nothing to hand over.
     pub fn stop(&mut self, now_ms: u64) {
         match self.state {
@@ -278,11 +304,28 @@ impl Lifecycle {
                 self.complete_registration(RegistrationOutcome::Unknown, now_ms);
             }
             State::Registering | State::Recovering => self.enter(State::Ended(End::Stopped)),
-            State::Unfencing | State::Running => {
+            State::Unfencing | State::Running | State::Reregistering => {
                 self.deadline_ms = now_ms.saturating_add(self.timing.shutdown_timeout_ms);
                 self.enter(State::ShuttingDown);
             }
             State::ShuttingDown | State::Ended(_) => {}
+        }
+    }
+
+    fn follow_wish_to_register(&mut self) {
+        match (self.state, self.wants_new_registration && !self.wants_fence) {
+            (State::Running, true) => {
+                let incarnation = self.registration.incarnation.wrapping_add(1);
+                self.registration = Registration { incarnation, previous_epoch: EPOCH_NONE };
+                // A running broker outlasts any absence of the controllers.
+                self.deadline_ms = u64::MAX;
+                self.enter(State::Reregistering);
+            }
+            // After an unanswered registration the old epoch may be void, so there is no way back.
+            (State::Reregistering, false) if self.broker_epoch != EPOCH_NONE => {
+                self.enter(State::Running);
+            }
+            _ => {}
         }
     }
 

@@ -21,4 +21,8 @@ pub mod assignment;
 
 pub mod healing;
 
+pub mod eligibility;
+
+pub mod hung_disk;
+
 pub mod coordinators;

@@ -34,6 +34,7 @@ use crate::shard::error::EngineError;
 use crate::shard::journals::{self, JournalFile, JournalOptions};
 use crate::shard::losses::LossReport;
 use crate::shard::partition::{Partition, PartitionCell};
+use crate::shard::pending_writes::PendingWrites;
 use crate::shard::reader::{Allowance, CHECKS_MAX};
 use crate::shard::runtime;
 use crate::shard::slice::{Loans, ReadSlice, Spared};
@@ -156,6 +157,7 @@ pub(crate) struct Core {
     /// Splices that somebody waits for, by token.
     sends: RefCell<FxHashMap<u64, Sending>>,
     next_token: Cell<u64>,
+    pub pending_writes: RefCell<PendingWrites>,
     pub stats: Stats,
     pub sealed: RefCell<crate::shard::sealed::SealedFiles>,
     pub loans: RefCell<Loans>,
@@ -216,6 +218,7 @@ impl Engine {
             runs: RefCell::default(),
             sends: RefCell::default(),
             next_token: Cell::new(0),
+            pending_writes: RefCell::default(),
             stats: Stats::default(),
             sealed: RefCell::new(sealed),
             loans: RefCell::default(),
@@ -567,6 +570,8 @@ impl Core {
 
     /// Brings an outcome to whoever waits for it, or else to the logs.
     fn finish(&self, finished: Finished) {
+        let is_journal = self.logs.borrow().is_journal(finished.plan.tag.owner);
+        self.pending_writes.borrow_mut().end(&finished.plan, is_journal);
         self.release_spared(finished.plan.tag);
         let waits = self.runs.borrow_mut().remove(&finished.plan.tag);
         match waits {
@@ -608,6 +613,7 @@ impl Core {
     /// Submits a plan whose outcome goes to its log.
     pub fn submit(&self, mut plan: Plan) {
         self.spare_pinned(&mut plan);
+        self.pending_writes.borrow_mut().begin(plan.tag);
         self.storage.borrow_mut().submit(plan);
     }
 

@@ -26,6 +26,7 @@ mod mailbox;
 #[cfg(feature = "server")]
 mod opening;
 mod partition;
+mod pending_writes;
 mod reader;
 mod replica;
 pub mod runtime;

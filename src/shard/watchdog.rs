@@ -2,13 +2,20 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+#[cfg(feature = "server")]
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+
+#[cfg(feature = "server")]
+use crate::shard::pending_writes::WriteAges;
 
 /// When a shard last gave a sign of life; cheap to clone, readable from any thread.
 #[derive(Clone, Debug)]
 pub struct Watchdog {
     origin: Instant,
     beat_ms: Arc<AtomicU64>,
+    #[cfg(feature = "server")]
+    writes: Arc<Mutex<WriteAges>>,
 }
 
 impl Watchdog {
@@ -21,6 +28,12 @@ impl Watchdog {
         self.beat_ms.store(ms, Ordering::Relaxed);
     }
 
+    /// The shard's writes in flight at its last beat. Do not hold the guard across a wait.
+    #[cfg(feature = "server")]
+    pub(crate) fn writes(&self) -> MutexGuard<'_, WriteAges> {
+        self.writes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Time since the last beat.
     pub fn silence(&self) -> Duration {
         let beat = Duration::from_millis(self.beat_ms.load(Ordering::Relaxed));
@@ -30,6 +43,11 @@ impl Watchdog {
 
 impl Default for Watchdog {
     fn default() -> Watchdog {
-        Watchdog { origin: Instant::now(), beat_ms: Arc::default() }
+        Watchdog {
+            origin: Instant::now(),
+            beat_ms: Arc::default(),
+            #[cfg(feature = "server")]
+            writes: Arc::default(),
+        }
     }
 }

@@ -6,8 +6,10 @@ mod random;
 mod admission;
 mod assignment;
 mod coordinators;
+mod eligibility;
 mod follower;
 mod healing;
+mod hung_disk;
 #[cfg(feature = "server")]
 mod image;
 mod leader;

@@ -143,7 +143,7 @@ fn leader(
     topic: &str,
     key: &str,
 ) -> Option<NodeEndpoint> {
-    let image = broker.image();
+    let image = broker.image_for_clients();
     let Some(found) = image.topic(topic).filter(|it| 0 < it.partition_count()) else {
         automatic_topics::create_internal(broker, TopicName::new(topic).expect("a legal name"));
         return None;

@@ -51,13 +51,13 @@ pub async fn answer(
     let creates = request.allow_auto_topic_creation && broker.shared.config.creates_topics;
     let mut denied = Vec::new();
     if let Wanted::Listed(listed) = &mut wanted {
-        let image = broker.image();
+        let image = broker.image_for_clients();
         denied.extend(listed.extract_if(.., |it| authorize(&image, caller, it, creates).is_err()));
         if creates {
             create_missing(broker, caller, listed).await;
         }
     }
-    let image = broker.image();
+    let image = broker.image_for_clients();
     let topology = Topology::of(&broker.shared, &image, caller.connection.policy().number);
     let view = View { topology, version };
     let is_visible =

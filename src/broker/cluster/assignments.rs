@@ -7,12 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::broker::cluster::agent::Agent;
+use crate::broker::cluster::eligibility::Eligibility;
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::state::Shared;
 use crate::client::ControllerClient;
 use crate::format::properties::DirectoryId;
 use crate::replica::assignment::{
-    Assignments, Directory, Election, Health, Leader, Replica, ReplicaId,
+    Assignments, Directory, Health, Leader, Replica, ReplicaId, withdraw,
 };
 use crate::units::PartitionId;
 use crate::wire::cluster::{AssignReplicasToDirs, Assignment};
@@ -22,6 +23,7 @@ use crate::wire::cluster::{AssignReplicasToDirs, Assignment};
 pub(super) async fn run(agent: &Agent, shared: &Shared) {
     let (mut images, mut failed) = (agent.images.subscribe(), agent.membership.failed());
     let mut assigner = Assigner::new(agent, shared);
+    let (mut hangs, mut eligibility) = (agent.membership.disk.hangs(), Eligibility::default());
     let (mut is_starting, mut has_failures_changed) = (true, true);
     let mut known: Option<Arc<Image>> = None;
     loop {
@@ -31,6 +33,7 @@ pub(super) async fn run(agent: &Agent, shared: &Shared) {
         if has_failures_changed || known.as_ref().is_none_or(|it| !Arc::ptr_eq(it, &image)) {
             let failed = failed.borrow_and_update().clone();
             assigner.follow(&image, &failed);
+            eligibility.follow(agent, &image, &failed);
         }
         (known, has_failures_changed) = (Some(image.clone()), false);
         assigner.send(&image).await;
@@ -41,6 +44,7 @@ pub(super) async fn run(agent: &Agent, shared: &Shared) {
         }
         tokio::select! {
             _ = images.changed() => {}
+            _ = hangs.changed() => has_failures_changed = true,
             _ = failed.changed() => has_failures_changed = true,
             () = agent.sleep_until(assigner.assignments.due_ms().unwrap_or(u64::MAX)) => {}
         }
@@ -69,7 +73,7 @@ impl<'a> Assigner<'a> {
         }
     }
 
-    fn follow(&mut self, image: &Image, failed: &BTreeMap<ReplicaId, Health>) {
+    fn follow(&mut self, image: &Arc<Image>, failed: &BTreeMap<ReplicaId, Health>) {
         let mut replicas = Vec::new();
         for topic in image.topics() {
             replicas.extend(topic.partitions().filter_map(|number| {
@@ -87,6 +91,12 @@ impl<'a> Assigner<'a> {
             );
         }
         self.leaderless = leaderless;
+        let (disk, mut wants_fence) = (&self.agent.membership.disk, false);
+        if disk.is_hung() {
+            disk.set_image(image.clone());
+            wants_fence = withdraw(&mut replicas);
+        }
+        self.agent.update(|it| it.lifecycle.want_fence(wants_fence));
         self.assignments.follow(replicas);
     }
 
@@ -140,13 +150,7 @@ pub(super) fn describe(
         DirectoryId::LOST => Some(Directory::Lost),
         other => (other == shared.log_dir_of(&topic.name, number).id()).then_some(Directory::Own),
     };
-    let election = Election {
-        partition_epoch: registration.partition_epoch,
-        leader: registration.leader(),
-        isr: registration.isr(),
-        elr: registration.eligible(),
-        last_known_elr: registration.last_known_eligible(),
-    };
+    let election = registration.election();
     let is_active = image.broker(node).is_some_and(|it| !it.is_fenced && !it.is_shutting_down);
     Some(Replica::new((topic.id, number), election, node, is_active, directory, health))
 }

@@ -333,7 +333,7 @@ async fn follow(agent: &Agent, observer: Observer, attached: oneshot::Receiver<A
         publisher.unfenced().await;
         shared.listeners.limits.release();
         agent.update(|it| it.is_serving = true);
-        agent.fail(hung_shards::watch(&shared.watchdogs, agent.config.session_timeout_ms).await);
+        agent.fail(hung_shards::watch(agent, &shared).await);
     };
     let publishing = async { agent.fail(publisher.run().await) };
     let altering = isr_changes::run(agent, &shards);

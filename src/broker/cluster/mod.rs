@@ -27,7 +27,11 @@ mod publisher;
 
 mod assignments;
 
+mod eligibility;
+
 mod isr_changes;
+
+mod hung_disk;
 
 mod hung_shards;
 

@@ -53,7 +53,7 @@ pub(super) async fn run(agent: &Agent) {
     let mut sender = Sender {
         agent,
         client: ControllerClient::new(agent.membership.controllers.clone()),
-        incarnations: [(); 2].map(|()| TopicId::random().0),
+        incarnation: (0, TopicId::random().0),
         reasons: Reasons::default(),
         last_reason: String::new(),
     };
@@ -75,8 +75,8 @@ pub(super) async fn run(agent: &Agent) {
 struct Sender<'a> {
     agent: &'a Agent,
     client: ControllerClient,
-    /// The second is for a registration that retracts the claim of a clean stop.
-    incarnations: [[u8; 16]; 2],
+    /// The number and the id of the last registration's incarnation.
+    incarnation: (u8, [u8; 16]),
     reasons: Reasons,
     /// Why the last registration was not accepted.
     last_reason: String,
@@ -84,15 +84,21 @@ struct Sender<'a> {
 
 impl Sender<'_> {
     async fn register(&mut self, Registration { incarnation, previous_epoch }: Registration) {
+        if self.incarnation.0 != incarnation {
+            self.incarnation = (incarnation, TopicId::random().0);
+        }
         let Agent { registration, membership, .. } = self.agent;
         let mut request = BrokerRegistration {
-            incarnation: self.incarnations[usize::from(incarnation)],
+            incarnation: self.incarnation.1,
             previous_broker_epoch: previous_epoch,
             ..registration.clone()
         };
         request.incarnation[..RUN_ID_BYTES]
             .copy_from_slice(&registration.incarnation[..RUN_ID_BYTES]);
         let answer = self.client.call(&request, membership.controllers.request_timeout()).await;
+        // A running node is only waiting for the end of its own session.
+        let is_expected = matches!(answer, Ok(Err(ErrorCode::DuplicateBrokerRegistration)))
+            && self.agent.state().is_serving;
         let (outcome, reason) = match answer {
             Ok(Ok(epoch)) => (RegistrationOutcome::Accepted(epoch), String::new()),
             Ok(Err(code)) => refusal(code, request.broker),
@@ -107,6 +113,7 @@ impl Sender<'_> {
                 membership.note_registration(epoch);
             }
             RegistrationOutcome::Refused => {}
+            RegistrationOutcome::Deferred if is_expected => {}
             RegistrationOutcome::Deferred | RegistrationOutcome::Unknown => {
                 self.reasons.say(&reason)
             }

@@ -88,8 +88,9 @@ impl Roles<'_> {
         let registration = topic.registration(id.1).expect("it has a replica here");
         let facts = self.follower_facts(topic, registration, id);
         self.broker.replication.follower().borrow_mut().update(id, facts);
+        let is_deposed = self.membership.disk.has_ended(id, registration.leader_epoch);
         match self.broker.open_partition(id.0, id.1) {
-            Some(partition) if self.may_lead(id, &partition) => {
+            Some(partition) if !is_deposed && self.may_lead(id, &partition) => {
                 self.lead(topic, registration, id, &partition);
             }
             partition => {
@@ -156,6 +157,7 @@ impl Roles<'_> {
             has_address: endpoint.is_some(),
             is_in_isr: registration.isr().contains(&self.broker.shared.node),
             is_offline: self.broker.replicas.is_failed(id)
+                || self.membership.disk.is_hung()
                 || self.broker.open_partition(id.0, id.1).is_none(),
             is_throttled: self.has_throttle
                 && self.configs.is_follower_throttled(&topic.overrides, id.1),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::format::kraft::{PartitionChange, PartitionRecord};
 use crate::format::properties::DirectoryId;
+use crate::replica::assignment::Election;
 use crate::units::{BrokerId, LeaderEpoch, PartitionId, TopicId};
 
 /// How many of the partitions before a new one are searched for equal lists of replicas.
@@ -80,6 +81,17 @@ impl Registration {
     /// The last known members of that set.
     pub fn last_known_eligible(&self) -> &[BrokerId] {
         &self.lists.last_known_eligible
+    }
+
+    /// The fields that decide elections.
+    pub fn election(&self) -> Election<'_> {
+        Election {
+            partition_epoch: self.partition_epoch,
+            leader: self.leader(),
+            isr: self.isr(),
+            elr: self.eligible(),
+            last_known_elr: self.last_known_eligible(),
+        }
     }
 
     /// The directory that a broker's replica is assigned to; `None` if it holds no replica.

@@ -12,6 +12,7 @@ use crate::broker::files::marks::MarkFile;
 use crate::broker::files::truncated::TruncatedFiles;
 use crate::broker::state::Shared;
 use crate::broker::state::commands::ProducerIdBlock;
+use crate::broker::state::disk_state::DiskState;
 use crate::client::{Controllers, Security};
 use crate::replica::assignment::{Health, ReplicaId};
 use crate::replica::follower::Throttle;
@@ -32,6 +33,8 @@ pub struct Membership {
     broker_epoch: AtomicI64,
     is_shutting_down: watch::Sender<bool>,
     failed: watch::Sender<BTreeMap<ReplicaId, Health>>,
+    /// Whether the data directory's disk hangs.
+    pub disk: DiskState,
     has_loss: AtomicBool,
     status: Mutex<MemberStatus>,
     throttle: Mutex<Throttle>,
@@ -77,6 +80,7 @@ impl Membership {
             broker_epoch: AtomicI64::new(-1),
             is_shutting_down: watch::Sender::new(false),
             failed: watch::Sender::new(BTreeMap::new()),
+            disk: DiskState::default(),
             has_loss: AtomicBool::new(false),
             status: Mutex::default(),
             throttle: Mutex::default(),
@@ -92,7 +96,7 @@ impl Membership {
     }
 
     /// The epoch of this node's registration; -1 before it. It changes when the node registers
-    /// anew during its start, so read it for each request.
+    /// anew, so read it for each request.
     pub fn broker_epoch(&self) -> i64 {
         self.broker_epoch.load(Ordering::Acquire)
     }

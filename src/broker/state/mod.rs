@@ -10,6 +10,8 @@ pub mod progress;
 
 pub mod membership;
 
+pub mod disk_state;
+
 pub mod replication;
 
 mod shared;

@@ -200,6 +200,7 @@ pub async fn watch(broker: Rc<BrokerShard>) {
     let Peers { shard: own, peers, .. } = &broker.peers;
     loop {
         peers[*own].watchdog.beat();
+        *peers[*own].watchdog.writes() = broker.engine.core.pending_writes.borrow_mut().beat();
         for (shard, peer) in peers.iter().enumerate() {
             let is_silent = broker.is_serving() && SILENCE_MAX < peer.watchdog.silence();
             let looks = if is_silent { peer.silent_looks.get().saturating_add(1) } else { 0 };

@@ -13,15 +13,15 @@ from system.support.protocol import ask
 COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR = 15, 16
 
 
-def new_key():
-    """A group id or a transactional id that belongs to partition 0 of its internal topic."""
+def new_key(number=0):
+    """A group id or a transactional id that belongs to this partition of its internal topic."""
 
     def partition(key):
         java_hash = reduce(lambda total, it: (31 * total + ord(it)) % 2**32, key, 0)
         return min(java_hash, 2**32 - java_hash) % INTERNAL_PARTITIONS
 
     name = lib.topic_name("key")
-    return next(it for n in itertools.count() if partition(it := f"{name}-{n}") == 0)
+    return next(it for n in itertools.count() if partition(it := f"{name}-{n}") == number)
 
 
 def make_leader(cluster, topic, broker, others=None):
@@ -99,8 +99,9 @@ class Group:
 class Transactor:
     """A producer of transaction version 2, or else one that adds its partitions itself."""
 
-    def __init__(self, cluster, is_version_2=True):
-        self.cluster, self.is_version_2, self.id = cluster, is_version_2, new_key()
+    def __init__(self, cluster, is_version_2=True, partition=0):
+        """Requests go to the leader of partition 0, which has to lead `partition` too."""
+        self.cluster, self.is_version_2, self.id = cluster, is_version_2, new_key(partition)
         self.sequences = Counter()
         self.become(self.ask("InitProducerId", 5, TransactionTimeoutMs=600_000))
 

@@ -51,6 +51,15 @@ impl Target {
         let address = HostPort { host: endpoint.host.clone(), port: endpoint.port }.to_string();
         Some(Target { leader: leader.id, broker_epoch: leader.epoch, address })
     }
+
+    pub async fn connect(&self, driver: &Driver) -> Result<Peer, String> {
+        let broker = &driver.broker;
+        let client_id = format!("broker-{}-fetcher-{}", broker.shared.node, broker.shard);
+        let options = ConnectionOptions { client_id, ..ConnectionOptions::default() };
+        let security = &driver.membership.to_brokers;
+        let peer = Peer::open(&self.address, &options, security).await;
+        peer.map_err(|error| error.to_string())
+    }
 }
 
 impl Link {
@@ -184,20 +193,11 @@ impl Requester {
         let limit = Duration::from_millis(self.driver.config.fetch.socket_timeout_ms);
         let peer = match self.peer.take().filter(|it| !it.is_closed()) {
             Some(peer) => peer,
-            None => Box::pin(self.connect()).await?,
+            None => Box::pin(self.link.target.connect(&self.driver)).await?,
         };
         let answer = peer.call(request, limit).await.map_err(|error| error.to_string())?;
         self.peer = Some(peer);
         Ok(answer)
-    }
-
-    async fn connect(&self) -> Result<Peer, String> {
-        let broker = &self.driver.broker;
-        let client_id = format!("broker-{}-fetcher-{}", broker.shared.node, broker.shard);
-        let options = ConnectionOptions { client_id, ..ConnectionOptions::default() };
-        let security = &self.driver.membership.to_brokers;
-        let peer = Peer::open(&self.link.target.address, &options, security).await;
-        peer.map_err(|error| error.to_string())
     }
 
     fn tell(&mut self, outcome: Result<(), String>) {

@@ -10,6 +10,8 @@ mod link;
 
 mod tasks;
 
+mod log_starts;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -45,11 +47,15 @@ pub async fn run(broker: Rc<BrokerShard>) {
     if driver.broker.shard == 0 {
         runtime::spawn(keeping::count(driver.clone()));
     }
+    runtime::spawn(log_starts::run(driver.clone()));
+    let (mut hangs, mut images) = (driver.membership.disk.hangs(), driver.membership.disk.images());
     let mut is_shutting_down = false;
     loop {
         driver.update();
         tokio::select! {
             () = driver.broker.replicas.changed.notified() => {}
+            _ = hangs.changed() => roles::update_all(&driver.broker),
+            _ = images.changed() => roles::update_all(&driver.broker),
             () = driver.membership.shutting_down(), if !is_shutting_down => {
                 is_shutting_down = true;
                 roles::update_all(&driver.broker);

@@ -1,0 +1,110 @@
+//! Samples the shards and the block device for [`crate::replica::hung_disk`], and runs its probes.
+//!
+//! Nothing here waits for the disk, except the probe's own thread.
+
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::Path;
+use std::thread::JoinHandle;
+
+use rustix::fs::{Timespec, Timestamps, UTIME_NOW, futimens, major, minor};
+
+use crate::broker::cluster::agent::Agent;
+use crate::broker::state::Shared;
+use crate::disk::fs::{self, File};
+use crate::replica::hung_disk::{CHECK_EVERY_MS, Detector, Sample};
+
+/// Positions in a block device's `stat` file. Flushes are counted since Linux 5.5.
+const WRITES_FIELD: usize = 4;
+const IN_FLIGHT_FIELD: usize = 8;
+const FLUSHES_FIELD: usize = 15;
+
+/// Watches the disk of the data directory.
+pub(super) struct DiskWatch<'a> {
+    agent: &'a Agent,
+    shared: &'a Shared,
+    detector: Detector,
+    /// `None` for a file system without a block device of its own, such as NFS.
+    device_stat: Option<File>,
+    probe: Option<JoinHandle<()>>,
+}
+
+impl<'a> DiskWatch<'a> {
+    pub async fn new(agent: &'a Agent, shared: &'a Shared) -> DiskWatch<'a> {
+        let directory = shared.log_dir().path().to_owned();
+        let opening = crate::tasks::spawn_blocking(move || open_device_stat(&directory));
+        let device_stat = opening.await.ok().flatten();
+        let detector = Detector::new(agent.config.session_timeout_ms);
+        DiskWatch { agent, shared, detector, device_stat, probe: None }
+    }
+
+    /// To be called every [`CHECK_EVERY_MS`]. Says whether the disk has answered the last probe.
+    pub fn check(&mut self) -> bool {
+        let (sample, was_hung) = (self.sample(), self.detector.is_hung());
+        let directory = self.shared.log_dir().path();
+        if self.detector.check(sample) {
+            let thread = std::thread::Builder::new().name("disk-probe".to_owned());
+            let directory = directory.to_owned();
+            self.probe = thread.spawn(move || probe(&directory)).ok();
+        }
+        let is_hung = self.detector.is_hung();
+        if is_hung != was_hung {
+            self.agent.membership.disk.set_hung(is_hung);
+            let directory = directory.to_owned();
+            // The server's log may be on the same disk.
+            drop(crate::tasks::spawn_blocking(move || log_change(&directory, is_hung)));
+        }
+        !sample.is_probing
+    }
+
+    fn sample(&self) -> Sample {
+        let mut sample = self.device_stat.as_ref().and_then(read_device).unwrap_or_default();
+        sample.is_probing = self.probe.as_ref().is_some_and(|it| !it.is_finished());
+        let ms = |beats: u32| u64::from(beats) * CHECK_EVERY_MS;
+        for watchdog in &self.shared.watchdogs {
+            let writes = *watchdog.writes();
+            let silence_ms = u64::try_from(watchdog.silence().as_millis()).unwrap_or(u64::MAX);
+            sample.delay_ms = sample.delay_ms.max(silence_ms).max(ms(writes.oldest));
+            sample.awaited_ms = sample.awaited_ms.max(ms(writes.oldest_awaited));
+            sample.completions = sample.completions.wrapping_add(writes.syncs);
+        }
+        sample
+    }
+}
+
+fn log_change(directory: &Path, is_hung: bool) {
+    let directory = directory.display();
+    match is_hung {
+        true => tracing::error!(
+            "the disk of {directory} hangs: a write or sync has had no answer for longer than \
+             broker.session.timeout.ms. Until it answers, this broker gives up its leaderships and \
+             leaves the ISRs, except where it has the last in-sync replica; check the disk"
+        ),
+        false => tracing::warn!("the disk of {directory} answers again; its replicas come back"),
+    }
+}
+
+/// Touches the directory and syncs it, which needs no space and leaves no file. An error is an
+/// answer too, and the partitions that meet one fail by themselves.
+fn probe(directory: &Path) {
+    let Ok(file) = fs::open(directory) else { return };
+    let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
+    let _ = futimens(&file, &Timestamps { last_access: now, last_modification: now });
+    drop(file.sync_all());
+}
+
+fn open_device_stat(directory: &Path) -> Option<File> {
+    let device = fs::metadata(directory).ok()?.dev();
+    fs::open(format!("/sys/dev/block/{}:{}/stat", major(device), minor(device))).ok()
+}
+
+fn read_device(stat: &File) -> Option<Sample> {
+    let mut bytes = [0; 512];
+    let length = stat.read_at(&mut bytes, 0).ok()?;
+    let text = str::from_utf8(&bytes[..length]).ok()?;
+    let field = |at| text.split_whitespace().nth(at)?.parse::<u64>().ok();
+    Some(Sample {
+        completions: field(WRITES_FIELD)?.wrapping_add(field(FLUSHES_FIELD).unwrap_or(0)),
+        is_device_busy: 0 < field(IN_FLIGHT_FIELD)?,
+        ..Sample::default()
+    })
+}

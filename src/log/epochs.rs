@@ -64,6 +64,30 @@ impl LeaderEpochs {
         true
     }
 
+    /// Like [`LeaderEpochs::assign`] for a leader's batch, given the batch before it.
+    ///
+    /// No checksum covers a batch's epoch. The entries have to stay equal to the leader's, or the
+    /// logs would seem to diverge. So a single batch that is out of order gets no entry, as in
+    /// recovery. Two in a row replace the entries that contradict them, as in Kafka.
+    pub(super) fn follow(&mut self, previous: Option<EpochStart>, batch: EpochStart) -> bool {
+        let falls = |it: &EpochStart| (LeaderEpoch(0)..it.epoch).contains(&batch.epoch);
+        let Some(latest) = self.latest().filter(falls) else {
+            return self.assign(batch.epoch, batch.start);
+        };
+        let fits_earlier = self.entries.iter().nth_back(1).is_none_or(|it| it.epoch <= batch.epoch);
+        match previous {
+            Some(previous) if previous == latest && fits_earlier => {
+                self.entries.pop();
+            }
+            Some(previous) if previous.epoch < latest.epoch => {
+                self.assign(previous.epoch, previous.start);
+            }
+            Some(_) | None => return false,
+        }
+        self.assign(batch.epoch, batch.start);
+        true
+    }
+
     /// Drops the epochs that begin at `end` or after it; says whether that changed anything.
     pub fn truncate_from_end(&mut self, end: Offset) -> bool {
         let before = self.entries.len();

@@ -10,9 +10,10 @@ use super::partition::PartitionLog;
 use super::producers::Marker;
 use super::segment::relative;
 use crate::format::batch::{BatchHeader, Codec, RecordBatch};
+use crate::format::checkpoint::EpochStart;
 use crate::format::control;
 use crate::format::record::RecordsIter;
-use crate::units::{ByteCount, LeaderEpoch, Offset, Timestamp};
+use crate::units::{ByteCount, Offset, Timestamp};
 
 /// What the positions of an index can address.
 const BATCH_BYTES_MAX: ByteCount = ByteCount((1 << 31) - 1);
@@ -27,16 +28,6 @@ pub enum ReplicateError {
         found: Offset,
         /// The least that would have been accepted.
         expected: Offset,
-    },
-    /// A batch is of an earlier leader than the one before it.
-    #[error("the batch at offset {offset} has leader epoch {found}, the one before it {last}")]
-    EarlierEpoch {
-        /// Its base offset.
-        offset: Offset,
-        /// Its epoch.
-        found: LeaderEpoch,
-        /// The epoch of the batch before it.
-        last: LeaderEpoch,
     },
     /// No log can have a batch with these offsets or of this size.
     #[error("no log can hold a batch of {size} bytes at offset {base_offset} with delta {delta}")]
@@ -71,8 +62,9 @@ impl Logs {
         now: Timestamp,
     ) -> Result<Offset, ReplicateError> {
         let end = self.log(number).check_replicated(&batches)?;
+        let mut previous = None;
         for batch in batches {
-            self.stage_with(number, now, |log| log.stage_replicated(batch, now));
+            self.stage_with(number, now, |log| log.stage_replicated(batch, &mut previous, now));
         }
         Ok(end)
     }
@@ -89,7 +81,8 @@ impl PartitionLog {
         now: Timestamp,
     ) -> Result<Offset, ReplicateError> {
         let end = self.check_replicated(&batches)?;
-        batches.into_iter().for_each(|batch| self.stage_replicated(batch, now));
+        let mut previous = None;
+        batches.into_iter().for_each(|batch| self.stage_replicated(batch, &mut previous, now));
         Ok(end)
     }
 
@@ -104,29 +97,31 @@ impl PartitionLog {
             return Err(ReplicateError::Truncating);
         }
         let mut expected = self.cursors.next;
-        let before = expected.0.checked_sub(1).and_then(|it| self.epochs.epoch_of(Offset(it)));
-        let mut last = before.unwrap_or(LeaderEpoch::NONE);
         for header in batches.iter().map(RecordBatch::header) {
-            let ((offset, last_offset), found) = (offsets_of(header)?, header.leader_epoch);
+            let (offset, last_offset) = offsets_of(header)?;
             if offset < expected {
                 return Err(ReplicateError::OutOfOrder { found: offset, expected });
             }
-            if LeaderEpoch::NONE < found && found < last {
-                return Err(ReplicateError::EarlierEpoch { offset, found, last });
-            }
-            (expected, last) = (last_offset + 1, last.max(found));
+            expected = last_offset + 1;
         }
         Ok(expected)
     }
 
-    fn stage_replicated(&mut self, batch: RecordBatch, now: Timestamp) {
+    /// `previous` carries the epoch and base offset of a batch to the next of the same answer.
+    fn stage_replicated(
+        &mut self,
+        batch: RecordBatch,
+        previous: &mut Option<EpochStart>,
+        now: Timestamp,
+    ) {
         let (base_offset, last_offset) = offsets_of(batch.header()).expect("it was checked");
         let epoch = batch.header().leader_epoch;
         // A leadership without records leaves its epoch at the end. The one before it goes on.
         if Some(epoch) < self.last_epoch() {
             self.housekeeping.has_new_epochs |= self.epochs.truncate_from_end(self.cursors.next);
         }
-        self.housekeeping.has_new_epochs |= self.epochs.assign(epoch, base_offset);
+        let stamp = EpochStart { epoch, start: base_offset };
+        self.housekeeping.has_new_epochs |= self.epochs.follow(previous.replace(stamp), stamp);
         // A new segment begins at the log's end even before a gap, because recovery takes offsets
         // between two segments for lost. Only an index that cannot span the gap overrides that.
         if relative(self.cursors.next, last_offset).is_some() {

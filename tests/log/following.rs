@@ -212,6 +212,32 @@ fn the_folder_of_a_namesake_is_not_opened() {
 }
 
 #[test]
+fn falling_epochs_are_stored_and_recovered_with_the_entries_of_the_leader() {
+    let cases: [(&[i32], &str); 6] = [
+        (&[4, 5, 5, 4, 5], "0\n2\n4 0\n5 1\n"),
+        (&[5, 5, 1], "0\n1\n5 0\n"),
+        (&[5, i32::MIN, 5], "0\n1\n5 0\n"),
+        (&[5, 7, 5], "0\n1\n5 0\n"),
+        (&[5, 7, 5, 6], "0\n2\n5 0\n6 3\n"),
+        (&[1, 7, 7, 2, 2, 3], "0\n3\n1 0\n2 3\n3 5\n"),
+    ];
+    for (epochs, expected) in cases {
+        let sent = Vec::from_iter((0..).zip(epochs).map(|(base, it)| stamped(base, *it, 1)));
+        let mut replica = replica(config(Durability::Device));
+        let end = feed(&mut replica, copies(&sent));
+        replica.log.follow_high_watermark(end);
+        for _ in 0..2 {
+            replica.settle();
+            let files = replica.disk.tree(Path::new("/topic-0")).expect("it is there");
+            let file = &files[Path::new("leader-epoch-checkpoint")];
+            assert_eq!(String::from_utf8_lossy(file), expected, "{epochs:?}");
+            assert_eq!(bytes_of(&replica.batches_from(Offset(0))), bytes_of(&sent));
+            replica = reopen(replica, KILLED, end);
+        }
+    }
+}
+
+#[test]
 fn one_batch_out_of_order_refuses_the_whole_answer() {
     let mut replica = replica(config(Durability::PageCache));
     feed(&mut replica, vec![stamped(0, 2, 3)]);
@@ -219,16 +245,9 @@ fn one_batch_out_of_order_refuses_the_whole_answer() {
     let (sound, before) = (stamped(3, 3, 2), (replica.log.cursors(), replica.log.size()));
     let (header, size) = (*stamped(5, 3, 2).header(), sound.size());
     let order = |found, expected| ReplicateError::OutOfOrder { found, expected };
-    let epoch = |offset, found, last| ReplicateError::EarlierEpoch {
-        offset: Offset(offset),
-        found: LeaderEpoch(found),
-        last: LeaderEpoch(last),
-    };
     let mut cases = vec![
         (vec![stamped(2, 2, 3)], order(Offset(2), Offset(3))),
         (vec![stamped(3, 3, 2), stamped(4, 3, 2)], order(Offset(4), Offset(5))),
-        (vec![stamped(3, 1, 2)], epoch(3, 1, 2)),
-        (vec![stamped(3, 3, 2), stamped(5, 2, 2)], epoch(5, 2, 3)),
     ];
     for (base_offset, delta) in [(-1, 9), (5, -1), (i64::MAX - 1, 1), (i64::MAX, 1)] {
         let header = BatchHeader { base_offset, last_offset_delta: delta, ..header };

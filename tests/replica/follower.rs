@@ -173,6 +173,9 @@ fn batches_are_taken_in_order_and_up_to_the_epoch_of_the_request() {
     assert_eq!(check(batches(&[(20, 10)]), ENDS), epoch(10));
     assert_eq!(check(batches(&[(20, 4)]), ENDS), epoch(4));
     check(batches(&[(20, 7), (22, 6)]), ENDS).expect_err("the epoch falls");
+    let committed = Ends { high_watermark: Offset(24), ..ENDS };
+    assert_eq!(check(batches(&[(20, 7), (22, 4), (24, 5)]), committed), Ok((None, 3, 26)));
+    check(batches(&[(20, 7), (22, 7), (24, 5)]), committed).expect_err("it is not committed");
     check(batches(&[(20, 5), (21, 5)]), ENDS).expect_err("they overlap");
     check(batches(&[(Offset::MAX.0 - 1, 5)]), ENDS).expect_err("no offset is left");
 

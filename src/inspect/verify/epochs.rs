@@ -4,7 +4,9 @@ use std::path::Path;
 
 use super::finding::{Finding, Limited};
 use super::index;
+use crate::broker::files::member;
 use crate::format::checkpoint::{self, EpochStart};
+use crate::inspect::places::root_of;
 
 /// Changes of the epoch from batch to batch of a segment.
 #[derive(Debug, Default)]
@@ -56,6 +58,23 @@ pub fn read(path: &Path, findings: &mut Vec<Finding>) -> Vec<EpochStart> {
         return Vec::new();
     }
     entries
+}
+
+/// Returns a note if the partition is a replica in which the epoch falls. A replica copies such
+/// batches from its leader, so fetching them again would change nothing. No checkpoint can agree
+/// with all of them, and the broker compares the two itself whenever it opens the replica.
+pub fn copied_fall<'a>(
+    folder: &Path,
+    segments: impl Iterator<Item = &'a Changes>,
+) -> Option<Finding> {
+    let mut before = NONE;
+    let mut changes = segments.flat_map(|it| &it.0).filter(|it| it.epoch != NONE);
+    let fall = changes.find(|it| it.epoch < std::mem::replace(&mut before, it.epoch))?;
+    let what = format!(
+        "the leader epoch falls to {} at offset {}, which changes no record",
+        fall.epoch, fall.base
+    );
+    member::is_member(&root_of(folder)).then(|| Finding::note(folder, what))
 }
 
 /// Batches must carry the epoch that the file says for their offset. A file that says nothing of an

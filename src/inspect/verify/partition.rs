@@ -188,12 +188,15 @@ impl Partition {
         self.check_gaps(cleaned, findings);
         let entries = epochs::read(&self.path.join(EPOCHS_NAME), findings);
         let mut newest = epochs::NONE;
+        let walked = self.segments.iter().filter_map(|it| it.walked.as_ref());
+        let copied = epochs::copied_fall(&self.path, walked.map(|it| &it.epochs));
         for segment in &self.segments {
-            if let Some(walked) = &segment.walked {
+            if let Some(walked) = segment.walked.as_ref().filter(|_| copied.is_none()) {
                 let (log, changes) = (&segment.paths.log, &walked.epochs);
                 findings.extend(epochs::check(log, changes, &entries, &mut newest));
             }
         }
+        findings.extend(copied);
         let open = self.check_snapshots(findings);
         findings.extend(transactions::check(&self.segments, &open));
         for path in &self.checkpoints {

@@ -110,6 +110,11 @@ impl PartitionLog {
             if latest < Some(batch.epoch) && !is_too_high {
                 epochs.assign(batch.epoch, batch.first);
             }
+            // A replica has copied such a series from its leader, see `LeaderEpochs::follow`.
+            if self.is_replica() && next.is_some_and(|it| Some(it.epoch.max(batch.epoch)) < latest)
+            {
+                epochs.assign(batch.epoch, batch.first);
+            }
         };
         for segment in self.segments() {
             self.read_headers(files, segment, Position(0), |batch| {

@@ -3,6 +3,8 @@
 //! They are taken as they are, and their records are not looked at. A leader sends from its file
 //! without a lock, so one that is deposed and truncates meanwhile may send torn bytes, or batches
 //! of its successor (KAFKA-18723).
+//! Those may also have an earlier epoch. Below the leader's high watermark nothing is truncated, so
+//! there a falling epoch is really in the leader's log, and is copied as Kafka does.
 
 use bytes::BytesMut;
 
@@ -57,7 +59,7 @@ pub enum BadBatch {
         /// As its header says.
         base: i64,
     },
-    /// Its epoch is below that of the batch before it, or above that of the request.
+    /// Its epoch is above that of the request, or it is uncommitted and its epoch falls.
     #[error("the batch at offset {at} has leader epoch {epoch}, outside of {least} to {most}")]
     Epoch {
         /// Where.
@@ -78,7 +80,8 @@ impl Selected {
 }
 
 /// Splits what a leader sent in `leader_epoch` for a log that stands at `ends`, with one pass for
-/// the CRCs and no copy. A batch that is cut short or has a later epoch ends the selection.
+/// the CRCs and no copy. A batch that is cut short or has a later epoch ends the selection. The
+/// high watermark in `ends` is the leader's.
 ///
 /// # Errors
 /// [`BadBatch`] if any batch before that is bad, or if there are bytes but none can be taken.
@@ -91,6 +94,9 @@ pub fn select(
     let mut least = ends.last_epoch;
     while !records.is_empty() {
         let (at, is_first) = (selected.next, selected.batches.is_empty());
+        if at < ends.high_watermark {
+            least = BatchHeader::decode(&records).map_or(least, |it| least.min(it.leader_epoch));
+        }
         let batch = match split_batch(&mut records, at, least, leader_epoch) {
             Ok(batch) => batch,
             Err(bad) if !is_first && ends_selection(bad) => break,

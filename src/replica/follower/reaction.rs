@@ -89,14 +89,14 @@ fn cut(to: Offset, ends: Ends) -> Reaction {
 fn of_records(row: Row, Asked { facts, ends, is_first }: Asked) -> Reaction {
     // A log whose records the leader has all deleted is as good as empty.
     let log_start = ends.log_start.max(row.log_start.unwrap_or_default()).min(ends.next);
-    let selected =
-        match batches::select(row.records, facts.leader_epoch, Ends { log_start, ..ends }) {
-            Ok(selected) => selected,
-            Err(BadBatch::Cut { .. }) if !is_first => Selected::nothing(ends),
-            Err(bad) => return Reaction::Fail(Reason::Refused(bad)),
-        };
-    let Selected { restart_at, batches, bytes, next } = selected;
     let theirs = row.high_watermark.unwrap_or_default();
+    let bounds = Ends { log_start, high_watermark: theirs, ..ends };
+    let selected = match batches::select(row.records, facts.leader_epoch, bounds) {
+        Ok(selected) => selected,
+        Err(BadBatch::Cut { .. }) if !is_first => Selected::nothing(ends),
+        Err(bad) => return Reaction::Fail(Reason::Refused(bad)),
+    };
+    let Selected { restart_at, batches, bytes, next } = selected;
     let high_watermark = theirs.min(next);
     let append = Append {
         restart_at,

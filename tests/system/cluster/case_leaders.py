@@ -46,6 +46,29 @@ def bad_batches_are_refused_once_and_fetched_again(cluster):
         assert node.said().count(reason) == 1
 
 
+@case()
+def a_committed_batch_with_a_falling_epoch_is_copied(cluster):
+    admin, node, leader = cluster.admin, cluster.join(), cluster.brokers[0]
+    size = len(replicas.batch_of([b"value"]))
+    topics = [cluster.topic([[2]]) for _ in range(2)]
+    for topic, flipped in zip(topics, (2, 3), strict=True):
+        admin.move(topic, [[1]])
+        for _ in range(4):
+            admin.produce(topic, 0, [b"value"])
+        assert replicas.batches(leader.folder(topic))[0].epoch > 0
+        with overwritten(leader.folder(topic), flipped * size + EPOCH_AT, bytes(4)):
+            admin.move(topic, [[1, node.id]])
+            cluster.wait_until_equal(topic, node)
+    node.kill()
+    node.start()
+    for topic in topics:
+        admin.wait_for_isr(topic)
+        admin.produce(topic, 0, [b"after"])
+    assert node.stop() == 0
+    assert "truncated" not in node.said(0)
+    assert cluster.command("verify", node.data).count("the leader epoch falls to 0") == 2
+
+
 @case(needs=OWN)
 def a_paused_leader_holds_up_neither_other_leaders_nor_its_successor(cluster):
     admin, node = cluster.admin, cluster.join("replica.socket.timeout.ms=3600000", shards=1)

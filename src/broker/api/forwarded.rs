@@ -9,6 +9,7 @@ use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 
 use super::denied::Deny;
+use super::throttle;
 use crate::broker::cluster::forwarding::{self, Requester};
 use crate::broker::state::BrokerShard;
 use crate::net::{Answer, ConnectionInfo};
@@ -19,6 +20,7 @@ use crate::wire::control::{self, Request};
 use crate::wire::error::{ErrorCode, WireError};
 use crate::wire::frame::{self, CONTROL_BYTES_AT_ONCE, RequestHeader};
 use crate::wire::guard;
+use crate::wire::read::Reader;
 use crate::wire::versions::{self, api};
 use crate::wire::write::Writer;
 
@@ -43,6 +45,11 @@ const TOKENS: [i16; 3] =
     [api::CREATE_DELEGATION_TOKEN, api::RENEW_DELEGATION_TOKEN, api::EXPIRE_DELEGATION_TOKEN];
 
 const SPLIT: [i16; 2] = [api::ALTER_CONFIGS, api::INCREMENTAL_ALTER_CONFIGS];
+
+/// The APIs that count towards `controller_mutation_rate`, each with the first version whose answer
+/// begins with a throttle time.
+const MUTATIONS: [(i16, i16); 3] =
+    [(api::CREATE_TOPICS, 2), (api::DELETE_TOPICS, 1), (api::CREATE_PARTITIONS, 0)];
 
 /// APIs that a standalone broker lacks, with their highest version: AddRaftVoter, RemoveRaftVoter
 /// and UnregisterController. All are flexible, and their answers alike.
@@ -95,6 +102,7 @@ async fn relay(
     let id = header.correlation_id.to_be_bytes();
     let code = match forwarding::forward(broker, &Requester::of(connection), &frame).await {
         Ok(answer) if answer.starts_with(&id) => {
+            throttle::mute(connection, throttle_ms(&header, &answer[id.len()..]).unwrap_or(0));
             let mut writer = Writer::answer(header.correlation_id, false, answer.len() + id.len());
             writer.raw(&answer[id.len()..]);
             return Ok(writer.finish(ByteCount(0))?.freeze());
@@ -113,6 +121,16 @@ async fn relay(
         }
     };
     refuse(frame, code.to_wire())
+}
+
+/// Reads the throttle time from an answer without its correlation id. The controller refuses no
+/// request of an old version, and cannot mute the client's connection, so the broker has to.
+fn throttle_ms(header: &RequestHeader, answer: &[u8]) -> Option<u64> {
+    MUTATIONS.iter().find(|(key, since)| *key == header.api_key && *since <= header.version)?;
+    let has_tags = versions::find(header.api_key)?.answer_header_has_tags(header.version);
+    let mut reader = Reader::new(BytesMut::from(answer), has_tags);
+    reader.skip_tags("header tags").ok()?;
+    u64::try_from(reader.i32("throttle time").ok()?).ok()
 }
 
 fn is_of_quorum(key: i16) -> bool {

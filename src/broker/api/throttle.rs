@@ -80,7 +80,7 @@ fn limit(
 }
 
 /// Has the connection not be read for so long; the wait as the answer tells it.
-fn mute(connection: &ConnectionInfo, wait_ms: u64) -> i32 {
+pub(super) fn mute(connection: &ConnectionInfo, wait_ms: u64) -> i32 {
     if wait_ms == 0 {
         return 0;
     }

@@ -118,7 +118,7 @@ pub enum AppendError {
     /// one is a duplicate too old to be recognised.
     #[error(
         "producer {producer_id} with epoch {epoch} sent sequence {found}, {expected} is due; \
-         a batch before it was lost, or this one was already appended too long ago"
+         an earlier batch has to be sent again first, or this one was appended too long ago"
     )]
     OutOfOrderSequence {
         /// The producer.

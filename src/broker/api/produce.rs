@@ -219,10 +219,8 @@ impl Request {
                 Ok(PartitionAppend { index, location, batch, guard, follows_gap, acks })
             }
             Err(refusal) => {
-                // That one comes again and again while transactions follow one another.
-                if refusal.code != ErrorCode::ConcurrentTransactions {
-                    self.broker.complain(|| format!("{}: {refusal}", name()));
-                }
+                let line = || format!("{}: {refusal}", name());
+                super::transactions::log_refusal(&self.broker, refusal.code, line);
                 let answer = PartitionAnswer::refused(index, refusal.code);
                 Err(PartitionAnswer { message: Some(refusal.message), ..answer })
             }

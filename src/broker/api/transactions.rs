@@ -29,6 +29,7 @@ pub fn log_refusal(broker: &BrokerShard, code: ErrorCode, line: impl FnOnce() ->
         ErrorCode::CoordinatorLoadInProgress
         | ErrorCode::CoordinatorNotAvailable
         | ErrorCode::NotCoordinator
+        | ErrorCode::NotEnoughReplicas
             if broker.is_member() =>
         {
             broker.mention(line);

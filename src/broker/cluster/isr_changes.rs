@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use crate::broker::cluster::agent::Agent;
 use crate::broker::metadata::placement::shard_of;
 use crate::broker::state::commands::ShardCommand;
+use crate::broker::state::outage::Outage;
 use crate::broker::state::peers::Message;
 use crate::client::ControllerClient;
 use crate::replica::leader::{Change, Committed, Outcome};
@@ -16,8 +17,8 @@ use crate::wire::error::ErrorCode;
 /// Runs until the thread ends.
 pub(super) async fn run(agent: &Agent, shards: &[Mailbox<ShardCommand>]) {
     let membership = &agent.membership;
-    let (mut client, mut is_failing) =
-        (ControllerClient::new(membership.controllers.clone()), false);
+    let (mut client, mut outage) =
+        (ControllerClient::new(membership.controllers.clone()), Outage::default());
     loop {
         let changes = next_request(agent).await;
         match call(agent, &mut client, &changes).await {
@@ -25,13 +26,11 @@ pub(super) async fn run(agent: &Agent, shards: &[Mailbox<ShardCommand>]) {
                 let rows = rows.into_iter().map(|(id, it)| (id, committed(it)));
                 let outcomes = membership.isr_changes().answered(rows, agent.now_ms());
                 hand_out(outcomes, shards).await;
-                is_failing = false;
+                outage.end();
             }
             Err(reason) => {
                 membership.isr_changes().failed(agent.now_ms());
-                if !std::mem::replace(&mut is_failing, true) {
-                    tracing::warn!("ISRs can't be changed yet, so producers may wait: {reason}");
-                }
+                outage.fail(&format!("ISRs can't be changed yet, so producers may wait: {reason}"));
             }
         }
     }

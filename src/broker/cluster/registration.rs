@@ -7,6 +7,7 @@ use crate::broker::cluster::agent::Agent;
 use crate::broker::cluster::fault::ClusterFault;
 use crate::broker::files::marks::RUN_ID_BYTES;
 use crate::broker::metadata::features::SUPPORTED;
+use crate::broker::state::outage::Outage;
 use crate::client::ControllerClient;
 use crate::config::ServerConfig;
 use crate::format::clean_shutdown::EPOCH_NONE;
@@ -56,6 +57,7 @@ pub(super) async fn run(agent: &Agent) {
         incarnation: (0, TopicId::random().0),
         reasons: Reasons::default(),
         last_reason: String::new(),
+        outage: Outage::default(),
     };
     let end = loop {
         let action = agent.state().lifecycle.poll(agent.now_ms());
@@ -80,6 +82,7 @@ struct Sender<'a> {
     reasons: Reasons,
     /// Why the last registration was not accepted.
     last_reason: String,
+    outage: Outage,
 }
 
 impl Sender<'_> {
@@ -99,6 +102,9 @@ impl Sender<'_> {
         // A running node is only waiting for the end of its own session.
         let is_expected = matches!(answer, Ok(Err(ErrorCode::DuplicateBrokerRegistration)))
             && self.agent.state().is_serving;
+        // After every restart the id is taken until the session of the last run has ended.
+        let is_routine = answer == Ok(Err(ErrorCode::DuplicateBrokerRegistration))
+            && self.agent.now_ms() < 2 * self.agent.config.session_timeout_ms;
         let (outcome, reason) = match answer {
             Ok(Ok(epoch)) => (RegistrationOutcome::Accepted(epoch), String::new()),
             Ok(Err(code)) => refusal(code, request.broker),
@@ -114,6 +120,11 @@ impl Sender<'_> {
             }
             RegistrationOutcome::Refused => {}
             RegistrationOutcome::Deferred if is_expected => {}
+            RegistrationOutcome::Deferred if is_routine => {
+                if reason != self.last_reason {
+                    tracing::info!("waiting to join the cluster: {reason}");
+                }
+            }
             RegistrationOutcome::Deferred | RegistrationOutcome::Unknown => {
                 self.reasons.say(&reason)
             }
@@ -161,13 +172,13 @@ impl Sender<'_> {
         });
     }
 
-    /// Keeps a heartbeat's answer for monitoring, and logs the first failure of a series.
-    fn note(&self, answer: Result<HeartbeatAnswer, String>) {
+    /// Keeps a heartbeat's answer for monitoring, and logs failures.
+    fn note(&mut self, answer: Result<HeartbeatAnswer, String>) {
         let mut status = self.agent.membership.status();
-        match (&answer, &status.heartbeat_failure) {
-            (Err(reason), None) => tracing::warn!("a heartbeat has failed: {reason}"),
-            (Ok(_), Some(_)) => tracing::info!("heartbeats are answered again"),
-            (Ok(_), None) | (Err(_), Some(_)) => {}
+        if let Err(reason) = &answer {
+            self.outage.fail(&format!("a heartbeat has failed: {reason}"));
+        } else if self.outage.end() {
+            tracing::info!("heartbeats are answered again");
         }
         if let Ok(answer) = &answer {
             status.is_unfenced = !answer.is_fenced;

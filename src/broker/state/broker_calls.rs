@@ -16,6 +16,7 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::broker::state::BrokerShard;
 use crate::broker::state::membership::Membership;
+use crate::broker::state::outage::Outage;
 use crate::client::{ClientError, ConnectionOptions, Peer, join_address};
 use crate::coordinator::transactions::{TRANSACTION_PARTITIONS_MAX, TopicPartition};
 use crate::shard::runtime;
@@ -90,8 +91,7 @@ struct Queue<E> {
     tasks: Cell<usize>,
     /// The number of unanswered requests of each group that has any.
     in_flight: RefCell<HashMap<Group, usize>>,
-    /// Whether the last request has failed, which is then in the log.
-    is_failing: Cell<bool>,
+    outage: RefCell<Outage>,
 }
 
 impl<E> Default for Queues<E> {
@@ -145,7 +145,7 @@ impl<E: TxnEntry + 'static> Queues<E> {
             arrived: Notify::new(),
             tasks: Cell::new(0),
             in_flight: RefCell::default(),
-            is_failing: Cell::new(false),
+            outage: RefCell::default(),
         });
         queues.retain(|_, it| 0 < it.tasks.get());
         queues.insert(target, queue.clone());
@@ -202,7 +202,7 @@ impl<E: TxnEntry + 'static> Queue<E> {
             match outcome {
                 Ok(peer) => kept = Some(peer),
                 Err(error) => {
-                    self.tell(Some(error.to_string()));
+                    self.outage.borrow_mut().fail(&self.failure(&error.to_string()));
                     tokio::time::sleep(BACKOFF).await;
                 }
             }
@@ -274,17 +274,17 @@ impl<E: TxnEntry + 'static> Queue<E> {
             // Whoever asked may be gone.
             drop(reply.send(codes));
         }
-        self.tell(is_denied.then(|| "this broker's principal needs CLUSTER_ACTION".to_owned()));
+        let mut outage = self.outage.borrow_mut();
+        if is_denied {
+            outage.warn(&self.failure("this broker's principal needs CLUSTER_ACTION"));
+        } else if outage.end() {
+            tracing::info!("broker {} answers {} again", self.target.id, E::API.name);
+        }
         Ok(())
     }
 
-    fn tell(&self, failure: Option<String>) {
-        let (api, id) = (E::API.name, self.target.id);
-        match (self.is_failing.replace(failure.is_some()), failure) {
-            (false, Some(why)) => tracing::warn!("{api} to broker {id} fails: {why}"),
-            (true, None) => tracing::info!("broker {id} answers {api} again"),
-            (true, Some(_)) | (false, None) => {}
-        }
+    fn failure(&self, why: &str) -> String {
+        format!("{} to broker {} fails: {why}", E::API.name, self.target.id)
     }
 }
 

@@ -12,6 +12,8 @@ pub mod membership;
 
 pub mod disk_state;
 
+pub mod outage;
+
 pub mod replication;
 
 mod shared;

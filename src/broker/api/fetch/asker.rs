@@ -179,7 +179,13 @@ impl Asker<'_> {
     }
 
     pub fn refuse(&self, error: ErrorCode) -> Answer {
-        self.broker.complain(|| format!("Fetch: {error}"));
+        match error {
+            // Sessions end with a restart, and their epochs part when a connection is lost.
+            ErrorCode::FetchSessionIdNotFound | ErrorCode::InvalidFetchSessionEpoch => {
+                self.broker.mention(|| "a client has to begin a new fetch session".to_owned());
+            }
+            _ => self.broker.complain(|| format!("Fetch: {error}")),
+        }
         join(&FetchAnswer { error, ..self.empty() }, Vec::new())
     }
 

@@ -82,7 +82,14 @@ impl PartitionAppend {
             }
             (Err(error), _) if error.is_not_leader() => failed(index, &error).into(),
             (Err(error), _) => {
-                broker.complain(|| format!("{}: {error}", partition.directory().display()));
+                let line = || format!("{}: {error}", partition.directory().display());
+                match error {
+                    // A new leader gets the batches that were in flight after a refused one.
+                    AppendError::OutOfOrderSequence { .. } if broker.is_member() => {
+                        broker.mention(line);
+                    }
+                    _ => broker.complain(line),
+                }
                 with_log_start(&partition, failed(index, &error)).into()
             }
         }

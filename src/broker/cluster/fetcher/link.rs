@@ -8,6 +8,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, Sleep};
 
 use super::{Driver, tasks};
+use crate::broker::state::outage::Outage;
 use crate::client::{ConnectionOptions, Peer};
 use crate::config::HostPort;
 use crate::format::kraft::BrokerRegistration;
@@ -41,8 +42,7 @@ struct Requester {
     driver: Rc<Driver>,
     link: Rc<Link>,
     peer: Option<Peer>,
-    /// Whether the last request has failed, which is then in the log.
-    is_failing: bool,
+    outage: Outage,
 }
 
 impl Target {
@@ -66,7 +66,8 @@ impl Link {
     pub fn open(driver: &Rc<Driver>, target: Target) -> Rc<Link> {
         let link = Rc::new(Link { target, woken: Notify::new(), closed: Notify::new() });
         let (driver, own) = (driver.clone(), link.clone());
-        let requester = Requester { driver, link: link.clone(), peer: None, is_failing: false };
+        let requester =
+            Requester { driver, link: link.clone(), peer: None, outage: Outage::default() };
         runtime::spawn(async move {
             tokio::select! {
                 // Once it is closed, the follower must hear no more from it.
@@ -202,12 +203,11 @@ impl Requester {
 
     fn tell(&mut self, outcome: Result<(), String>) {
         let leader = self.link.target.leader;
-        match (&outcome, self.is_failing) {
-            (Err(why), false) => tracing::warn!("cannot fetch from broker {leader}: {why}"),
-            (Ok(()), true) => tracing::info!("fetching from broker {leader} again"),
-            (Err(_), true) | (Ok(()), false) => {}
+        if let Err(why) = outcome {
+            self.outage.fail(&format!("cannot fetch from broker {leader}: {why}"));
+        } else if self.outage.end() {
+            tracing::info!("fetching from broker {leader} again");
         }
-        self.is_failing = outcome.is_err();
     }
 }
 

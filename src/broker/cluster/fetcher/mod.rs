@@ -6,11 +6,14 @@
 //! [`tasks`].
 
 mod keeping;
+
 mod link;
 
 mod tasks;
 
 mod log_starts;
+
+mod reports;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -1,14 +1,13 @@
-//! Carries out the follower's tasks on the partitions, and logs its reports.
+//! Carries out the follower's tasks on the partitions.
 
 use std::rc::Rc;
-use std::sync::atomic::Ordering;
 
 use super::{Driver, keeping};
+use super::reports::report_all;
 use crate::broker::control::roles;
-use crate::replica::follower::{Action, Append, Key, Reason, Task, Ticket};
+use crate::replica::follower::{Action, Append, Key, Task, Ticket};
 use crate::shard::{Partition, runtime};
 use crate::units::{ByteCount, Offset};
-use crate::wire::error::ErrorCode;
 
 /// Starts all that the follower has decided. It does not wait, so all appends of an answer are in
 /// one turn, and share one journal record.
@@ -153,32 +152,5 @@ fn end(driver: &Driver, ticket: Ticket, outcome: Result<(), String>) {
     let is_elected = follower.borrow_mut().end_task(ticket, outcome, &mut links.borrow_mut(), now);
     if is_elected {
         roles::update(&driver.broker, [ticket.key]);
-    }
-}
-
-fn report_all(driver: &Driver) {
-    let next_report = || driver.follower.borrow_mut().pop_report();
-    while let Some((key, reason)) = next_report() {
-        // The logs of a shard that stops refuse appends.
-        let is_of_log = matches!(reason, Reason::Log(_) | Reason::NotStored);
-        if !(is_of_log && driver.broker.shared.is_stopping.load(Ordering::Relaxed)) {
-            tracing::warn!(
-                "{} is not being replicated: {}",
-                driver.broker.partition_name(key),
-                explain(&reason)
-            );
-        }
-    }
-}
-
-/// The follower knows error codes only by number.
-fn explain(reason: &Reason) -> String {
-    let Reason::Error(number) = reason else { return reason.to_string() };
-    match ErrorCode::from_wire(*number).unwrap_or(ErrorCode::UnknownServerError) {
-        code @ (ErrorCode::TopicAuthorizationFailed | ErrorCode::ClusterAuthorizationFailed) => {
-            let name = code.name();
-            format!("{reason} ({name}); grant this broker's principal ClusterAction on the cluster")
-        }
-        code => format!("{reason} ({})", code.name()),
     }
 }

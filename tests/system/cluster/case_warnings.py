@@ -1,0 +1,74 @@
+"""Ordinary events leave no warnings in the brokers' logs."""
+
+import contextlib
+import re
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+from system.cluster.admin import fetch_request
+from system.cluster.cases import LEADING, case
+from system.cluster.steady import SteadyLoad
+from system.cluster.writers import Writer
+from system.support.full_load import FullLoad
+
+FETCH_SESSION_ID_NOT_FOUND = 70
+
+
+def warnings(text):
+    return re.findall(r"\b(?:WARN|ERROR)\b.*", text)
+
+
+def kind(warning):
+    return re.sub(r"\d+", "", warning)
+
+
+@contextlib.contextmanager
+def transactions(cluster, topic):
+    is_over, admin = threading.Event(), cluster.admin
+    writer = Writer(admin, topic, lambda it: admin.address(admin.partitions(topic)[it].leader))
+
+    def run():
+        writer.become_idempotent(topic)
+        while not is_over.wait(0.01):
+            for partition in range(3):
+                writer.write(partition, [b"value"])
+            writer.end_transaction(commits=True)
+
+    with ThreadPoolExecutor() as pool:
+        running = pool.submit(run)
+        try:
+            yield
+        finally:
+            is_over.set()
+        running.result()
+
+
+@case(needs=LEADING)
+def a_rolling_restart_under_load_leaves_no_warning(cluster):
+    # A start may warn of the machine, for example of its file system.
+    started = cluster.join(shards=2)
+    of_machine = set(map(kind, warnings(started.said())))
+    assert started.stop() == 0
+    admin, assignment = cluster.admin, [[1, 2, 3], [2, 3, 1], [3, 1, 2]]
+    since = {it: it.log.stat().st_size for it in cluster.brokers}
+    topics = steady, pipelined, transactional = [cluster.topic(assignment) for _ in range(3)]
+    admin.produce(pipelined, 0, [b"first 0 x"])
+    with SteadyLoad(cluster, steady), transactions(cluster, transactional):
+        for node in cluster.brokers:
+            with FullLoad(cluster.bootstrap, pipelined) as load:
+                load.wait_for_progress()
+                assert node.stop() == 0
+                load.wait_for_progress()
+            view = admin.through(node.start().address)
+            stale = {**fetch_request(steady, 0, 0), "SessionId": 7, "SessionEpoch": 9}
+            assert view.ask("Fetch", 12, **stale).ErrorCode == FETCH_SESSION_ID_NOT_FOUND
+            for topic in topics:
+                admin.wait_for_isr(topic)
+                admin.elect(topic)
+            cluster.restore_internal_topics()
+            admin.delete_topic(pipelined)
+            topics[1] = pipelined = cluster.topic(assignment)
+            admin.produce(pipelined, 0, [b"first 0 x"])
+    said = [it for node, start in since.items() for it in warnings(node.said(start))]
+    alarming = [it for it in said if kind(it) not in of_machine]
+    assert not alarming, "\n".join(alarming)

@@ -129,7 +129,11 @@ pub enum NotAdmitted {
         found: String,
     },
     /// A controller has the id.
-    #[error("node id {0} is taken by a controller; choose another --node-id")]
+    #[error(
+        "node id {0} is taken by a controller; choose another --node-id. A former controller keeps \
+         its id after `kafka-metadata-quorum remove-controller`, if its principal has DESCRIBE on \
+         the cluster"
+    )]
     ControllerId(BrokerId),
     /// Another broker has registered the directory's id.
     #[error(

@@ -49,7 +49,7 @@ pub(super) fn applicant<'a>(config: &'a ServerConfig, cluster: &'a ClusterConfig
     }
 }
 
-/// What an image says of the cluster with this id.
+/// What an image says of the cluster with this id. It does not say which controllers still vote.
 pub(super) fn facts(id: &str, image: &Image) -> ClusterFacts {
     let broker = |it: &BrokerRegistration| BrokerFacts {
         id: it.id,
@@ -60,7 +60,7 @@ pub(super) fn facts(id: &str, image: &Image) -> ClusterFacts {
     };
     ClusterFacts {
         id: id.to_owned(),
-        controllers: image.controller_ids().collect(),
+        controllers: Vec::new(),
         brokers: image.brokers().map(broker).collect(),
         features: image.features().clone().into_iter().collect(),
         has_acls: 0 < image.acls().count(),

@@ -55,7 +55,7 @@ pub struct Observed {
     pub last_batch: LastBatch,
     /// At the high watermark.
     pub image: Arc<Image>,
-    /// The voters, and the controllers that have registered.
+    /// The voters. If the controllers don't name them, all controllers that have ever registered.
     pub controller_ids: BTreeSet<BrokerId>,
 }
 
@@ -133,7 +133,10 @@ impl Observer {
         loop {
             if let Some(Published { image, .. }) = self.step().await? {
                 let mut controller_ids = self.controller_ids.clone().unwrap_or_default();
-                controller_ids.extend(image.controller_ids());
+                // A registration stays after its controller has left the quorum.
+                if controller_ids.is_empty() {
+                    controller_ids.extend(image.controller_ids());
+                }
                 let cluster_id = self.link.cluster_id.clone();
                 let (local, last_batch) = (self.local.take(), self.machine.last_batch());
                 return Ok(Observed { cluster_id, local, last_batch, image, controller_ids });

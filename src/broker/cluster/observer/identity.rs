@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::error::ObserverError;
 use crate::client::{ControllerClient, ControllerError, ControllerFault, Controllers};
@@ -10,6 +10,13 @@ use crate::units::BrokerId;
 use crate::wire::cluster::{DescribeControllers, DescribeVoters};
 use crate::wire::error::ErrorCode;
 
+/// How long a controller that has just been elected may take to load its metadata.
+const LOADING_MAX: Duration = Duration::from_secs(10);
+
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Returns the cluster's id and its voters, of which there are none if the controllers don't say.
+///
 /// Both requests need more rights than a broker does. Without them the `known` id has to do, which
 /// every Fetch has the controller check, and the metadata log names the controllers that have run.
 pub(super) async fn ask(
@@ -17,30 +24,45 @@ pub(super) async fn ask(
     known: Option<String>,
     limit: Duration,
 ) -> Result<(String, BTreeSet<BrokerId>), ObserverError> {
-    let mut client = ControllerClient::new(controllers.clone());
-    let mut ids = BTreeSet::new();
-    let cluster_id = match client.call(&DescribeControllers, limit).await? {
-        Ok(facts) => {
-            for node in &facts.controllers {
-                controllers.note_endpoint(node);
-                ids.insert(node.id);
+    let (mut client, began) = (ControllerClient::new(controllers.clone()), Instant::now());
+    let cluster_id = loop {
+        match client.call(&DescribeControllers, limit).await? {
+            Ok(facts) => {
+                for node in &facts.controllers {
+                    controllers.note_endpoint(node);
+                }
+                break facts.cluster_id;
             }
-            facts.cluster_id
-        }
-        Err(ErrorCode::ClusterAuthorizationFailed) => known.ok_or(ObserverError::NoClusterId)?,
-        Err(code) => {
-            // The caller asks again.
-            tokio::time::sleep(Duration::from_millis(100)).await;
-            return Err(ControllerError::new(ControllerFault::NoneActive, not_ready(code)).into());
+            Err(ErrorCode::ClusterAuthorizationFailed) => {
+                break known.ok_or(ObserverError::NoClusterId)?;
+            }
+            Err(code) => {
+                tokio::time::sleep(PAUSE).await;
+                if controllers.active().is_none() {
+                    return Err(no_election());
+                }
+                if LOADING_MAX <= began.elapsed() {
+                    return Err(not_ready(code));
+                }
+            }
         }
     };
-    let voters = client.call(&DescribeVoters, controllers.request_timeout()).await;
-    ids.extend(voters.unwrap_or_default());
-    Ok((cluster_id, ids))
+    let voters = client.call(&DescribeVoters, limit.max(controllers.request_timeout())).await?;
+    // A controller without a leader names no voters either.
+    if voters.is_empty() && controllers.active().is_none() {
+        tokio::time::sleep(PAUSE).await;
+        return Err(no_election());
+    }
+    Ok((cluster_id, voters.into_iter().collect()))
+}
+
+fn no_election() -> ObserverError {
+    let text = "the controllers are waiting for an election, for which a majority has to run";
+    ControllerError::new(ControllerFault::NoneActive, text.to_owned()).into()
 }
 
 /// A controller that has no metadata yet answers like one whose `metadata.version` is below 3.7.
-fn not_ready(code: ErrorCode) -> String {
+fn not_ready(code: ErrorCode) -> ObserverError {
     let why = match code {
         ErrorCode::UnsupportedVersion => {
             "either no majority of the controllers runs, or the cluster is too old: then upgrade \
@@ -48,5 +70,6 @@ fn not_ready(code: ErrorCode) -> String {
         }
         _ => "the controllers are not ready",
     };
-    format!("DescribeCluster gets {code}: {why}")
+    let text = format!("DescribeCluster gets {code}: {why}");
+    ControllerError::new(ControllerFault::NoneActive, text).into()
 }

@@ -23,6 +23,8 @@ mod agent;
 
 mod registration;
 
+mod shared_addresses;
+
 mod publisher;
 
 mod assignments;

@@ -143,6 +143,7 @@ impl<'a> Publisher<'a> {
         }
         let is_active = image.broker(self.shared.node).is_some_and(|it| !it.is_fenced);
         self.agent.update(|it| it.is_shown_active = is_active);
+        super::shared_addresses::warn(shown.as_deref(), &image);
         *shown = Some(image);
         Ok(())
     }

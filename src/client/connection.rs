@@ -15,11 +15,12 @@ use kafka_protocol::protocol::{Decodable, Request};
 use tokio::io::{
     AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader,
 };
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::AbortHandle;
 
 use super::apis;
+use super::dialer::Dialer;
 use super::error::{ClientError, OTHER_PROTOCOLS};
 use super::login::Session;
 use super::read_ahead::ReadAhead;
@@ -79,7 +80,8 @@ pub struct ConnectionOptions {
     pub client_id: String,
     /// Requests that may be in flight at once; more wait in [`Connection::send`].
     pub in_flight_max: usize,
-    /// How long the connection and its first request may take.
+    /// How long the connection and its first request may take. The lookup of the host's name has
+    /// the same time before that.
     pub connect_timeout: Duration,
 }
 
@@ -210,7 +212,9 @@ impl Connection {
             tokens.current().await?;
         }
         let limit = options.connect_timeout;
-        let opening = Box::pin(Connection::open_unlimited(address, options, security, receiving));
+        let failed = |source| ClientError::Connect { address: address.to_owned(), source };
+        let dialer = Box::pin(Dialer::resolve(address, limit)).await.map_err(failed)?;
+        let opening = Box::pin(Connection::open_unlimited(dialer, options, security, receiving));
         match tokio::time::timeout(limit, opening).await {
             Ok(result) => result,
             Err(_) => Err(ClientError::Timeout {
@@ -222,15 +226,16 @@ impl Connection {
     }
 
     async fn open_unlimited(
-        address: &str,
+        mut dialer: Dialer<'_>,
         options: &ConnectionOptions,
         security: &Security,
         receiving: Receiving,
     ) -> Result<Connection, ClientError> {
+        let address = dialer.address;
         let failed = |source| ClientError::Connect { address: address.to_owned(), source };
-        let stream = TcpStream::connect(address).await.map_err(failed)?;
+        let stream = dialer.connect().await.map_err(failed)?;
         stream.set_nodelay(true).map_err(failed)?;
-        let inner = match security.tls.clone() {
+        let inner = match security.tls.as_ref().map(|it| it.config()) {
             None => {
                 let (read, write) = stream.into_split();
                 Inner::start(Box::new(read), Box::new(write), address, options, receiving)
@@ -246,6 +251,7 @@ impl Connection {
         if let Some(credentials) = security.sasl.clone() {
             connection.session = Session::begin(connection.clone(), credentials).await?;
         }
+        dialer.succeed();
         Ok(connection)
     }
 

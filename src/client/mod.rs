@@ -13,6 +13,10 @@ mod tokens;
 
 mod security;
 
+mod resolver;
+
+mod dialer;
+
 mod connection;
 
 mod read_ahead;

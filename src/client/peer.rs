@@ -32,7 +32,7 @@ pub(super) struct Response {
 }
 
 impl Peer {
-    /// Connects and logs in, all within `options.connect_timeout`.
+    /// Connects and logs in.
     ///
     /// # Errors
     /// As [`Connection::open_secured`]; [`ClientError::Refused`] also if the listener wants a
@@ -42,11 +42,11 @@ impl Peer {
         options: &ConnectionOptions,
         security: &Security,
     ) -> Result<Peer, ClientError> {
-        let deadline = tokio::time::Instant::now() + options.connect_timeout;
         let receiving = Receiving::Ahead(ReadAhead::new());
         let connection = Connection::open_with(address, options, security, receiving).await?;
         if security.sasl.is_none() && connection.speaks(api::SASL_HANDSHAKE) {
-            let demand = tokio::time::timeout_at(deadline, login::demand(&connection)).await;
+            let demand =
+                tokio::time::timeout(options.connect_timeout, login::demand(&connection)).await;
             let late = |_| timeout(format!("connecting to {address}"), options.connect_timeout);
             demand.map_err(late)??.map_or(Ok(()), Err)?;
         }

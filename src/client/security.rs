@@ -9,7 +9,7 @@ use super::tokens::Tokens;
 use crate::security::jaas::Jaas;
 use crate::security::protocol::{Mechanism, SecurityProtocol};
 use crate::security::scram::Scram;
-use crate::security::tls::{SettingError, TlsSettings};
+use crate::security::tls::{ClientTls, SettingError, TlsSettings};
 
 const PROTOCOL: &str = "security.protocol";
 const JAAS: &str = "sasl.jaas.config";
@@ -17,7 +17,7 @@ const JAAS: &str = "sasl.jaas.config";
 /// TLS and SASL of a client; the default is neither. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Security {
-    pub(super) tls: Option<Arc<rustls::ClientConfig>>,
+    pub(super) tls: Option<Arc<ClientTls>>,
     pub(super) sasl: Option<Arc<Credentials>>,
 }
 
@@ -47,6 +47,11 @@ impl Security {
         read(properties).map_err(|error| ClientError::Argument(error.to_string()))
     }
 
+    /// The stores, which all clones share.
+    pub(crate) fn tls(&self) -> Option<Arc<ClientTls>> {
+        self.tls.clone()
+    }
+
     /// Returns these TLS settings with a login by SCRAM, or by PLAIN if `scram` is `None`.
     pub(crate) fn with_password(
         &self,
@@ -72,8 +77,9 @@ fn read(properties: &BTreeMap<String, String>) -> Result<Security, SettingError>
     let protocol = SecurityProtocol::named(protocol).ok_or_else(|| {
         SettingError::new(PROTOCOL, "set it to SASL_SSL, SSL, SASL_PLAINTEXT or PLAINTEXT")
     })?;
+    let tls = protocol.has_tls.then(|| ClientTls::load(TlsSettings::read(value)));
     Ok(Security {
-        tls: protocol.has_tls.then(|| TlsSettings::read(value).client()).transpose()?,
+        tls: tls.transpose()?.map(Arc::new),
         sasl: protocol.has_sasl.then(|| credentials(properties)).transpose()?.map(Arc::new),
     })
 }

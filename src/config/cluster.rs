@@ -31,6 +31,8 @@ pub struct ClusterConfig {
     pub controllers: Vec<HostPort>,
     /// The controllers' node ids, as far as the settings name them.
     pub voters: Vec<BrokerId>,
+    /// The addresses at which the settings say that this broker reaches certain controllers.
+    pub voter_addresses: Vec<(BrokerId, HostPort)>,
     /// The first of `controller.listener.names`, in upper case.
     pub controller_listener: String,
     /// The listener at which other brokers are reached, in upper case. This broker has it too.
@@ -148,6 +150,7 @@ impl ClusterConfig {
         let is_controlled: bool = config.parsed("controlled.shutdown.enable");
         Ok(ClusterConfig {
             voters: controllers.iter().filter_map(|it| it.id).collect(),
+            voter_addresses: voter_addresses(config),
             controllers: controllers.into_iter().map(|it| it.address).collect(),
             controller_listener,
             inter_broker_listener,
@@ -314,6 +317,14 @@ fn controllers(config: &ServerConfig) -> Result<Vec<Controller>, ConfigFault> {
         return Err(config.fault("node.id", &why));
     }
     Ok(all)
+}
+
+/// As in Kafka, the voters' addresses count beside bootstrap servers too. `--join` replaces both.
+fn voter_addresses(config: &ServerConfig) -> Vec<(BrokerId, HostPort)> {
+    let name = if config.non_empty(JOIN).is_some() { JOIN } else { VOTERS };
+    let entries = items(config.value(name).unwrap_or_default());
+    let voters = entries.filter_map(|entry| controller(entry, name).ok());
+    voters.filter_map(|it| Some((it.id?, it.address))).collect()
 }
 
 /// `[ID@]HOST:PORT`, an entry of the setting `name`.

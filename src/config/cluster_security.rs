@@ -10,9 +10,10 @@ use super::cluster_settings::{
     NAME_CHECK,
 };
 use super::source::{Given, Origin};
-use super::{ConfigFault, ListenerConfig, ServerConfig, listeners};
+use super::{ConfigFault, ListenerConfig, ServerConfig, listeners, prefixed};
 use crate::client::Security;
 use crate::security::protocol::{Mechanism, SecurityProtocol};
+use crate::security::tls::TlsSettings;
 
 const JAAS: &str = "sasl.jaas.config";
 
@@ -47,6 +48,8 @@ pub struct ClientSettings {
     listener: String,
     /// By the names of Kafka's clients, secrets among them.
     properties: BTreeMap<String, String>,
+    /// Whether the key store is used, if there is one.
+    shows_certificate: bool,
     /// Where a fault is reported.
     origin: Origin,
 }
@@ -63,10 +66,29 @@ impl ClientSettings {
     /// # Errors
     /// The setting that can't be obeyed.
     pub fn security(&self) -> Result<Security, ConfigFault> {
-        Security::from_properties(&self.properties).map_err(|error| ConfigFault::Contradiction {
+        Security::from_properties(&self.properties).map_err(|error| self.fault(&error))
+    }
+
+    /// The name of the listener that is connected to.
+    pub(crate) fn listener(&self) -> &str {
+        &self.listener
+    }
+
+    /// The `ssl.*` of these connections in a configuration that was changed at run time.
+    pub(crate) fn tls_in(&self, config: &ServerConfig) -> TlsSettings {
+        let settings = config.of_listener(&self.listener);
+        TlsSettings::read(|name| match name {
+            _ if name.starts_with("ssl.key") && !self.shows_certificate => None,
+            _ if TLS.contains(&name) => settings.tls_text(name),
+            _ => self.properties.get(name).map(String::as_str),
+        })
+    }
+
+    pub(crate) fn fault(&self, error: &dyn fmt::Display) -> ConfigFault {
+        ConfigFault::Contradiction {
             origin: self.origin.clone(),
             text: format!("{error} (to connect to the listener {} of other nodes)", self.listener),
-        })
+        }
     }
 
     /// `mechanism` is the name of the setting that has it.
@@ -92,12 +114,22 @@ impl ClientSettings {
             protocol,
             listener: listener.to_owned(),
             properties: properties.collect(),
+            shows_certificate: true,
             origin: config.origin(joining(config)),
         })
     }
 }
 
 impl ServerConfig {
+    /// Whether a name is that of a key or trust store's setting for connections to controllers.
+    pub(super) fn is_store_for_controllers(&self, name: &str) -> bool {
+        let Some((parts, cluster)) = prefixed::split(name).zip(self.cluster.as_ref()) else {
+            return false;
+        };
+        parts.listener == cluster.controller_listener.to_lowercase()
+            && ["ssl.key", "ssl.trust"].iter().any(|it| parts.base.starts_with(it))
+    }
+
     /// TLS of the REST port towards the same listener of other brokers. The login is the caller's.
     ///
     /// Without SASL a certificate is an identity, so this broker's is never shown there. With SASL
@@ -108,6 +140,7 @@ impl ServerConfig {
         let mut settings = ClientSettings::read(self, name, transport, INTER_BROKER_MECHANISM)
             .expect("only a login can be at fault");
         if !(protocol.has_sasl && self.of_listener(name).tls(true).requires_certificate()) {
+            settings.shows_certificate = false;
             settings.properties.retain(|name, _| !name.starts_with("ssl.key"));
         }
         settings

@@ -182,8 +182,9 @@ fn check_one(server: &ServerConfig, name: &str, value: &str) -> Result<(), Dynam
     }
     // Kafka's manual has the type set together with the location.
     let is_type = |base| ["ssl.keystore.type", "ssl.truststore.type"].contains(&base);
-    if prefixed::split(name).is_some_and(|it| server.has_listener(it.listener) && is_type(it.base))
-    {
+    let is_used =
+        |listener: &str| server.has_listener(listener) || server.is_store_for_controllers(name);
+    if prefixed::split(name).is_some_and(|it| is_used(it.listener) && is_type(it.base)) {
         return Ok(());
     }
     match server.setting(name) {
@@ -203,6 +204,7 @@ impl ServerConfig {
     /// The setting that a name given at run time stands for.
     pub(super) fn setting(&self, name: &str) -> Option<table::Setting> {
         let exists = prefixed::split(name).is_none_or(|it| self.has_listener(it.listener));
+        let exists = exists || self.is_store_for_controllers(name);
         exists.then(|| prefixed::setting(name, self.mode))?
     }
 

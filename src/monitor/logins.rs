@@ -1,5 +1,7 @@
 //! The metrics of TLS and SASL. A broker without them has no such series.
 
+use std::collections::BTreeMap;
+
 use crate::broker::listeners::Listeners;
 use crate::config::HTTP_LISTENER;
 use crate::monitor::exposition::{Exposition, Labels};
@@ -22,10 +24,21 @@ pub(super) fn write(out: &mut Exposition, listeners: &Listeners, http: Option<&S
     out.family("uringlog_tls_handshake_failures_total", help, &all, |it| {
         it.policy.tls.as_ref().map(|_| it.policy.failed_handshakes.get())
     });
-    let own = all.into_iter().map(|(labels, it)| (labels, it.policy.tls.as_deref()));
-    let certificates = Vec::from_iter(own.chain([(Labels::of("listener", HTTP_LISTENER), http)]));
-    let help = "When the certificate expires.";
-    out.family("uringlog_certificate_expiry_timestamp_seconds", help, &certificates, |tls| {
-        tls.map(ServerTls::expires)
+    let (certificates, help) = (expiries(listeners, http), "When the certificate expires.");
+    out.family("uringlog_certificate_expiry_timestamp_seconds", help, &certificates, |it| {
+        Some(*it)
     });
+}
+
+/// For each listener's name, the earlier expiry of the certificates with which this broker accepts
+/// connections and makes them.
+fn expiries(listeners: &Listeners, http: Option<&ServerTls>) -> Vec<(Labels, i64)> {
+    let served = listeners.all.iter().map(|it| (it.name.as_str(), it.policy.tls.as_deref()));
+    let served = served.chain([(HTTP_LISTENER, http)]);
+    let served = served.filter_map(|(name, tls)| Some((name.to_owned(), tls?.expires())));
+    let mut earliest = BTreeMap::new();
+    for (name, expires) in served.chain(listeners.outbound.expiries()) {
+        earliest.entry(name).and_modify(|it| *it = expires.min(*it)).or_insert(expires);
+    }
+    earliest.iter().map(|(name, expires)| (Labels::of("listener", name), *expires)).collect()
 }

@@ -112,6 +112,10 @@ impl TlsSettings {
     /// # Errors
     /// The first setting that can't be obeyed.
     pub fn client(&self) -> Result<Arc<ClientConfig>, SettingError> {
+        self.load_client().map(|it| it.config)
+    }
+
+    fn load_client(&self) -> Result<LoadedClient, SettingError> {
         let provider = self.provider()?;
         let certificates = match self.trusted.is_set() {
             true => read_trusted(&self.trusted)?.certificates,
@@ -123,10 +127,13 @@ impl TlsSettings {
             .expect("the provider has a suite")
             .dangerous()
             .with_custom_certificate_verifier(trust);
-        Ok(Arc::new(match self.keys.is_set() {
-            true => builder.with_client_cert_resolver(Arc::new(self.keys()?)),
-            false => builder.with_no_client_auth(),
-        }))
+        let keys = self.keys.is_set().then(|| self.keys()).transpose()?;
+        let expires = keys.as_ref().map(Keys::expires);
+        let config = Arc::new(match keys {
+            Some(keys) => builder.with_client_cert_resolver(Arc::new(keys)),
+            None => builder.with_no_client_auth(),
+        });
+        Ok(LoadedClient { config, expires })
     }
 
     /// The system's, or Mozilla's on a system without any, such as an image made from scratch.
@@ -272,6 +279,17 @@ pub struct ServerTls {
     tried: Mutex<Tried>,
 }
 
+/// A client's TLS, whose stores can be replaced. Open connections go on with the old ones.
+pub struct ClientTls {
+    current: Mutex<LoadedClient>,
+    tried: Mutex<Tried>,
+}
+
+struct LoadedClient {
+    config: Arc<ClientConfig>,
+    expires: Option<i64>,
+}
+
 struct Tried {
     settings: TlsSettings,
     fingerprint: u64,
@@ -289,6 +307,53 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+impl Tried {
+    fn reload(
+        &mut self,
+        settings: Option<TlsSettings>,
+        load: &dyn Fn(&TlsSettings) -> Result<(), SettingError>,
+    ) -> Option<Result<(), SettingError>> {
+        let settings = settings.unwrap_or_else(|| self.settings.clone());
+        let fingerprint = settings.fingerprint();
+        let is_new = settings != self.settings || fingerprint != self.fingerprint;
+        if !is_new && self.failed.is_none_or(|at| at.elapsed() < RETRY_EVERY) {
+            return None;
+        }
+        let outcome = load(&settings);
+        *self = Tried { settings, fingerprint, failed: outcome.is_err().then(Instant::now) };
+        (is_new || outcome.is_ok()).then_some(outcome)
+    }
+}
+
+impl ClientTls {
+    /// Reads the files, each only once, because a command may be given a pipe. So the first
+    /// [`ClientTls::reload`] takes them for changed.
+    ///
+    /// # Errors
+    /// The first setting that can't be obeyed.
+    pub fn load(settings: TlsSettings) -> Result<ClientTls, SettingError> {
+        let current = Mutex::new(settings.load_client()?);
+        let tried = Mutex::new(Tried { settings, fingerprint: 0, failed: None });
+        Ok(ClientTls { current, tried })
+    }
+
+    /// Works like [`ServerTls::reload`].
+    pub fn reload(&self, settings: Option<TlsSettings>) -> Option<Result<(), SettingError>> {
+        let load = |it: &TlsSettings| it.load_client().map(|new| *lock(&self.current) = new);
+        lock(&self.tried).reload(settings, &load)
+    }
+
+    /// The configuration for a new connection.
+    pub fn config(&self) -> Arc<ClientConfig> {
+        lock(&self.current).config.clone()
+    }
+
+    /// When the client's certificate expires, in seconds since the epoch; `None` without one.
+    pub fn expires(&self) -> Option<i64> {
+        lock(&self.current).expires
+    }
+}
+
 impl ServerTls {
     /// Reads the files.
     ///
@@ -304,16 +369,8 @@ impl ServerTls {
     /// went. After a failure everything stays as it was, and it is tried again now and then in
     /// silence: a certificate may just not be valid yet.
     pub fn reload(&self, settings: Option<TlsSettings>) -> Option<Result<(), SettingError>> {
-        let mut tried = lock(&self.tried);
-        let settings = settings.unwrap_or_else(|| tried.settings.clone());
-        let fingerprint = settings.fingerprint();
-        let is_new = settings != tried.settings || fingerprint != tried.fingerprint;
-        if !is_new && tried.failed.is_none_or(|at| at.elapsed() < RETRY_EVERY) {
-            return None;
-        }
-        let outcome = settings.server().map(|loaded| *lock(&self.current) = Arc::new(loaded));
-        *tried = Tried { settings, fingerprint, failed: outcome.is_err().then(Instant::now) };
-        (is_new || outcome.is_ok()).then_some(outcome)
+        let load = |it: &TlsSettings| it.server().map(|new| *lock(&self.current) = Arc::new(new));
+        lock(&self.tried).reload(settings, &load)
     }
 
     /// When the certificate expires, in seconds since the epoch.

@@ -11,8 +11,9 @@ use crate::broker::listeners::Listener;
 use crate::broker::metadata::settings::Settings;
 use crate::broker::state::Shared;
 use crate::broker::state::write_rules::WriteRules;
+use crate::client::Security;
 use crate::client::join_address;
-use crate::config::ServerConfig;
+use crate::config::{ConfigFault, ServerConfig};
 use crate::format::acl::Operation;
 use crate::format::names::TopicName;
 use crate::monitor::Monitor;
@@ -58,6 +59,15 @@ impl InProcess {
     pub fn tls(&self) -> Option<(&ServerTls, &ListenerPolicy)> {
         let policy: &ListenerPolicy = &self.shared.listeners.all[self.encrypts_as?].policy;
         Some((policy.tls.as_deref()?, policy))
+    }
+
+    /// Loads the TLS of the port's connections to other brokers, and keeps it current.
+    pub(crate) fn security_to_brokers(&self) -> Result<Security, ConfigFault> {
+        let outbound = &self.shared.listeners.outbound;
+        let security = outbound.load(&self.config().rest_to_brokers())?;
+        let (all, own) = self.settings().of_brokers(self.shared.node);
+        outbound.reload(Some(&self.config().changed(&all, &own)));
+        Ok(security)
     }
 
     /// The names that the server listens on or tells its clients.

@@ -107,7 +107,7 @@ impl Member {
         let applicant = admission::applicant(config, cluster);
         applicant.check_directory(&candidate.facts)?;
         let controllers = controllers(joining)?;
-        let to_brokers = cluster.to_leaders.security().map_err(Box::new)?;
+        let to_brokers = joining.listeners.outbound.load(&cluster.to_leaders).map_err(Box::new)?;
         let own_id = candidate.facts.identity.as_ref().map(|it| it.cluster_id.clone());
         let known_id = config.cluster_id.clone().or(own_id);
         let mut observer = Observer::new(controllers.clone(), config, directory, known_id);
@@ -272,12 +272,13 @@ impl Departure {
 }
 
 fn controllers(
-    Joining { config, cluster, .. }: Joining<'_>,
+    Joining { config, cluster, listeners, .. }: Joining<'_>,
 ) -> Result<Arc<Controllers>, ClusterFault> {
     let addresses = cluster.controllers.iter().map(ToString::to_string).collect();
-    let security = cluster.to_controllers.security().map_err(Box::new)?;
+    let security = listeners.outbound.load(&cluster.to_controllers).map_err(Box::new)?;
     let limit = Duration::from_millis(cluster.quorum.request_timeout_ms);
-    Ok(Arc::new(Controllers::new(addresses, security, config.node_id, limit)))
+    let voters = cluster.voter_addresses.iter().map(|(id, it)| (*id, it.to_string())).collect();
+    Ok(Arc::new(Controllers::new(addresses, security, config.node_id, limit).with_voters(voters)))
 }
 
 fn admit(

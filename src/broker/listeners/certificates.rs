@@ -1,16 +1,19 @@
 //! Certificates that are replaced in their files take effect by themselves.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
 use crate::config::{ConfigFault, HTTP_LISTENER, ServerConfig};
-use crate::security::tls::{ServerTls, SettingError};
+use crate::security::tls::{ClientTls, ServerTls, SettingError};
 use crate::security::unix_seconds;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 const DAY_SECONDS: i64 = 86_400;
 const WARNING_DAYS: i64 = 30;
+
+/// Reloads a listener's stores, and returns when its certificate expires; `None` once it is unused.
+type Look = Box<dyn Fn(&str) -> Option<i64> + Send>;
 
 /// The TLS of the HTTP port, if it has any.
 ///
@@ -28,9 +31,29 @@ pub fn of_http(config: &ServerConfig) -> Result<Option<Arc<ServerTls>>, ConfigFa
 /// There is no thread.
 pub fn watch(listener: &str, tls: &Arc<ServerTls>) -> Result<(), SettingError> {
     warnings(listener, tls).for_each(|it| tracing::warn!("{it}"));
-    let (listener, tls) = (listener.to_owned(), Arc::downgrade(tls));
+    let tls = Arc::downgrade(tls);
+    let look = move |listener: &str| {
+        let tls = tls.upgrade()?;
+        tell(listener, tls.reload(None));
+        Some(tls.expires())
+    };
+    spawn(listener.to_owned(), Box::new(look))
+}
+
+/// Like [`watch`], for the stores with which this broker connects to other nodes.
+pub(super) fn watch_client(listener: String, tls: &Arc<ClientTls>) -> Result<(), SettingError> {
+    let tls = Arc::downgrade(tls);
+    let look = move |listener: &str| {
+        let tls = tls.upgrade()?;
+        tell(listener, tls.reload(None));
+        Some(tls.expires().unwrap_or(i64::MAX))
+    };
+    spawn(listener, Box::new(look))
+}
+
+fn spawn(listener: String, look: Look) -> Result<(), SettingError> {
     let thread = thread::Builder::new().name("certificates".to_owned());
-    let started = thread.spawn(move || look_after(&listener, &tls)).map(drop);
+    let started = thread.spawn(move || look_after(&listener, &look)).map(drop);
     started.map_err(|it| SettingError::new("ssl.keystore.location", format!("no thread: {it}")))
 }
 
@@ -39,11 +62,10 @@ pub fn warnings(listener: &str, tls: &ServerTls) -> impl Iterator<Item = String>
     tls.warnings().into_iter().map(move |it| format!("listener {listener}: {it}"))
 }
 
-fn look_after(listener: &str, tls: &Weak<ServerTls>) {
+fn look_after(listener: &str, look: &Look) {
     let mut warned = None;
-    while let Some(tls) = tls.upgrade() {
-        tell(listener, tls.reload(None));
-        let days = (tls.expires() - unix_seconds()).div_euclid(DAY_SECONDS);
+    while let Some(expires) = look(listener) {
+        let days = (expires - unix_seconds()).div_euclid(DAY_SECONDS);
         match days {
             _ if warned.replace(days) == Some(days) => {}
             ..0 => tracing::error!("listener {listener}: its certificate has expired"),
@@ -52,7 +74,6 @@ fn look_after(listener: &str, tls: &Weak<ServerTls>) {
             }
             _ => {}
         }
-        drop(tls);
         thread::sleep(LOOK_EVERY);
     }
 }

@@ -3,6 +3,8 @@
 
 pub mod certificates;
 
+pub mod outbound;
+
 pub mod jwks;
 
 pub mod mechanisms;
@@ -30,6 +32,8 @@ pub type Bound = Vec<(std::net::SocketAddr, std::net::TcpListener)>;
 pub struct Listeners {
     /// In the order of the settings.
     pub all: Vec<Listener>,
+    /// The stores for connections to other nodes.
+    pub outbound: outbound::Outbound,
     /// The connection limits of all listeners.
     pub limits: ConnectionLimits,
     /// The credentials of `uringlog.first.user`.
@@ -67,6 +71,7 @@ impl Listeners {
         let initial_users = first_user::initial_users(config);
         Ok(Listeners {
             all,
+            outbound: outbound::Outbound::default(),
             limits,
             first_user,
             warnings,
@@ -117,6 +122,7 @@ impl Listeners {
                 ServerTls::load(new).map_err(|it| after.fault(it))?;
             }
         }
+        self.outbound.check(before, after)?;
         limits::rules(after, &Settings::default()).map(drop)
     }
 
@@ -168,6 +174,7 @@ impl Listeners {
                 certificates::tell(name, tls.reload(Some(wanted)));
             }
         }
+        self.outbound.reload(Some(config));
         match limits::rules(config, settings) {
             Ok(rules) => self.limits.enforce(rules),
             Err(fault) => tracing::warn!("the limits of connections stay as they were: {fault}"),
@@ -181,6 +188,7 @@ impl Listeners {
 
     /// Looks at the files of certificates now.
     pub fn reload(&self) {
+        self.outbound.reload(None);
         for Listener { name, policy, .. } in &self.all {
             certificates::tell(name, policy.tls.as_ref().and_then(|tls| tls.reload(None)));
         }

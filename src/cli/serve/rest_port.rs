@@ -43,7 +43,7 @@ pub fn start(bound: Bound, server: &Server) -> Result<RestPort, ServeError> {
     if let Some((address, risk)) = bound.iter().map(|it| it.0).find(is_exposed).zip(risk(config)) {
         tracing::warn!("whoever reaches {address} {risk} (docs/security.md)");
     }
-    let to_brokers = config.cluster.as_ref().map(|_| config.rest_to_brokers().security());
+    let to_brokers = config.cluster.as_ref().map(|_| broker.security_to_brokers());
     let to_brokers = to_brokers.transpose().map_err(|it| ConfigError(vec![it]))?;
     RestPort::start(bound, broker, to_brokers).map_err(ServeError::Process)
 }

@@ -35,6 +35,9 @@ pub struct ControllerClient {
     /// The addresses left in this round. It outlasts a call, so that calls with short limits don't
     /// all begin at the same silent controller.
     untried: VecDeque<String>,
+    /// The address that is being tried with only the rest of a call's time. If that runs out, the
+    /// next call begins here: otherwise a silent address could use up the time of every round.
+    interrupted: Option<String>,
 }
 
 /// A [`Call`] without its type, so that the search for the active controller is compiled once.
@@ -49,7 +52,13 @@ impl ControllerClient {
     /// Connects at its first call, on the runtime of that call.
     pub fn new(controllers: Arc<Controllers>) -> ControllerClient {
         let news = controllers.active.subscribe();
-        ControllerClient { controllers, news, peer: None, untried: VecDeque::new() }
+        ControllerClient {
+            controllers,
+            news,
+            peer: None,
+            untried: VecDeque::new(),
+            interrupted: None,
+        }
     }
 
     /// Sends the request until the active controller answers it, for `limit` at most. It may
@@ -98,10 +107,16 @@ impl ControllerClient {
         call: &mut AnyCall<'_>,
         worst: &mut Option<ControllerError>,
     ) -> Result<(), ControllerError> {
-        let mut permanent = Vec::new();
+        let (mut permanent, mut is_first) = (Vec::new(), true);
+        if let Some(address) = self.interrupted.take() {
+            self.untried.push_front(address);
+        }
         loop {
             let address = self.next_address();
-            let Some(outcome) = self.attempt(&address, call).await else { continue };
+            self.interrupted = (!std::mem::take(&mut is_first)).then(|| address.clone());
+            let outcome = self.attempt(&address, call).await;
+            self.interrupted = None;
+            let Some(outcome) = outcome else { continue };
             let Err(error) = outcome else { return Ok(()) };
             if self.untried.is_empty() && !self.has_news() {
                 sleep(BACKOFF).await;

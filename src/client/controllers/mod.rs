@@ -6,6 +6,7 @@
 mod client;
 mod error;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -16,7 +17,9 @@ pub use error::{ControllerError, ControllerFault};
 
 use super::cluster::join_address;
 use super::connection::ConnectionOptions;
+use super::error::ClientError;
 use super::peer::Peer;
+use super::resolver;
 use super::security::Security;
 use crate::units::{BrokerId, LeaderEpoch};
 use crate::wire::cluster::{
@@ -35,6 +38,8 @@ pub type ControllerApis = Arc<[(i16, i16, i16)]>;
 #[derive(Debug)]
 pub struct Controllers {
     bootstrap: Vec<String>,
+    /// The addresses that the settings give to node ids. All are in `bootstrap` too.
+    voters: BTreeMap<BrokerId, String>,
     security: Security,
     options: ConnectionOptions,
     active: watch::Sender<Option<ActiveController>>,
@@ -55,7 +60,9 @@ pub struct ActiveController {
 
 #[derive(Default, Debug)]
 struct Learnt {
-    addresses: Vec<String>,
+    addresses: Vec<(BrokerId, String)>,
+    /// The voters whose last connection at the address in the settings has not succeeded.
+    unreached: BTreeSet<BrokerId>,
     apis: Option<ControllerApis>,
 }
 
@@ -74,12 +81,31 @@ impl Controllers {
             connect_timeout: request_timeout,
         };
         let (active, learnt) = (watch::Sender::new(None), Mutex::default());
-        Controllers { bootstrap, security, options, active, learnt, cluster_id: OnceLock::new() }
+        let (voters, cluster_id) = (BTreeMap::new(), OnceLock::new());
+        Controllers { bootstrap, voters, security, options, active, learnt, cluster_id }
     }
 
-    /// The addresses that were given, then those that controllers have named.
+    /// Prefers these addresses to those that the controllers advertise, which may be of a network
+    /// that brokers cannot reach.
+    #[must_use]
+    pub fn with_voters(mut self, voters: BTreeMap<BrokerId, String>) -> Controllers {
+        for address in voters.values() {
+            if !self.bootstrap.contains(address) {
+                self.bootstrap.push(address.clone());
+            }
+        }
+        Controllers { voters, ..self }
+    }
+
+    /// The addresses that were given, then those that controllers have named. Each may cost a
+    /// timeout during an election, so a standby that answers at its given address has only that.
     pub fn addresses(&self) -> Vec<String> {
-        self.bootstrap.iter().chain(&self.learnt().addresses).cloned().collect()
+        let active = self.active.borrow().as_ref().map(|it| it.id);
+        let learnt = self.learnt();
+        let named = learnt.addresses.iter().filter(|(id, _)| {
+            !self.voters.contains_key(id) || learnt.unreached.contains(id) || active == Some(*id)
+        });
+        self.bootstrap.iter().chain(named.map(|(_, address)| address)).cloned().collect()
     }
 
     /// How long a controller may take to accept a connection, or to answer.
@@ -113,8 +139,9 @@ impl Controllers {
     /// Notes the active controller that an answer to a Fetch of the metadata log names, if any.
     pub fn note_leader(&self, answer: &ReplicaFetched) -> Option<ActiveController> {
         let leader = answer.partitions.first()?.leader?;
-        let node = answer.nodes.iter().find(|it| it.id == leader.id)?;
-        let address = self.note_endpoint(node);
+        let node = answer.nodes.iter().find(|it| it.id == leader.id);
+        let advertised = node.map(|it| self.note_endpoint(it));
+        let address = self.voters.get(&leader.id).cloned().or(advertised)?;
         let named = ActiveController { id: leader.id, epoch: leader.epoch, address };
         self.active.send_if_modified(|active| {
             let is_newer = active.as_ref().is_none_or(|it| it.epoch < named.epoch);
@@ -126,15 +153,26 @@ impl Controllers {
         Some(named)
     }
 
+    /// Notes an address at which the leader of `epoch` has served the metadata log. New connections
+    /// try it first. No waiting request is woken, since it would reach the same controller twice.
+    pub fn note_serving(&self, epoch: LeaderEpoch, address: &str) {
+        self.active.send_if_modified(|active| {
+            if let Some(active) = active.as_mut().filter(|it| it.epoch == epoch) {
+                address.clone_into(&mut active.address);
+            }
+            false
+        });
+    }
+
     /// Notes where a controller is, for the time when those of the bootstrap list are down.
     pub fn note_endpoint(&self, node: &NodeEndpoint) -> String {
         let address = join_address(&node.host, node.port.into());
         let addresses = &mut self.learnt().addresses;
-        if !self.bootstrap.contains(&address) && !addresses.contains(&address) {
+        if !self.bootstrap.contains(&address) && addresses.iter().all(|it| it.1 != address) {
             if addresses.len() == LEARNT_ADDRESSES_MAX {
                 addresses.remove(0);
             }
-            addresses.push(address.clone());
+            addresses.push((node.id, address.clone()));
         }
         address
     }
@@ -144,6 +182,9 @@ impl Controllers {
     /// # Errors
     /// [`ControllerError`], also if the node is no controller that a broker can work with.
     pub async fn connect(&self, address: &str) -> Result<Peer, ControllerError> {
+        let voter = self.voters.iter().find(|it| it.1 == address).map(|it| *it.0);
+        self.learnt().unreached.extend(voter);
+        self.look_up(address).await?;
         let peer = Peer::open(address, &self.options, &self.security).await?;
         let speaks = |key| peer.spoken().iter().any(|it| it.0 == key);
         if speaks(api::PRODUCE) && !speaks(BrokerRegistration::API.key) {
@@ -158,7 +199,16 @@ impl Controllers {
         {
             peer.version(&needed)?;
         }
+        self.learnt().unreached.retain(|it| Some(*it) != voter);
         Ok(peer)
+    }
+
+    /// All names are looked up at once, so that a search waits for a slow name service only once.
+    /// The wait is shorter than any call, whose error then names the lookup.
+    async fn look_up(&self, address: &str) -> Result<(), ClientError> {
+        self.addresses().iter().for_each(|it| resolver::prefetch(it));
+        let found = resolver::resolve(address, self.request_timeout() / 4).await;
+        found.map(drop).map_err(|source| ClientError::Connect { address: address.into(), source })
     }
 
     fn learnt(&self) -> MutexGuard<'_, Learnt> {

@@ -91,12 +91,16 @@ impl Link {
         match partition.error {
             ErrorCode::None => {
                 self.controllers.note_apis(peer);
+                self.controllers.note_serving(leader_epoch, peer.address());
                 Ok((served(partition), None))
             }
             ErrorCode::NotLeaderOrFollower
             | ErrorCode::FencedLeaderEpoch
             | ErrorCode::UnknownLeaderEpoch => {
                 let epoch = partition.leader.map_or(LeaderEpoch::NONE, |it| it.epoch);
+                // The address that the settings give to the leader may be another controller's.
+                let named =
+                    named.filter(|it| epoch != leader_epoch || it.address != peer.address());
                 let failure = named.is_none().then(|| ControllerError::none_active(peer.address()));
                 Ok((Answer::NotLeader { epoch, leader: named.map(|it| it.address) }, failure))
             }

@@ -24,8 +24,13 @@ use crate::ring::limits;
 use crate::units::{Offset, Timestamp, TopicId, u64_of, usize_of};
 
 /// What a backup takes from the root as it is.
-pub const ROOT_NAMES: [&str; 4] =
-    [properties::FILE_NAME, root_files::BOOTSTRAP, loss_report::FILE_NAME, founding::FILE_NAME];
+pub const ROOT_NAMES: [&str; 5] = [
+    properties::FILE_NAME,
+    root_files::BOOTSTRAP,
+    loss_report::FILE_NAME,
+    founding::FILE_NAME,
+    root_files::CLUSTER_RETENTION,
+];
 
 /// How the data directory was found.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -175,12 +175,12 @@ pub(super) fn server_synonyms(server: &ServerConfig, names: &[&'static str]) -> 
     };
     let layers = &server.layers;
     let fixed = layers.fixed.as_ref().unwrap_or(&server.given);
-    let dynamic = |layer: &BTreeMap<String, String>, name: &str| {
-        let is_shown = server.mode == Mode::Cluster || dynamic::is_dynamic(name);
-        layer.get(name).filter(|_| is_shown).cloned()
+    let dynamic = |name: &str, is_for_all: bool| {
+        let layer = if is_for_all { &layers.all } else { &layers.own };
+        layer.get(name).filter(|it| server.obeyed(name, it, is_for_all).is_some()).cloned()
     };
-    let mut synonyms = of(ConfigSource::DynamicBroker, &|name| dynamic(&layers.own, name));
-    synonyms.extend(of(ConfigSource::DynamicDefaultBroker, &|name| dynamic(&layers.all, name)));
+    let mut synonyms = of(ConfigSource::DynamicBroker, &|name| dynamic(name, false));
+    synonyms.extend(of(ConfigSource::DynamicDefaultBroker, &|name| dynamic(name, true)));
     synonyms.extend(of(ConfigSource::StaticBroker, &|name| Some(fixed.get(name)?.text.clone())));
     synonyms
         .extend(of(ConfigSource::Default, &|name| server.default_value(name).map(str::to_owned)));
@@ -200,13 +200,21 @@ pub fn describe_logger(name: &'static str, level: &str) -> Described {
     }
 }
 
-/// All settings of the server.
+/// All settings of the server. In a cluster it shows only the values that it obeys.
 pub fn describe_server(server: &ServerConfig) -> Vec<Described> {
     let of_listeners = server.given.keys().filter(|name| prefixed::split(name).is_some());
     let of_listeners = of_listeners.filter_map(|it| prefixed::setting(it, server.mode));
     let known = server.mode.settings().copied().chain(of_listeners);
     let known = known.map(|setting| server_setting(server, &setting).without_secret());
     let (all, own) = (&server.layers.all, &server.layers.own);
+    if server.mode == Mode::Cluster {
+        let known = Vec::from_iter(known);
+        let count = known.len();
+        let mut entries = with_foreign(server, known, &[(own, ConfigSource::DynamicBroker)]);
+        // These have no effect, and so no value. Tools need their names to delete them.
+        entries[count..].iter_mut().for_each(|it| it.value = None);
+        return entries;
+    }
     let taken = dynamic::WITHOUT_EFFECT.iter().filter(|it| server.mode.server(it.name).is_none());
     let taken = taken.filter_map(|setting| {
         let values = [
@@ -215,8 +223,7 @@ pub fn describe_server(server: &ServerConfig) -> Vec<Described> {
         ];
         without_effect(setting, &values)
     });
-    let layers = [(own, ConfigSource::DynamicBroker), (all, ConfigSource::DynamicDefaultBroker)];
-    with_foreign(server, known.chain(taken).collect(), &layers)
+    known.chain(taken).collect()
 }
 
 /// The listeners under Kafka's names, whichever options gave them.
@@ -300,15 +307,9 @@ fn server_setting(server: &ServerConfig, setting: &Setting) -> Described {
     // As Kafka cuts them: what stands before the setting's own name is left out.
     let synonyms: Vec<Synonym> =
         synonyms.into_iter().skip_while(|synonym| synonym.name != setting.name).collect();
-    // What a controller took is shown even if it has no effect here.
-    let is_stored = |it: &&Synonym| {
-        matches!(it.source, ConfigSource::DynamicBroker | ConfigSource::DynamicDefaultBroker)
-    };
-    let stored = synonyms.first().filter(is_stored).filter(|_| server.mode == Mode::Cluster);
-    let value = stored.map_or(server.value(setting.name), |it| it.value.as_deref());
     Described {
         name: setting.name,
-        value: value.map(str::to_owned),
+        value: server.value(setting.name).map(str::to_owned),
         source: synonyms.first().map_or(ConfigSource::Default, |first| first.source),
         synonyms,
         type_code: setting.kind.type_code(),

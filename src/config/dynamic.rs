@@ -6,14 +6,21 @@
 
 use std::collections::BTreeMap;
 
+use super::cluster_changes::is_per_broker;
 use super::cluster_settings::{CORDONED, FOLLOWER_RATE, LEADER_RATE};
+use super::mode::Mode;
 use super::server_settings::SERVER;
 use super::source::Origin;
 use super::topic_settings::TOPIC;
 use super::value::Kind;
-use super::{ListenerConfig, ServerConfig, Value};
+use super::{ListenerConfig, ServerConfig, Value, Values};
 use super::{listeners, prefixed, refusals, table};
 use crate::security::protocol::{Mechanism, SecurityProtocol};
+use crate::shard::CleanerOptions;
+use crate::units::ByteCount;
+
+pub(super) const ASSIGNMENT_INTERVAL: &str = "group.consumer.assignment.interval.ms";
+pub(super) const CLEANER_MEMORY: &str = "log.cleaner.dedupe.buffer.size";
 
 /// A setting that is taken at run time and kept, but changes nothing.
 #[derive(Clone, Copy, Debug)]
@@ -121,6 +128,8 @@ pub fn is_dynamic(name: &str) -> bool {
     let is_store = base != name && (base.starts_with("ssl.key") || base.starts_with("ssl.trust"));
     is_default(name)
         || is_store
+        || name.starts_with("log.cleaner.io.")
+        || [CLEANER_MEMORY, "log.cleaner.backoff.ms", ASSIGNMENT_INTERVAL].contains(&name)
         || base.starts_with("max.connection")
         || base == "connections.max.reauth.ms"
         || [CORDONED, FOLLOWER_RATE, LEADER_RATE].contains(&name)
@@ -145,34 +154,11 @@ pub fn validate_dynamic(
     }
 }
 
-/// Checks one setting that a member of a cluster is to forward, for itself or for all brokers.
-/// Names that it doesn't know are left to the controller.
-///
-/// # Errors
-/// A value that doesn't fit, or a setting that is fixed at the start.
-pub fn validate_in_cluster(
+pub(super) fn check_one(
     server: &ServerConfig,
     name: &str,
     value: &str,
-    is_for_all: bool,
 ) -> Result<(), DynamicError> {
-    let is_dynamic_in_kafka =
-        name.starts_with("log.cleaner.") || name.ends_with(".assignment.interval.ms");
-    match (check_one(server, name, value), server.setting(name)) {
-        (Err(DynamicError::Fixed(_)), Some(setting)) if is_for_all && is_dynamic_in_kafka => {
-            let checked = setting.kind.check(value).map(drop);
-            checked.map_err(|why| DynamicError::Value {
-                name: name.into(),
-                value: value.into(),
-                why,
-            })
-        }
-        (Err(DynamicError::Unsupported { .. } | DynamicError::Unknown { .. }), _) => Ok(()),
-        (checked, _) => checked,
-    }
-}
-
-fn check_one(server: &ServerConfig, name: &str, value: &str) -> Result<(), DynamicError> {
     let invalid = |why: String| {
         let (name, value) = (name.to_owned(), value.to_owned());
         DynamicError::Value { name, value, why }
@@ -283,16 +269,42 @@ impl ServerConfig {
     ) -> ServerConfig {
         let fixed = self.layers.fixed.as_ref().unwrap_or(&self.given).clone();
         let mut given = fixed.clone();
-        for (overrides, origin) in [(all, "all brokers' config"), (own, "the broker's config")] {
-            for (name, value) in overrides.iter().filter(|(name, _)| is_dynamic(name)) {
-                let Some(setting) = self.setting(name) else { continue };
-                let Some(text) = setting.kind.stored(value) else { continue };
-                given.insert(setting.name, Value { text, origin: Origin::Flag(origin) });
+        for (overrides, is_for_all) in [(all, true), (own, false)] {
+            let origin = if is_for_all { "all brokers' config" } else { "the broker's config" };
+            for (name, value) in overrides {
+                let Some((name, text)) = self.obeyed(name, value, is_for_all) else { continue };
+                given.insert(name, Value { text, origin: Origin::Flag(origin) });
             }
         }
         let layers = Layers { own: own.clone(), all: all.clone(), fixed: Some(fixed) };
         // None of the fields besides these can be changed at run time.
-        ServerConfig { given, layers, ..self.clone() }
+        let mut config = ServerConfig { given, layers, ..self.clone() };
+        let memory = config.value(CLEANER_MEMORY).and_then(|it| it.parse().ok());
+        let memory = ByteCount(memory.expect("the setting has a default"));
+        let (values, is_enabled) = (Values(&config.given), self.cleaner.is_enabled);
+        config.cleaner = CleanerOptions { is_enabled, memory, ..values.cleaner() };
+        let consumer = &mut config.coordinators.groups.consumer;
+        consumer.assignment_interval_ms = values.int(ASSIGNMENT_INTERVAL);
+        config
+    }
+
+    /// The name and value under which a stored setting takes effect, if it does.
+    pub(super) fn obeyed(
+        &self,
+        name: &str,
+        value: &str,
+        is_for_all: bool,
+    ) -> Option<(&'static str, String)> {
+        if !is_dynamic(name) || (is_for_all && self.ignores_as_default(name)) {
+            return None;
+        }
+        let setting = self.setting(name)?;
+        Some((setting.name, setting.kind.stored(value)?))
+    }
+
+    /// Whether a setting counts only if it is stored for one broker, as for Apache brokers.
+    pub fn ignores_as_default(&self, name: &str) -> bool {
+        self.mode == Mode::Cluster && is_per_broker(name)
     }
 }
 
@@ -304,6 +316,10 @@ pub fn topic_list_default(server: &ServerConfig, name: &str) -> Option<String> {
 
 /// The value of a server setting that is a list; `None` for any other setting.
 pub fn server_list_default(server: &ServerConfig, name: &str) -> Option<String> {
+    // Only Apache brokers read this list.
+    if server.mode == Mode::Cluster && name == "metric.reporters" {
+        return Some("org.apache.kafka.common.metrics.JmxReporter".to_owned());
+    }
     let is_list = table::server(name)?.kind.is_list();
     is_list.then(|| server.value(name).unwrap_or_default().to_owned())
 }

@@ -1,5 +1,5 @@
-//! Configs in a cluster's metadata that this server does not know. DescribeConfigs shows them, so
-//! that tools see the same through any broker.
+//! Configs in a cluster's metadata that this server does not know. DescribeConfigs shows those of
+//! topics and the cluster's defaults, so that tools see the same through any broker.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};

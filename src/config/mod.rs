@@ -11,6 +11,8 @@ mod access;
 mod address;
 mod authorizer;
 mod cluster;
+mod cluster_changes;
+mod cluster_retention;
 mod cluster_security;
 mod cluster_settings;
 mod coordinator_settings;
@@ -58,6 +60,8 @@ pub use access::Access;
 pub use address::{ADDRESS_DEFAULT, HostPort};
 pub use authorizer::AuthorizerConfig;
 pub use cluster::{ClusterConfig, NewTopicsConfig, QuorumConfig, ReplicaFetchConfig};
+pub use cluster_changes::ClusterChange;
+pub use cluster_retention::{Inherited, RetentionSurvey};
 pub use cluster_security::ClientSettings;
 pub use coordinators::{CoordinatorConfig, InternalTopicConfig, TransactionConfig};
 pub use describe::{
@@ -66,7 +70,7 @@ pub use describe::{
 };
 pub use dynamic::{
     DynamicError, is_dynamic, server_list_default, server_name_of, topic_list_default,
-    validate_dynamic, validate_in_cluster,
+    validate_dynamic,
 };
 pub use file::{read_client_properties, read_password, read_properties};
 pub use groups::{GroupConfigError, describe_group, group_number, validate_group};
@@ -130,6 +134,8 @@ pub struct ServerConfig {
     /// The names and values of the defaults that the choice of the engine has replaced.
     engine_defaults: &'static [(&'static str, &'static str)],
     layers: dynamic::Layers,
+    /// See [`Inherited::is_paused`].
+    is_deletion_paused: bool,
     mode: Mode,
     /// `uringlog.memory.bytes.max`, or the cgroup's limit.
     pub memory: MemoryBudget,
@@ -528,6 +534,7 @@ impl ServerConfig {
             engine_defaults: &[],
             memory: MemoryBudget::default(),
             layers: dynamic::Layers::default(),
+            is_deletion_paused: false,
             mode,
             cluster: None,
             given,

@@ -8,12 +8,14 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::mode::Mode;
 use super::source::Origin;
 use super::value::items;
 use super::{CoordinatorConfig, ServerConfig, Value, Values, table, topic};
 
 const TIME: &str = "log.retention.ms";
-const OFFSETS: &str = "offsets.retention.minutes";
+const POLICY: &str = "log.cleanup.policy";
+pub(super) const OFFSETS: &str = "offsets.retention.minutes";
 const LAG_MIN: &str = "log.cleaner.min.compaction.lag.ms";
 const LAG_MAX: &str = "log.cleaner.max.compaction.lag.ms";
 const CLEANER: &str = "log.cleaner.enable";
@@ -37,7 +39,7 @@ const RULES: [Rule; 7] = [
         keeps_more: is_higher_limit,
     },
     Rule { name: "log.retention.bytes", synonyms: &[], keeps_more: is_higher_limit },
-    Rule { name: "log.cleanup.policy", synonyms: &[], keeps_more: lacks_a_policy },
+    Rule { name: POLICY, synonyms: &[], keeps_more: lacks_a_policy },
     Rule { name: "log.cleaner.delete.retention.ms", synonyms: &[], keeps_more: is_higher_limit },
     Rule { name: LAG_MIN, synonyms: &[LAG_MAX], keeps_more: is_higher_limit },
     Rule {
@@ -57,6 +59,28 @@ impl Retention {
     pub fn unlimited() -> Retention {
         let values = [(TIME, "-1".to_owned()), (OFFSETS, i32::MAX.to_string())];
         Retention(values.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
+    }
+
+    /// The values of another broker, whose settings `value` gives by name.
+    pub fn of_broker<'a>(value: impl Fn(&str) -> Option<&'a str>) -> Retention {
+        let given = names().filter_map(|name| {
+            let text = table::server(name)?.kind.stored(value(name)?)?;
+            Some((name, Value { text, origin: Origin::Set }))
+        });
+        ServerConfig::from_values(given.collect(), Mode::Cluster).retention()
+    }
+
+    /// Takes each value of `other` that keeps more than both this one and the default.
+    pub(super) fn widen(&mut self, other: &Retention) {
+        let defaults = Retention::of_broker(|_| None);
+        for rule in &RULES {
+            let own = self.0.get(rule.name).unwrap_or(&defaults.0[rule.name]);
+            if let Some(value) = other.0.get(rule.name).filter(|it| (rule.keeps_more)(it, own)) {
+                // Adopting `compact` would remove records that brokers with the default keep.
+                let value = if rule.name == POLICY { String::new() } else { value.clone() };
+                self.0.insert(rule.name.to_owned(), value);
+            }
+        }
     }
 
     /// The values that differ from the defaults, each as `NAME=VALUE`.
@@ -95,11 +119,16 @@ impl ServerConfig {
         kept.map(|(name, value)| format!("{name}={}", value.text)).collect()
     }
 
+    /// Whether the operator has given a setting.
+    pub(super) fn is_explicit(&self, name: &str) -> bool {
+        self.given.get(name).is_some_and(|it| it.origin != KEPT)
+    }
+
     fn should_keep(&self, rule: &Rule, earlier: &str) -> bool {
         let decides = |name: &&str| match self.given.get(*name) {
             // An upper bound decides only if the earlier value would contradict it.
             Some(bound) if *name == LAG_MAX => is_higher_limit(earlier, &bound.text),
-            given => given.is_some(),
+            _ => self.is_explicit(name),
         };
         !rule.synonyms.iter().chain([&rule.name]).any(decides)
             && (rule.keeps_more)(earlier, &self.value_of(rule))
@@ -113,6 +142,11 @@ impl ServerConfig {
         };
         value.expect("each of these settings has a default")
     }
+}
+
+/// The names of all settings that decide what is deleted.
+pub(super) fn names() -> impl Iterator<Item = &'static str> {
+    RULES.into_iter().flat_map(|it| it.synonyms.iter().copied().chain([it.name]))
 }
 
 /// A negative number means that there is no limit.

@@ -93,7 +93,7 @@ impl<'a> TopicConfigs<'a> {
             Some(text) => ByteCount(parse(&text)),
             None => resolved.bytes("segment.bytes"),
         };
-        LogConfig {
+        let mut config = LogConfig {
             segment_bytes,
             segment_ms: resolved.millis("segment.ms"),
             segment_jitter_ms: resolved.millis("segment.jitter.ms"),
@@ -124,7 +124,9 @@ impl<'a> TopicConfigs<'a> {
             producer_expiration_ms: self.millis("producer.id.expiration.ms"),
             decompressed_bytes_max: self
                 .decompressed_bytes_max(resolved.bytes("max.message.bytes")),
-        }
+        };
+        self.server.pause_deletion(overrides, &mut config);
+        config
     }
 
     /// The memory budget never lowers this limit below the topic's largest batch.

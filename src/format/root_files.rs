@@ -32,6 +32,8 @@ pub const TRUNCATED_DRAFT: &str = "unfinished.truncated.tmp";
 pub const CLUSTER_FOUNDING: &str = "cluster-founding.checkpoint";
 /// The retention and access settings of the last server.
 pub const SETTINGS: &str = "uringlog-settings.json";
+/// The retention of the other brokers of a cluster.
+pub const CLUSTER_RETENTION: &str = "cluster-retention.json";
 /// The place at which the scrubber resumes an unfinished pass.
 pub const SCRUB_POSITION: &str = "scrub-position";
 /// The space that a running server holds back for a full disk.
@@ -52,6 +54,7 @@ const OWN: &[&str] = &[
     CLUSTER_MARKS,
     CLUSTER_FOUNDING,
     SETTINGS,
+    CLUSTER_RETENTION,
     SCRUB_POSITION,
     RESERVE,
     BACKUP_MANIFEST,

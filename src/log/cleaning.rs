@@ -173,6 +173,11 @@ impl PartitionLog {
         self.cleaning.is_in_flight()
     }
 
+    /// Ends the round in flight, if there is one, at the next opportunity.
+    pub fn abort_cleaning(&mut self) {
+        self.cleaning.abort();
+    }
+
     /// What the round that is over has done; once.
     pub fn take_cleaned(&mut self) -> Option<RoundReport> {
         self.cleaning.over.take()

@@ -2,12 +2,12 @@
 //! lets in no more clients than that server did. Every start records its own settings for the next
 //! backup.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::broker::files::directory::DirectoryError;
 use crate::broker::files::member::BACKUP_MANIFEST_NAME;
 use crate::broker::files::settings_record::{self, Provenance, SettingsRecord, Unreadable};
-use crate::broker::files::unclean_shutdown;
+use crate::broker::files::{retention_survey, unclean_shutdown};
 use crate::broker::state::Shared;
 use crate::config::{Access, Retention, ServerConfig};
 use crate::disk::fs;
@@ -21,6 +21,7 @@ const LOGGER: &str = "uringlog::broker::start::restored";
 pub(super) struct Recorded {
     file: Result<Option<SettingsRecord>, Unreadable>,
     data: Provenance,
+    root: PathBuf,
 }
 
 impl Recorded {
@@ -35,7 +36,7 @@ impl Recorded {
             // An earlier release has served this backup, so its defaults have had their effect.
             (Ok(None), true, true) | (_, false, _) => Provenance::Original,
         };
-        Recorded { file, data }
+        Recorded { file, data, root: root.to_owned() }
     }
 
     /// Refuses the first start on restored data if it has less security than was recorded.
@@ -70,10 +71,14 @@ impl Recorded {
         Ok(())
     }
 
-    /// On restored data, replaces the defaults that would delete what was kept so far.
+    /// On restored data and on a former broker's, replaces the defaults that would delete what was
+    /// kept so far.
     pub fn keep_retention(&self, config: &mut ServerConfig) {
         if self.data != Provenance::Original {
             config.keep_retention(self.retention().unwrap_or(&Retention::unlimited()));
+        }
+        if config.cluster.is_none() {
+            config.keep_retention(&retention_survey::read(&self.root).kept_alone(config.node_id));
         }
     }
 
@@ -115,9 +120,13 @@ impl Recorded {
         let (all, own) = shared.listeners.settings().of_brokers(shared.node);
         let kept = shared.config.changed(&all, &own).kept_retention();
         if !kept.is_empty() {
+            let past = match self.data {
+                Provenance::Original => "comes from a cluster",
+                Provenance::Backup | Provenance::Restored => "was restored from a backup",
+            };
             tracing::warn!(
                 target: LOGGER,
-                "the data was restored from a backup, and the default retention could delete \
+                "the data {past}, and the default retention could delete \
                  records that were kept so far. Until they are set explicitly, these values \
                  apply: {}",
                 kept.join(", ")

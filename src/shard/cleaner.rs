@@ -92,6 +92,8 @@ impl CleanerOptions {
 #[derive(Default)]
 pub(crate) struct Cleaner {
     round: RefCell<Option<InFlight>>,
+    /// The options that have replaced the engine's at run time.
+    options: Cell<Option<CleanerOptions>>,
     /// Whether it is confirming the transaction indexes of a log.
     is_confirming: Cell<bool>,
     not_before: Cell<Option<Instant>>,
@@ -122,7 +124,7 @@ struct InFlight {
 impl Core {
     /// Goes on with cleaning: takes in a round that is over, begins the next one.
     pub fn keep_clean(self: &Rc<Self>, now: Timestamp) {
-        if !self.options.cleaner.is_enabled || self.is_stopped() || self.is_cleaning() {
+        if !self.cleaner_options().is_enabled || self.is_stopped() || self.is_cleaning() {
             return;
         }
         if let Some(InFlight { cell, began }) = self.cleaner.round.take() {
@@ -168,9 +170,26 @@ impl Core {
         });
     }
 
+    /// Applies new options at once: a pause ends, and a round with the old limits is given up.
+    #[cfg(feature = "server")]
+    pub fn reconfigure_cleaner(&self, options: CleanerOptions) {
+        if self.cleaner_options() == options {
+            return;
+        }
+        self.cleaner.options.set(Some(options));
+        self.cleaner.look_soon();
+        if let Some(InFlight { cell, .. }) = self.cleaner.round.borrow().as_ref() {
+            cell.log_mut().abort_cleaning();
+        }
+    }
+
+    fn cleaner_options(&self) -> CleanerOptions {
+        self.cleaner.options.get().unwrap_or(self.options.cleaner)
+    }
+
     /// Time between two looks for something to clean.
     fn pause(&self) -> Duration {
-        Duration::from_millis(self.options.cleaner.backoff_ms)
+        Duration::from_millis(self.cleaner_options().backoff_ms)
     }
 
     /// A plan of the housekeeping lane begins. If it is a slice of a round and appends are waiting,
@@ -257,7 +276,7 @@ impl Core {
     }
 
     fn begin_cleaning(&self, cell: &Rc<PartitionCell>, cleanable: &Cleanable, now: Timestamp) {
-        let options = self.options.cleaner.round(cleanable);
+        let options = self.cleaner_options().round(cleanable);
         cell.log_mut().begin_cleaning(cleanable, options, now);
         let in_flight = InFlight { cell: cell.clone(), began: Instant::now() };
         self.cleaner.round.replace(Some(in_flight));
@@ -327,7 +346,7 @@ impl Core {
 
     /// Whether the cleaner looks after a log's old segments.
     pub fn is_the_cleaners(&self, cell: &PartitionCell) -> bool {
-        self.options.cleaner.is_enabled && cell.log().config().cleanup_policy.compact
+        self.cleaner_options().is_enabled && cell.log().config().cleanup_policy.compact
     }
 
     /// A round may be over: then the next need not wait for the next look.

@@ -25,7 +25,7 @@ fn load(text: &str, variables: &[(&str, &str)]) -> Result<ServerConfig, String> 
     ServerConfig::load(&sources).map_err(|error| error.to_string())
 }
 
-fn member(lines: &str) -> Result<ServerConfig, String> {
+pub fn member(lines: &str) -> Result<ServerConfig, String> {
     load(&format!("{BROKER}{lines}"), &[])
 }
 
@@ -174,11 +174,13 @@ fn what_a_controller_took_is_shown_and_voids_nothing_beside_it() {
     assert_eq!((fixed.is_cordoned(), fixed.follower_throttle()), (false, None));
     assert_eq!((config.is_cordoned(), config.follower_throttle()), (true, Some(500)));
     assert_eq!((fixed.leader_throttle(), config.leader_throttle()), (None, Some(600)));
-    for described in [describe_server(&config), describe_common(&config, &all)] {
-        for (name, set) in &all {
-            assert_eq!(value(&described, name), Some(&**set).filter(|it| *it != "hunter2"));
-        }
+    let (stored, obeyed) = (describe_common(&config, &all), describe_server(&config));
+    for (name, set) in &all {
+        assert_eq!(value(&stored, name), Some(&**set).filter(|it| *it != "hunter2"));
     }
+    assert_eq!(value(&obeyed, "log.retention.ms"), Some("7"));
+    assert_eq!(value(&obeyed, "log.segment.bytes"), Some("1073741824"));
+    assert!(obeyed.iter().all(|it| it.name != "remote.log.reader.threads"));
     let own = map(&[
         ("cleanup.policy", "compact,compact"),
         ("segment.index.bytes", "4"),

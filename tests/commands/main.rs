@@ -6,6 +6,7 @@ mod acls;
 #[path = "../data/archives.rs"]
 mod archives;
 mod backup;
+mod cluster_changes;
 mod cluster_image;
 mod cluster_settings;
 mod configuration;

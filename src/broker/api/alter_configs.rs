@@ -18,6 +18,7 @@ use kafka_protocol::messages::alter_configs_response::{
 use crate::broker::api::caller::Caller;
 use crate::broker::api::describe_configs::{authorize, log_levels};
 use crate::broker::api::{incremental_alter_configs, text};
+use crate::broker::cluster::config_validation;
 use crate::broker::cluster::forwarding::{self, Requester};
 use crate::broker::metadata::alterations::{self, Alteration, kind};
 use crate::broker::metadata::errors::Refusal;
@@ -25,9 +26,9 @@ use crate::broker::metadata::image::{Image, Overrides};
 use crate::broker::metadata::settings::Settings;
 use crate::broker::state::commands::Decide;
 use crate::broker::state::{BrokerShard, Shared};
-use crate::config::ServerConfig;
+use crate::config::{ClusterChange, ServerConfig};
 use crate::format::acl::Operation;
-use crate::format::kraft::ConfigResource;
+use crate::format::kraft::{ConfigResource, MetadataRecord};
 use crate::tasks;
 use crate::wire::cluster::AlteredResource;
 use crate::wire::error::ErrorCode;
@@ -107,7 +108,8 @@ pub(super) async fn alter(
         };
         let found = match found {
             Ok(Some((resource @ ConfigResource::Broker(_), alteration))) => {
-                let tried = try_listeners(broker, &resource, &alteration).await;
+                // Boxed, since the state of a call is large and every request's future has it.
+                let tried = Box::pin(try_settings(broker, &resource, &alteration)).await;
                 tried.map(|()| Some((resource, alteration)))
             }
             other => other,
@@ -176,15 +178,44 @@ fn find(
     Ok(Some((resource, alteration)))
 }
 
-/// Refuses key stores and hosts that the listeners couldn't use. The files in use are looked at
-/// too: setting the same path again is Kafka's way to have them reloaded.
-async fn try_listeners(
+/// Refuses a change of broker settings that this broker, or one of its cluster, couldn't follow.
+async fn try_settings(
     broker: &BrokerShard,
     resource: &ConfigResource,
     alteration: &Alteration,
 ) -> Result<(), Refusal> {
+    let (image, server) = (broker.newest_image(), broker.config());
+    let records = alterations::decide(&image, &server, resource, alteration.clone())?;
+    if image.is_of_cluster() {
+        let mut operations = incremental_alter_configs::on_the_wire(alteration.clone());
+        let with_value = operations.iter().filter(|(_, _, value)| value.is_some());
+        let written = Vec::from_iter(with_value.map(|(name, ..)| name.clone()));
+        let mut after = Overrides::new();
+        // The records of a broker have all of its values, changed or not.
+        for record in &records {
+            let MetadataRecord::Config { name, value, .. } = record else { continue };
+            if let Some(value) = value {
+                after.insert(name.clone(), value.clone());
+            } else if matches!(alteration, Alteration::All(_)) {
+                operations.push((name.clone(), incremental_alter_configs::DELETE, None));
+            }
+        }
+        let change = ClusterChange {
+            server: &server,
+            directory: broker.shared.log_dir().path(),
+            is_for_all: *resource == ConfigResource::Broker(String::new()),
+            after: &after,
+            written: &written,
+        };
+        config_validation::validate(&broker.shared, &image, change, &operations).await?;
+    }
+    try_listeners(broker, records).await
+}
+
+/// Refuses key stores and hosts that the listeners couldn't use. The files in use are looked at
+/// too: setting the same path again is Kafka's way to have them reloaded.
+async fn try_listeners(broker: &BrokerShard, records: Vec<MetadataRecord>) -> Result<(), Refusal> {
     let (shared, image, before) = (broker.shared.clone(), broker.image(), broker.config());
-    let records = alterations::decide(&image, &before, resource, alteration.clone())?;
     let check = move || {
         let mut settings = Settings::clone(image.settings());
         records.iter().for_each(|record| settings.apply(record));

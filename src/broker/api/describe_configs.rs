@@ -24,7 +24,7 @@ use crate::broker::metadata::alterations::{self, kind};
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::log_levels::LogLevels;
 use crate::broker::state::BrokerShard;
-use crate::config::{self, ConfigSource, Described, MemoryUse, Synonym};
+use crate::config::{self, ConfigSource, Described, MemoryUse, RetentionSurvey, Synonym};
 use crate::format::acl::Operation;
 use crate::format::kraft::ConfigResource;
 use crate::format::names::TopicName;
@@ -115,6 +115,9 @@ fn entries(
 ) -> Result<Vec<Described>, Refusal> {
     let invalid = |message: String| Refusal::new(ErrorCode::InvalidRequest, message);
     let name = resource.resource_name.as_str();
+    if let Some(entries) = for_survey(broker, caller, resource) {
+        return Ok(entries);
+    }
     authorize(caller, Operation::DescribeConfigs, resource.resource_type, name)?;
     let image = broker.image();
     let set = |resource| image.settings().configs(&resource).cloned().unwrap_or_default();
@@ -162,6 +165,25 @@ fn entries(
         }
         other => Err(invalid(format!("resources of type {other} have no configs here"))),
     }
+}
+
+/// The answer to another broker's retention survey, which needs only the right of a broker.
+fn for_survey(
+    broker: &BrokerShard,
+    caller: Caller<'_>,
+    resource: &DescribeConfigsResource,
+) -> Option<Vec<Described>> {
+    let (cluster, keys) = (broker.shared.cluster.as_ref()?, resource.configuration_keys.as_ref()?);
+    let is_survey = resource.resource_type == kind::BROKER
+        && resource.resource_name.parse() == Ok(broker.shared.node.0)
+        && keys.iter().any(|it| it.as_str() == RetentionSurvey::NAME)
+        && caller.check(Operation::ClusterAction, Resource::Cluster).is_ok();
+    is_survey.then(|| {
+        let mut entries = config::describe_server(&broker.config());
+        entries.retain(|entry| RetentionSurvey::names().any(|it| it == entry.name));
+        entries.push(RetentionSurvey::describe(cluster.retention_survey.borrow().as_ref()));
+        entries
+    })
 }
 
 /// The levels of the broker of this name.

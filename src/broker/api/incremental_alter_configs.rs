@@ -18,7 +18,7 @@ use crate::wire::cluster::ConfigChange;
 use crate::wire::error::ErrorCode;
 
 const SET: i8 = 0;
-const DELETE: i8 = 1;
+pub(super) const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 

@@ -24,6 +24,7 @@ use crate::broker::cluster::fault::ClusterFault;
 use crate::broker::cluster::marking::Comparison;
 use crate::broker::cluster::observer::{Observed, Observer, ObserverError};
 use crate::broker::cluster::publisher::Publisher;
+use crate::broker::cluster::retention_survey;
 use crate::broker::cluster::{admission, assignments, hung_shards, isr_changes, registration};
 use crate::broker::files::directory::DataDirectory;
 use crate::broker::files::marks::ControllerLog;
@@ -337,6 +338,8 @@ async fn follow(agent: &Agent, observer: Observer, attached: oneshot::Receiver<A
         agent.fail(hung_shards::watch(agent, &shared).await);
     };
     let publishing = async { agent.fail(publisher.run().await) };
+    let publishing =
+        async { tokio::join!(publishing, retention_survey::run(agent, &shared, &shards)) };
     let altering = isr_changes::run(agent, &shards);
     tokio::join!(publishing, observing, assigning, altering, serving, publisher.serve(commands));
 }

@@ -11,6 +11,12 @@ pub(crate) mod healing;
 
 pub(super) mod forwarding;
 
+mod single_call;
+
+pub(super) mod config_validation;
+
+mod retention_survey;
+
 pub(crate) mod automatic_topics;
 
 pub mod fault;

@@ -104,6 +104,13 @@ async fn apply_and_tell(
     }
 }
 
+/// Follows a change of the retention that this broker inherits from the others.
+pub(crate) fn follow_inherited(broker: &Rc<BrokerShard>) {
+    broker.apply_settings(&broker.newest_image());
+    broker.engine.core.cleaner.look_soon();
+    broker.update_coordinators();
+}
+
 impl BrokerShard {
     /// Leaves nothing unwritten until the control thread holds the reserve and raises the limit.
     fn depend_on_reserve(&self) {
@@ -254,14 +261,23 @@ impl BrokerShard {
     /// Settings of the broker that changed: every open partition follows.
     fn follow_settings(&self, before: &Image, image: &Image) {
         let id = self.shared.node;
-        let now = image.settings().of_brokers(id);
-        if Arc::ptr_eq(before.settings(), image.settings())
-            || before.settings().of_brokers(id) == now
-        {
-            return;
+        let (old, new) = (before.settings(), image.settings());
+        let is_first = image.is_of_cluster() && !before.is_of_cluster();
+        if is_first || (!Arc::ptr_eq(old, new) && old.of_brokers(id) != new.of_brokers(id)) {
+            self.apply_settings(image);
         }
-        self.set_config(self.shared.config.changed(&now.0, &now.1));
-        for topic in before.topics() {
+    }
+
+    fn apply_settings(&self, image: &Image) {
+        let (all, own) = image.settings().of_brokers(self.shared.node);
+        self.set_config(match &self.shared.cluster {
+            Some(cluster) => {
+                let inherited = cluster.inherited.borrow().clone();
+                self.shared.config.inheriting(&inherited).changed(&all, &own)
+            }
+            None => self.shared.config.changed(&all, &own),
+        });
+        for topic in image.topics() {
             for partition in topic.partitions() {
                 if let Some(open) = self.open_partition(topic.id, partition) {
                     self.reconfigure(&open, topic);

@@ -28,6 +28,8 @@ pub mod truncated;
 
 pub mod settings_record;
 
+pub mod retention_survey;
+
 pub(crate) mod log_files;
 
 pub mod metadata_segments;

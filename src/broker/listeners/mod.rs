@@ -162,7 +162,15 @@ impl Listeners {
     /// Takes what was set at run time. What can't be obeyed is told, and stays as it was.
     pub fn follow(&self, config: &ServerConfig, settings: &Settings) {
         let (all, own) = settings.of_brokers(config.node_id);
-        for name in config.unheeded(all.keys().chain(own.keys())) {
+        let (ignored, all): (Vec<_>, Vec<_>) =
+            all.keys().partition(|it| config.ignores_as_default(it));
+        for name in ignored {
+            tracing::warn!(
+                "{name:?} is stored for all brokers, where it has no effect; delete it there, and \
+                 configure each broker"
+            );
+        }
+        for name in config.unheeded(all.into_iter().chain(own.keys())) {
             tracing::warn!(
                 "{name:?} was set at run time and has no effect here; move it to the configuration \
                  file"

@@ -214,16 +214,8 @@ fn validate(
             }
             Ok(())
         }
-        ConfigResource::Broker(name) if image.is_of_cluster() => {
-            // What is set already has passed an Apache Kafka broker, which knows more.
-            let before = current(image, resource);
-            let mut changed = after.iter().filter(|(key, value)| before.get(*key) != Some(*value));
-            changed
-                .try_for_each(|(key, value)| {
-                    config::validate_in_cluster(server, key, value, name.is_empty())
-                })
-                .map_err(|error| Refusal::new(ErrorCode::InvalidRequest, error.to_string()))
-        }
+        // `cluster::config_validation` has the rules of a cluster.
+        ConfigResource::Broker(_) if image.is_of_cluster() => Ok(()),
         ConfigResource::Broker(_) => config::validate_dynamic(server, after)
             .map_err(|error| Refusal::new(ErrorCode::InvalidRequest, error.to_string())),
         ConfigResource::ClientMetrics(_) => validate_metrics(after),

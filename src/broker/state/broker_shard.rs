@@ -207,6 +207,7 @@ impl BrokerShard {
 
     /// Settings that were changed at run time take effect.
     pub(crate) fn set_config(&self, config: ServerConfig) {
+        self.engine.core.reconfigure_cleaner(config.cleaner.share(self.shared.shards));
         *self.config.borrow_mut() = Arc::new(config);
     }
 
@@ -229,7 +230,7 @@ impl BrokerShard {
 
     /// Has the coordinators follow the image that is shown and the partitions that are open.
     pub(crate) fn update_coordinators(&self) {
-        let (config, node, image) = (&self.shared.config, self.shared.node, self.image());
+        let (config, node, image) = (&self.config(), self.shared.node, self.image());
         self.coordinators
             .follow(config, node, &image, |topic, number| self.open_partition(topic, number));
     }

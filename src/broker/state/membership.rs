@@ -14,6 +14,7 @@ use crate::broker::state::Shared;
 use crate::broker::state::commands::ProducerIdBlock;
 use crate::broker::state::disk_state::DiskState;
 use crate::client::{Controllers, Security};
+use crate::config::{Inherited, RetentionSurvey};
 use crate::replica::assignment::{Health, ReplicaId};
 use crate::replica::follower::Throttle;
 use crate::replica::leader::{Change, IsrQueue};
@@ -30,6 +31,10 @@ pub struct Membership {
     /// The committed batches that followers have cut.
     pub truncated: TruncatedFiles,
     spare_producer_ids: Mutex<Option<ProducerIdBlock>>,
+    /// The retention of the other brokers; `None` until the file is read.
+    pub retention_survey: watch::Sender<Option<RetentionSurvey>>,
+    /// The consequence of that survey for this broker's settings.
+    pub inherited: watch::Sender<Inherited>,
     broker_epoch: AtomicI64,
     is_shutting_down: watch::Sender<bool>,
     failed: watch::Sender<BTreeMap<ReplicaId, Health>>,
@@ -77,6 +82,8 @@ impl Membership {
             marks,
             truncated: TruncatedFiles::default(),
             spare_producer_ids: Mutex::default(),
+            retention_survey: watch::Sender::new(None),
+            inherited: watch::Sender::new(Inherited { is_paused: true, ..Inherited::default() }),
             broker_epoch: AtomicI64::new(-1),
             is_shutting_down: watch::Sender::new(false),
             failed: watch::Sender::new(BTreeMap::new()),

@@ -317,6 +317,9 @@ impl Coordinator for GroupCoordinator {
 
     fn configure(&mut self, context: &GroupContext) {
         self.topics = context.topics.clone();
+        self.settings.retention_ms = context.settings.retention_ms;
+        self.settings.consumer.assignment_interval_ms =
+            context.settings.consumer.assignment_interval_ms;
     }
 
     fn limit_batches(&mut self, bytes_max: ByteCount) {

@@ -4,6 +4,7 @@
 //! bytes left before anything is allocated, and no list grows ahead of its elements.
 
 mod alter_partition;
+mod broker_configs;
 mod configs;
 mod coordinators;
 mod directories;
@@ -18,6 +19,7 @@ mod transactions;
 use bytes::{Bytes, BytesMut};
 
 pub use alter_partition::{AlterPartition, Altered, AlteredIsr, AlteredPartition, WantedIsr};
+pub use broker_configs::{BrokerSetting, DescribeBroker, ValidateDefaults};
 pub use configs::{AlterConfigs, AlteredResource, ConfigChange, ConfigsOutcome};
 pub use coordinators::FindCoordinator;
 pub use directories::{AssignReplicasToDirs, Assigned, Assignment};

@@ -1,0 +1,113 @@
+//! A broker's questions about the settings of another broker.
+
+use super::{Body, Call, ConfigChange, NAMES_MAX, api};
+use crate::units::BrokerId;
+use crate::wire::StrBytes;
+use crate::wire::error::{ErrorCode, WireError};
+use crate::wire::versions::ApiRange;
+use crate::wire::versions::api::{DESCRIBE_CONFIGS, INCREMENTAL_ALTER_CONFIGS};
+use crate::wire::write::Writer;
+
+/// Kafka's number of the resource type.
+const BROKER: i8 = 4;
+
+/// Kafka's number of the source of a value that was set for all brokers.
+const CLUSTER_DEFAULT: i8 = 3;
+
+/// Asks a broker for some of its settings.
+#[derive(Clone, Copy, Debug)]
+pub struct DescribeBroker<'a> {
+    /// The broker that is asked.
+    pub broker: BrokerId,
+    /// The names of the settings.
+    pub names: &'a [&'a str],
+}
+
+/// One setting of a broker.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct BrokerSetting {
+    /// Its name.
+    pub name: StrBytes,
+    /// The value in force.
+    pub value: Option<StrBytes>,
+    /// The value that the broker would have without the cluster's defaults.
+    pub own_value: Option<StrBytes>,
+}
+
+/// Asks a broker whether it would accept a change of the cluster's defaults. Nothing is changed.
+#[derive(Clone, Copy, Debug)]
+pub struct ValidateDefaults<'a>(pub &'a [ConfigChange]);
+
+impl Call for DescribeBroker<'_> {
+    type Answer = Result<Vec<BrokerSetting>, ErrorCode>;
+    const API: ApiRange = api(DESCRIBE_CONFIGS, "DescribeConfigs", 4, 4);
+
+    fn encode(&self, writer: &mut Writer, _: i16) {
+        let (wants_synonyms, wants_documentation) = (true, false);
+        writer.list(&[self.broker], |writer, broker| {
+            writer.i8(BROKER);
+            writer.text(Some(&broker.0.to_string()));
+            writer.array(Some(self.names.len()));
+            self.names.iter().for_each(|it| writer.text(Some(it)));
+        });
+        writer.flag(wants_synonyms);
+        writer.flag(wants_documentation);
+        writer.no_tags();
+    }
+
+    fn decode(body: &mut Body, _: i16) -> Result<Self::Answer, WireError> {
+        body.i32("throttle time")?;
+        let mut results = body.list("results", 1, |body| {
+            let (error, _) = outcome(body)?;
+            let settings = body.list("configs", NAMES_MAX, setting)?;
+            Ok(if error.is_none() { Ok(settings) } else { Err(error) })
+        })?;
+        Ok(results.pop().unwrap_or(Err(ErrorCode::UnknownServerError)))
+    }
+}
+
+impl Call for ValidateDefaults<'_> {
+    type Answer = (ErrorCode, StrBytes);
+    const API: ApiRange = api(INCREMENTAL_ALTER_CONFIGS, "IncrementalAlterConfigs", 1, 1);
+
+    fn encode(&self, writer: &mut Writer, _: i16) {
+        let only_validates = true;
+        writer.list(&[self.0], |writer, changes| {
+            writer.i8(BROKER);
+            writer.text(Some(""));
+            writer.list(changes, |writer, (name, operation, value)| {
+                writer.text(Some(name));
+                writer.i8(*operation);
+                writer.text(value.as_deref());
+            });
+        });
+        writer.flag(only_validates);
+        writer.no_tags();
+    }
+
+    fn decode(body: &mut Body, _: i16) -> Result<Self::Answer, WireError> {
+        body.i32("throttle time")?;
+        let only = body.list("resources", 1, outcome)?.pop();
+        Ok(only.unwrap_or((ErrorCode::UnknownServerError, StrBytes::default())))
+    }
+}
+
+fn outcome(body: &mut Body) -> Result<(ErrorCode, StrBytes), WireError> {
+    let outcome = (body.error_code()?, body.nullable_text("error message")?.unwrap_or_default());
+    body.i8("resource type")?;
+    body.text("resource name")?;
+    Ok(outcome)
+}
+
+fn setting(body: &mut Body) -> Result<BrokerSetting, WireError> {
+    let (name, value) = (body.text("config name")?, body.nullable_text("config value")?);
+    body.skip(3, "read-only flag, source and sensitivity")?;
+    let synonyms = body.list("synonyms", NAMES_MAX, |body| {
+        let (synonym, value) = (body.text("synonym")?, body.nullable_text("synonym's value")?);
+        let source = body.i8("synonym's source")?;
+        Ok(value.filter(|_| synonym == name && source != CLUSTER_DEFAULT))
+    })?;
+    body.i8("config type")?;
+    body.nullable_text("documentation")?;
+    Ok(BrokerSetting { name, value, own_value: synonyms.into_iter().flatten().next() })
+}

@@ -63,7 +63,8 @@ impl<'a> Diagnosis<'a> {
 
     /// That of the whole group.
     pub fn cause(&self) -> Option<Cause> {
-        self.causes.iter().flatten().min().copied()
+        let abandoned = self.history.and_then(|it| it.abandoned.as_ref());
+        abandoned.map(|_| Cause::NoMembers).or(self.causes.iter().flatten().min().copied())
     }
 }
 

@@ -19,6 +19,8 @@ const BUSY_MS: i64 = 3_000;
 /// Its speed is measured once it is so far behind.
 const BEHIND_MS: i64 = 8_000;
 const MARKS_MAX: usize = 8;
+/// A stall is remembered for so long after the last member has left.
+const ABANDONED_MS_MAX: i64 = 600_000;
 
 /// The memory of one group. Its size follows the partitions and members, not the time.
 #[derive(Default, Debug)]
@@ -26,12 +28,22 @@ pub struct History {
     /// The time of the last look.
     pub(super) now_ms: i64,
     pub(super) trend: Trend,
+    pub(super) abandoned: Option<Abandoned>,
     epoch: i32,
     had_members: bool,
     /// By topic and number.
     tracks: Vec<Track>,
     /// By the member's id. The empty id stands for partitions without a member.
     readers: BTreeMap<Box<str>, Reader>,
+}
+
+/// A partition that was stalled, without a commit, when the group's last member left. The group
+/// itself keeps no trace of such a partition.
+#[derive(Debug)]
+pub(super) struct Abandoned {
+    pub topic: Arc<str>,
+    pub number: i32,
+    left_ms: i64,
 }
 
 /// The memory of one partition.
@@ -120,6 +132,15 @@ impl History {
     pub fn observe(&mut self, group: &Group<'_>, now_ms: i64) {
         let before_ms = std::mem::replace(&mut self.now_ms, now_ms);
         let has_members = !group.members.is_empty();
+        if !has_members && self.had_members {
+            self.note_departure(before_ms);
+        }
+        self.abandoned.take_if(|it| {
+            let mut committed = group.partitions.iter().filter(|it| it.committed.is_some());
+            has_members
+                || ABANDONED_MS_MAX < now_ms - it.left_ms
+                || committed.any(|one| (one.topic, one.number) == (&*it.topic, it.number))
+        });
         if has_members && !self.had_members {
             // The time without members is not held against the new ones.
             self.tracks.clear();
@@ -154,7 +175,23 @@ impl History {
         let uncommitted = self.tracks.iter().filter(|it| it.committed.is_none());
         let arrived = uncommitted.map(|it| (it.last.end - it.first.end).max(0));
         let lags = group.partitions.iter().filter_map(Partition::lag);
-        self.trend.add(now_ms, sum(lags.chain(arrived)));
+        match group.partitions.is_empty() {
+            true => self.trend = Trend::default(),
+            false => self.trend.add(now_ms, sum(lags.chain(arrived))),
+        }
+    }
+
+    /// The last member has left since the look at `left_ms`.
+    fn note_departure(&mut self, left_ms: i64) {
+        let mut uncommitted = self.tracks.iter().filter(|it| it.committed.is_none()).peekable();
+        if uncommitted.peek().is_some() {
+            // These partitions drop out of the sum, which would look like progress.
+            self.trend = Trend::default();
+        }
+        let stalled = uncommitted
+            .find(|it| it.waiting_since.is_some_and(|at| PATIENCE_MIN_MS <= left_ms - at));
+        self.abandoned =
+            stalled.map(|it| Abandoned { topic: it.topic.clone(), number: it.number, left_ms });
     }
 
     /// Whether further looks may show a cause: records wait where no commit has been judged yet, or

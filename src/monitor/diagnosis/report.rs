@@ -132,6 +132,7 @@ impl<'a> Diagnosis<'a> {
             return format!("It is catching up, in about {:.0} min.", (seconds / 60.0).ceil());
         }
         let remark = match () {
+            () if all.is_empty() => "It has committed no offsets, so its lag is unknown.",
             () if any(|it| it.is_beyond_end) => "It skips records: an offset is beyond the end.",
             () if any(|it| it.log.is_none()) => "Some of its partitions do not answer.",
             () if !any(|it| 0 < it.backlog()) => "It has no lag.",
@@ -147,7 +148,12 @@ impl<'a> Diagnosis<'a> {
 
     fn finding(&self, cause: Cause) -> Option<Finding> {
         let all = Vec::from_iter(self.caused().filter(|it| it.1 == Some(cause)).map(|it| it.0));
-        let worst = *all.iter().rev().max_by_key(|it| it.backlog())?;
+        let Some(&worst) = all.iter().rev().max_by_key(|it| it.backlog()) else {
+            let left = self.history?.abandoned.as_ref().filter(|_| cause == Cause::NoMembers)?;
+            let (topic, number) = (&left.topic, left.number);
+            let place = format!("{topic}-{number}, where the last member left without a commit");
+            return Some(self.no_members(&place));
+        };
         let mut place = format!("{}-{}", worst.topic, worst.number);
         if 1 < all.len() {
             place += &format!(" and {} more", all.len() - 1);

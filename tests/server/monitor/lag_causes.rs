@@ -210,3 +210,16 @@ fn the_trend_ignores_the_rise_between_commits() {
         assert_eq!(details["history"].as_array().map(Vec::len), Some(60));
     }
 }
+
+#[test]
+fn a_stall_is_still_named_after_its_member_is_expelled() {
+    let at = |ms: i64| Vec::from_iter((ms < END_MS - 10_000).then(|| uncommitted(ms, steady)));
+    let (empty, (_, mut history)) = (group(Vec::new()), watch(2_000, &at));
+    let details = Diagnosis::of(&empty, Some(&history)).details(1);
+    assert_eq!(details["cause"], "no_members");
+    assert!(details["findings"].to_string().contains("Nobody reads t-0"), "{details}");
+    assert!(details["trend"].is_null(), "{details}");
+    history.observe(&empty, END_MS + 600_000);
+    let details = Diagnosis::of(&empty, Some(&history)).details(1);
+    assert_eq!(details["remark"], "It has committed no offsets, so its lag is unknown.");
+}

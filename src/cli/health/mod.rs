@@ -6,13 +6,17 @@ mod target;
 use std::io::Write;
 use std::time::{Duration, Instant};
 
+use futures_util::future::select_ok;
 use kafka_protocol::messages::MetadataRequest;
 use serde_json::json;
 
 use self::target::{Lock, Target};
 use super::args;
 use super::command::CommandError;
-use crate::client::{ClientError, Connection, ConnectionOptions};
+use crate::client::{Client, ClientError, Connection, ConnectionOptions};
+
+/// How long an address of a list is tried alone, before the next is tried beside it.
+pub(super) const HEAD_START: Duration = Duration::from_millis(250);
 
 /// Asks the broker for its metadata or, without a login on a locked port, for what it tells
 /// anybody. The advertised address is not used: from inside a container it often leads nowhere.
@@ -23,15 +27,16 @@ pub async fn run(options: &args::Health, out: &mut impl Write) -> Result<(), Com
     let (output, Target { server, lock }) = (options.server.output(), Target::of(options));
     let address = &server.bootstrap;
     let (start, after) = (Instant::now(), Duration::from_millis(options.timeout.0.unsigned_abs()));
-    let answer = tokio::time::timeout(after, ask(&server, lock)).await.unwrap_or_else(|_| {
+    let answer = tokio::time::timeout(after, ask_any(&server, lock)).await.unwrap_or_else(|_| {
         let (what, last) = (format!("asking {address}"), "no answer came".to_owned());
         Err(ClientError::Timeout { what, after, last })
     });
     let took = start.elapsed();
+    let address = answer.as_ref().map_or(address.as_str(), |it| it.address);
     let json = json!({
         "healthy": answer.is_ok(),
         "address": address,
-        "cluster_id": answer.as_ref().ok(),
+        "cluster_id": answer.as_ref().ok().map(|it| &it.cluster_id),
         "seconds": took.as_secs_f64(),
         "error": answer.as_ref().err().map(ToString::to_string),
     });
@@ -43,24 +48,40 @@ pub async fn run(options: &args::Health, out: &mut impl Write) -> Result<(), Com
     Ok(answer.map(drop)?)
 }
 
-/// The cluster's id, which a locked port doesn't tell.
-async fn ask(server: &args::Bootstrap, lock: Lock) -> Result<Option<String>, ClientError> {
-    let address = &server.bootstrap;
+/// The broker that has answered.
+struct Answer<'a> {
+    address: &'a str,
+    /// A locked port doesn't tell it.
+    cluster_id: Option<String>,
+}
+
+async fn ask_any(server: &args::Bootstrap, lock: Lock) -> Result<Answer<'_>, ClientError> {
+    let (options, security) = &server.settings()?;
+    let attempts =
+        server.bootstrap.split(',').map(str::trim).zip(0_u32..).map(|(address, place)| {
+            Box::pin(async move {
+                tokio::time::sleep(HEAD_START * place).await;
+                if server.command_config.is_none() && probe_locked(address, lock).await? {
+                    return Ok(Answer { address, cluster_id: None });
+                }
+                let client =
+                    Client::connect_secured(address, options.clone(), security.clone()).await?;
+                client.metadata(Some(&[])).await.map(|it| Answer { address, cluster_id: it.id })
+            })
+        });
+    select_ok(attempts).await.map(|(answer, _)| answer)
+}
+
+/// Whether the port is locked and served. Fails if it is known to be locked, and is not served.
+async fn probe_locked(address: &str, lock: Lock) -> Result<bool, ClientError> {
     let probed = match lock {
-        Lock::Unknown => return ask_unknown(server).await,
+        Lock::Unknown => return Ok(is_locked_and_served(address).await),
         Lock::Sasl => probe::plain(address).await,
         Lock::Tls => probe::tls(address).await,
         Lock::Certificate => probe::silent(address).await,
     };
-    probed.map_err(|source| ClientError::Connect { address: address.clone(), source })?;
-    Ok(None)
-}
-
-async fn ask_unknown(server: &args::Bootstrap) -> Result<Option<String>, ClientError> {
-    if server.command_config.is_none() && is_locked_and_served(&server.bootstrap).await {
-        return Ok(None);
-    }
-    Ok(server.connect().await?.metadata(Some(&[])).await?.id)
+    probed.map_err(|source| ClientError::Connect { address: address.to_owned(), source })?;
+    Ok(true)
 }
 
 /// TLS ends a plain connection at its first request, and SASL at the first that needs a login.

@@ -37,8 +37,11 @@ This is the HTTP port of uringlog. Kafka clients use another one, which the stat
 const TOKEN_WANTED: &str =
     "This port wants its token: as \"Authorization: Bearer TOKEN\", or as any user's password.\n";
 
-const LOCAL_ONLY: &str = "Names of topics and groups are shown only at localhost, unless the \
-    server has --http-token-file or uringlog.metrics.public=true.\n";
+const LOCAL_ONLY: &str = "Without a token, names of topics and groups are shown only over a \
+    loopback address and without a proxy. Save the output of `openssl rand -hex 32` in a file, \
+    name it in --http-token-file or uringlog.metrics.token.file, and restart the server. Then \
+    give the token as the password, with any user name. Or show the names to everybody with \
+    uringlog.metrics.public=true.\n";
 
 /// Should a name ever become markup, it could still run no script and load nothing.
 const BROWSER_RULES: [(header::HeaderName, &str); 3] = [

@@ -65,7 +65,7 @@ impl ByHttp {
             (Some("401"), _) => {
                 Err(failure(&format!("give its token by --http-token-file or {TOKEN_VARIABLE}")))
             }
-            (Some("403" | "503"), _) => Err(failure(&format!("{:.200}", body.trim()))),
+            (Some("403" | "503"), _) => Err(failure(&format!("{:.500}", body.trim()))),
             _ => Err(failure("it has no /status; name the port of serve --http, not of --rest")),
         }
     }

@@ -309,6 +309,7 @@ def on_this_host(text, ports, work):
     text = re.sub(r"k([123]):(\d+)", lambda it: f"127.0.0.1:{ports[it[1]] + int(it[2]) % 4}", text)
     text = text.replace("/opt/kafka/bin/kafka-storage.sh", f"{lib.KAFKA} storage")
     text = text.replace("/etc/kafka/controller.properties", f"{work}/server.properties")
+    text = text.replace("/etc/uringlog/http-", f"{work}/http-").replace(" -g uringlog", "")
     return text.replace("sudo -u kafka ", "").replace("/var/lib", str(work))
 
 
@@ -335,6 +336,7 @@ def the_files_of_the_manual_make_a_cluster_that_survives_a_host(cluster):
         properties = own("# /etc/kafka/controller.properties").split("\n", 1)[1]
         (work / "server.properties").write_text(properties)
         (work / "uringlog.toml").write_text(own("# /etc/uringlog/uringlog.toml"))
+        shell("TOKEN=example\n" + own("# with the token"))
         shell(ids + own("# on each host").split("systemctl")[0])
         cluster.controllers.append(Apache(work))
         broker = Node(work / "broker", int(host), f"127.0.0.1:{ports[host]}")
@@ -343,6 +345,8 @@ def the_files_of_the_manual_make_a_cluster_that_survives_a_host(cluster):
         cluster.brokers.append(broker)
     cluster.restore()
     first, second = cluster.brokers[:2]
+    token = cluster.work / "2" / "http-token"
+    cluster.command("top", "--http", f"127.0.0.1:{ports['1'] + 2}", "--http-token-file", token)
     say(cluster, first, "topic create flights --partitions 3")
     say(cluster, first, "produce flights", b"before\n")
     for node in (first, cluster.controllers[0]):

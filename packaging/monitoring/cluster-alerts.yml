@@ -11,6 +11,22 @@ groups:
           summary: "No controller has accepted a heartbeat of {{ $labels.instance }} for {{ $value | humanizeDuration }}"
           description: It is fenced, or the controllers are down. The status page and the log have the cause.
 
+      - alert: UringlogQuorumLost
+        expr: max without (instance) (uringlog_cluster_quorum_up) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: No broker reaches an active controller
+          description: No leader is elected and no topic changes. Start a majority of the controllers.
+
+      - alert: UringlogControllerDown
+        expr: max without (instance) (uringlog_cluster_voter_up) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Controller {{ $labels.voter }} is down, lags, or has lost its directory"
+          description: If another controller fails, the quorum may be lost. uringlog cluster shows the voters.
+
       - alert: UringlogReplicasNotInSync
         expr: sum without (state) (uringlog_replicas{state!="in_sync"}) > 0
         for: 15m

@@ -44,7 +44,7 @@ pub(super) fn run(command: Command, version: Version, log_levels: LogLevels) -> 
         Command::Config(Config::Live(own)) => run_client(config::run(&own, &mut out())),
         Command::Acl(own) => run_client(acl::run(&own, &mut out())),
         Command::Cluster(own) => match own.action().unwrap_or_else(|it| it.exit()) {
-            Cluster::Live(own) => run_client(cluster::run(&own, &mut out())),
+            Cluster::Live(own) => run_with_status(cluster::run(&own, &mut out())),
             Cluster::Image(own) => exit_advised(cluster_image::run(&own, &mut out())),
             Cluster::Reassign(own) => run_client(super::cluster_reassign::run(&own, &mut out())),
             Cluster::Convert(own) => exit_advised(super::cluster_convert::run(&own, &mut out())),
@@ -68,6 +68,13 @@ pub(super) fn run(command: Command, version: Version, log_levels: LogLevels) -> 
 
 fn run_client(command: impl Future<Output = Result<(), CommandError>>) -> ExitCode {
     exit_advised(command::run(pin!(command)))
+}
+
+/// Runs a client command that chooses its exit status unless it fails.
+fn run_with_status(command: impl Future<Output = Result<ExitCode, CommandError>>) -> ExitCode {
+    let mut chosen = None;
+    let otherwise = run_client(async { command.await.map(|status| chosen = Some(status)) });
+    chosen.unwrap_or(otherwise)
 }
 
 /// Like [`exit`], with what to do about the error.

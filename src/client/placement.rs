@@ -3,19 +3,17 @@
 use std::collections::BTreeMap;
 
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use kafka_protocol::messages::describe_topic_partitions_request::Cursor;
 use kafka_protocol::messages::{
-    BrokerId, DescribeConfigsRequest, DescribeQuorumRequest, DescribeTopicPartitionsRequest,
-    ListPartitionReassignmentsRequest, TopicName,
+    BrokerId, DescribeConfigsRequest, DescribeTopicPartitionsRequest,
+    ListPartitionReassignmentsRequest,
 };
 
 use super::cluster::Client;
-use super::connection::Connection;
+use super::connection::{Connection, Encoded};
 use super::error::ClientError;
 use super::groups::{TopicPartition, text};
-use super::resources::only;
-use crate::format::names::CLUSTER_METADATA;
+use crate::wire::cluster::{self, DescribeQuorum, DescribedQuorum};
 use crate::wire::versions::api;
 
 /// Kafka's default for the most that a broker answers.
@@ -90,20 +88,28 @@ impl Client {
     /// The leader of the controllers' quorum; `None` in a cluster without KRaft. In one with it,
     /// what a broker calls the controller is only a broker that forwards.
     pub(crate) async fn active_controller(&self) -> Result<Option<i32>, ClientError> {
-        let connection = self.unshared().await?;
-        if !connection.speaks(api::DESCRIBE_QUORUM) {
-            return Ok(None);
-        }
-        let log = TopicData::default()
-            .with_topic_name(TopicName(text(CLUSTER_METADATA)))
-            .with_partitions(vec![PartitionData::default()]);
-        let answer =
-            connection.ask(&DescribeQuorumRequest::default().with_topics(vec![log])).await?;
+        Ok(self.quorum().await?.map(|it| it.leader.0))
+    }
+
+    /// The voters and observers of the metadata log; `None` in a cluster without KRaft.
+    pub(crate) async fn quorum(&self) -> Result<Option<DescribedQuorum>, ClientError> {
         let what = || "describe the quorum".to_owned();
-        ClientError::check(answer.error_code, what)?;
-        let partitions = only(&connection, answer.topics, "topics")?.partitions;
-        let found = only(&connection, partitions, "partitions")?;
-        ClientError::check(found.error_code, what).map(|()| Some(found.leader_id.0))
+        let attempt = move || async move {
+            let connection = self.unshared().await?;
+            if !connection.speaks(api::DESCRIBE_QUORUM) {
+                return Ok(None);
+            }
+            let header = connection.header(api::DESCRIBE_QUORUM)?;
+            let version = header.version;
+            let frame = cluster::encode(&header, &DescribeQuorum).map_err(ClientError::Encode)?;
+            let body = connection.exchange(Encoded::whole(header, frame)).await?;
+            match cluster::decode::<DescribeQuorum>(body, version) {
+                Ok(Ok(quorum)) => Ok(Some(quorum)),
+                Ok(Err(code)) => ClientError::check(code.to_wire(), what).map(|()| None),
+                Err(error) => Err(connection.wrong(error)),
+            }
+        };
+        self.retried(what(), attempt).await
     }
 
     /// Some settings of many topics, by topic and name. Topics that refuse are left out.

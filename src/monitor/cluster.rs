@@ -9,8 +9,11 @@ use crate::broker::state::membership::{MemberStatus, Membership};
 use crate::monitor::exposition::{Exposition, Labels};
 use crate::monitor::overview;
 use crate::monitor::placement::{self, Condition, Node, Placement, TROUBLES};
+use crate::monitor::quorum::Quorum;
 use crate::monitor::replicas::{COUNTERS, Replica, ReplicaState};
 use crate::monitor::survey::{Row, Survey, Topics};
+use crate::monitor::verdict::ClusterState;
+use crate::units::BrokerId;
 
 /// A survey of a member.
 pub(super) struct Member<'a> {
@@ -27,7 +30,7 @@ impl<'a> Member<'a> {
         let membership = survey.shared.cluster.as_deref()?;
         let (nodes, placements) = survey.newest().map_or_else(Default::default, |it| {
             (
-                overview::nodes(&it.image, &it.config),
+                overview::nodes(&it.image, &it.config, &survey.remote.unreachable),
                 overview::placements(&it.image, &it.config, held),
             )
         });
@@ -59,6 +62,7 @@ impl<'a> Member<'a> {
         }
         self.write_led(out);
         self.write_whole(out);
+        self.write_quorum(out);
     }
 
     /// As Kafka's metrics of the same names: the sum over all brokers is the cluster's figure.
@@ -83,13 +87,30 @@ impl<'a> Member<'a> {
             let count = self.placements.iter().filter(|it| it.is(condition)).count();
             out.single(&name, "Such partitions in the whole cluster.", Some(count));
         }
+        let single = self.placements.iter().filter(|it| it.replicas.len() == 1).count();
+        let help = "Partitions with one replica in the whole cluster.";
+        out.single("uringlog_cluster_single_replica_partitions", help, Some(single));
+        // The metric goes by the registrations, so that all members say the same.
+        let registered = |it: &Node| if it.state == "unreachable" { "up" } else { it.state };
         let states = ["up", "shutting_down", "fenced"].map(|it| (Labels::of("state", it), it));
         out.family("uringlog_cluster_brokers", "Registered brokers, by state.", &states, |state| {
-            Some(self.nodes.iter().filter(|it| it.state == *state).count())
+            Some(self.nodes.iter().filter(|it| registered(it) == *state).count())
         });
         let kinds = self.survey.unserved().kinds().map(|(it, has)| (Labels::of("kind", it), has));
         let help = "1 if the cluster has groups of a kind that this broker does not serve.";
         out.family("uringlog_cluster_unserved_groups", help, &kinds, |has| Some(u8::from(*has)));
+    }
+
+    fn write_quorum(&self, out: &mut Exposition) {
+        let quorum = &self.survey.remote.quorum;
+        let help = "1 if an active controller answers, and a majority of the voters fetches.";
+        out.single("uringlog_cluster_quorum_up", help, quorum.is_up().map(u8::from));
+        let voters = quorum.controllers(&self.nodes).into_iter().filter(|it| it.is_voter());
+        let voters = Vec::from_iter(voters.map(|it| (Labels::of("voter", it.id), it)));
+        let help = "1 if the controller votes and keeps up with the active one.";
+        out.family("uringlog_cluster_voter_up", help, &voters, |it| Some(u8::from(it.is_up())));
+        let help = "Offsets that the voter's metadata log is behind the active controller's.";
+        out.family("uringlog_cluster_voter_lag_records", help, &voters, |it| it.lag);
     }
 
     /// For `/status`, with at most `limit` of the partitions that are wanted.
@@ -99,7 +120,12 @@ impl<'a> Member<'a> {
             placement::worst(self.placements.iter().filter(|it| is_wanted(it)), limit);
         let controller = self.membership.controllers.active();
         let mut json = placement::summary(&self.nodes, &self.placements);
+        for (at, node) in self.nodes.iter().enumerate() {
+            json["brokers"][at]["page"] = json!(self.survey.remote.pages.get(&BrokerId(node.id)));
+        }
         for (key, value) in [
+            ("health", json!(self.state().health().name())),
+            ("quorum", self.survey.remote.quorum.json(&self.nodes)),
             ("fenced", json!(!self.status.is_unfenced)),
             ("broker_epoch", json!(self.membership.broker_epoch())),
             ("metadata_offset", json!(self.status.applied_end.0)),
@@ -124,7 +150,8 @@ impl<'a> Member<'a> {
 
     /// A sentence for each kind of problem, with its remedy.
     pub fn problems(&self) -> Vec<String> {
-        let mut problems = Vec::from_iter(self.status.heartbeat_failure.as_ref().map(|why| {
+        let mut problems = self.state().problems();
+        problems.extend(self.status.heartbeat_failure.as_ref().map(|why| {
             format!("Heartbeats fail ({why}). The controllers fence a broker that they don't hear.")
         }));
         if self.membership.disk.is_hung() {
@@ -137,7 +164,6 @@ impl<'a> Member<'a> {
                 "Fenced: this broker leads nothing, joins no ISR, and clients are not told of it.";
             problems.push(text.to_owned());
         }
-        problems.extend(placement::problems(&self.placements));
         for (state, word, remedy) in [
             (ReplicaState::Healing, "Healing", "It is fetched again once another broker leads."),
             (ReplicaState::OutOfSync, "Not in sync", "It joins the ISR when it has caught up."),
@@ -156,6 +182,21 @@ impl<'a> Member<'a> {
         problems.extend(first_of(stalled).map(|it| format!("Not being fetched: {it}.")));
         problems.extend(self.survey.unserved().problems("this broker"));
         problems
+    }
+
+    /// Risks that are no failures, a sentence each.
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = self.state().warnings();
+        if matches!(self.survey.remote.quorum, Quorum::Denied) {
+            let text = "The controllers are not monitored: allow this broker's principal to \
+                        Describe the cluster.";
+            warnings.push(text.to_owned());
+        }
+        warnings
+    }
+
+    fn state(&self) -> ClusterState<'_> {
+        ClusterState::of(&self.nodes, &self.placements, &self.survey.remote.quorum)
     }
 
     fn led(&self) -> impl Iterator<Item = &Placement<'a>> {

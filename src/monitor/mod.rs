@@ -6,6 +6,7 @@
 //! thread takes one now and then (`unattended`). Each also continues the `histories` of groups,
 //! from which `diagnosis` tells why one lags. In a `cluster` only this broker's `replicas` count
 //! as partitions; the `overview` has the `placement` of all, and `remote` asks other brokers.
+//! The `verdict` judges those placements together with the controllers' `quorum`.
 //!
 //! This module is not a stable interface.
 
@@ -21,11 +22,19 @@ mod host;
 
 pub mod unserved;
 
+pub mod quorum;
+
+mod quorum_watch;
+
+mod page_address;
+
 mod remote;
 
 mod survey;
 
 pub mod placement;
+
+pub mod verdict;
 
 mod overview;
 

@@ -1,5 +1,7 @@
 //! All brokers and partitions of a cluster, by the image and by what this broker's replicas know.
 
+use std::collections::BTreeSet;
+
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::metadata::registration::Registration;
 use crate::client::join_address;
@@ -12,16 +14,19 @@ use crate::replica::leader::OutOfSync;
 use crate::units::{BrokerId, PartitionId};
 
 /// By id, with the addresses of this broker's first listener.
-pub fn nodes(image: &Image, config: &ServerConfig) -> Vec<Node> {
+pub fn nodes(image: &Image, config: &ServerConfig, unreachable: &BTreeSet<BrokerId>) -> Vec<Node> {
     let node = |it: &BrokerRegistration| {
         let endpoint = config.listeners.iter().find_map(|own| it.endpoint(&own.name));
         let state = match (it.is_fenced, it.is_shutting_down) {
             (true, _) => "fenced",
             (_, true) => "shutting_down",
+            (_, _) if unreachable.contains(&it.id) => "unreachable",
             (_, _) => "up",
         };
-        let address = endpoint.map(|it| join_address(&it.host, it.port.into()));
-        Node { id: it.id.0, address, rack: it.rack.clone(), state }
+        let inner = config.cluster.as_ref().and_then(|own| it.endpoint(&own.inter_broker_listener));
+        let [address, inter_broker_address] =
+            [endpoint, inner].map(|it| it.map(|it| join_address(&it.host, it.port.into())));
+        Node { id: it.id.0, address, inter_broker_address, rack: it.rack.clone(), state }
     };
     image.brokers().map(node).collect()
 }

@@ -87,9 +87,11 @@ pub struct Node {
     pub id: i32,
     /// Host and port.
     pub address: Option<String>,
+    /// The address for other brokers, which only a member of the cluster knows.
+    pub inter_broker_address: Option<String>,
     /// `broker.rack`.
     pub rack: Option<String>,
-    /// `up`, `fenced`, `shutting_down` or `unreachable`.
+    /// `up`, `fenced`, `shutting_down`, `unreachable`, or `stale` if it fetches no metadata.
     pub state: &'static str,
 }
 
@@ -239,7 +241,7 @@ pub fn summary(nodes: &[Node], all: &[Placement<'_>]) -> Value {
             load.max_lag = load.max_lag.max(replica.lag);
         }
     }
-    let broker = |Node { id, address, rack, state }: &Node| {
+    let broker = |Node { id, address, rack, state, .. }: &Node| {
         let Load { leads, replicas, out_of_sync, max_lag } =
             loads.get(id).copied().unwrap_or_default();
         json!({
@@ -270,7 +272,7 @@ pub fn worst<'a, 'b>(
 }
 
 /// A sentence for each condition that needs an operator, with the first partition in it.
-pub fn problems(all: &[Placement<'_>]) -> Vec<String> {
+pub fn problems<'a>(all: impl Iterator<Item = &'a Placement<'a>> + Clone) -> Vec<String> {
     let kinds = [
         (
             Condition::Offline,
@@ -282,10 +284,14 @@ pub fn problems(all: &[Placement<'_>]) -> Vec<String> {
             "Below min.insync.replicas",
             "Writes with acks=all are refused, and consumers get nothing new.",
         ),
-        (Condition::UnderReplicated, "Under-replicated", "Fewer further failures are survived."),
+        (
+            Condition::UnderReplicated,
+            "Under-replicated",
+            "If another broker fails, these partitions may stop taking writes.",
+        ),
     ];
     let sentence = |(condition, title, effect): (Condition, &str, &str)| {
-        let (first, more) = worst(all.iter().filter(|it| it.condition() == condition), 1);
+        let (first, more) = worst(all.clone().filter(|it| it.condition() == condition), 1);
         let first = first.first()?;
         let more = if more == 0 { String::new() } else { format!(" and {more} more") };
         let (topic, number, detail) = (first.topic, first.partition, first.detail(condition));

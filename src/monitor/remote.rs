@@ -1,8 +1,9 @@
 //! What a survey needs of other brokers: the ends of the partitions that this broker's groups read
-//! there, and the groups that it could not serve.
+//! there, the groups that it could not serve, and the addresses of their status pages.
 //!
 //! They are asked as a broker, on a thread of its own, because surveys run on several runtimes.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,7 +19,9 @@ use crate::client::{
     lookup_at, timestamp,
 };
 use crate::monitor::census::{Figures, State};
+use crate::monitor::quorum::Quorum;
 use crate::monitor::unserved::Unserved;
+use crate::monitor::{page_address, quorum_watch};
 use crate::units::{BrokerId, Offset, PartitionId};
 use crate::wire::StrBytes;
 use crate::wire::error::ErrorCode;
@@ -40,6 +43,11 @@ pub struct Remote {
     /// Only offsets are filled in.
     pub partitions: HashMap<TopicPartition, Figures>,
     pub unserved: Unserved,
+    /// The unfenced brokers to which no connection can be made.
+    pub unreachable: BTreeSet<BrokerId>,
+    /// The URLs of the brokers' status pages.
+    pub pages: BTreeMap<BrokerId, String>,
+    pub quorum: Quorum,
 }
 
 /// What a survey wants to know.
@@ -54,6 +62,9 @@ pub struct Question {
 #[derive(Default)]
 struct Other {
     connection: Option<Connection>,
+    is_unreachable: bool,
+    /// The URL of the status page, which is asked for once per connection.
+    page: Option<String>,
     refused_at: Option<Instant>,
     listed_at: Option<Instant>,
     /// Names and types, as of that time.
@@ -65,12 +76,20 @@ pub fn start(shared: &Shared) -> Option<mpsc::Sender<Question>> {
     let security = shared.cluster.as_ref()?.to_brokers.clone();
     let (listener, own) =
         (shared.config.cluster.as_ref()?.inter_broker_listener.clone(), shared.node);
+    let controllers = shared.cluster.as_ref()?.controllers.clone();
     let (sender, questions) = mpsc::channel(1);
     // Without a thread the questions are dropped, and these figures stay unknown.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
     let thread = std::thread::Builder::new().name("monitor-remote".to_owned());
     let work = move || {
-        runtime.block_on(serve(questions, Access { own, listener: &listener, security: &security }))
+        let access = Access { own, listener: &listener, security: &security };
+        let quorum = RefCell::default();
+        runtime.block_on(async {
+            tokio::select! {
+                () = serve(questions, access, &quorum) => {}
+                () = quorum_watch::run(controllers, &quorum) => {}
+            }
+        });
     };
     thread.spawn(work).ok().map(|_| sender)
 }
@@ -84,11 +103,15 @@ struct Access<'a> {
     security: &'a Security,
 }
 
-async fn serve(mut questions: mpsc::Receiver<Question>, access: Access<'_>) {
+async fn serve(
+    mut questions: mpsc::Receiver<Question>,
+    access: Access<'_>,
+    quorum: &RefCell<Quorum>,
+) {
     let mut others = BTreeMap::new();
     while let Some(question) = questions.recv().await {
         let remote = ask_all(&mut others, &question, access).await;
-        drop(question.answer.send(Arc::new(remote)));
+        drop(question.answer.send(Arc::new(Remote { quorum: quorum.borrow().clone(), ..remote })));
     }
 }
 
@@ -103,10 +126,13 @@ async fn ask_all(
         let Some(endpoint) = broker.endpoint(listener) else { continue };
         let address = join_address(&endpoint.host, endpoint.port.into());
         let other = others.remove(&address).unwrap_or_default();
-        asked.push((address, other, led_by(image, topics, broker.id)));
+        asked.push((broker.id, address, other));
     }
-    let answers = asked.iter_mut().map(|(address, other, wanted)| async move {
-        let answer = tokio::time::timeout(PATIENCE, other.ask(address, security, wanted)).await;
+    let answers = asked.iter_mut().map(|(id, address, other)| async move {
+        let wanted = led_by(image, topics, *id);
+        let answer =
+            tokio::time::timeout(PATIENCE, other.ask(*id, address, security, &wanted)).await;
+        other.is_unreachable = matches!(answer, Ok(Err(ClientError::Connect { .. })));
         match answer {
             Ok(Ok(found)) => return found,
             Ok(Err(error)) => tracing::debug!(
@@ -118,10 +144,15 @@ async fn ask_all(
         HashMap::new()
     });
     let partitions = join_all(answers).await.into_iter().flatten().collect();
-    *others = asked.into_iter().map(|(address, other, _)| (address, other)).collect();
-    let mut unserved = Unserved::default();
-    others.values().flat_map(|it| &it.groups).for_each(|(name, kind)| unserved.add(name, kind));
-    Remote { partitions, unserved }
+    let mut remote = Remote { partitions, ..Remote::default() };
+    others.clear();
+    for (id, address, other) in asked {
+        other.groups.iter().for_each(|(name, kind)| remote.unserved.add(name, kind));
+        remote.unreachable.extend(other.is_unreachable.then_some(id));
+        remote.pages.extend(other.page.clone().map(|url| (id, url)));
+        others.insert(address, other);
+    }
+    remote
 }
 
 fn led_by(image: &Image, topics: &BTreeSet<Arc<str>>, leader: BrokerId) -> Vec<TopicPartition> {
@@ -142,6 +173,7 @@ impl Remote {
 impl Other {
     async fn ask(
         &mut self,
+        id: BrokerId,
         address: &str,
         security: &Security,
         wanted: &[TopicPartition],
@@ -152,6 +184,11 @@ impl Other {
                 let client_id = "uringlog-monitor".to_owned();
                 let options = ConnectionOptions { client_id, ..ConnectionOptions::default() };
                 let opened = Connection::open_secured(address, &options, security).await?;
+                // A broker with these APIs is Apache Kafka's, and has no status page.
+                self.page = match has_unserved_apis(&opened) {
+                    true => None,
+                    false => page_address::ask(&opened, id).await,
+                };
                 self.connection.insert(opened).clone()
             }
         };
@@ -174,8 +211,12 @@ impl Other {
     }
 }
 
+fn has_unserved_apis(connection: &Connection) -> bool {
+    connection.spoken().iter().any(|(key, ..)| HEARTBEAT_KEYS.contains(key))
+}
+
 async fn unserved_groups(connection: &Connection) -> Result<Vec<(String, String)>, ClientError> {
-    if !connection.spoken().iter().any(|(key, ..)| HEARTBEAT_KEYS.contains(key)) {
+    if !has_unserved_apis(connection) {
         return Ok(Vec::new());
     }
     let types = ["share", "streams"].map(StrBytes::from_static_str).to_vec();

@@ -166,6 +166,7 @@ pub(super) fn of(
     });
     if let Some(member) = &member {
         status["cluster"] = member.json(|it| query.wants_placed(it, &read), query.limit);
+        status["warnings"] = member.warnings().into();
         status["note"] = MEMBER_NOTE.into();
     }
     add_groups(&mut status, &Groups { all: &lags, survey, histories, now }, query);

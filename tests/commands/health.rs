@@ -1,4 +1,4 @@
-//! `uringlog health` without credentials on a locked port.
+//! `uringlog health` on locked ports and lists of addresses, and `cluster health` standalone.
 
 use std::fs;
 use std::net::TcpListener;
@@ -87,4 +87,37 @@ fn an_address_beats_the_settings() {
     configure(home.path(), "SSL", "none", "127.0.0.1:1");
     let told = health(home.path(), &format!("health --json -b {}", server.address)).fine();
     assert!(told.contains("\"cluster_id\": \""), "{told}");
+}
+
+#[test]
+fn a_list_is_answered_by_its_first_living_broker() {
+    let server = Serving::with_topic("t");
+    let mute = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let list = format!("{},{}", mute.local_addr().expect("it is bound"), server.address);
+    let told = said(command("health --timeout 1m", &list), b"").fine();
+    assert!(told.starts_with(&format!("healthy: {} answered", server.address)), "{told}");
+    assert_eq!(
+        said(command("cluster health", &list), b"").fine(),
+        "whole: 1 broker, 1 partition\n"
+    );
+    assert_eq!(server.say("cluster health --safe-to-restart 1").code, Some(3));
+    let error = server.say("cluster health --safe-to-restart 7 --wait 1h").failed();
+    assert!(error.contains("no broker or controller 7, but [1]"), "{error}");
+}
+
+#[test]
+fn a_user_who_sees_a_part_of_the_cluster_gets_no_verdict() {
+    let class = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let server =
+        Serving::with_options(&["--set", class, "--set", "allow.everyone.if.no.acl.found=true"]);
+    server.fine("topic create hidden --partitions 1");
+    server.fine("acl add --allow-principal User:ada --topic hidden --operation Read");
+    let error = server.say("cluster health --wait 1h").failed();
+    assert!(error.contains("\"hidden\": TOPIC_AUTHORIZATION_FAILED"), "{error}");
+    let advice = error.split_once("with: uringlog ").expect("it has advice").1;
+    server.fine("acl add --allow-principal User:ANONYMOUS --cluster --operation Alter");
+    server.fine(&advice.replace("NAME", "ANONYMOUS").replace('\'', ""));
+    server.fine("cluster health");
+    server.fine("acl add --deny-principal User:ANONYMOUS --cluster --operation Describe");
+    assert!(server.say("cluster health").failed().contains("CLUSTER_AUTHORIZATION_FAILED"));
 }

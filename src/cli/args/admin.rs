@@ -164,6 +164,21 @@ pub struct ClusterStatus {
     pub server: Server,
 }
 
+/// `uringlog cluster health`.
+#[derive(Clone, PartialEq, Debug, Args)]
+pub struct ClusterHealth {
+    /// Check again until the status is 0, for at most this long: 30s, 10m.
+    #[arg(long, value_name = "SPAN")]
+    pub wait: Option<Span>,
+    /// Exit with 0 only if stopping this broker or controller stops no writes, and else with 3, or
+    /// with 4 if writes are refused already.
+    #[arg(long, value_name = "ID")]
+    pub safe_to_restart: Option<i32>,
+    /// The server.
+    #[command(flatten)]
+    pub server: Server,
+}
+
 /// The subcommands of `uringlog cluster`.
 #[derive(Clone, PartialEq, Debug, Subcommand)]
 pub enum Cluster {
@@ -209,11 +224,16 @@ impl ClusterImage {
     }
 }
 
-/// `uringlog cluster status`, `describe`, `features`, `api-versions` and `log-dirs`.
+/// `uringlog cluster status`, `health`, `describe`, `features`, `api-versions` and `log-dirs`.
 #[derive(Clone, PartialEq, Debug, Subcommand)]
 pub enum LiveCluster {
     /// Show who leads, who lags, and why a replica is not in sync; the default.
     Status(ClusterStatus),
+    /// Say whether the cluster is whole, or whether a node is safe to restart.
+    ///
+    /// Exit status: 0 when it is whole, 3 when it is degraded, 4 when a partition refuses writes or
+    /// the controllers have no quorum, 1 when the cluster cannot be asked.
+    Health(ClusterHealth),
     /// Show the cluster's id, its active controller and its brokers.
     #[command(visible_alias = "brokers")]
     Describe {

@@ -53,6 +53,8 @@ const EXAMPLES: &[&str] = &[
     "uringlog acl remove --allow-principal User:ada --producer --topic flights",
     "uringlog acl remove --principal User:bob --dry-run",
     "uringlog cluster status --all",
+    "uringlog cluster health",
+    "uringlog cluster health --safe-to-restart 2 --wait 10m",
     "uringlog cluster describe",
     "uringlog cluster features",
     "uringlog cluster api-versions",

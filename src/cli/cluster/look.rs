@@ -8,12 +8,15 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
+use super::contact::Contact;
 use super::within;
 use crate::client::placement::{Assignment, Reassignment};
 use crate::client::{
-    Asker, Client, ClientError, ClusterDescription, Resource, TopicPartition, lookup_at, timestamp,
+    Asker, Client, ClientError, ClusterDescription, Connection, Resource, TopicPartition,
+    lookup_at, timestamp,
 };
 use crate::monitor::placement::{self, Node, Placement, Replica, Why};
+use crate::monitor::quorum::Quorum;
 use crate::monitor::unserved::Unserved;
 use crate::replica::leader::OutOfSync;
 use crate::wire::error::ErrorCode;
@@ -31,14 +34,17 @@ const SHARE_FETCH: i16 = 78;
 /// What was found.
 pub struct Look {
     pub cluster: ClusterDescription,
+    pub quorum: Quorum,
     /// What could not be asked.
     pub failures: Vec<String>,
     assignments: BTreeMap<TopicPartition, Assignment>,
     reassignments: BTreeMap<TopicPartition, Reassignment>,
-    /// The settings of the topics that have a replica out of sync.
+    /// By topic and name; only those that were needed.
     settings: BTreeMap<(String, String), String>,
     /// The brokers that have a throttle, with the name of its setting.
     rates: BTreeSet<(i32, String)>,
+    /// The unfenced brokers that were seen not to fetch the metadata log.
+    stale: BTreeSet<i32>,
     before: Ends,
     ends: Ends,
 }
@@ -49,26 +55,68 @@ type OwnEnds = BTreeMap<TopicPartition, Result<i64, ClientError>>;
 
 impl Look {
     /// Only the brokers and the partitions are a must; a user may lack the rights for the rest.
-    pub async fn take(client: &Client) -> Result<Look, ClientError> {
-        // From here on the client turns to another broker if one fails.
-        client.metadata(Some(&[])).await?;
-        let assignments = client.assignments().await?;
-        let mut failures = Vec::new();
-        let (cluster, reassignments) =
-            tokio::join!(super::describe(client), within("reassignments", client.reassignments()));
-        let (cluster, unknown_controller) = cluster?;
-        failures.extend(unknown_controller);
-        let reassignments = or_note(reassignments, "reassignments are unknown", &mut failures);
-        let (settings, rates, before, ends) = Default::default();
+    pub async fn take(contact: &Contact) -> Result<Look, ClientError> {
+        let client = &contact.client;
         let mut look =
-            Look { cluster, failures, assignments, reassignments, settings, rates, before, ends };
+            Look { quorum: contact.quorum.clone(), ..Look::read_placements(client).await? };
+        look.name_active_controller();
+        look.ask_reassignments(client).await;
         look.ends = look.ask_ends(client).await;
         if look.assignments.values().any(|it| it.in_sync.len() < it.replicas.len()) {
             tokio::join!(look.ask_settings(client), tokio::time::sleep(PAUSE));
             let again = look.ask_ends(client).await;
             look.before = std::mem::replace(&mut look.ends, again);
+        } else if look.ends.values().any(Result::is_err) {
+            look.ask_settings(client).await;
         }
         Ok(look)
+    }
+
+    /// Takes a look on which a script may act. Each node first has to show that it runs, and the
+    /// ISRs are read after that, from a broker whose metadata is current.
+    pub async fn confirm(contact: &Contact) -> Result<Look, ClientError> {
+        let client = &contact.client;
+        let first = within("partitions", Look::read_placements(client)).await?;
+        let unfenced = first.cluster.brokers.iter().filter(|it| !it.fenced);
+        let unfenced = Vec::from_iter(unfenced.map(|it| it.id));
+        let (ends, quorum) =
+            tokio::join!(first.ask_ends(client), contact.confirmed_quorum(&unfenced));
+        let is_stale = |id: &i32| matches!(&quorum, Quorum::Led(it) if !it.is_current(*id));
+        let stale = BTreeSet::from_iter(unfenced.into_iter().filter(is_stale));
+        let mut look = Look { quorum, stale, ends, ..first };
+        look.ask_reassignments(client).await;
+        let current = look.ends.iter().find(|(id, it)| it.is_ok() && !look.stale.contains(*id));
+        let source = match current {
+            Some((id, _)) => look.connection(client, *id).await?,
+            None => client.any_connection().await?,
+        };
+        let source = Client::over(source, None, client.options().clone());
+        let Look { cluster, assignments, .. } =
+            within("partitions", Look::read_placements(&source)).await?;
+        let topics = BTreeSet::from_iter(assignments.keys().map(|it| it.topic.as_str()));
+        let topics = Vec::from_iter(topics);
+        let settings = within("settings", source.settings_of_topics(&topics, &[MIN_ISR])).await?;
+        look.ends.retain(|id, _| cluster.brokers.iter().any(|it| it.id == *id && !it.fenced));
+        Ok(Look { cluster, assignments, settings, ..look })
+    }
+
+    /// A topic that the user may not describe. Lists of topics leave it out without a word, but
+    /// the brokers' log directories name it.
+    pub async fn hidden_topic(&self, client: &Client) -> Option<String> {
+        let ask = |id: i32| async move {
+            let own =
+                Client::over(self.connection(client, id).await?, None, client.options().clone());
+            own.log_directories(id).await
+        };
+        let answering = self.ends.iter().filter(|(_, it)| it.is_ok());
+        let found = join_all(answering.map(|(id, _)| within("directories", ask(*id)))).await;
+        let stored = found.iter().flatten().flatten().flat_map(|it| &it.partitions);
+        let unlisted = stored.filter(|(at, _)| !self.assignments.contains_key(at));
+        let names = Vec::from_iter(BTreeSet::from_iter(unlisted.map(|(at, _)| at.topic.as_str())));
+        // An unlisted topic may also have been created or deleted a moment ago.
+        let topics = within("topics", client.metadata(Some(&names))).await.ok()?.topics;
+        let denied = ErrorCode::TopicAuthorizationFailed.to_wire();
+        topics.into_iter().find(|it| it.error_code == denied).map(|it| it.name)
     }
 
     pub fn nodes(&self) -> Vec<Node> {
@@ -76,9 +124,11 @@ impl Look {
             let state = match self.ends.get(&it.id) {
                 None => "fenced",
                 Some(Err(_)) => "unreachable",
+                Some(Ok(_)) if self.stale.contains(&it.id) => "stale",
                 Some(Ok(_)) => "up",
             };
-            Node { id: it.id, address: Some(it.address.clone()), rack: it.rack.clone(), state }
+            let (address, rack) = (Some(it.address.clone()), it.rack.clone());
+            Node { id: it.id, address, inter_broker_address: None, rack, state }
         };
         self.cluster.brokers.iter().map(node).collect()
     }
@@ -102,7 +152,7 @@ impl Look {
     pub async fn unserved(&mut self, client: &Client) -> Vec<String> {
         let (mut lacking, mut unserved) = (Vec::new(), Unserved::default());
         for (id, _) in self.ends.iter().filter(|(_, it)| it.is_ok()) {
-            let Ok(connection) = client.broker(*id).await else { continue };
+            let Ok(connection) = self.connection(client, *id).await else { continue };
             if !connection.spoken().iter().any(|(key, ..)| *key == SHARE_FETCH) {
                 lacking.push(id.to_string());
                 continue;
@@ -121,11 +171,63 @@ impl Look {
         }
     }
 
+    async fn read_placements(client: &Client) -> Result<Look, ClientError> {
+        let (assignments, cluster) =
+            (client.assignments().await?, client.describe_cluster().await?);
+        let (quorum, failures, reassignments, settings) = Default::default();
+        let (rates, stale, before, ends) = Default::default();
+        Ok(Look {
+            cluster,
+            quorum,
+            failures,
+            assignments,
+            reassignments,
+            settings,
+            rates,
+            stale,
+            before,
+            ends,
+        })
+    }
+
+    fn name_active_controller(&mut self) {
+        let why = match &self.quorum {
+            Quorum::Led(progress) => {
+                self.cluster.controller = progress.leader();
+                return;
+            }
+            Quorum::Unknown => return,
+            // A standalone server is its own, whether or not the user may ask.
+            Quorum::Denied if self.cluster.brokers.len() == 1 => return,
+            Quorum::Denied => "the user lacks Describe on the cluster",
+            Quorum::Silent(why) => why.as_str(),
+        };
+        self.failures.push(format!("the active controller is unknown: {why}"));
+        self.cluster.controller = -1;
+    }
+
+    /// Only an active controller could answer.
+    async fn ask_reassignments(&mut self, client: &Client) {
+        if self.quorum.is_up() != Some(false) {
+            let found = within("reassignments", client.reassignments()).await;
+            self.reassignments = or_note(found, "reassignments are unknown", &mut self.failures);
+        }
+    }
+
+    /// A lone broker is the one that has answered. From inside its container, the address that it
+    /// advertises often leads nowhere.
+    async fn connection(&self, client: &Client, broker: i32) -> Result<Connection, ClientError> {
+        match self.cluster.brokers.len() {
+            1 => client.any_connection().await,
+            _ => client.broker(broker).await,
+        }
+    }
+
     async fn ask_ends(&self, client: &Client) -> Ends {
         let ask = async |broker: i32| -> Result<OwnEnds, ClientError> {
             let held = self.assignments.iter().filter(|(_, it)| it.replicas.contains(&broker));
             let held = Vec::from_iter(held.map(|(at, _)| at.clone()));
-            let connection = client.broker(broker).await?;
+            let connection = self.connection(client, broker).await?;
             let found = lookup_at(&connection, &held, timestamp::LATEST, Asker::Debugger).await?;
             Ok(found.into_iter().map(|(at, it)| (at, it.map(|it| it.offset))).collect())
         };
@@ -136,7 +238,10 @@ impl Look {
     }
 
     async fn ask_settings(&mut self, client: &Client) {
-        let short = self.assignments.iter().filter(|(_, it)| it.in_sync.len() < it.replicas.len());
+        let is_silent = |id: &i32| self.ends.get(id).is_none_or(Result::is_err);
+        let short = self.assignments.iter().filter(|(_, it)| {
+            it.in_sync.len() < it.replicas.len() || it.in_sync.iter().any(is_silent)
+        });
         let topics = Vec::from_iter(BTreeSet::from_iter(short.map(|(at, _)| at.topic.as_str())));
         let names = [MIN_ISR, THROTTLED[0], THROTTLED[1]];
         let found = within("settings", client.settings_of_topics(&topics, &names)).await;
@@ -156,9 +261,12 @@ impl Look {
         let lag = ends.map(|(leader, own)| u64::try_from(leader.saturating_sub(own)).unwrap_or(0));
         let moving = self.reassignments.get(at);
         let why = || self.why(at, assignment, broker, lag);
+        // A standalone server keeps a failed replica in its ISR.
+        let own = self.ends.get(&broker).and_then(|it| it.as_ref().ok()?.get(at)?.as_ref().err());
+        let has_failed = own.is_some_and(|it| it.code() == Some(ErrorCode::KafkaStorageError));
         Replica {
             broker,
-            why: (!assignment.in_sync.contains(&broker)).then(why),
+            why: (has_failed || !assignment.in_sync.contains(&broker)).then(why),
             is_eligible: assignment.eligible.contains(&broker),
             is_adding: moving.is_some_and(|(adding, _)| adding.contains(&broker)),
             is_removing: moving.is_some_and(|(_, removing)| removing.contains(&broker)),
@@ -188,6 +296,7 @@ impl Look {
                 Why::Seen(OutOfSync::Offline)
             }
             Some(error) => Why::Hindered("unknown", format!("its broker tells no offset: {error}")),
+            None if self.before.is_empty() => Why::Unknown,
             None if lag == Some(0) && !has_moved => {
                 let text = "it has all records, but does not fetch or has yet to be added";
                 Why::Hindered("not_added", text.to_owned())

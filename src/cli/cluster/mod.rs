@@ -1,10 +1,15 @@
 //! `uringlog cluster`: leaders and lags, brokers, features, API versions, log directories.
 
+mod contact;
+
 mod look;
 
 mod status;
 
+mod health;
+
 use std::io::Write;
+use std::process::ExitCode;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -28,19 +33,21 @@ const PATIENCE: Duration = Duration::from_secs(5);
 pub async fn run(
     action: &args::admin::LiveCluster,
     out: &mut impl Write,
-) -> Result<(), CommandError> {
+) -> Result<ExitCode, CommandError> {
     use args::admin::LiveCluster as Action;
     let (Action::Status(args::admin::ClusterStatus { server, .. })
+    | Action::Health(args::admin::ClusterHealth { server, .. })
     | Action::Describe { server }
     | Action::Features { server }
     | Action::ApiVersions { server, .. }
     | Action::LogDirs { server, .. }) = action;
     let output = server.output();
-    let client = server.server.connect().await?;
-    match action {
-        Action::Status(own) => status::run(&client, own.all, &output, out).await,
+    let connect = || server.server.connect();
+    let outcome = match action {
+        Action::Status(own) => status::run(&server.server, own.all, &output, out).await,
+        Action::Health(own) => return health::run(own, out).await,
         Action::Describe { .. } => {
-            let (cluster, failure) = describe(&client).await?;
+            let (cluster, failure) = describe(&connect().await?).await?;
             failure.iter().for_each(|it| output::say(&format!("warning: {it}")));
             if !output.json {
                 output::print(out, &heading(&cluster))?;
@@ -48,10 +55,11 @@ pub async fn run(
             output.show(out, &brokers_table(&cluster), &cluster_json(&cluster))
         }
         Action::Features { .. } => {
-            let features = features(&client.any_connection().await?).await?;
+            let features = features(&connect().await?.any_connection().await?).await?;
             output.show(out, &features_table(&features), &features_json(&features))
         }
         Action::ApiVersions { broker, .. } => {
+            let client = connect().await?;
             let connection = match broker {
                 Some(id) => client.broker(*id).await?,
                 None => client.any_connection().await?,
@@ -61,11 +69,12 @@ pub async fn run(
             output.show(out, &apis_table(&apis), &apis_json(&apis))
         }
         Action::LogDirs { broker, partitions, .. } => {
-            let found = log_directories(&client, *broker).await?;
+            let found = log_directories(&connect().await?, *broker).await?;
             let table = if *partitions { sizes_table(&found) } else { dirs_table(&found) };
             output.show(out, &table, &dirs_json(&found))
         }
-    }
+    };
+    outcome.map(|()| ExitCode::SUCCESS)
 }
 
 /// The cluster with its active controller, or with -1 and the reason why that is unknown.

@@ -5,37 +5,50 @@ use std::io::Write;
 
 use serde_json::Value;
 
+use super::contact::Access;
 use super::look::Look;
+use crate::cli::args::Bootstrap;
 use crate::cli::command::CommandError;
 use crate::cli::output::{self, Cell, Output, Table, Tone, left, right};
-use crate::client::Client;
 use crate::monitor::placement::{self, Condition, Placement, Replica, TROUBLES};
+use crate::monitor::quorum::Controller;
+use crate::monitor::verdict::ClusterState;
 
 /// Partitions in the table without `--all`.
 const ROWS_DEFAULT: usize = 20;
 
 pub async fn run(
-    client: &Client,
+    server: &Bootstrap,
     shows_all: bool,
     output: &Output,
     out: &mut impl Write,
 ) -> Result<(), CommandError> {
-    let mut look = Look::take(client).await?;
-    let unserved = look.unserved(client).await;
-    let all = look.placements();
-    let mut summary = placement::summary(&look.nodes(), &all);
-    let problems = [placement::problems(&all), unserved].concat();
+    let contact = Access::of(server)?.contact().await?;
+    let mut look = Look::take(&contact).await?;
+    let unserved = look.unserved(&contact.client).await;
+    let (brokers, all) = (look.nodes(), look.placements());
+    let mut summary = placement::summary(&brokers, &all);
+    let state = ClusterState::of(&brokers, &all, &look.quorum);
+    let problems = [state.problems(), unserved].concat();
     look.failures.iter().for_each(|it| output::say(&format!("warning: {it}")));
     if output.json {
         summary["cluster_id"] = look.cluster.id.clone().into();
         summary["controller"] = look.cluster.controller.into();
         summary["problems"] = problems.into();
+        summary["warnings"] = state.warnings().into();
+        summary["quorum"] = look.quorum.json(&brokers);
         summary["partitions"] = all.iter().map(Placement::json).collect();
         return output.show(out, &Table::new(&[]), &summary);
     }
     let (listed, more) = placement::worst(&all, if shows_all { all.len() } else { ROWS_DEFAULT });
     let render = |table: Table| table.render(output.colour, output.width);
     let mut text = super::heading(&look.cluster) + &render(brokers_table(&summary));
+    match (look.quorum.controllers(&brokers).as_slice(), brokers.as_slice()) {
+        ([], _) => {}
+        // A standalone server is its own controller.
+        ([controller], [broker]) if controller.id == broker.id => {}
+        (controllers, _) => text += &format!("\n{}", render(controllers_table(controllers))),
+    }
     text += &format!("\n{}\n", counts(&summary));
     if !listed.is_empty() {
         text += &render(partitions_table(&listed));
@@ -43,7 +56,7 @@ pub async fn run(
     if more != 0 {
         text += &format!("({more} more; --all shows them)\n");
     }
-    for lines in [reasons(&listed), problems] {
+    for lines in [reasons(&listed), problems, state.warnings()] {
         let lines = String::from_iter(lines.iter().map(|it| output::printable(it) + "\n"));
         text += &if lines.is_empty() { lines } else { format!("\n{lines}") };
     }
@@ -69,6 +82,34 @@ fn brokers_table(summary: &Value) -> Table {
         table.row(
             who.into_iter().chain(["leads", "replicas", "out_of_sync", "max_lag"].map(number)),
         );
+    }
+    table
+}
+
+fn controllers_table(controllers: &[Controller]) -> Table {
+    let mut table = Table::new(&[
+        right("CONTROLLER"),
+        left("ADDRESS").optional(1),
+        left("DIRECTORY-ID"),
+        left("STATE"),
+        right("LAG"),
+        right("LAST-FETCH").optional(2),
+    ]);
+    let known = |text: Option<String>| Cell::from(text.as_deref().unwrap_or("-"));
+    for it in controllers {
+        let tone = match (it.is_up(), it.is_voter()) {
+            (true, _) => Tone::Good,
+            (false, true) => Tone::Bad,
+            (false, false) => Tone::Warning,
+        };
+        table.row([
+            Cell::from(it.id),
+            known(it.address.clone()),
+            known(it.directory.map(|it| it.to_string())),
+            Cell::from(it.state.name()).toned(tone),
+            known(it.lag.map(|it| it.to_string())),
+            known(it.fetched_ms_ago.map(|ms| format!("{} s ago", ms / 1_000))),
+        ]);
     }
     table
 }

@@ -22,8 +22,9 @@ pub fn top(status: &Value, output: Output, has_lagging: bool) -> Vec<String> {
     let (own, lagging) = problems.split_at(problems.len().saturating_sub(lagging));
     let own = own.iter().map(|it| (it, Style::new().red().bold()));
     let lagging = lagging.iter().filter(|_| has_lagging).map(|it| (it, Style::new().yellow()));
+    let warnings = list(&status["warnings"]).iter().map(|it| (it, Style::new().yellow()));
     let note = status.get("note").map(|it| (it, Style::new().dim()));
-    for (line, style) in own.chain(lagging).chain(note) {
+    for (line, style) in own.chain(warnings).chain(lagging).chain(note) {
         lines.push(style.force_styling(output.colour).apply_to(printable(text(line))).to_string());
     }
     lines

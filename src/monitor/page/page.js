@@ -114,9 +114,14 @@ function tiles(status) {
   const stored = status.size_bytes === null ? "" : `, ${bytes(status.size_bytes)} by topics`;
   const disk = percent === null ? "" : `${percent}% full: ${bytes(used)} used${stored}`;
   const { cluster } = status;
-  const lag = cluster && `leading ${count(cluster.leaders)}, largest lag ${count(cluster.max_replica_lag)}`;
+  const clusterTile = () => {
+    const short = cluster.offline + cluster.under_replicated;
+    const own = `this broker: ${count(cluster.replicas.in_sync)} of ${plural(cluster.replica_count, "replica")} in sync`;
+    const value = `${count(cluster.partition_count - short)} of ${count(cluster.partition_count)}`;
+    return tile("Partitions with a full ISR", value, own, trend("full", cluster.partition_count - short));
+  };
   return [
-    ...(cluster ? [tile("Replicas in sync", `${count(cluster.replicas.in_sync)} of ${count(cluster.replica_count)}`, lag, trend("lag", cluster.max_replica_lag))] : []),
+    ...(cluster ? [clusterTile()] : []),
     tile(cluster ? "In, from producers and leaders" : "In, from producers", byteRate(read), `${count(status.records_in_per_second)} records/s`, trend("in", read)),
     tile(cluster ? "Out, to consumers and followers" : "Out, to consumers", byteRate(sent), plural(status.group_count, "group"), trend("out", sent)),
     tile("Requests", `${count(requests)}/s`, plural(status.connections, "connection"), trend("requests", requests)),
@@ -221,10 +226,19 @@ function partitionRow(partition, now) {
   );
 }
 
+const pageLink = (text, href) => Object.assign(element("a", "", text), { href });
+
 function brokerRow(it, own) {
-  const name = named(`${it.id}${it.id === own ? " (this one)" : ""}`, note([it.address, it.rack].filter(Boolean).join(", ")));
+  const label = `${it.id}${it.id === own ? " (this one)" : ""}`;
+  const name = element("td", "name", it.page ? pageLink(label, it.page) : label, note([it.address, it.rack].filter(Boolean).join(", ")));
   const state = element("span", it.state === "up" ? "" : "bad", it.state.replace("_", " "));
   return row(name, cell(state), ...[it.leads, it.replicas, it.out_of_sync].map((n) => figure(count(n))));
+}
+
+function controllerRow(it) {
+  const state = element("span", { leader: "", follower: "", observer: "warning" }[it.state] ?? "bad", it.state);
+  const figures = [known(it.lag), it.state === "leader" ? UNKNOWN : ago(it.fetched_ms_ago)].map((text) => figure(text));
+  return row(named(`${it.id}`, note(it.address ?? "")), cell(state), ...figures, cell(it.directory_id ?? UNKNOWN));
 }
 
 function replicaLine(it) {
@@ -246,8 +260,12 @@ function drawCluster({ cluster, broker }, unmatched) {
   const scope = "Lags are known where this broker leads; all other sections show only its own replicas.";
   update("cluster-summary", `${plural(cluster.partition_count, "partition")}: ${counts.join(", ")}. ${scope}`);
   update("brokers", ...cluster.brokers.map((it) => brokerRow(it, broker)));
+  const { up, voters, observers } = cluster.quorum;
+  fill("controllers", [...voters, ...observers].map(controllerRow), 0, up === false ? "No active controller answers." : "Not known.");
   fill("placements", cluster.partitions.map(placementRow), cluster.partitions_omitted, unmatched || "No topics yet.");
-  update("groups-scope", "These are the groups that this broker coordinates; uringlog group list shows all.");
+  const pages = cluster.brokers.filter((it) => it.page);
+  const links = pages.flatMap((it, at) => [at ? ", " : " Others are on the pages of ", pageLink(`broker ${it.id}`, it.page)]);
+  update("groups-scope", "These are the groups that this broker coordinates; uringlog group list shows all.", ...links, links.length ? "." : "");
 }
 
 function deletionRow({ topic, partition, deletes_next: next }, now) {
@@ -287,6 +305,7 @@ function verdict(status) {
   const own = status.problems.length - status.lagging.length - Math.min(1, status.lagging_omitted);
   const problems = [
     ...status.problems.slice(0, own).map((text) => element("p", "bad", text)),
+    ...(status.warnings ?? []).map((text) => element("p", "warning", text)),
     ...status.lagging.map((it) => element("p", "warning", "Group ", groupLink(it.group), ` lags: ${it.cause_label}.`)),
     ...(status.lagging_omitted ? [element("p", "warning", status.problems.at(-1))] : []),
   ];

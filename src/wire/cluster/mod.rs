@@ -12,6 +12,7 @@ mod discovery;
 mod fetch;
 mod forwarding;
 mod list_offsets;
+mod quorum;
 mod registration;
 mod snapshot;
 mod transactions;
@@ -29,6 +30,7 @@ pub use forwarding::{
     CreateTopics, CreatedTopic, Envelope, EnvelopeAnswer, OnBehalf, Origin, WantedTopic,
 };
 pub use list_offsets::{ListedOffset, LogEdge, ReplicaListOffsets};
+pub use quorum::{DescribeQuorum, DescribedQuorum, QuorumReplica};
 pub use registration::{
     AllocateProducerIds, BrokerHeartbeat, BrokerRegistration, HeartbeatAnswer, Listener,
     ProducerIdBlock, Registered, SupportedFeature,

@@ -1,5 +1,6 @@
 //! Tests of the metrics, the status page, `top` and the log.
 
+mod cluster_verdict;
 mod group_offsets;
 mod lag;
 mod lag_causes;

@@ -88,3 +88,26 @@ tests:
       - expr: *fired
         eval_time: 1h
         exp_samples: [{labels: '{alertname="UringlogIsrChangesFail", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_cluster_voter_up{job="ill", instance="a", voter="103"}', values: 0x60}
+      - {series: 'uringlog_cluster_voter_up{job="ill", instance="b", voter="103"}', values: 0x60}
+      - {series: 'uringlog_cluster_voter_up{job="ill", instance="a", voter="101"}', values: 1x60}
+      - {series: 'uringlog_cluster_voter_up{job="well", instance="c", voter="101"}', values: 1 0x2 1x56}
+    promql_expr_test:
+      - expr: *of_cluster
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogControllerDown", job="ill"}', value: 1}]
+
+  # One broker that is cut off is no lost quorum.
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_cluster_quorum_up{job="ill", instance="a"}', values: 0x60}
+      - {series: 'uringlog_cluster_quorum_up{job="ill", instance="b"}', values: 0x60}
+      - {series: 'uringlog_cluster_quorum_up{job="well", instance="c"}', values: 0x60}
+      - {series: 'uringlog_cluster_quorum_up{job="well", instance="d"}', values: 1 0 1x58}
+    promql_expr_test:
+      - expr: *of_cluster
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogQuorumLost", job="ill"}', value: 1}]

@@ -1,0 +1,33 @@
+//! Asks the active controller for the state of its quorum, on a timer. A survey takes the last
+//! outcome, so it does not wait while the controllers are down.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::client::{ControllerClient, Controllers};
+use crate::monitor::quorum::{Progress, Quorum};
+use crate::wire::cluster::DescribeQuorum;
+use crate::wire::error::ErrorCode;
+
+const PAUSE: Duration = Duration::from_secs(2);
+/// The controller logs each denied request.
+const DENIED_PAUSE: Duration = Duration::from_secs(60);
+/// Longer than an ordinary election, which is no loss of the quorum.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// Never returns.
+pub async fn run(controllers: Arc<Controllers>, newest: &RefCell<Quorum>) {
+    let mut client = ControllerClient::new(controllers);
+    loop {
+        let limit = PATIENCE + client.time_to_connect();
+        let (quorum, pause) = match client.call(&DescribeQuorum, limit).await {
+            Ok(Ok(answer)) => (Quorum::Led(Progress::of(answer)), PAUSE),
+            Ok(Err(ErrorCode::ClusterAuthorizationFailed)) => (Quorum::Denied, DENIED_PAUSE),
+            Ok(Err(code)) => (Quorum::Silent(code.to_string()), PAUSE),
+            Err(error) => (Quorum::Silent(error.to_string()), PAUSE),
+        };
+        newest.replace(quorum);
+        tokio::time::sleep(pause).await;
+    }
+}

@@ -1,0 +1,123 @@
+//! DescribeQuorum: how far each voter and observer has fetched the metadata log.
+
+use super::{Body, Call, DescribeVoters, NAMES_MAX, api};
+use crate::format::properties::DirectoryId;
+use crate::units::{BrokerId, Offset};
+use crate::wire::error::{ErrorCode, WireError};
+use crate::wire::topics::NodeEndpoint;
+use crate::wire::versions::ApiRange;
+use crate::wire::versions::api::DESCRIBE_QUORUM;
+use crate::wire::write::Writer;
+
+const TIMES_FROM: i16 = 1;
+/// This version also adds error messages and the voters' addresses.
+const DIRECTORIES_FROM: i16 = 2;
+
+/// The request. Only the active controller answers it, and it needs DESCRIBE on the cluster.
+#[derive(Clone, Copy, Debug)]
+pub struct DescribeQuorum;
+
+/// The answer to [`DescribeQuorum`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct DescribedQuorum {
+    /// The active controller.
+    pub leader: BrokerId,
+    /// The controllers that vote, the active one included.
+    pub voters: Vec<QuorumReplica>,
+    /// The brokers and other controllers that have fetched in the last minutes.
+    pub observers: Vec<QuorumReplica>,
+    /// The first listener of each voter.
+    pub endpoints: Vec<NodeEndpoint>,
+}
+
+/// A replica of the metadata log. Its offset and times are `None` until it has fetched from this
+/// leader. The times are by the leader's clock, and the leader's own are the time of the answer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct QuorumReplica {
+    /// The node id.
+    pub id: BrokerId,
+    /// `None` for the voters of a static quorum.
+    pub directory: Option<DirectoryId>,
+    /// The log end offset.
+    pub end: Option<Offset>,
+    /// The time of the last fetch.
+    pub fetched_ms: Option<i64>,
+    /// The last time at which the replica had all of the leader's records.
+    pub caught_up_ms: Option<i64>,
+}
+
+impl Call for DescribeQuorum {
+    type Answer = Result<DescribedQuorum, ErrorCode>;
+    const API: ApiRange = api(DESCRIBE_QUORUM, "DescribeQuorum", 0, 2);
+
+    fn encode(&self, writer: &mut Writer, version: i16) {
+        DescribeVoters.encode(writer, version);
+    }
+
+    fn decode(body: &mut Body, version: i16) -> Result<Self::Answer, WireError> {
+        let error = error(body, version)?;
+        let topics = body.list("topics", 1, |body| {
+            body.text("topic name")?;
+            body.list("partitions", 1, |body| partition(body, version))
+        })?;
+        let mut endpoints = Vec::new();
+        if DIRECTORIES_FROM <= version {
+            endpoints.extend(body.list("nodes", NAMES_MAX, endpoint)?.into_iter().flatten());
+        }
+        body.skip_tags("tagged fields")?;
+        Ok(match topics.into_iter().flatten().next() {
+            _ if !error.is_none() => Err(error),
+            Some(found) => found.map(|it| DescribedQuorum { endpoints, ..it }),
+            None => Err(ErrorCode::UnknownServerError),
+        })
+    }
+
+    fn is_misdirected(answer: &Self::Answer) -> bool {
+        matches!(answer, Err(ErrorCode::NotLeaderOrFollower | ErrorCode::NotController))
+    }
+}
+
+fn error(body: &mut Body, version: i16) -> Result<ErrorCode, WireError> {
+    let code = body.error_code()?;
+    if DIRECTORIES_FROM <= version {
+        body.nullable_text("error message")?;
+    }
+    Ok(code)
+}
+
+fn partition(
+    body: &mut Body,
+    version: i16,
+) -> Result<Result<DescribedQuorum, ErrorCode>, WireError> {
+    body.partition_id()?;
+    let error = error(body, version)?;
+    let leader = body.current_leader()?.id;
+    body.i64("high watermark")?;
+    let voters = body.list("voters", NAMES_MAX, |body| replica(body, version))?;
+    let observers = body.list("observers", NAMES_MAX, |body| replica(body, version))?;
+    let quorum = DescribedQuorum { leader, voters, observers, endpoints: Vec::new() };
+    Ok(if error.is_none() { Ok(quorum) } else { Err(error) })
+}
+
+fn replica(body: &mut Body, version: i16) -> Result<QuorumReplica, WireError> {
+    let id = BrokerId(body.i32("replica id")?);
+    let directory = (DIRECTORIES_FROM <= version).then(|| body.topic_id("directory id"));
+    let directory = directory.transpose()?.map(|it| DirectoryId(it.0)).filter(|it| it.0 != [0; 16]);
+    let end = body.offset("log end offset")?;
+    let mut time = |what| match TIMES_FROM <= version {
+        true => body.i64(what).map(|ms| (0 <= ms).then_some(ms)),
+        false => Ok(None),
+    };
+    let (fetched_ms, caught_up_ms) = (time("last fetch")?, time("last caught up")?);
+    Ok(QuorumReplica { id, directory, end, fetched_ms, caught_up_ms })
+}
+
+fn endpoint(body: &mut Body) -> Result<Option<NodeEndpoint>, WireError> {
+    let id = BrokerId(body.i32("node id")?);
+    let listeners = body.list("listeners", NAMES_MAX, |body| {
+        body.text("listener name")?;
+        let (host, port) = (body.name("host")?, body.i16("port")?.cast_unsigned());
+        Ok(NodeEndpoint { id, host, port, rack: None })
+    })?;
+    Ok(listeners.into_iter().next())
+}

@@ -32,6 +32,10 @@ pub struct RetentionSurvey {
     /// Whether an answer came from a broker that makes no survey, such as Apache Kafka. Its values
     /// stand for those of brokers that were unregistered before they answered.
     has_reference: bool,
+    /// Whether the survey's file was damaged, and no broker has answered since. Unlike `kept`,
+    /// this is not passed on.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_lost: bool,
 }
 
 /// The consequence of a [`RetentionSurvey`] for a broker's settings.
@@ -52,7 +56,7 @@ impl RetentionSurvey {
 
     /// Stands for a survey that can't be read any more.
     pub fn lost() -> RetentionSurvey {
-        RetentionSurvey { kept: Retention::unlimited(), ..RetentionSurvey::default() }
+        RetentionSurvey { is_lost: true, ..RetentionSurvey::default() }
     }
 
     /// The names that brokers ask each other for.
@@ -74,6 +78,11 @@ impl RetentionSurvey {
 
     /// Adds a broker's values, and its own survey if it makes one.
     pub fn add(&mut self, broker: BrokerId, values: &Retention, theirs: Option<&RetentionSurvey>) {
+        // A broker that has lost its survey shows unlimited values until it has an answer itself.
+        if theirs.is_some_and(|it| it.is_lost) {
+            return;
+        }
+        self.is_lost = false;
         self.kept.widen(values);
         self.has_reference |= theirs.is_none_or(|it| it.has_reference);
         if let Some(theirs) = theirs {
@@ -99,16 +108,18 @@ impl RetentionSurvey {
     }
 
     /// The values that keep more than the defaults.
-    pub fn kept(&self) -> &Retention {
-        &self.kept
+    pub fn kept(&self) -> Retention {
+        let mut kept = self.kept.clone();
+        if self.is_lost {
+            kept.widen(&Retention::unlimited());
+        }
+        kept
     }
 
     /// The values for a server that has left its cluster, and can't ask anybody any more.
     pub fn kept_alone(mut self, own: BrokerId) -> Retention {
-        if !self.awaited(own, |_| false).is_empty() {
-            self.kept.widen(&Retention::unlimited());
-        }
-        self.kept
+        self.is_lost |= !self.awaited(own, |_| false).is_empty();
+        self.kept()
     }
 
     /// The entry of DescribeConfigs; it has no value until the survey is loaded.
@@ -138,7 +149,7 @@ impl ServerConfig {
 
     /// The settings that a pause concerns, because nobody has set them.
     pub fn unset_retention(&self) -> Vec<&'static str> {
-        let unset = ["retention.ms"].into_iter().chain(OF_COMPACTION);
+        let unset = ["retention.ms", "cleanup.policy"].into_iter().chain(OF_COMPACTION);
         let unset = unset.filter(|it| !self.decides(it)).filter_map(super::server_name_of);
         unset.chain(Some(retention::OFFSETS).filter(|it| !self.is_explicit(it))).collect()
     }
@@ -150,6 +161,12 @@ impl ServerConfig {
         };
         if is_paused("retention.ms") {
             log.retention_ms = None;
+        }
+        // The others may compact by default. A topic with its own retention is meant to expire.
+        let expires =
+            ["retention.ms", "retention.bytes"].iter().any(|it| overrides.contains_key(*it));
+        if is_paused("cleanup.policy") && !expires {
+            (log.retention_ms, log.retention_bytes) = (None, None);
         }
         // A longer `delete.retention.ms` would outlast the pause, since batches record it.
         if log.cleanup_policy.compact && OF_COMPACTION.into_iter().any(is_paused) {

@@ -82,7 +82,7 @@ fn only_defaults_give_way_to_other_brokers() {
         let mut survey = RetentionSurvey::default();
         survey.add(BrokerId(1), &values(theirs), None);
         survey.add(BrokerId(2), &values(""), None);
-        let inherited = Inherited { kept: survey.kept().clone(), is_paused };
+        let inherited = Inherited { kept: survey.kept(), is_paused };
         TopicConfigs::new(&member(own).expect("valid").inheriting(&inherited)).resolve(&map(""))
     };
     for (theirs, own, is_paused, expected) in [
@@ -91,7 +91,9 @@ fn only_defaults_give_way_to_other_brokers() {
         ("log.retention.hours=1", "", false, Some(WEEK_MS)),
         ("log.retention.hours=336", "", false, Some(2 * WEEK_MS)),
         ("log.retention.minutes=-1", "", false, None),
-        ("log.retention.ms=-1", "log.retention.hours=168", true, Some(WEEK_MS)),
+        ("log.retention.ms=-1", "log.retention.hours=168", false, Some(WEEK_MS)),
+        ("", "log.retention.hours=168", true, None),
+        ("", "log.retention.hours=168\nlog.cleanup.policy=delete", true, Some(WEEK_MS)),
     ] {
         assert_eq!(log(theirs, own, is_paused).retention_ms, expected, "{theirs}, {own}");
     }
@@ -124,6 +126,10 @@ fn the_first_version_of_the_file_is_read_and_damage_keeps_everything() {
     assert_eq!(read(SAMPLE).kept().changes(), ["log.retention.ms=2592000000"]);
     assert_eq!(read(SAMPLE).awaited(OWN, |_| true), [BrokerId(2)]);
     for text in ["", &SAMPLE.replace("2592", "1592"), &SAMPLE.replacen('1', "2", 1)] {
-        assert_eq!(read(text).kept(), &Retention::unlimited(), "{text}");
+        assert_eq!(read(text).kept(), Retention::unlimited(), "{text}");
     }
+    let (mut damaged, mut other) = (read(""), read(SAMPLE));
+    other.add(OWN, &damaged.kept(), Some(&damaged));
+    damaged.add(BrokerId(3), &values(""), Some(&other));
+    assert_eq!(damaged.kept().changes(), ["log.retention.ms=2592000000"]);
 }

@@ -126,7 +126,7 @@ impl Surveyor<'_> {
     /// so the shards don't wait for the file.
     async fn publish(&mut self, image: &Image, is_starting: bool) {
         let is_paused = is_starting || !self.awaited(image).is_empty();
-        let inherited = Inherited { kept: self.survey.kept().clone(), is_paused };
+        let inherited = Inherited { kept: self.survey.kept(), is_paused };
         let membership = &self.agent.membership;
         membership.retention_survey.send_replace(Some(self.survey.clone()));
         if membership.inherited.send_replace(inherited.clone()) != inherited {

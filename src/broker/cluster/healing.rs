@@ -68,8 +68,8 @@ impl Healer {
         }
     }
 
-    /// One write covers all replicas that have caught up since the last. A mark that stays on disk
-    /// is safe, so a failure is only tried again.
+    /// One write covers all replicas that have caught up since the last. After a failure they
+    /// stay offline until the next attempt.
     async fn save_marks(&self) {
         let changed = self.broker.shared.cluster.as_ref().filter(|it| it.marks.is_changed());
         if let Some(membership) = changed.filter(|_| !self.is_stopping()).cloned() {
@@ -117,6 +117,10 @@ impl Healer {
                     return;
                 }
                 broker.shared.clear_old_copy(&key);
+                // A mark that is still on disk would keep a later leader offline after a restart.
+                if broker.shared.cluster.as_ref().is_some_and(|it| it.marks.is_changed()) {
+                    return;
+                }
                 broker.note_refilling(id, false);
             }
         }

@@ -43,11 +43,12 @@ impl Comparison<'_> {
         Ok(file)
     }
 
-    /// Marks a directory that is refused for its clean marker, which the operator may remove.
+    /// Marks a directory that is refused for its clean marker, which the operator may remove. That
+    /// advice is not given without the mark.
     pub fn mark_old_copy(&self) -> Result<(), ClusterFault> {
         let folders = folders(self.root)?;
-        self.keep(Marks { old_copy: self.partitions(&folders), ..self.stored(&folders) });
-        Ok(())
+        let marks = Marks { old_copy: self.partitions(&folders), ..self.stored(&folders) };
+        Ok(MarkFile::new(self.root, marks).save()?)
     }
 
     fn findings(&self) -> Result<Marks, ClusterFault> {

@@ -155,12 +155,17 @@ impl MarkFile {
     /// too, so a file without findings is removed if it can't be replaced.
     ///
     /// # Errors
-    /// The file can't be written, and has findings or can't be removed.
+    /// The file can't be written, and lacks a finding or can't be removed.
     pub fn save_run(&self) -> Result<(), DirectoryError> {
         let Err(error) = self.save() else { return Ok(()) };
         let path = self.root.join(FILE_NAME);
         let is_gone = || fs::remove_file(&path).is_ok() || !fs::exists(&path);
-        if self.marks().old_copy.is_empty() && is_gone() { Ok(()) } else { Err(error) }
+        let old_copy = self.marks().old_copy.clone();
+        let is_safe = match old_copy.is_empty() {
+            true => is_gone(),
+            false => Marks::read(&self.root).is_ok_and(|it| old_copy.is_subset(&it.old_copy)),
+        };
+        if is_safe { Ok(()) } else { Err(error) }
     }
 
     fn marks(&self) -> MutexGuard<'_, Marks> {

@@ -74,7 +74,10 @@ pub fn leave(options: &LeaveOptions) -> Result<Left, ConvertError> {
     let is_vouched_for = image.broker(node).is_some_and(|it| it.epoch == clean_epoch);
     let mut losses = Vec::from_iter(others.iter().filter_map(|it| lost_state(it)));
     losses.extend(kept.iter().filter_map(|it| incomplete(&root, it, is_vouched_for)));
-    if Marks::read(&root.path).is_ok_and(|it| !it.old_copy.is_empty()) {
+    let old_copy = Marks::read(&root.path).unwrap_or_default().old_copy;
+    let mut keys =
+        kept.iter().flat_map(|it| it.partitions().map(|number| (it.name.clone(), number)));
+    if keys.any(|key| old_copy.contains(&marks::name_of(&key))) {
         losses.push("the directory is an old copy that has not caught up".to_owned());
     }
     losses.extend(lost_denials(&image));

@@ -354,7 +354,7 @@ def a_last_leader_that_has_lost_its_tail_does_not_cut_the_other_replicas(cluster
 
 
 @case(needs=LEADING)
-def a_last_leader_with_an_old_copy_loses_nothing_by_following_its_advice(cluster):
+def a_last_leader_with_an_old_copy_loses_nothing_by_starting_empty(cluster):
     admin, (topic, first, second) = cluster.admin, on_new_nodes(cluster)
     old = first.work / "old"
     assert first.stop() == 0
@@ -369,7 +369,7 @@ def a_last_leader_with_an_old_copy_loses_nothing_by_following_its_advice(cluster
     first.kill()
     shutil.rmtree(first.data)
     old.rename(first.data)
-    assert "move it aside and join with an empty directory" in first.refusal()
+    assert "restored or old copy" in first.refusal()
     first.data.rename(old)
     second.start()
     first.start().wait_to_say("can lose acknowledged records")

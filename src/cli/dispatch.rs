@@ -47,9 +47,15 @@ pub(super) fn run(command: Command, version: Version, log_levels: LogLevels) -> 
             Cluster::Live(own) => run_with_status(cluster::run(&own, &mut out())),
             Cluster::Image(own) => exit_advised(cluster_image::run(&own, &mut out())),
             Cluster::Reassign(own) => run_client(super::cluster_reassign::run(&own, &mut out())),
+            Cluster::Rebalance(own) => run_client(super::cluster_rebalance::run(&own, &mut out())),
+            Cluster::Elect(own) => run_client(super::cluster_elect::run(&own, &mut out())),
+            Cluster::Unregister(own) => {
+                run_client(super::cluster_unregister::run(&own, &mut out()))
+            }
             Cluster::Convert(own) => exit_advised(super::cluster_convert::run(&own, &mut out())),
         },
         Command::User(own) => run_client(user::run(&own, &mut out())),
+        Command::Quota(own) => run_client(super::quota::run(&own, &mut out())),
         Command::Health(own) => run_client(health::run(&own, &mut out())),
         Command::Top(own) => run_client(top::run(&own, &mut out())),
         Command::Bench(own) => run_client(bench::run(&own, &mut out())),

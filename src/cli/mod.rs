@@ -50,6 +50,12 @@ pub mod cluster_convert;
 
 pub mod cluster_reassign;
 
+pub mod cluster_rebalance;
+
+pub mod cluster_elect;
+
+pub mod cluster_unregister;
+
 pub mod produce;
 
 pub mod consume;
@@ -58,11 +64,15 @@ pub mod bench;
 
 pub mod user;
 
+pub mod quota;
+
 pub mod health;
 
 pub mod top;
 
 mod misspelt;
+
+mod propagation;
 
 mod version;
 

@@ -43,6 +43,8 @@ mod cluster_records;
 
 mod acls;
 
+mod quotas;
+
 mod groups;
 
 mod group_batches;
@@ -92,6 +94,7 @@ pub use nodes::{ClusterDescription, Feature, LogDirectory, Node, features};
 #[doc(hidden)]
 pub use peer::Peer;
 pub use produce::{Acks, Produced, decode_produced, encode_produce};
+pub(crate) use reassignment::Election;
 pub use resources::{Alteration, Resource, Setting};
 pub use security::Security;
 pub use transactions::{OpenTransaction, TransactionDescription};

@@ -59,7 +59,7 @@ const RULES: &[Rule] = &[
     unless("confluent.tier.feature", &["false"], TIERED),
     unless("confluent.*.schema.validation", &["false"], "validate in the producers instead"),
     always("confluent.log.placement.constraints", "it belongs to Confluent Server; remove it"),
-    unless("quota.*.default", LONG_MAX, "set a default quota of clients with kafka-configs"),
+    unless("quota.*.default", LONG_MAX, "use `uringlog quota set --default-client-id`"),
     unless(
         "log.message.timestamp.difference.max.ms",
         LONG_MAX,

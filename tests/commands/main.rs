@@ -26,7 +26,9 @@ mod manual;
 mod producing;
 mod provider;
 mod proxy;
+mod rebalancing;
 mod repair;
+mod routine;
 mod serving;
 #[path = "../data/size.rs"]
 mod size;

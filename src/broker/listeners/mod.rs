@@ -139,7 +139,7 @@ impl Listeners {
             return Err(format!(
                 "{name:?} was set at run time, which this server can't follow, and the \
                  configuration may let in more clients; give it the same value there, or delete \
-                 it with kafka-configs while Kafka serves this directory"
+                 it with `uringlog config unset` while Kafka serves this directory"
             ));
         }
         for listener in self.all.iter().filter(|it| it.policy.tls.is_some()) {

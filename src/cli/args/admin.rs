@@ -194,6 +194,18 @@ pub enum Cluster {
     /// Spreads replicas and preferred leaders evenly over brokers and racks, and moves no more than
     /// that takes. A replica is dropped only when the new ones are in sync.
     Reassign(super::reassign::Reassign),
+    /// Spread replicas and leaders by size, rack and cordon, as after adding a broker.
+    ///
+    /// Shows each broker before and after, and the moves. On a terminal it asks before it begins.
+    /// Then it reports progress until all is in sync. A balanced cluster is left alone.
+    /// `uringlog cluster reassign --cancel` stops the moves.
+    Rebalance(super::maintenance::Rebalance),
+    /// Give leaderships back to the preferred replicas, or hold an unclean election.
+    ///
+    /// Exit status: 0 when every election that was needed has taken place, 1 when not.
+    Elect(super::maintenance::Elect),
+    /// Make the cluster forget a broker that is stopped and has no replicas.
+    Unregister(super::maintenance::Unregister),
     /// Between standalone and cluster.
     #[command(flatten)]
     Convert(super::convert::Convert),

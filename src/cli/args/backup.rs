@@ -60,7 +60,7 @@ pub struct Restore {
 }
 
 /// A letter alone is a power of 1024, as for curl and dd.
-fn parse_rate(text: &str) -> Result<u64, String> {
+pub(super) fn parse_rate(text: &str) -> Result<u64, String> {
     let wrong = || "write bytes a second, such as 500000, 50MB or 1.5GiB".to_owned();
     let text = text.trim().to_ascii_lowercase();
     let text = text.strip_suffix("/s").unwrap_or(&text);

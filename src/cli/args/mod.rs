@@ -11,6 +11,8 @@ pub mod convert;
 
 pub mod reassign;
 
+pub mod maintenance;
+
 pub mod backup;
 
 pub mod bench;
@@ -28,6 +30,8 @@ pub mod top;
 pub mod transaction;
 
 pub mod user;
+
+pub mod quota;
 
 mod examples;
 
@@ -146,6 +150,9 @@ pub enum Command {
     /// Add, list and delete the users who log in with SCRAM.
     #[command(subcommand, alias = "users")]
     User(user::User),
+    /// List, set and delete the quotas of users, client ids and addresses.
+    #[command(subcommand, alias = "quotas")]
+    Quota(quota::Quota),
     /// Check that a broker serves: exit status 0 when it does, 1 when not.
     Health(Health),
     /// Watch a broker: throughput, latency by stage, partitions by rate or size, groups by lag.

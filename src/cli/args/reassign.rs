@@ -3,6 +3,7 @@
 use clap::{Args, value_parser};
 
 use super::clients::{Server, parse_topic};
+use super::maintenance::parse_limit;
 use crate::format::names::TopicName;
 
 /// `uringlog cluster reassign`.
@@ -25,6 +26,12 @@ pub struct Reassign {
     /// one. Until then it is lowered for topics whose producers would be refused meanwhile.
     #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..))]
     pub min_isr: Option<u16>,
+    /// Bytes a second that each broker may send, and receive, for the moves: 50MB, 1GiB.
+    #[arg(long, value_name = "RATE", value_parser = parse_limit)]
+    pub throttle: Option<u64>,
+    /// Cancel the moves that are under way, and remove their throttle.
+    #[arg(long, conflicts_with_all = ["replicas", "to", "without", "min_isr", "throttle"])]
+    pub cancel: bool,
     /// Show the new lists of replicas, and change nothing.
     #[arg(long)]
     pub dry_run: bool,

@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::client::TopicPartition;
+
 /// The rack of each broker that may hold replicas.
 pub type Racks = BTreeMap<i32, Option<String>>;
 
@@ -25,6 +27,12 @@ pub struct Layout {
     pub factor: usize,
     /// The result, with the preferred leader first.
     pub target: Vec<i32>,
+}
+
+impl Layout {
+    pub(in crate::cli) fn at(&self) -> TopicPartition {
+        TopicPartition::new(&self.topic, self.index)
+    }
 }
 
 /// Fills in the targets. The partitions of a topic follow each other.

@@ -11,7 +11,7 @@ use crate::cli::command::CommandError;
 use crate::cli::output;
 use crate::client::{Alteration, Client, Resource};
 
-const NAME: &str = "min.insync.replicas";
+pub const NAME: &str = "min.insync.replicas";
 
 /// A topic's setting before the reassignment.
 pub struct MinIsr {

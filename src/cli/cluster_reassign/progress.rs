@@ -7,7 +7,7 @@ use super::joined;
 use super::layout::Layout;
 use crate::cli::command::CommandError;
 use crate::cli::output;
-use crate::client::{Client, ClientError, Cluster, Partition, TopicPartition};
+use crate::client::{Client, ClientError, Cluster, Election, Partition, TopicPartition};
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 const SAY_EVERY: Duration = Duration::from_secs(5);
@@ -27,7 +27,7 @@ struct Look<'a> {
 }
 
 /// Returns when all replicas are in sync and the preferred ones lead.
-pub async fn wait(client: &Client, layouts: &[Layout]) -> Result<(), CommandError> {
+pub async fn wait(client: &Client, layouts: &[&Layout]) -> Result<(), CommandError> {
     let (mut said, mut was_well) = (Instant::now(), Instant::now());
     loop {
         let outcome = match look(client, layouts).await {
@@ -47,13 +47,13 @@ pub async fn wait(client: &Client, layouts: &[Layout]) -> Result<(), CommandErro
     }
 }
 
-async fn look<'a>(client: &Client, layouts: &'a [Layout]) -> Result<Look<'a>, ClientError> {
+async fn look<'a>(client: &Client, layouts: &[&'a Layout]) -> Result<Look<'a>, ClientError> {
     let cluster = client.metadata(None).await?;
     let (known, mut found) = (by_name(&cluster), Look::default());
     for layout in layouts {
         // One that is missing was deleted.
         let Some(now) = known.get(&(layout.topic.as_str(), layout.index)) else { continue };
-        let at = TopicPartition::new(&layout.topic, layout.index);
+        let at = layout.at();
         let lacking = layout.target.iter().copied().filter(|it| !now.in_sync.contains(it));
         let lacking = Vec::from_iter(lacking);
         if now.replicas != layout.target {
@@ -65,7 +65,7 @@ async fn look<'a>(client: &Client, layouts: &'a [Layout]) -> Result<Look<'a>, Cl
             found.misled.push(at);
         }
     }
-    client.elect_preferred(&found.misled).await?;
+    client.elect(Election::Preferred, &found.misled).await?;
     Ok(found)
 }
 
@@ -117,7 +117,7 @@ async fn to_copy(client: &Client, found: &Look<'_>) -> i64 {
         sizes.extend(all.map(|(at, size)| ((at, *broker), size.max(0))));
     }
     let of_one = |(layout, lacking): &(&Layout, Vec<i32>)| {
-        let at = TopicPartition::new(&layout.topic, layout.index);
+        let at = layout.at();
         let size = |broker: &i32| sizes.get(&(at.clone(), *broker)).copied().unwrap_or(0);
         let whole = brokers.iter().map(size).max().unwrap_or(0);
         lacking.iter().map(|it| whole - size(it)).fold(0, i64::saturating_add)

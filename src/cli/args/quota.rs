@@ -1,0 +1,104 @@
+//! `uringlog quota`.
+
+use clap::builder::NonEmptyStringValueParser as NonEmpty;
+use clap::{Args, Subcommand};
+
+use super::clients::Server;
+use super::maintenance::parse_limit;
+use super::parse_pair;
+use crate::broker::clients::quota::{CONSUMER_BYTE_RATE, PRODUCER_BYTE_RATE};
+use crate::cli::output::float;
+
+const BYTE_RATES: [&str; 2] = [PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE];
+/// The one quota of addresses.
+pub const CONNECTION_RATE: &str = "connection_creation_rate";
+/// The quotas that uringlog only stores.
+pub const NOT_ENFORCED: [&str; 2] = ["request_percentage", "controller_mutation_rate"];
+
+/// `uringlog quota`.
+#[derive(Clone, PartialEq, Debug, Subcommand)]
+pub enum Quota {
+    /// List all quotas, or those that name a user, client id or address.
+    #[command(alias = "describe")]
+    List {
+        /// Whose quotas.
+        #[command(flatten)]
+        entity: Entity,
+        /// The server.
+        #[command(flatten)]
+        server: Server,
+    },
+    /// Set quotas of a user, a client id, both together, or an address. They hold per broker.
+    #[command(aliases = ["add", "alter"])]
+    Set {
+        /// Whose quotas.
+        #[command(flatten)]
+        entity: Entity,
+        /// producer_byte_rate or consumer_byte_rate, such as 10MB a second; for an address,
+        /// connection_creation_rate. Only Apache Kafka's brokers enforce request_percentage and
+        /// controller_mutation_rate.
+        #[arg(value_name = "NAME=VALUE", value_parser = parse_quota, required = true)]
+        #[arg(value_delimiter = ',')]
+        quotas: Vec<(String, f64)>,
+        /// Have the broker check it only.
+        #[arg(long)]
+        dry_run: bool,
+        /// The server.
+        #[command(flatten)]
+        server: Server,
+    },
+    /// Delete quotas of a user, a client id, both together, or an address.
+    #[command(aliases = ["remove", "unset"])]
+    Delete {
+        /// Whose quotas.
+        #[command(flatten)]
+        entity: Entity,
+        /// The quotas [default: all that it has].
+        #[arg(value_name = "NAME", value_delimiter = ',')]
+        names: Vec<String>,
+        /// Have the broker check it only.
+        #[arg(long)]
+        dry_run: bool,
+        /// The server.
+        #[command(flatten)]
+        server: Server,
+    },
+}
+
+/// The clients that a quota applies to.
+#[derive(Clone, PartialEq, Debug, Args)]
+pub struct Entity {
+    /// A user, without the User: of ACLs.
+    #[arg(long, value_name = "NAME", value_parser = NonEmpty::new())]
+    pub user: Option<String>,
+    /// Each user that has no quota of its own.
+    #[arg(long, alias = "user-defaults", conflicts_with = "user")]
+    pub default_user: bool,
+    /// The clients with this client.id.
+    #[arg(long, alias = "client", value_name = "ID", value_parser = NonEmpty::new())]
+    pub client_id: Option<String>,
+    /// Each client id that has no quota of its own.
+    #[arg(long, alias = "client-defaults", conflicts_with = "client_id")]
+    pub default_client_id: bool,
+    /// An IP address.
+    #[arg(long, value_name = "ADDRESS", value_parser = NonEmpty::new(),
+          conflicts_with_all = ["user", "default_user", "client_id", "default_client_id"])]
+    pub ip: Option<String>,
+    /// Each address that has no quota of its own.
+    #[arg(long, alias = "ip-defaults",
+          conflicts_with_all = ["user", "default_user", "client_id", "default_client_id", "ip"])]
+    pub default_ip: bool,
+}
+
+fn parse_quota(text: &str) -> Result<(String, f64), String> {
+    let (name, value) = parse_pair(text)?;
+    let known = [&BYTE_RATES[..], &[CONNECTION_RATE], &NOT_ENFORCED].concat();
+    if BYTE_RATES.contains(&name.as_str()) {
+        Ok((name, float(parse_limit(&value)?)))
+    } else if known.contains(&name.as_str()) {
+        let number = value.trim().parse().ok().filter(|it: &f64| it.is_finite() && 0.0 < *it);
+        Ok((name, number.ok_or("the value must be a number above 0")?))
+    } else {
+        Err(format!("the quotas are {}", known.join(", ")))
+    }
+}

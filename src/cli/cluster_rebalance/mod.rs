@@ -1,0 +1,74 @@
+//! `uringlog cluster rebalance`: spreads replicas and leaders by size, rack and cordon.
+//!
+//! The command surveys the cluster, shows the planner's result, and carries it out as `reassign`
+//! does.
+
+mod survey;
+
+pub mod planner;
+
+mod report;
+
+use std::io::{self, IsTerminal, Write};
+
+use super::args::maintenance::Rebalance;
+use super::cluster_reassign::layout::Layout;
+use super::cluster_reassign::moves;
+use super::command::CommandError;
+use super::output::{self, plural};
+use planner::Role;
+use report::Report;
+use survey::Survey;
+
+/// Runs the command.
+///
+/// # Errors
+/// [`CommandError`].
+pub async fn run(options: &Rebalance, out: &mut impl Write) -> Result<(), CommandError> {
+    let client = options.server.server.connect().await?;
+    let mut survey = Survey::take(&client, options).await?;
+    let targets = planner::plan(&survey.brokers, &survey.partitions, options.tolerance);
+    survey.state.layouts.iter_mut().zip(targets).for_each(|(it, target)| it.target = target);
+    check_exclusions(&survey)?;
+    let report = Report::of(&survey);
+    report.show(options, out)?;
+    report.check_space()?;
+    if options.dry_run {
+        return Ok(());
+    }
+    let work = report.work();
+    if !work.is_empty() && !options.yes {
+        confirm()?;
+    }
+    moves::carry_out(&client, &work, &survey.state.moving, options.throttle).await?;
+    if !work.is_empty() {
+        output::say(&format!("rebalanced {}", plural(work.len(), "partition")));
+    }
+    Ok(())
+}
+
+fn check_exclusions(survey: &Survey) -> Result<(), CommandError> {
+    for Layout { topic, index, target, .. } in &survey.state.layouts {
+        if let Some(id) = target.iter().find(|it| survey.brokers[it].role == Role::Excluded) {
+            return Err(CommandError::Usage(format!(
+                "no broker can take the replica of {topic}-{index} from broker {id}; start or \
+                 uncordon one, or keep fewer replicas with `uringlog cluster reassign --replicas`"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Asks only a person at a terminal.
+fn confirm() -> Result<(), CommandError> {
+    if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
+        return Ok(());
+    }
+    let (mut answer, name) = (String::new(), "standard input".to_owned());
+    let _ = io::stderr().write_all(b"Go on? [y/N] ");
+    io::stdin().read_line(&mut answer).map_err(|source| CommandError::Input { name, source })?;
+    match answer.trim().to_ascii_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => Err(CommandError::Usage("nothing was changed".to_owned())),
+    }
+}

@@ -1,0 +1,155 @@
+//! `uringlog quota`: the quotas of users, client ids and addresses.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+
+use serde_json::{Map, Value, json};
+
+use super::args::Server;
+use super::args::quota::{CONNECTION_RATE, Entity, NOT_ENFORCED, Quota};
+use super::command::CommandError;
+use super::output::{self, Cell, Table, left, right};
+use super::propagation;
+use crate::broker::clients::quota::part;
+use crate::client::Client;
+use crate::format::kraft_users::QuotaEntity;
+
+const KINDS: [&str; 3] = [part::USER, part::CLIENT_ID, part::IP];
+
+/// Runs one of the commands.
+///
+/// # Errors
+/// [`CommandError`].
+pub async fn run(command: &Quota, out: &mut impl Write) -> Result<(), CommandError> {
+    match command {
+        Quota::List { entity, server } => list(&parts(entity), server, out).await,
+        Quota::Set { entity, quotas, dry_run, server } => {
+            let entity = required(entity)?;
+            let changes = checked(&entity, quotas)?;
+            alter(&server.server.connect().await?, &entity, &changes, *dry_run).await?;
+            for name in NOT_ENFORCED.iter().filter(|it| changes.contains_key(**it)) {
+                output::say(&format!("warning: only Apache Kafka's brokers enforce {name}"));
+            }
+            let verb = if *dry_run { "would set" } else { "set" };
+            confirm(verb, &entity, &quotas.iter().cloned().collect(), *dry_run, server, out)
+        }
+        Quota::Delete { entity, names, dry_run, server } => {
+            let (entity, client) = (required(entity)?, server.server.connect().await?);
+            let mut quotas = client.quotas().await?.remove(&entity).unwrap_or_default();
+            let missing = names.iter().find(|it| !quotas.contains_key(*it)).map(String::as_str);
+            if let Some(name) = missing.or(quotas.is_empty().then_some("quota")) {
+                let whom = described(&entity);
+                let text = format!("no {name} is set for {whom}; see `uringlog quota list`");
+                return Err(CommandError::Usage(text));
+            }
+            quotas.retain(|name, _| names.is_empty() || names.contains(name));
+            let changes = quotas.keys().map(|it| (it.clone(), None)).collect();
+            alter(&client, &entity, &changes, *dry_run).await?;
+            let verb = if *dry_run { "would delete" } else { "deleted" };
+            confirm(verb, &entity, &quotas, *dry_run, server, out)
+        }
+    }
+}
+
+fn parts(entity: &Entity) -> QuotaEntity {
+    let given = [
+        (entity.user.clone(), entity.default_user),
+        (entity.client_id.clone(), entity.default_client_id),
+        (entity.ip.clone(), entity.default_ip),
+    ];
+    let named = KINDS.into_iter().zip(given).filter(|(_, (name, all))| name.is_some() || *all);
+    named.map(|(kind, (name, _))| (kind.to_owned(), name)).collect()
+}
+
+fn required(entity: &Entity) -> Result<QuotaEntity, CommandError> {
+    let text = "say whose quota it is: --user, --client-id, --ip, --default-user, \
+                --default-client-id or --default-ip";
+    Some(parts(entity)).filter(|it| !it.is_empty()).ok_or_else(|| CommandError::Usage(text.into()))
+}
+
+fn checked(
+    entity: &QuotaEntity,
+    quotas: &[(String, f64)],
+) -> Result<BTreeMap<String, Option<f64>>, CommandError> {
+    let refuse = |text: String| Err(CommandError::Usage(text));
+    if let Some(bare) = entity.get(part::USER).and_then(|it| it.as_ref()?.strip_prefix("User:")) {
+        return refuse(format!("User: is for ACLs; the name is {bare:?}"));
+    }
+    let mut changes = BTreeMap::new();
+    for (name, value) in quotas {
+        if (name == CONNECTION_RATE) != entity.contains_key(part::IP) {
+            let owners = if name == CONNECTION_RATE { "--ip" } else { "--user and --client-id" };
+            return refuse(format!("{name} is a quota for {owners} only"));
+        }
+        if changes.insert(name.clone(), Some(*value)).is_some() {
+            return refuse(format!("{name} is given twice"));
+        }
+    }
+    Ok(changes)
+}
+
+async fn alter(
+    client: &Client,
+    entity: &QuotaEntity,
+    changes: &BTreeMap<String, Option<f64>>,
+    is_dry_run: bool,
+) -> Result<(), CommandError> {
+    client.alter_quotas(entity, changes, is_dry_run).await?;
+    if !is_dry_run {
+        propagation::wait(async || {
+            let now = client.quotas().await?.remove(entity).unwrap_or_default();
+            Ok(changes.iter().all(|(name, value)| now.get(name) == value.as_ref()))
+        })
+        .await;
+    }
+    Ok(())
+}
+
+fn confirm(
+    verb: &str,
+    entity: &QuotaEntity,
+    quotas: &BTreeMap<String, f64>,
+    is_dry_run: bool,
+    server: &Server,
+    out: &mut impl Write,
+) -> Result<(), CommandError> {
+    let pairs = Vec::from_iter(quotas.iter().map(|(name, value)| format!("{name}={value}")));
+    let mut json = json(entity, quotas);
+    json["dry_run"] = is_dry_run.into();
+    let line = format!("{verb} {} for {}", pairs.join(" and "), described(entity));
+    server.output().line(out, &line, &json)
+}
+
+async fn list(
+    filter: &QuotaEntity,
+    server: &Server,
+    out: &mut impl Write,
+) -> Result<(), CommandError> {
+    let mut all = server.server.connect().await?.quotas().await?;
+    all.retain(|entity, _| filter.iter().all(|(kind, name)| entity.get(kind) == Some(name)));
+    let columns = [left("USER"), left("CLIENT-ID"), left("IP"), left("QUOTA"), right("VALUE")];
+    let mut table = Table::new(&columns);
+    for (entity, quotas) in &all {
+        let shown = |kind| entity.get(kind).map_or("-", |it| it.as_deref().unwrap_or("<default>"));
+        let [user, client_id, ip] = KINDS.map(shown);
+        for (name, value) in quotas {
+            table.row([user, client_id, ip, name, &value.to_string()].map(Cell::from));
+        }
+    }
+    server.output().show(out, &table, &all.iter().map(|(entity, it)| json(entity, it)).collect())
+}
+
+/// A default has the name null, and a whole number has no fraction.
+fn json(entity: &QuotaEntity, quotas: &BTreeMap<String, f64>) -> Value {
+    let number = |it: f64| it.to_string().parse::<u64>().map_or(it.into(), Value::from);
+    let quotas = Map::from_iter(quotas.iter().map(|(name, it)| (name.clone(), number(*it))));
+    json!({"entity": entity, "quotas": quotas})
+}
+
+fn described(entity: &QuotaEntity) -> String {
+    let parts = KINDS.into_iter().filter_map(|kind| match entity.get(kind)? {
+        Some(name) => Some(format!("{kind} {name:?}")),
+        None => Some(format!("the default {kind}")),
+    });
+    Vec::from_iter(parts).join(" with ")
+}

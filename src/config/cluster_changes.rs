@@ -14,6 +14,10 @@ use super::{listeners, prefixed, topic};
 
 type Stored = BTreeMap<String, String>;
 
+/// The prefix of the names in which `cluster reassign --throttle` records a broker's earlier rates.
+/// No broker reads them, and Apache brokers accept them.
+pub const THROTTLE_RECORD: &str = "reassignment.";
+
 const CLEANER_THREADS: &str = "log.cleaner.threads";
 const REAUTH: &str = "connections.max.reauth.ms";
 
@@ -64,6 +68,9 @@ impl ClusterChange<'_> {
     pub fn check_alone(&self, concerns_apache: bool) -> Result<(), DynamicError> {
         let is_new = |(name, value): &(&String, &String)| self.before().get(*name) != Some(*value);
         for (name, value) in self.values().filter(is_new) {
+            if !self.is_for_all && name.starts_with(THROTTLE_RECORD) {
+                continue;
+            }
             let pool = POOLS.iter().find(|it| it.0 == name);
             let depends_on_file =
                 pool.is_some() || [CLEANER_MEMORY, ASSIGNMENT_INTERVAL].contains(&name.as_str());

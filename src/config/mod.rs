@@ -60,7 +60,7 @@ pub use access::Access;
 pub use address::{ADDRESS_DEFAULT, HostPort};
 pub use authorizer::AuthorizerConfig;
 pub use cluster::{ClusterConfig, NewTopicsConfig, QuorumConfig, ReplicaFetchConfig};
-pub use cluster_changes::ClusterChange;
+pub use cluster_changes::{ClusterChange, THROTTLE_RECORD};
 pub use cluster_retention::{Inherited, RetentionSurvey};
 pub use cluster_security::ClientSettings;
 pub use coordinators::{CoordinatorConfig, InternalTopicConfig, TransactionConfig};

@@ -1,9 +1,10 @@
 //! The brokers' rates. Beside each rate that a move has set stands a setting such as
 //! `reassignment.leader.rate.from.none.to.1000000`, which records the rate before and the move's.
-//! The numbers are in its name because an Apache broker hides the value of an unknown setting.
+//! The numbers are in its name because brokers hide the value of an unknown setting.
 
 use crate::cli::{output, propagation};
 use crate::client::{Alteration, Client, ClientError, Resource, Setting};
+use crate::config::THROTTLE_RECORD;
 
 const NONE: &str = "none";
 
@@ -41,7 +42,7 @@ impl Change {
 
     fn add(&mut self, settings: &[&Setting], side: &str, rate: Option<u64>) {
         let name = format!("{side}.replication.throttled.rate");
-        let prefix = format!("reassignment.{side}.rate.from.");
+        let prefix = format!("{THROTTLE_RECORD}{side}.rate.from.");
         let now = settings.iter().find(|it| it.name == name).and_then(|it| it.value.as_deref());
         let now = now.unwrap_or(NONE);
         let records = settings.iter().map(|it| &it.name).filter(|it| it.starts_with(&prefix));

@@ -22,6 +22,7 @@ use crate::net::handshake::{self, Handshakes};
 use crate::net::limits::{ConnectionLimits, Excess, Permit};
 use crate::net::listener_policy::{ListenerPolicy, PeerState};
 use crate::net::transport::TlsSession;
+use crate::ring::SocketSet;
 use crate::shard::Watchdog;
 
 /// A shard that is silent for longer gets no connection while another one can take it.
@@ -157,9 +158,13 @@ impl Dispatcher {
     /// The connection counts for this shard until [`Dispatcher::left`].
     pub(super) fn dispatch(&self, shard: usize, arrival: Arrival) {
         self.queues[shard].connections.fetch_add(1, Ordering::Relaxed);
-        if self.queues[shard].arrivals.send(arrival).is_err() {
+        if self.sockets(shard).is_refusing() || self.queues[shard].arrivals.send(arrival).is_err() {
             self.left(shard);
         }
+    }
+
+    pub(super) fn sockets(&self, shard: usize) -> &SocketSet {
+        &self.queues[shard].watchdog.sockets
     }
 
     pub(super) fn left(&self, shard: usize) {

@@ -21,6 +21,7 @@ use crate::net::listener_policy::Admission;
 use crate::net::memory::{NetworkMemory, ResponseAccount, ResponseMemory, SocketBuffers};
 use crate::net::read_ahead::LargeBuffers;
 use crate::net::transport::Transport;
+use crate::ring::SocketGuard;
 use crate::shard::Engine;
 use crate::shard::runtime::{self, Socket};
 use crate::units::ByteCount;
@@ -109,6 +110,7 @@ pub(crate) struct Server<S> {
     /// The size that all connections' sockets have; `None` while the kernel chooses it.
     socket_buffers: Cell<Option<SocketBuffers>>,
     connections: RefCell<HashMap<u64, Rc<Connection>>>,
+    socket_guards: RefCell<HashMap<u64, SocketGuard>>,
     next_id: Cell<u64>,
     stopping: Cell<bool>,
 }
@@ -192,6 +194,7 @@ impl<S: Service> Server<S> {
             response_memory: options.memory.map(ResponseMemory::new),
             socket_buffers: Cell::new(None),
             connections: RefCell::default(),
+            socket_guards: RefCell::default(),
             next_id: Cell::new(0),
             stopping: Cell::new(false),
         })
@@ -207,6 +210,8 @@ impl<S: Service> Server<S> {
             }
         };
         let id = self.next_id.replace(self.next_id.get() + 1);
+        let guard = self.dispatcher.sockets(self.shard).insert(socket.descriptor().clone());
+        self.socket_guards.borrow_mut().insert(id, guard);
         let info = ConnectionInfo::new(peer, id, peer_state);
         let transport =
             Transport::new(socket, tls, ResponseAccount::new(self.response_memory.clone()));
@@ -251,6 +256,7 @@ impl<S: Service> Server<S> {
     /// The connection is over, or another shard's.
     pub fn forget(&self, connection: &Connection) {
         self.connections.borrow_mut().remove(&connection.info.id);
+        self.socket_guards.borrow_mut().remove(&connection.info.id);
         self.dispatcher.left(self.shard);
     }
 

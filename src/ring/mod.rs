@@ -54,6 +54,8 @@ mod pipes;
 mod read_ahead;
 mod setup;
 mod slots;
+#[cfg(feature = "server")]
+mod socket_set;
 mod splice;
 mod syscall_fallback;
 mod writeback;
@@ -72,6 +74,8 @@ pub(crate) use extents::{is_unwritten, stays_unwritten};
 pub use inline::Writes;
 pub use links::Links;
 pub use setup::{RingOptions, SetupFlags};
+#[cfg(feature = "server")]
+pub(crate) use socket_set::{SocketGuard, SocketSet};
 pub use splice::{SendError, SendFinished, Source, TRANSFERS_MAX};
 pub use writeback::sync_range;
 pub(crate) use writeback::take_writeback_error;

@@ -7,6 +7,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 #[cfg(feature = "server")]
+use crate::ring::SocketSet;
+#[cfg(feature = "server")]
 use crate::shard::pending_writes::WriteAges;
 
 /// When a shard last gave a sign of life; cheap to clone, readable from any thread.
@@ -16,6 +18,9 @@ pub struct Watchdog {
     beat_ms: Arc<AtomicU64>,
     #[cfg(feature = "server")]
     writes: Arc<Mutex<WriteAges>>,
+    /// The shard's connections.
+    #[cfg(feature = "server")]
+    pub(crate) sockets: SocketSet,
 }
 
 impl Watchdog {
@@ -48,6 +53,8 @@ impl Default for Watchdog {
             beat_ms: Arc::default(),
             #[cfg(feature = "server")]
             writes: Arc::default(),
+            #[cfg(feature = "server")]
+            sockets: SocketSet::default(),
         }
     }
 }

@@ -5,6 +5,7 @@
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use rustix::fs::{Timespec, Timestamps, UTIME_NOW, futimens, major, minor};
 
@@ -18,6 +19,12 @@ const WRITES_FIELD: usize = 4;
 const IN_FLIGHT_FIELD: usize = 8;
 const FLUSHES_FIELD: usize = 15;
 
+/// Clients are disconnected so long after a hang was found, when the new leaders are known.
+const DISCONNECT_AFTER_MS: u64 = 4 * CHECK_EVERY_MS;
+
+/// During a hang, a shard that is silent for longer counts as blocked by the disk.
+const SILENCE_MAX: Duration = Duration::from_secs(2);
+
 /// Watches the disk of the data directory.
 pub(super) struct DiskWatch<'a> {
     agent: &'a Agent,
@@ -26,6 +33,7 @@ pub(super) struct DiskWatch<'a> {
     /// `None` for a file system without a block device of its own, such as NFS.
     device_stat: Option<File>,
     probe: Option<JoinHandle<()>>,
+    hung_for_ms: u64,
 }
 
 impl<'a> DiskWatch<'a> {
@@ -34,7 +42,7 @@ impl<'a> DiskWatch<'a> {
         let opening = crate::tasks::spawn_blocking(move || open_device_stat(&directory));
         let device_stat = opening.await.ok().flatten();
         let detector = Detector::new(agent.config.session_timeout_ms);
-        DiskWatch { agent, shared, detector, device_stat, probe: None }
+        DiskWatch { agent, shared, detector, device_stat, probe: None, hung_for_ms: 0 }
     }
 
     /// To be called every [`CHECK_EVERY_MS`]. Says whether the disk has answered the last probe.
@@ -53,7 +61,22 @@ impl<'a> DiskWatch<'a> {
             // The server's log may be on the same disk.
             drop(crate::tasks::spawn_blocking(move || log_change(&directory, is_hung)));
         }
+        self.hung_for_ms = if is_hung { self.hung_for_ms + CHECK_EVERY_MS } else { 0 };
+        self.disconnect_clients();
         !sample.is_probing
+    }
+
+    /// A client whose request waits for the disk would look for the new leader only after its
+    /// timeout. So all connections end once, and a blocked shard has none until it runs again.
+    fn disconnect_clients(&self) {
+        let is_due = DISCONNECT_AFTER_MS <= self.hung_for_ms;
+        for watchdog in &self.shared.watchdogs {
+            let is_blocked = is_due && SILENCE_MAX < watchdog.silence();
+            watchdog.sockets.set_refusing(is_blocked);
+            if is_blocked || self.hung_for_ms == DISCONNECT_AFTER_MS {
+                watchdog.sockets.shut_down();
+            }
+        }
     }
 
     fn sample(&self) -> Sample {

@@ -1,6 +1,7 @@
 """A disk, a replica or a partition that makes no progress must not hold up the others."""
 
 import contextlib
+import socket
 import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -65,18 +66,20 @@ def through_a_hang(cluster, has_last_replica, **flags):
         own = [cluster.topic([[node.id]])] if has_last_replica else []
         for topic in (led, followed, *own):
             admin.produce(topic, 0, [b"before"])
+        idle = socket.create_connection(("127.0.0.1", node.port), lib.DEADLINE_S)
         with frozen(node):
             waiting = pool.submit(admin.produce, led, 0, [b"waiting"])
             node.wait_to_say("gives up its leaderships")
+            with idle:
+                assert idle.recv(1) == b""
             for topic in (led, followed):
                 admin.wait_for_isr(topic, [1, 2])
             offset = admin.produce(led, 0, [b"during"])
             assert admin.is_unfenced(node.id) == has_last_replica
             assert all(admin.partitions(it)[0].leader == node.id for it in own)
-            assert admin.through(node.address).partitions(led)[0].leader == 1
+            written = {0: b"before", offset: b"during", waiting.result(): b"waiting"}
             assert metrics(node)["uringlog_disk_hung"] == 1
             assert "The disk hangs" in " ".join(status(node)["problems"])
-        written = {0: b"before", offset: b"during", waiting.result(): b"waiting"}
         for topic in (led, followed, *own):
             admin.wait_for(topic, lambda it: node.id in it.isr and not it.offline, "its return")
         values = values_at(node, led, max(written) + 1)

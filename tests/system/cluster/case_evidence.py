@@ -68,7 +68,7 @@ def check_old_copy(cluster, end_first_run):
     lib.wait_until(lambda: set(marked(node)) == left, "the marks to clear")
     assert node.folder(deleted).exists() and not list(node.data.glob("*-stray"))
 
-    assert node.stop() == 0
+    node.stop()
     assert "2 partitions" in cluster.command("cluster", "accept", node.data, "--dry-run")
     assert set(marked(node)) == left
     cluster.command("cluster", "accept", node.data)

@@ -1,7 +1,9 @@
 """Releases that Helm installs, Kubernetes' controllers manage, and Podman runs."""
 
 import contextlib
+import shutil
 import urllib.error
+from pathlib import Path
 
 from .case_chart import CHART
 from .commands import Records, attempt, refused, run, until
@@ -95,6 +97,20 @@ def case_standalone(_):
         records.write()
         records.check()
         refused("Set mode=standalone", *UPGRADE, "--set=mode=cluster")
+
+
+def case_controller_names_a_wrong_volume_or_key(_):
+    folder = Path(shutil.copytree(CHART / "files", "mounted")).absolute()
+    (folder / "controller.properties").touch()
+    (folder / "meta.properties").write_text("cluster.id=old\n")
+    run("chmod", "-R", "a+rX", folder)
+    mounts = [f"--volume={folder}:{it}" for it in ("/etc/controller", "/etc/tls", "/var/lib/kafka/data/metadata")]
+    image = run("podman", "images", "--quiet", "docker.io/apache/kafka").strip()
+    start = ("podman", "run", "--pull=never", "--network=none", *mounts, "-ePOD_NAME=a-0", "-ePOD_HOST=a-0",
+             "-eCLUSTER_ID=new", image, "bash", "/etc/controller/controller.sh", "start")
+    refused("set clusterId=old", *start)
+    (folder / "tls.key").write_text(run("openssl", "genrsa", "-traditional"))
+    refused("PKCS #8", *start)
 
 
 def case_cluster_with_tls(_):

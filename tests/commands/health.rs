@@ -115,8 +115,7 @@ fn a_user_who_sees_a_part_of_the_cluster_gets_no_verdict() {
     let error = server.say("cluster health --wait 1h").failed();
     assert!(error.contains("\"hidden\": TOPIC_AUTHORIZATION_FAILED"), "{error}");
     let advice = error.split_once("with: uringlog ").expect("it has advice").1;
-    server.fine("acl add --allow-principal User:ANONYMOUS --cluster --operation Alter");
-    server.fine(&advice.replace("NAME", "ANONYMOUS").replace('\'', ""));
+    server.fine(&advice.replace("NAME", "ANONYMOUS"));
     server.fine("cluster health");
     server.fine("acl add --deny-principal User:ANONYMOUS --cluster --operation Describe");
     assert!(server.say("cluster health").failed().contains("CLUSTER_AUTHORIZATION_FAILED"));

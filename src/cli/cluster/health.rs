@@ -74,15 +74,13 @@ fn may_pass(error: &ClientError) -> bool {
 async fn check(access: &Access, stopping: Option<i32>) -> Result<Report, CommandError> {
     let contact = access.contact().await?;
     if matches!(contact.quorum, Quorum::Denied) {
-        let what = "describe the quorum".to_owned();
-        return Err(denied(what, ErrorCode::ClusterAuthorizationFailed));
+        let error =
+            refusal("describe the quorum".to_owned(), ErrorCode::ClusterAuthorizationFailed);
+        return Err(denied(error, "--cluster --operation Describe"));
     }
     let look = Look::confirm(&contact).await?;
     if let Some(topic) = look.hidden_topic(&contact.client).await {
-        return Err(denied(
-            format!("describe topic {topic:?}"),
-            ErrorCode::TopicAuthorizationFailed,
-        ));
+        return Err(topic_denied(format!("describe topic {topic:?}"), &topic));
     }
     let (brokers, partitions) = (look.nodes(), look.placements());
     let state = ClusterState::of(&brokers, &partitions, &look.quorum);
@@ -142,17 +140,25 @@ async fn why_no_settings(client: &Client, topic: &str) -> CommandError {
     let what = format!("read min.insync.replicas of topic {topic:?}");
     let found = within("settings", client.settings(&Resource::Topic(topic.to_owned()))).await;
     match found.err().and_then(|it| it.code()) {
-        Some(code @ ErrorCode::TopicAuthorizationFailed) => denied(what, code),
+        Some(ErrorCode::TopicAuthorizationFailed) => topic_denied(what, topic),
         _ => refusal(what, ErrorCode::UnknownTopicOrPartition).into(),
     }
 }
 
-/// A verdict on a part of the cluster could call a failing cluster whole, so there is none.
-fn denied(what: String, code: ErrorCode) -> CommandError {
-    let advice = "the check has to see the whole cluster; grant that with: uringlog acl add \
-                  --allow-principal User:NAME --cluster --topic '*' --operation \
-                  Describe,DescribeConfigs";
-    CommandError::Advised { error: refusal(what, code), advice: advice.to_owned() }
+fn topic_denied(what: String, topic: &str) -> CommandError {
+    let error = refusal(what, ErrorCode::TopicAuthorizationFailed);
+    denied(error, &format!("--topic={topic} --operation Describe,DescribeConfigs"))
+}
+
+/// A verdict on a part of the cluster could call a failing cluster whole, so there is none. The
+/// advice names only the denied resource: with `allow.everyone.if.no.acl.found`, a first ACL on
+/// another one would lock its users out.
+fn denied(error: ClientError, right: &str) -> CommandError {
+    let advice = format!(
+        "the check needs Describe on the cluster, and Describe and DescribeConfigs on every topic; \
+         grant this one with: uringlog acl add --allow-principal User:NAME {right}"
+    );
+    CommandError::Advised { error, advice }
 }
 
 fn refusal(what: String, code: ErrorCode) -> ClientError {

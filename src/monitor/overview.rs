@@ -23,10 +23,10 @@ pub fn nodes(image: &Image, config: &ServerConfig, unreachable: &BTreeSet<Broker
             (_, _) if unreachable.contains(&it.id) => "unreachable",
             (_, _) => "up",
         };
-        let inner = config.cluster.as_ref().and_then(|own| it.endpoint(&own.inter_broker_listener));
-        let [address, inter_broker_address] =
-            [endpoint, inner].map(|it| it.map(|it| join_address(&it.host, it.port.into())));
-        Node { id: it.id.0, address, inter_broker_address, rack: it.rack.clone(), state }
+        let address = endpoint.map(|it| join_address(&it.host, it.port.into()));
+        let advertised =
+            it.endpoints.iter().map(|it| join_address(&it.host, it.port.into())).collect();
+        Node { id: it.id.0, address, advertised, rack: it.rack.clone(), state }
     };
     image.brokers().map(node).collect()
 }

@@ -87,8 +87,8 @@ pub struct Node {
     pub id: i32,
     /// Host and port.
     pub address: Option<String>,
-    /// The address for other brokers, which only a member of the cluster knows.
-    pub inter_broker_address: Option<String>,
+    /// The addresses of all listeners, which only a member of the cluster knows.
+    pub advertised: Vec<String>,
     /// `broker.rack`.
     pub rack: Option<String>,
     /// `up`, `fenced`, `shutting_down`, `unreachable`, or `stale` if it fetches no metadata.

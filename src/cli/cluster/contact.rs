@@ -10,7 +10,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use tokio::time::{Instant, sleep};
 
-use super::within;
+use super::{PATIENCE, within, within_limit};
 use crate::cli::args::Bootstrap;
 use crate::cli::health::HEAD_START;
 use crate::client::{Client, ClientError, ClientOptions, Cluster, Security};
@@ -33,10 +33,13 @@ pub struct Access {
 pub struct Contact {
     pub client: Client,
     pub quorum: Quorum,
+    /// The time limit of a forwarded request. Each opens a connection, so the limit includes the
+    /// time that the first connection took.
+    pub patience: Duration,
 }
 
 enum Event {
-    Connected(Client, Cluster),
+    Connected(Contact, Cluster),
     Asked(Contact),
 }
 
@@ -56,12 +59,12 @@ impl Access {
         let (mut cluster_id, mut fallback, mut failure) = (None, None, None::<ClientError>);
         while let Some(event) = events.next().await {
             match event {
-                Ok(Event::Connected(client, Cluster { id, brokers, .. })) => {
+                Ok(Event::Connected(contact, Cluster { id, brokers, .. })) => {
                     // From here, an advertised address may lead to another cluster.
                     if *cluster_id.get_or_insert_with(|| id.clone()) != id {
                         continue;
                     }
-                    events.push(ask(client).boxed_local());
+                    events.push(ask(contact).boxed_local());
                     for broker in brokers.into_iter().filter(|it| tried.insert(it.address.clone()))
                     {
                         events.push(self.connect(broker.address, 2).boxed_local());
@@ -82,12 +85,11 @@ impl Access {
     async fn connect(&self, address: String, place: u32) -> Result<Event, ClientError> {
         sleep(HEAD_START * place).await;
         let (options, security) = (self.options.clone(), self.security.clone());
-        let connecting = async {
-            let client = Client::connect_secured(&address, options, security).await?;
-            let cluster = client.metadata(Some(&[])).await?;
-            Ok(Event::Connected(client, cluster))
-        };
-        within(&format!("metadata at {address}"), connecting).await
+        let start = Instant::now();
+        let client = Client::connect_secured(&address, options, security).await?;
+        let patience = PATIENCE + start.elapsed();
+        let cluster = within(&format!("metadata at {address}"), client.metadata(Some(&[]))).await?;
+        Ok(Event::Connected(Contact { client, quorum: Quorum::Unknown, patience }, cluster))
     }
 }
 
@@ -99,7 +101,7 @@ impl Contact {
         let awaited = Vec::from_iter(first.fetching_voters().chain(brokers.iter().copied()));
         let mut has_failed_over = false;
         loop {
-            let answer = match describe(&self.client).await {
+            let answer = match describe(self).await {
                 Ok(answer) => answer,
                 Err(quorum) => return quorum,
             };
@@ -120,17 +122,17 @@ impl Contact {
     }
 }
 
-async fn ask(client: Client) -> Result<Event, ClientError> {
-    let quorum = match describe(&client).await {
+async fn ask(contact: Contact) -> Result<Event, ClientError> {
+    let quorum = match describe(&contact).await {
         Ok(answer) => Quorum::Led(Progress::of(answer)),
         Err(quorum) => quorum,
     };
-    Ok(Event::Asked(Contact { client, quorum }))
+    Ok(Event::Asked(Contact { quorum, ..contact }))
 }
 
 /// The active controller's answer, or the state that stands for its absence.
-async fn describe(client: &Client) -> Result<DescribedQuorum, Quorum> {
-    match within("the quorum", client.quorum()).await {
+async fn describe(contact: &Contact) -> Result<DescribedQuorum, Quorum> {
+    match within_limit(contact.patience, "the quorum", contact.client.quorum()).await {
         Ok(answer) => answer.ok_or(Quorum::Unknown),
         Err(it) if it.code() == Some(ErrorCode::ClusterAuthorizationFailed) => Err(Quorum::Denied),
         Err(error) => Err(Quorum::Silent(error.to_string())),

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::contact::Contact;
-use super::within;
+use super::{within, within_limit};
 use crate::client::placement::{Assignment, Reassignment};
 use crate::client::{
     Asker, Client, ClientError, ClusterDescription, Connection, Resource, TopicPartition,
@@ -60,7 +60,7 @@ impl Look {
         let mut look =
             Look { quorum: contact.quorum.clone(), ..Look::read_placements(client).await? };
         look.name_active_controller();
-        look.ask_reassignments(client).await;
+        look.ask_reassignments(contact).await;
         look.ends = look.ask_ends(client).await;
         if look.assignments.values().any(|it| it.in_sync.len() < it.replicas.len()) {
             tokio::join!(look.ask_settings(client), tokio::time::sleep(PAUSE));
@@ -84,7 +84,7 @@ impl Look {
         let is_stale = |id: &i32| matches!(&quorum, Quorum::Led(it) if !it.is_current(*id));
         let stale = BTreeSet::from_iter(unfenced.into_iter().filter(is_stale));
         let mut look = Look { quorum, stale, ends, ..first };
-        look.ask_reassignments(client).await;
+        look.ask_reassignments(contact).await;
         let current = look.ends.iter().find(|(id, it)| it.is_ok() && !look.stale.contains(*id));
         let source = match current {
             Some((id, _)) => look.connection(client, *id).await?,
@@ -122,13 +122,15 @@ impl Look {
     pub fn nodes(&self) -> Vec<Node> {
         let node = |it: &crate::client::Node| {
             let state = match self.ends.get(&it.id) {
-                None => "fenced",
+                None if it.fenced => "fenced",
+                // The broker was unfenced during the look, and has not been checked.
+                None => "stale",
                 Some(Err(_)) => "unreachable",
                 Some(Ok(_)) if self.stale.contains(&it.id) => "stale",
                 Some(Ok(_)) => "up",
             };
             let (address, rack) = (Some(it.address.clone()), it.rack.clone());
-            Node { id: it.id, address, inter_broker_address: None, rack, state }
+            Node { id: it.id, address, advertised: Vec::new(), rack, state }
         };
         self.cluster.brokers.iter().map(node).collect()
     }
@@ -207,9 +209,10 @@ impl Look {
     }
 
     /// Only an active controller could answer.
-    async fn ask_reassignments(&mut self, client: &Client) {
+    async fn ask_reassignments(&mut self, contact: &Contact) {
         if self.quorum.is_up() != Some(false) {
-            let found = within("reassignments", client.reassignments()).await;
+            let asking = contact.client.reassignments();
+            let found = within_limit(contact.patience, "reassignments", asking).await;
             self.reassignments = or_note(found, "reassignments are unknown", &mut self.failures);
         }
     }
@@ -228,12 +231,13 @@ impl Look {
             let held = self.assignments.iter().filter(|(_, it)| it.replicas.contains(&broker));
             let held = Vec::from_iter(held.map(|(at, _)| at.clone()));
             let connection = self.connection(client, broker).await?;
-            let found = lookup_at(&connection, &held, timestamp::LATEST, Asker::Debugger).await?;
+            let asking = lookup_at(&connection, &held, timestamp::LATEST, Asker::Debugger);
+            let found = within("offsets", asking).await?;
             Ok(found.into_iter().map(|(at, it)| (at, it.map(|it| it.offset))).collect())
         };
         let ask = &ask;
         let unfenced = self.cluster.brokers.iter().filter(|it| !it.fenced).map(|it| it.id);
-        let answers = unfenced.map(|id| async move { (id, within("offsets", ask(id)).await) });
+        let answers = unfenced.map(|id| async move { (id, ask(id).await) });
         join_all(answers).await.into_iter().collect()
     }
 

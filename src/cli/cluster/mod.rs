@@ -100,9 +100,17 @@ async fn within<T>(
     what: &str,
     asking: impl Future<Output = Result<T, ClientError>>,
 ) -> Result<T, ClientError> {
-    tokio::time::timeout(PATIENCE, asking).await.unwrap_or_else(|_| {
+    within_limit(PATIENCE, what, asking).await
+}
+
+async fn within_limit<T>(
+    limit: Duration,
+    what: &str,
+    asking: impl Future<Output = Result<T, ClientError>>,
+) -> Result<T, ClientError> {
+    tokio::time::timeout(limit, asking).await.unwrap_or_else(|_| {
         let what = format!("asking for {what}");
-        Err(ClientError::Timeout { what, after: PATIENCE, last: String::new() })
+        Err(ClientError::Timeout { what, after: limit, last: String::new() })
     })
 }
 

@@ -135,7 +135,7 @@ impl<'a> ClusterState<'a> {
     fn shared_addresses(&self) -> BTreeMap<String, BTreeSet<i32>> {
         let mut all = BTreeMap::<String, BTreeSet<i32>>::new();
         for broker in self.brokers.iter().filter(|it| it.state != "fenced") {
-            for address in broker.address.iter().chain(&broker.inter_broker_address) {
+            for address in broker.address.iter().chain(&broker.advertised) {
                 all.entry(address.to_ascii_lowercase()).or_default().insert(broker.id);
             }
         }

@@ -21,7 +21,7 @@ impl Cluster {
         let broker = |(id, state): (i32, &'static str)| Node {
             id,
             address: Some(format!("k{id}:9092")),
-            inter_broker_address: None,
+            advertised: Vec::new(),
             rack: None,
             state,
         };
@@ -149,4 +149,13 @@ fn an_unknown_minimum_matters_only_without_a_replica() {
     cluster.partitions[7].min_isr = None;
     let undecided = [None, Some(101), Some(1)].map(|it| cluster.state().undecided_topic(it));
     assert_eq!(undecided, [None, None, Some("t")]);
+}
+
+#[test]
+fn an_address_is_shared_on_any_listener_but_not_with_a_fenced_broker() {
+    let mut cluster = Cluster::of(["up", "up", "fenced"], &[1, 2]);
+    cluster.brokers.iter_mut().for_each(|it| it.advertised.push("gateway:9094".to_owned()));
+    let headline = cluster.state().problems().remove(0);
+    let expected = "; brokers 1 and 2 advertise the same address, gateway:9094;";
+    assert!(headline.contains(expected), "{headline}");
 }

@@ -106,6 +106,10 @@ async fn apply_and_tell(
 
 /// Follows a change of the retention that this broker inherits from the others.
 pub(crate) fn follow_inherited(broker: &Rc<BrokerShard>) {
+    // The survey may come before the first image, which then applies it.
+    if !broker.openings.has_image() {
+        return;
+    }
     broker.apply_settings(&broker.newest_image());
     broker.engine.core.cleaner.look_soon();
     broker.update_coordinators();

@@ -110,6 +110,10 @@ impl Openings {
         self.images().0.topic_by_id(topic).is_some_and(|it| it.leader_epoch(number).is_some())
     }
 
+    pub(crate) fn has_image(&self) -> bool {
+        self.images.borrow().is_some()
+    }
+
     pub(crate) fn images(&self) -> (Arc<Image>, Arc<Image>) {
         self.images.borrow().clone().expect("partitions come with an image")
     }

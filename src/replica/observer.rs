@@ -34,10 +34,16 @@ pub const SNAPSHOT_BYTES_MAX: u64 = 1 << 30;
 /// How long an epoch in which no leader has served yet counts against lower ones.
 const NAMED_EPOCH_MS_MAX: u64 = 2_000;
 
+/// A deposed leader resigns after one and a half fetch timeouts. One that leads in an old epoch
+/// during so many of them has a quorum, and so another log.
+const OLD_LEADER_TIMEOUTS_MAX: u32 = 6;
+
 /// The state of one observer.
 #[derive(Debug)]
 pub struct Observer {
     search: Search,
+    fetch_timeout_ms: u64,
+    old_leader: OldLeader,
     /// The quorum's epoch: 0 until it is known, then never below that of a batch.
     epoch: LeaderEpoch,
     /// When a controller first named it.
@@ -57,6 +63,14 @@ pub struct Observer {
     is_waiting: bool,
 }
 
+/// The claims of controllers to lead in an epoch before the applied one, since a leader has served.
+#[derive(Default, Debug)]
+struct OldLeader {
+    /// One claim counts for each fetch timeout, so a leader's pause adds nothing.
+    claims: u32,
+    counts_again_ms: u64,
+}
+
 #[derive(Debug)]
 struct Download {
     id: SnapshotId,
@@ -70,6 +84,8 @@ impl Observer {
     pub fn new(settings: Settings) -> Observer {
         Observer {
             search: Search::new(settings),
+            fetch_timeout_ms: settings.fetch_timeout_ms,
+            old_leader: OldLeader::default(),
             epoch: LeaderEpoch(0),
             named_ms: 0,
             served_epoch: LeaderEpoch(0),
@@ -116,7 +132,7 @@ impl Observer {
         let mut actions = Vec::new();
         let download = self.download.take();
         if !matches!(answer, Answer::Failed | Answer::NotLeader { .. }) {
-            self.served_epoch = self.epoch;
+            (self.served_epoch, self.old_leader) = (self.epoch, OldLeader::default());
         }
         match (answer, download) {
             (Answer::Failed, _) => self.search.failed(now_ms),
@@ -166,6 +182,9 @@ impl Observer {
         }
         if epoch < self.least_epoch(now_ms) {
             actions.push(Action::Report(Trouble::OldEpoch(epoch)));
+            if epoch < self.applied.epoch && leader.is_some_and(|it| self.search.has_asked(&it)) {
+                self.count_old_leader(now_ms, actions);
+            }
             return self.search.pass_on(now_ms);
         }
         let is_news = std::mem::replace(&mut self.epoch, epoch) < epoch;
@@ -175,6 +194,16 @@ impl Observer {
         match leader {
             Some(leader) => self.search.follow(leader, is_news, now_ms),
             None => self.search.pass_on(now_ms),
+        }
+    }
+
+    fn count_old_leader(&mut self, now_ms: u64, actions: &mut Vec<Action>) {
+        if self.old_leader.counts_again_ms <= now_ms {
+            self.old_leader.claims += 1;
+            self.old_leader.counts_again_ms = now_ms.saturating_add(self.fetch_timeout_ms);
+        }
+        if OLD_LEADER_TIMEOUTS_MAX < self.old_leader.claims {
+            self.contradict(now_ms, actions);
         }
     }
 

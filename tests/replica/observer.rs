@@ -352,6 +352,22 @@ fn controllers_that_have_lost_committed_records_are_a_fault() {
 }
 
 #[test]
+fn only_a_lasting_leader_of_an_old_epoch_is_a_new_log() {
+    for (names_itself, timeouts, is_fault) in
+        [(true, 3, false), (false, 20, false), (true, 20, true)]
+    {
+        let (quorum, mut node) = following(5);
+        let until_ms = node.now_ms + timeouts * SETTINGS.fetch_timeout_ms;
+        while node.now_ms < until_ms {
+            let Request { number, address, .. } = node.request();
+            let leader = Some(if names_itself { address } else { "elsewhere".to_owned() });
+            node.take(&quorum, number, Answer::NotLeader { epoch: LeaderEpoch(0), leader });
+        }
+        assert_eq!(node.fault.is_some(), is_fault, "{names_itself}, {timeouts}");
+    }
+}
+
+#[test]
 fn a_leader_that_has_failed_is_left_alone_while_the_others_elect() {
     let (quorum, mut node) = following(0);
     let request = node.request();

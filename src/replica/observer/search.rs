@@ -41,6 +41,10 @@ impl Search {
         self.current.clone().unwrap_or_default()
     }
 
+    pub(super) fn has_asked(&self, address: &str) -> bool {
+        self.current.as_deref() == Some(address)
+    }
+
     pub(super) fn succeeded(&mut self, now_ms: u64) {
         (self.backoff_ms, self.not_before_ms) = (0, now_ms);
     }

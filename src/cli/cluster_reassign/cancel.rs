@@ -7,7 +7,7 @@ use super::state::State;
 use super::{json, table, throttle};
 use crate::cli::args::reassign::Reassign;
 use crate::cli::command::CommandError;
-use crate::cli::output::plural;
+use crate::cli::output::{plural, say};
 use crate::cli::propagation;
 use crate::client::Client;
 
@@ -30,7 +30,9 @@ pub async fn run(
         output.show(out, &table(&safe), &json)?;
     } else {
         client.reassign(&Vec::from_iter(safe.iter().map(|it| (it.at(), None)))).await?;
-        throttle::release(client).await?;
+        if let Err(error) = throttle::release(client).await {
+            say(&format!("warning: cannot look for a throttle to remove: {error}"));
+        }
         propagation::wait(async || {
             let now = client.assignments().await?;
             let count = |it: &Layout| now.get(&it.at()).map_or(0, |it| it.replicas.len());

@@ -55,10 +55,13 @@ pub async fn run(options: &Reassign, out: &mut impl Write) -> Result<(), Command
         return output.show(out, &table(&changed), &json);
     }
     min_isr::lower(&client, &settings).await?;
-    moves::carry_out(&client, &Vec::from_iter(&layouts), &moving, options.throttle).await?;
-    if let Some(wanted) = options.min_isr {
-        min_isr::raise(&client, &settings, wanted.into(), options.topic.is_empty()).await?;
-    }
+    let raise = async {
+        if let Some(wanted) = options.min_isr {
+            min_isr::raise(&client, &settings, wanted.into(), options.topic.is_empty()).await?;
+        }
+        Ok(())
+    };
+    moves::carry_out(&client, &Vec::from_iter(&layouts), &moving, options.throttle, raise).await?;
     output.line(out, &summary(&layouts, &racks, options), &json)
 }
 

@@ -14,14 +14,19 @@ use crate::sorting::DynSort;
 /// controller takes a setting of at most 32,767.
 const THROTTLED_REPLICAS_MAX: usize = 1200;
 
-/// Returns when the partitions are as wanted. `rate` is in bytes a second.
+/// Returns when the partitions are as wanted. `rate` is in bytes a second. `finish` runs after the
+/// moves, whether or not the throttle can be removed.
 pub async fn carry_out(
     client: &Client,
     layouts: &[&Layout],
     moving: &Moving,
     rate: Option<u64>,
+    finish: impl Future<Output = Result<(), CommandError>>,
 ) -> Result<(), CommandError> {
-    let outcome = run_rounds(client, layouts, moving, rate).await;
+    let outcome = match run_rounds(client, layouts, moving, rate).await {
+        Ok(()) => finish.await,
+        failed => failed,
+    };
     if let Err(error) = throttle::release(client).await {
         let advice = "a throttle may be left; run this again to remove it".to_owned();
         if rate.is_some() && outcome.is_ok() {

@@ -44,7 +44,9 @@ impl State {
                         .extend(Vec::from_iter(adding.iter().filter(|id| !current.contains(id))));
                     current.retain(|id| !removing.contains(id));
                 }
-                let (topic, index, in_sync) = (name.clone(), it.index, it.in_sync);
+                // Without eligible leader replicas, the last member stays in the ISR when it fails.
+                let in_sync = if it.leader < 0 { Vec::new() } else { it.in_sync };
+                let (topic, index) = (name.clone(), it.index);
                 if current.is_empty() {
                     let text = format!("{topic}-{index} has just changed; run this again");
                     return Err(CommandError::Usage(text));

@@ -40,7 +40,8 @@ pub async fn run(options: &Rebalance, out: &mut impl Write) -> Result<(), Comman
     if !work.is_empty() && !options.yes {
         confirm()?;
     }
-    moves::carry_out(&client, &work, &survey.state.moving, options.throttle).await?;
+    moves::carry_out(&client, &work, &survey.state.moving, options.throttle, async { Ok(()) })
+        .await?;
     if !work.is_empty() {
         output::say(&format!("rebalanced {}", plural(work.len(), "partition")));
     }

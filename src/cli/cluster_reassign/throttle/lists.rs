@@ -30,9 +30,10 @@ pub async fn set(client: &Client, topics: &BTreeMap<&str, Entries>) -> Result<bo
     Ok(!changes.is_empty())
 }
 
-/// Whether one of these topics has throttled replicas.
+/// Whether one of these topics has replicas that a move may have throttled.
 pub async fn has_any(client: &Client, topics: &[&str]) -> Result<bool, ClientError> {
-    Ok(client.settings_of_topics(topics, &NAMES).await?.values().any(|it| !it.is_empty()))
+    let lists = client.settings_of_topics(topics, &NAMES).await?;
+    Ok(lists.values().any(|it| it.contains(SEPARATOR) || it.contains('*')))
 }
 
 async fn needed(

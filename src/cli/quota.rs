@@ -27,8 +27,8 @@ pub async fn run(command: &Quota, out: &mut impl Write) -> Result<(), CommandErr
             let entity = required(entity)?;
             let changes = checked(&entity, quotas)?;
             alter(&server.server.connect().await?, &entity, &changes, *dry_run).await?;
-            for name in NOT_ENFORCED.iter().filter(|it| changes.contains_key(**it)) {
-                output::say(&format!("warning: only Apache Kafka's brokers enforce {name}"));
+            for (name, who) in NOT_ENFORCED.iter().filter(|it| changes.contains_key(it.0)) {
+                output::say(&format!("warning: only {who} enforce {name}"));
             }
             let verb = if *dry_run { "would set" } else { "set" };
             confirm(verb, &entity, &quotas.iter().cloned().collect(), *dry_run, server, out)

@@ -130,9 +130,9 @@ pub enum NotAdmitted {
     },
     /// A controller has the id.
     #[error(
-        "node id {0} is taken by a controller; choose another --node-id. A former controller keeps \
-         its id after `kafka-metadata-quorum remove-controller`, if its principal has DESCRIBE on \
-         the cluster"
+        "node id {0} is taken by a controller; choose another --node-id. A former controller may \
+         use its id as a broker after `kafka-metadata-quorum remove-controller`, if its principal \
+         has DESCRIBE on the cluster"
     )]
     ControllerId(BrokerId),
     /// Another broker has registered the directory's id.

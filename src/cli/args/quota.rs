@@ -12,8 +12,11 @@ use crate::cli::output::float;
 const BYTE_RATES: [&str; 2] = [PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE];
 /// The one quota of addresses.
 pub const CONNECTION_RATE: &str = "connection_creation_rate";
-/// The quotas that uringlog only stores.
-pub const NOT_ENFORCED: [&str; 2] = ["request_percentage", "controller_mutation_rate"];
+/// The quotas that uringlog does not always enforce, each with the brokers that do.
+pub const NOT_ENFORCED: [(&str, &str); 2] = [
+    ("request_percentage", "Apache Kafka's brokers"),
+    ("controller_mutation_rate", "the brokers of a cluster"),
+];
 
 /// `uringlog quota`.
 #[derive(Clone, PartialEq, Debug, Subcommand)]
@@ -35,8 +38,8 @@ pub enum Quota {
         #[command(flatten)]
         entity: Entity,
         /// producer_byte_rate or consumer_byte_rate, such as 10MB a second; for an address,
-        /// connection_creation_rate. Only Apache Kafka's brokers enforce request_percentage and
-        /// controller_mutation_rate.
+        /// connection_creation_rate. Only Apache Kafka's brokers enforce request_percentage, and
+        /// only a cluster enforces controller_mutation_rate.
         #[arg(value_name = "NAME=VALUE", value_parser = parse_quota, required = true)]
         #[arg(value_delimiter = ',')]
         quotas: Vec<(String, f64)>,
@@ -92,7 +95,7 @@ pub struct Entity {
 
 fn parse_quota(text: &str) -> Result<(String, f64), String> {
     let (name, value) = parse_pair(text)?;
-    let known = [&BYTE_RATES[..], &[CONNECTION_RATE], &NOT_ENFORCED].concat();
+    let known = [&BYTE_RATES[..], &[CONNECTION_RATE], &NOT_ENFORCED.map(|it| it.0)].concat();
     if BYTE_RATES.contains(&name.as_str()) {
         Ok((name, float(parse_limit(&value)?)))
     } else if known.contains(&name.as_str()) {

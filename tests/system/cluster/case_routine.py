@@ -2,11 +2,12 @@
 and quotas, through both kinds of broker."""
 
 import json
+import os
 import subprocess
 from collections import Counter
 
 from system.cluster.admin import BROKER, TOPIC
-from system.cluster.cases import MIXED, case
+from system.cluster.cases import LEADING, MIXED, case
 from system.support import lib
 
 RATE = "leader.replication.throttled.rate"
@@ -164,3 +165,20 @@ def quotas_are_the_same_through_either_broker(cluster):
             assert listed == [{"entity": entity, "quotas": {name: through * 1000}}], listed
         run(cluster, f"quota delete {whom}")
         assert run(cluster, f"quota list {whom}")[0] == []
+
+
+@case(needs=LEADING)
+def a_terminal_is_asked_and_a_large_topic_moves_in_rounds(cluster):
+    topic, node = whole_topic(cluster, [[1, 2, 3]] * 410), cluster.join()
+    cluster.admin.produce(topic, 0, [b"x" * 200_000])
+    keyboard, terminal = os.openpty()
+    with open(keyboard, "wb", 0) as keys, open(terminal, "wb") as screen:
+        keys.write(b"n\n")
+        line = words(cluster, "cluster rebalance", through=1)
+        streams = {"stdin": screen, "stderr": screen, "stdout": subprocess.PIPE}
+        done = subprocess.run(line, **streams, check=False)
+    assert done.returncode == 1 and b"more, which --dry-run lists" in done.stdout
+    assert all(it.replicas == [1, 2, 3] for it in cluster.admin.partitions(topic))
+    said = run(cluster, "cluster rebalance --without 2 --throttle 50MB", through=1)[1]
+    assert "round 2 of 2" in said and not throttles(cluster, topic), said
+    assert all(sorted(it.isr) == [1, 3, node.id] for it in cluster.admin.partitions(topic))

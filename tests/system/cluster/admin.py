@@ -178,10 +178,10 @@ class Admin:
         )
         self.wait_for_isr(topic)
 
-    def try_to_elect(self, topic, is_unclean=False):
+    def try_to_elect(self, topic, is_unclean=False, only=None):
         """An election of the first replica of each partition, or an unclean one. Says whether
         every partition had a candidate."""
-        asked = [{"Topic": topic, "Partitions": list(range(len(self.partitions(topic))))}]
+        asked = [{"Topic": topic, "Partitions": only or list(range(len(self.partitions(topic))))}]
 
         def call():
             answer = self.ask("ElectLeaders", 2, ElectionType=is_unclean, TopicPartitions=asked)

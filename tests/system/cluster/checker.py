@@ -1,6 +1,6 @@
 """The history checker: rounds of faults under load in a cluster of hosts, and then the rules.
 
-A long run is a series of laps, each with a new topic and a check at its end. So a violation shows
+A long run is a series of laps, each with new topics and a check at its end. So a violation shows
 within minutes, and memory and disks stay small.
 """
 
@@ -14,11 +14,12 @@ from collections import Counter, defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from system.cluster import faults, replicas, secured
+from system.cluster import compaction, faults, replicas, secured
 from system.cluster.admin import checked, patiently
 from system.cluster.clients import RETRIABLE, name_of
 from system.cluster.cluster import FIRST_CONTROLLER, OFFSETS, TRANSACTIONS, Layout
 from system.cluster.hosts import HostedCluster, host_of
+from system.cluster.readers import stable_offsets
 from system.cluster.workload import Workload
 from system.support import history, lib
 from system.support.nodes import Uringlog
@@ -35,7 +36,8 @@ COUNTED = {
     "replicas given up": re.compile("leaves the ISR"),
 }
 SKIPPED_MARKER = re.compile(r"^.*Couldn't find leader endpoint for partitions.*$", re.MULTILINE)
-OPEN_STATES = ["Ongoing", "PrepareCommit", "PrepareAbort"]
+CLEANED = "cleaned from"
+ENDING_STATES = ["PrepareCommit", "PrepareAbort"]
 
 
 class Violations(Exception):
@@ -56,17 +58,20 @@ def layout_of(given):
     common = (patient, "log.segment.delete.delay.ms=1000", "connections.max.reauth.ms=90000")
     # Kafka's default. It is also the time that an answer may take.
     common += ("broker.heartbeat.interval.ms=2000",)
+    common += ("log.cleaner.backoff.ms=1500",)
     quorum = ("controller.quorum.fetch.timeout.ms=4000", "metadata.max.idle.interval.ms=2000")
     layout = Layout(
         controllers=given.controllers,
         brokers=brokers,
         uringlogs=uringlogs,
         controller_settings=quorum,
-        broker_settings=(*common, "replica.lag.time.max.ms=6000", "log.cleaner.backoff.ms=15000"),
+        broker_settings=(*common, "replica.lag.time.max.ms=6000"),
         uringlog_settings=(
             *common,
             "uringlog.sync.interval.ms=2000",
-            "log.cleaner.backoff.ms=15000",
+            "log.initial.task.delay.ms=1000",
+            "uringlog.scrub.interval.ms=8000",
+            "uringlog.scrub.bytes.per.second=50000000",
         ),
         uringlog_flags={"shards": given.shards, "durability": given.durability},
     )
@@ -80,6 +85,8 @@ class Run:
         self.workload = self.rounds = None
         self.counts = Counter()
         self.scanned = Counter()
+        self.across_rolls = set()
+        self.has_apache_brokers = cluster.layout.brokers > 0
         # A node ends with the thread that started it, and these last as long as the process.
         self.threads = ThreadPoolExecutor(3)
 
@@ -89,7 +96,7 @@ class Run:
 
     @property
     def topics(self):
-        return [self.workload.topic, OFFSETS, TRANSACTIONS]
+        return [self.workload.topic, self.workload.compacted, OFFSETS, TRANSACTIONS]
 
     def until(self, condition, what):
         def holds():
@@ -100,6 +107,13 @@ class Run:
             return condition()
 
         lib.wait_until(holds, what, pause=POLL_S)
+
+    def settle(self, rule):
+        """Waits until the rule yields no violation, for states that replicas reach with a delay."""
+        try:
+            self.until(lambda: not list(rule()), "the replicas to agree")
+        except TimeoutError:
+            require_none(rule())
 
     def go(self):
         self.cluster.start()
@@ -118,8 +132,11 @@ class Run:
         ids = itertools.cycle(it.id for it in self.cluster.brokers)
         assignment = [list(itertools.islice(ids, faults.FACTOR)) for _ in range(3)]
         topic = self.cluster.topic(assignment, {"segment.bytes": 1 << 20})
-        self.workload = Workload(self.cluster, topic, self.given.seed)
+        compacted = self.cluster.topic(assignment, compaction.CONFIGS)
+        self.workload = Workload(self.cluster, topic, compacted, self.given.seed)
         self.heal()
+        if faults.LOSSES.intersection(self.given.faults):
+            self.age()
         self.workload.start()
         self.wait_for_progress()
         for played in itertools.count():
@@ -134,20 +151,90 @@ class Run:
         self.until(self.workload.has_ended, "the clients to end")
         self.check()
         self.admin.delete_topic(topic)
+        self.admin.delete_topic(compacted)
+
+    def age(self):
+        """It takes some seconds, and matters only to replicas that are cut or copied."""
+        ageing = self.threads.submit(compaction.Ageing(self.workload).run)
+
+        def is_done():
+            self.workload.watcher.step()
+            return ageing.done()
+
+        self.until(is_done, "every replica to remove old markers and tombstones")
+        ageing.result()
+        self.counts["partitions with expired markers and tombstones"] += len(self.workload.indexes)
 
     def play(self, steps):
         """Unless a replica loses its data, the next round may meet others that catch up."""
         is_lossy = steps[0].fault in faults.LOSSES
-        if is_lossy or steps[0].fault == "restart_under_load":
+        if is_lossy or steps[0].fault in faults.ALONE:
             self.heal()
-        self.side_by_side(steps)
+        sizes = {it: it.log.stat().st_size for it in self.cluster.brokers}
+        may_skip_markers = self.has_apache_brokers and steps[0].fault == "kill_all"
+        with self.without_markers() if may_skip_markers else contextlib.nullcontext():
+            self.side_by_side(steps)
+        self.count_compaction(sizes)
         self.counts.update(it.fault for it in steps)
         for node in self.nodes:
             self.until(node.has_started, f"{node} to start")
         self.wait_for_progress()
         if is_lossy or steps[0].seed % 3:
             self.heal()
+        if is_lossy:
+            self.compare_stable_offsets()
         self.scan_logs()
+
+    @contextlib.contextmanager
+    def without_markers(self):
+        """Transactions stay open, and end only when the cluster is whole again. An Apache
+        coordinator skips the marker of a partition without a leader (KAFKA-20734)."""
+        locks = [it.ending for it in self.workload.transactors]
+        for lock in locks:
+            self.until(lambda it=lock: it.acquire(blocking=False), "a transaction to end")
+        self.until(lambda: not self.has_transactions(ENDING_STATES), "the markers")
+        yield
+        self.heal()
+        for lock in locks:
+            lock.release()
+
+    def count_compaction(self, log_sizes):
+        for node, since in log_sizes.items():
+            self.counts["cleanings during faults"] += node.said(since).count(CLEANED)
+        topic = self.workload.compacted
+        for index in self.workload.indexes:
+            folder = self.workload.leader(topic, index).folder(topic, index)
+            firsts = compaction.transactions_across_rolls(folder)
+            self.across_rolls.update((folder.name, it) for it in firsts)
+        self.counts["transactions seen across rolls"] = len(self.across_rolls)
+
+    def compare_stable_offsets(self):
+        """Each replica's must reach the high watermark that its leader has now."""
+        places = itertools.product(self.topics, self.workload.indexes)
+        ends = {place: self.admin.offset(*place) for place in places}
+
+        def rule():
+            for (topic, index), end in ends.items():
+                found = stable_offsets(self.cluster, topic, index, end)
+                yield from history.wrong_stable_offsets(f"{topic}-{index}", found, end)
+
+        self.settle(rule)
+        self.counts["comparisons of last stable offsets"] += len(ends)
+
+    def compare_compacted(self):
+        topic = self.workload.compacted
+        for index in self.workload.indexes:
+            found = compaction.contents(self.cluster, topic, index)
+            updates = self.workload.history.updates[index]
+            require_none(history.wrong_contents(f"{topic}-{index}", found, updates))
+            committed = [it for it in updates if it.outcome == history.COMMITTED]
+            served = {offset for records in found.values() for offset, _, _ in records}
+            keys, table = {it.key for it in committed}, history.table_of(found.popitem()[1])
+            self.counts["keys compared"] += len(keys)
+            self.counts["deleted keys compared"] += len(keys - table.keys())
+            removed = sum(it.offset not in served for it in committed)
+            self.counts["records compacted away on all replicas"] += removed
+        self.counts["short-lived producers"] += self.workload.updater.producers
 
     def side_by_side(self, steps):
         running = [self.threads.submit(faults.Fault(self, it).play) for it in steps]
@@ -205,20 +292,25 @@ class Run:
         seen, topic = self.workload.history, self.workload.topic
         self.cluster.wait_until_equal(topic)
         require_none(history.lost_or_repeated(seen, self.final_logs()[0]))
-        self.until(self.has_no_open_transaction, "every transaction to end")
-        for it in self.topics:
+        is_open = lambda: self.has_transactions(["Ongoing", *ENDING_STATES])
+        self.until(lambda: not is_open(), "every transaction to end")
+        self.compare_stable_offsets()
+        self.compare_compacted()
+        for it in (topic, OFFSETS, TRANSACTIONS):
             self.cluster.wait_until_equal(it)
         logs, ends = self.final_logs()
         self.workload.read_to_the_end(ends)
         self.workload.fetch_last_offsets(lambda call: patiently(call, RETRIABLE))
-        require_none([*history.violations(seen, logs), *self.epoch_faults()])
+        require_none(history.violations(seen, logs))
+        # The cleaner may replace segments while they are read.
+        self.settle(self.epoch_faults)
         self.scan_logs()
         self.counts["records acknowledged"] += sum(it.acked_at is not None for it in seen.writes)
         self.counts["records read"] += sum(map(len, seen.reads.values()))
         self.counts["transactions"] += len(seen.transactions)
         events = itertools.chain.from_iterable(seen.offsets.values())
         self.counts["offsets committed"] += sum(kind == history.COMMITTED for kind, _ in events)
-        self.counts["leader epochs"] += sum(it.epoch for it in self.workload.known)
+        self.counts["leader epochs"] += sum(it.epoch for it in self.workload.known[topic])
         print(f"  {time.strftime('%T')} all rules hold; so far {self.summary()}", flush=True)
 
     def final_logs(self):
@@ -230,27 +322,21 @@ class Run:
             ends.append(log[-1].last + 1 if log else 0)
         return logs, ends
 
-    def has_no_open_transaction(self):
-        """At any coordinator, or in any partition."""
+    def has_transactions(self, states):
+        """At any coordinator."""
         for broker in self.cluster.brokers:
             view = self.admin.through(broker.address)
-            ask = lambda it=view: checked(it.ask("ListTransactions", 0, StateFilters=OPEN_STATES))
+            ask = lambda it=view: checked(it.ask("ListTransactions", 0, StateFilters=states))
             if patiently(ask).TransactionStates:
-                return False
-        return all(
-            self.admin.offset(topic, index) <= self.admin.offset(topic, index, IsolationLevel=1)
-            for topic in self.topics[:2]
-            for index in range(3)
-        )
+                return True
+        return False
 
     def epoch_faults(self):
         for topic in self.topics:
-            for index, partition in enumerate(self.admin.partitions(topic)):
-                for node in map(self.cluster.node, partition.replicas):
-                    folder = node.folder(topic, index)
-                    if log := replicas.batches(folder):
-                        found = replicas.epoch_faults(log, replicas.epoch_entries(folder))
-                        yield from (f"{folder}: {it}" for it in found)
+            for _, folder in compaction.folders(self.cluster, topic):
+                if log := replicas.batches(folder):
+                    found = replicas.epoch_faults(log, replicas.epoch_entries(folder))
+                    yield from (f"{folder}: {it}" for it in found)
 
     def stop_and_verify(self):
         for node in (it for it in self.cluster.brokers if isinstance(it, Uringlog)):

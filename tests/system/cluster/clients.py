@@ -6,8 +6,10 @@ send a stored batch again, which looks like a broken promise of the brokers.
 
 import itertools
 import random
+import threading
 import time
 import uuid
+from collections import Counter
 
 from system.cluster import replicas
 from system.cluster.admin import LATEST, PASSING, checked
@@ -20,6 +22,7 @@ from system.support.history import (
     LATE,
     UNKNOWN,
     Transaction,
+    Update,
     Write,
 )
 from system.support.protocol import Connections
@@ -36,6 +39,9 @@ FENCED = (47, 48, 90)
 OF_A_FORMER_COORDINATOR = (*FENCED, 49, 120)
 RETRY_PAUSE_S = 0.3
 LARGE_BYTES = 150_000
+# The clients share so many keys of each compacted partition at a time, and drop one for good after
+# so many updates. A lost update would otherwise soon be covered by the next.
+KEYS, UPDATES_A_KEY = 8, 5
 
 
 def name_of(value):
@@ -78,10 +84,14 @@ class Client:
             self.addresses.clear()
             time.sleep(RETRY_PAUSE_S)
 
-    def leader(self, index):
-        if index not in self.addresses:
-            self.addresses[index] = self.workload.leader(index).address
-        return self.addresses[index]
+    def leader(self, topic, index):
+        if (topic, index) not in self.addresses:
+            self.addresses[topic, index] = self.workload.leader(topic, index).address
+        return self.addresses[topic, index]
+
+    def new_producer(self):
+        broker = self.chance.choice(self.workload.cluster.brokers)
+        return checked(self.ask(broker.address, "InitProducerId", 5, TransactionalId=None))
 
     def coordinator(self, kind, key):
         if (kind, key) not in self.addresses:
@@ -95,12 +105,17 @@ class Client:
         is_large = self.chance.randrange(self.workload.large_one_in) == 0
         return name + b" " * (LARGE_BYTES if is_large else self.chance.randrange(1, 300))
 
-    def produce(self, index, batch, version=12, **fields):
-        data = [{"Name": self.topic, "PartitionData": [{"Index": index, "Records": batch}]}]
+    def next_pair(self, index):
+        """A key of the compacted topic, and a value or None."""
+        number = len(self.history.updates[index]) // UPDATES_A_KEY + self.chance.randrange(KEYS)
+        return b"key-%d" % number, next(self.names) if self.chance.randrange(4) else None
+
+    def produce(self, topic, index, batch, version=12, **fields):
+        data = [{"Name": topic, "PartitionData": [{"Index": index, "Records": batch}]}]
         fields = {"Acks": -1, "TimeoutMs": 2000, "TopicData": data, **fields}
 
         def call():
-            answer = self.ask(self.leader(index), "Produce", version, **fields)
+            answer = self.ask(self.leader(topic, index), "Produce", version, **fields)
             return checked(answer.Responses[0].PartitionResponses[0]).BaseOffset
 
         return self.retrying(call)
@@ -133,9 +148,6 @@ class Producer(Client):
         self.sequence += count
         return self.producer.ProducerId, self.producer.ProducerEpoch, self.sequence - count
 
-    def new_producer(self):
-        return checked(self.ask(self.leader(self.index), "InitProducerId", 5, TransactionalId=None))
-
     def step(self):
         names = list(itertools.islice(self.names, self.chance.randint(1, 4)))
         batch = replicas.batch_of(list(map(self.value_of, names)), self.next_producer(len(names)))
@@ -143,15 +155,39 @@ class Producer(Client):
             Write(self.index, it, self.kind == "idempotent", time.monotonic()) for it in names
         ]
         self.history.writes += writes
-        base = self.produce(self.index, batch, Acks=1 if self.kind == "unsafe" else -1)
+        base = self.produce(self.topic, self.index, batch, Acks=1 if self.kind == "unsafe" else -1)
         now = time.monotonic()
         for offset, write in enumerate([] if self.kind == "unsafe" else writes, base):
             write.acked_at, write.offset = now, offset
 
 
+class Updater(Client):
+    """Writes to the compacted topic, as a series of idempotent producers of a few batches each."""
+
+    PAUSE_S = 0.6
+
+    def __init__(self, workload):
+        super().__init__(workload, "updater")
+        self.producer, self.sequences, self.producers = None, Counter(), 0
+
+    def step(self):
+        index = self.chance.choice(self.workload.indexes)
+        self.put(index, [self.next_pair(index) for _ in range(self.chance.randint(1, 3))])
+
+    def put(self, index, pairs):
+        if self.producer is None or self.chance.randrange(5) == 0:
+            self.producer, self.sequences = self.retrying(self.new_producer), Counter()
+            self.producers += 1
+        producer = self.producer.ProducerId, self.producer.ProducerEpoch, self.sequences[index]
+        base = self.produce(self.workload.compacted, index, replicas.batch_of(pairs, producer))
+        self.sequences[index] += len(pairs)
+        self.history.updates[index].extend([Update(at, *it) for at, it in enumerate(pairs, base)])
+
+
 class Transactor(Client):
-    """Each transaction has records and commits its number as an offset. In transaction `version` 1
-    the client adds the partitions and the leaders verify them; in 2 the leaders add them."""
+    """Each transaction has records in both topics, and commits its number as an offset. In
+    transaction `version` 1 the client adds the partitions and the leaders verify them; in 2 the
+    leaders add them."""
 
     PAUSE_S = 2.5
     TIMEOUT_MS = 900_000
@@ -164,6 +200,8 @@ class Transactor(Client):
         self.numbers = itertools.count()
         self.producer, self.sequences = None, {}
         self.may_be_fenced = False
+        # It is held during each request that makes the coordinator send markers.
+        self.ending = threading.Lock()
 
     def ask_coordinator(self, api, version, part=lambda it: it, **fields):
         def call():
@@ -174,12 +212,14 @@ class Transactor(Client):
 
     def become(self, answer):
         self.producer = {"ProducerId": answer.ProducerId, "ProducerEpoch": answer.ProducerEpoch}
-        self.sequences = dict.fromkeys(self.workload.indexes, 0)
+        self.sequences = Counter()
 
     def begin_anew(self):
         """Aborts what is open. A try that got no answer may arrive later, and do so again."""
         before = self.unanswered
-        self.become(self.ask_coordinator("InitProducerId", 5, TransactionTimeoutMs=self.TIMEOUT_MS))
+        with self.ending:
+            answer = self.ask_coordinator("InitProducerId", 5, TransactionTimeoutMs=self.TIMEOUT_MS)
+        self.become(answer)
         self.may_be_fenced |= self.unanswered > before
 
     def step(self):
@@ -190,8 +230,14 @@ class Transactor(Client):
         self.history.transactions.append(transaction)
         end = self.chance.choice(["commit"] * 5 + ["abort"] * 2 + ["abandon"])
         try:
-            for name in transaction.names:
-                self.write(self.chance.choice(self.workload.indexes), name)
+            index = self.chance.choice(self.workload.indexes)
+            self.put(index, self.next_pair(index), transaction)
+            for value in map(self.value_of, transaction.names):
+                self.write(self.topic, self.chance.choice(self.workload.indexes), value)
+            if self.chance.randrange(4) == 0:
+                # The compacted partition may roll meanwhile.
+                self.workload.pause(self, share=0.3)
+            self.put(index, self.next_pair(index), transaction)
             self.send_offset(number)
             if end != "abandon":
                 self.end(transaction, commits=end == "commit")
@@ -209,16 +255,22 @@ class Transactor(Client):
         is_fenced = self.may_be_fenced and code in FENCED
         return is_fenced or (is_stale and code in OF_A_FORMER_COORDINATOR)
 
-    def write(self, index, name):
+    def put(self, index, pair, transaction):
+        offset = self.write(self.workload.compacted, index, pair)
+        self.history.updates[index].append(Update(offset, *pair, transaction))
+        return offset
+
+    def write(self, topic, index, record):
         if self.is_old:
             fields = {f"V3AndBelow{key}": it for key, it in self.producer.items()}
             fields["V3AndBelowTransactionalId"] = self.id
-            fields["V3AndBelowTopics"] = [{"Name": self.topic, "Partitions": [index]}]
+            fields["V3AndBelowTopics"] = [{"Name": topic, "Partitions": [index]}]
             self.retrying(lambda: self.add_partition(fields))
-        producer = (*self.producer.values(), self.sequences[index])
-        batch = replicas.batch_of([self.value_of(name)], producer, is_transactional=True)
-        self.produce(index, batch, 11 if self.is_old else 12, TransactionalId=self.id)
-        self.sequences[index] += 1
+        producer = (*self.producer.values(), self.sequences[topic, index])
+        batch = replicas.batch_of([record], producer, is_transactional=True)
+        base = self.produce(topic, index, batch, 11 if self.is_old else 12, TransactionalId=self.id)
+        self.sequences[topic, index] += 1
+        return base
 
     def add_partition(self, fields):
         address = self.coordinator(TRANSACTION_KEY, self.id)
@@ -245,7 +297,8 @@ class Transactor(Client):
     def end(self, transaction, commits):
         transaction.outcome = UNKNOWN if commits else ABORTED
         version = 4 if self.is_old else 5
-        answer = self.ask_coordinator("EndTxn", version, Committed=commits, **self.producer)
+        with self.ending:
+            answer = self.ask_coordinator("EndTxn", version, Committed=commits, **self.producer)
         transaction.outcome = COMMITTED if commits else ABORTED
         if not self.is_old:
             self.become(answer)
@@ -333,7 +386,7 @@ class Consumer(Client):
 
     def source(self, index):
         if self.name.startswith("leader"):
-            return self.workload.leader(index)
+            return self.workload.leader(self.topic, index)
         return self.workload.cluster.node(self.chance.choice(self.workload.replicas(index)))
 
     def step(self):
@@ -375,14 +428,18 @@ class Watcher(Client):
                 self.last_error = f"{time.strftime('%T')} {self.last_request}: {error!r}"
 
     def refresh(self, broker):
-        fields = {"Topics": [{"Name": self.topic}], "AllowAutoTopicCreation": False}
-        for it in checked(self.ask(broker.address, "Metadata", 12, **fields).Topics[0]).Partitions:
-            self.workload.learn(it.PartitionIndex, it.LeaderId, it.LeaderEpoch, it.ReplicaNodes)
+        asked = [{"Name": it} for it in self.workload.known]
+        fields = {"Topics": asked, "AllowAutoTopicCreation": False}
+        for topic in self.ask(broker.address, "Metadata", 12, **fields).Topics:
+            for it in checked(topic).Partitions:
+                state = it.LeaderId, it.LeaderEpoch, it.ReplicaNodes
+                self.workload.learn(topic.Name, it.PartitionIndex, *state)
 
     def note_latest(self, index):
         asked = {"PartitionIndex": index, "Timestamp": LATEST}
-        asked["CurrentLeaderEpoch"] = self.workload.known[index].epoch
+        asked["CurrentLeaderEpoch"] = self.workload.known[self.topic][index].epoch
         fields = {"ReplicaId": -1, "Topics": [{"Name": self.topic, "Partitions": [asked]}]}
-        answer = self.ask(self.workload.leader(index).address, "ListOffsets", 7, **fields)
+        leader = self.workload.leader(self.topic, index)
+        answer = self.ask(leader.address, "ListOffsets", 7, **fields)
         offset = checked(answer.Topics[0].Partitions[0]).Offset
         self.history.watermarks["the leader", index].append(offset)

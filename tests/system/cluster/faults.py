@@ -9,11 +9,14 @@ import shutil
 import time
 from collections import namedtuple
 
+from system.cluster import replicas, storm
 from system.cluster.admin import checked, patiently
-from system.cluster.cluster import LAG_MS, OFFSETS, SESSION_MS, TRANSACTIONS
+from system.cluster.cluster import LAG_MS, SESSION_MS
+from system.cluster.coordination import Transactor
 from system.cluster.hosts import CLIENTS
+from system.cluster.readers import stable_offsets, values_at
 from system.cluster.workload import LARGE_ONE_IN
-from system.support import lib
+from system.support import history, lib
 from system.support.full_load import ALL_KINDS, IDEMPOTENT_KINDS, FullLoad
 from system.support.nodes import Uringlog
 
@@ -25,22 +28,28 @@ FACTOR = 3
 # A cancelled reassignment that has ended already, or whose end would need an unclean election.
 NOT_CANCELLED = (85, 39)
 
-OF_ALL_BROKERS = ("kill_all", "rolling_restart", "restart_under_load")
-OF_A_PROCESS = ("kill", "restart", "pause", "wipe", "lose_folders", "full_disk")
+# These begin in a whole cluster, and have a round to themselves. After a timeout, which other
+# faults cause, client libraries may send a stored batch anew.
+ALONE = ("restart_under_load", "wipe_among_kills", "producer_storm")
+OF_ALL_BROKERS = ("kill_all", "rolling_restart", *ALONE)
+OF_A_PROCESS = ("kill", "restart", "pause", "wipe", "lose_folders", "damage", "full_disk")
 OF_THE_NETWORK = ("isolate", "unplug", "cut_from_brokers", "cut_from_controllers", "one_way")
 OF_THE_ROLES = ("reassign", "cancel", "elect", "diverge")
 OF_THE_CONTROLLER = ("failover",)
 ALL = (*OF_ALL_BROKERS, *OF_A_PROCESS, *OF_THE_NETWORK, *OF_THE_ROLES, *OF_THE_CONTROLLER)
 # With min.insync.replicas=2 one replica may lose its data. The controller takes every broker that
 # was killed for such a one, and if none is left it elects the last leader, even an empty one.
-LOSSES, KILLS = {"wipe", "lose_folders"}, {"kill", "kill_all"}
+# So only `wipe_among_kills` has both.
+LOSSES, KILLS = {"wipe", "lose_folders", "damage", "wipe_among_kills"}, {"kill", "kill_all"}
+# An Apache broker ends on a full disk, serves damage, leads with an empty log, and has no limit on
+# producers.
+ONLY_OF_URINGLOG = ("full_disk", "damage", "wipe_among_kills", "producer_storm")
 
 Step = namedtuple("Step", "fault broker delay seed")
 
 
 def may_overlap(one, other):
-    # After a timeout, which other faults cause, client libraries may send a stored batch anew.
-    if "restart_under_load" in (one, other):
+    if one in ALONE or other in ALONE:
         return False
     if one in OF_ALL_BROKERS or other in OF_ALL_BROKERS:
         return not {one, other} <= {*OF_ALL_BROKERS, *OF_A_PROCESS}
@@ -54,14 +63,13 @@ def rounds(brokers, seed, names=ALL):
     second. Apache brokers are seldom the victims, since a start costs ten seconds of CPU."""
     chance = random.Random(seed)
     uringlogs = [it for it in brokers if isinstance(it, Uringlog)]
-    names = [it for it in names if it != "full_disk" or uringlogs]
+    names = [it for it in names if it not in ONLY_OF_URINGLOG or uringlogs]
     while True:
         for first in chance.sample(names, len(names)):
             steps = []
             others = [it for it in names if it not in (*OF_ALL_BROKERS, *LOSSES)]
             for fault in [first, *chance.choices(others, k=chance.randrange(3) if others else 0)]:
-                # A full disk ends an Apache broker.
-                pool = uringlogs if fault == "full_disk" else brokers + uringlogs * 2
+                pool = uringlogs if fault in ONLY_OF_URINGLOG else brokers + uringlogs * 2
                 pool = [it for it in pool if all(it is not step.broker for step in steps)]
                 if pool and all(may_overlap(fault, it.fault) for it in steps):
                     delay = chance.uniform(0, 5) if steps else 0
@@ -77,7 +85,8 @@ class Fault:
         self.admin, self.network = run.cluster.admin, run.cluster.network
         self.step, self.broker = step, step.broker
         self.chance = random.Random(step.seed)
-        self.topics = [run.workload.topic, OFFSETS, TRANSACTIONS]
+        self.topics, self.counts, self.settle = run.topics, run.counts, run.settle
+        self.has_apache_brokers = run.has_apache_brokers
         self.other_brokers = [it.id for it in run.cluster.brokers if it is not step.broker]
         self.controllers = [it.id for it in run.cluster.controllers]
 
@@ -122,14 +131,122 @@ class Fault:
 
         self.kill_and([self.broker], remove)
 
+    def damage(self):
+        """Flips a bit in each replica of the compacted topic and of another, while the broker runs
+        or after a kill. The cleaner or the journal may happen to replace the bit."""
+        compacted, planted = self.workload.compacted, {}
+        topics = [compacted, self.chance.choice([it for it in self.topics if it != compacted])]
+
+        def flip():
+            for folder in (self.broker.folder(it, index) for it in topics for index in range(3)):
+                if data := replicas.damage(folder, self.chance):
+                    planted[folder] = data
+            self.say(f"{[it.name for it in planted]} at {self.broker}")
+
+        def remaining():
+            for folder, data in planted.items():
+                yield from (
+                    f"not healed: {it} in {folder}"
+                    for it in replicas.batches(folder)
+                    if it.data == data
+                )
+
+        since = self.broker.log.stat().st_size
+        flip() if self.chance.randrange(3) else self.kill_and([self.broker], flip)
+        self.settle(remaining)
+        said = self.broker.said(since)
+        healed = [it.name for it in planted if f"{it.name} leaves the ISR" in said]
+        self.counts["replicas damaged"] += len(planted)
+        self.counts["replicas healed"] += len(healed)
+        self.counts["compacted replicas healed"] += sum(compacted in it for it in healed)
+
+    def wipe_among_kills(self):
+        """Other brokers are killed before the wipe, with it, or while the broker fetches its logs
+        again. With Apache brokers it is one other, so that each partition keeps a leader: their
+        coordinators skip the markers of a partition that has none."""
+        count = 1 if self.has_apache_brokers else self.chance.choice([1, 2, 3, 3])
+        others = list(map(self.cluster.node, self.chance.sample(self.other_brokers, count)))
+        when = self.chance.choice(["before", "before", "with", "after"])
+        self.say(f"{others} are killed {when} {self.broker}")
+        if when == "after":
+            self.wipe()
+            self.until(self.broker.has_started, f"{self.broker} to start")
+            self.kill_and(others)
+        else:
+            for node in others if when == "before" else []:
+                node.kill()
+                time.sleep(self.chance.choice([1, 2, LONG_S]))
+            self.kill_and([self.broker, *others], lambda: self.cluster.wipe(self.broker))
+        self.until(self.restore_a_leader, "every partition to have a leader")
+
+    def restore_a_leader(self):
+        """Whether all partitions have one. Helps only those that wait for the wiped broker."""
+        view, brokers = self.admin.through(self.broker.address), self.cluster.brokers
+        if not all(it.has_started() for it in brokers):
+            return False
+        if not all(view.is_unfenced(it.id) for it in brokers):
+            return False
+        found = [(topic, *it) for topic in self.topics for it in enumerate(view.partitions(topic))]
+        for topic, index, it in found:
+            if it.leader < 0 and it.offline == [self.broker.id]:
+                self.elect_the_longest(topic, index, set(it.replicas) - {self.broker.id})
+                return False
+        return all(it.leader >= 0 for _, _, it in found)
+
+    def elect_the_longest(self, topic, index, ids):
+        """As docs/cluster-operations.md says: stop the brokers that have less, and elect."""
+        view, nodes = self.admin.through(self.broker.address), map(self.cluster.node, ids)
+        extents = {it: replicas.extent(it.folder(topic, index)) for it in nodes}
+        self.say(f"an unclean election for {topic}-{index} among {extents}")
+        shorter = [node for node, it in extents.items() if it < max(extents.values())]
+        for node in shorter:
+            self.stop(node)
+            self.until(lambda it=node: not view.is_unfenced(it.id), f"{node} to be fenced")
+
+        def is_led():
+            view.try_to_elect(topic, is_unclean=True, only=[index])
+            return view.partitions(topic)[index].leader >= 0
+
+        self.until(is_led, f"a leader of {topic}-{index}")
+        self.counts["unclean elections after a wipe"] += 1
+        for node in shorter:
+            node.launch()
+
+    def producer_storm(self):
+        """A transaction stays open in a topic of its own while the replicas' tables of producers
+        overflow, and is then aborted."""
+        topic = self.cluster.topic(self.first_everywhere()[:1])
+        self.say(f"{topic} at {self.broker}")
+        transactor = Transactor(self.cluster)
+        transactor.write(topic, 0, b"aborted")
+        storm.send(self.admin, topic)
+        end = self.admin.produce(topic, 0, [b"last"]) + 1
+
+        def wrong(*bounds):
+            found = stable_offsets(self.cluster, topic, 0, end)
+            return history.wrong_stable_offsets(topic, found, *bounds)
+
+        self.settle(lambda: wrong(0, 0))
+        transactor.end(commits=False)
+        self.settle(lambda: wrong(end))
+        for node in map(self.cluster.node, self.admin.partitions(topic)[0].replicas):
+            shown = values_at(node, topic, 1, is_committed=True)
+            assert b"aborted" not in shown, f"{node} shows the aborted record of {topic}"
+        transactor.wait_until_complete()
+        self.counts["producers in storms"] += end - 2
+        self.admin.delete_topic(topic)
+
     def restart(self, node=None):
         node = node or self.broker
+        self.stop(node)
+        node.launch()
+
+    def stop(self, node):
         self.until(node.has_started, f"{node} to start")
         self.say(node)
         node.terminate()
         self.until(lambda: not node.is_running(), f"{node} to stop")
         assert node.wait_for_end() == node.STOPPED, f"{node} has not stopped in order"
-        node.launch()
 
     def rolling_restart(self):
         for node in self.cluster.brokers:
@@ -141,8 +258,7 @@ class Fault:
         """Client libraries write to a topic of their own, whose partitions the broker leads."""
         topic = self.cluster.topic(self.first_everywhere())
         self.admin.wait_for_isr(topic)
-        is_ours = all(isinstance(it, Uringlog) for it in self.cluster.brokers)
-        kinds = ALL_KINDS if is_ours else IDEMPOTENT_KINDS
+        kinds = IDEMPOTENT_KINDS if self.has_apache_brokers else ALL_KINDS
         with FullLoad(self.cluster.bootstrap, topic, kinds) as load:
             load.wait_for_progress()
             self.workload.hurry(1)

@@ -32,11 +32,15 @@ class Reader:
             while pending and pending[0][0] <= batch.last:
                 aborting.add(pending.pop(0)[1])
             if batch.is_control:
-                if next(batch.records())[1] == ABORT:
+                # The cleaner may have left a marker's batch empty.
+                if any(key == ABORT for _, key, _ in batch.records()):
                     aborting.discard(batch.producer)
             elif batch.producer not in aborting:
-                yield from ((at, value) for at, _, value in batch.records() if at >= self.offset)
+                yield from (self.shown(*it) for it in batch.records() if it[0] >= self.offset)
             self.offset = batch.last + 1
+
+    def shown(self, offset, _key, value):
+        return offset, value
 
     def read_to(self, node, end):
         """Waits for the records before `end`."""
@@ -48,6 +52,26 @@ class Reader:
 
         lib.wait_until(is_at_end, f"offset {end} of {self.topic}-{self.partition} at {node}")
         return found
+
+
+class KeyReader(Reader):
+    def shown(self, offset, key, value):
+        return offset, key, value
+
+
+def stable_offsets(cluster, topic, index, reached):
+    """The last stable offset of each replica. It is -1 while a replica can't serve `reached`."""
+
+    def at(node):
+        fields = {"IsolationLevel": 1, "MaxBytes": 1, **fetch_request(topic, index, reached)}
+        try:
+            answer = cluster.admin.send(node.address, "Fetch", 12, **fields)
+            part = checked(answer.Responses[0].Partitions[0])
+        except (OSError, lib.Refused):
+            return -1
+        return part.LastStableOffset if reached <= part.HighWatermark else -1
+
+    return {it: at(it) for it in map(cluster.node, cluster.admin.partitions(topic)[index].replicas)}
 
 
 def values_at(node, topic, end, is_committed=False):

@@ -1,5 +1,6 @@
 """The batches that cases send, and those that a replica's folder holds."""
 
+import contextlib
 import hashlib
 import time
 from itertools import pairwise, zip_longest
@@ -25,6 +26,33 @@ def batches(folder):
         except FileNotFoundError:
             continue
     return found
+
+
+def damage(folder, chance):
+    """Flips a bit at the end of a batch, and returns the batch's new bytes. Returns None if the
+    folder has no batch."""
+    places = []
+    with contextlib.ExitStack() as stack:
+        for segment in sorted(folder.glob("*.log")):
+            with contextlib.suppress(FileNotFoundError):
+                file, end = stack.enter_context(open(segment, "r+b")), 0
+                for batch in record_batch.split(file.read()):
+                    end += len(batch.data)
+                    places.append((file, end, batch))
+        if not places:
+            return None
+        # The last batches may be truncated meanwhile.
+        file, end, batch = chance.choice(places[: len(places) * 3 // 4 + 1])
+        data = bytearray(batch.data)
+        data[-2] ^= 1
+        file.seek(end - 2)
+        file.write(data[-2:-1])
+        return bytes(data)
+
+
+def extent(folder):
+    """Orders replicas by how much they have: the last batch's leader epoch, and then its offset."""
+    return max(((it.epoch, it.last) for it in batches(folder)), default=(-1, -1))
 
 
 def difference(ours, theirs):

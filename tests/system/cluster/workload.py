@@ -1,4 +1,4 @@
-"""The clients of one topic, each on a thread, and the history that they write."""
+"""The clients of a plain and a compacted topic, each on a thread, and their history."""
 
 import contextlib
 import math
@@ -13,6 +13,7 @@ from system.cluster.clients import (
     ConsumerMember,
     Producer,
     Transactor,
+    Updater,
     Watcher,
 )
 from system.support.history import FETCHED, History
@@ -31,12 +32,14 @@ class Workload:
     # Where there are ACLs, they decide each request of this user.
     USER = "guest"
 
-    def __init__(self, cluster, topic, seed):
-        self.cluster, self.topic, self.seed = cluster, topic, seed
+    def __init__(self, cluster, topic, compacted, seed):
+        self.cluster, self.topic, self.compacted, self.seed = cluster, topic, compacted, seed
         self.history = History()
-        partitions = cluster.admin.partitions(topic)
-        self.known = [Known(it.replicas[0], it.epoch, it.replicas) for it in partitions]
-        self.indexes = range(len(partitions))
+        self.known = {
+            name: [Known(it.replicas[0], 0, it.replicas) for it in cluster.admin.partitions(name)]
+            for name in (topic, compacted)
+        }
+        self.indexes = range(len(self.known[topic]))
         self.large_one_in = LARGE_ONE_IN
         self.hurries_until, self.scale = 0, 1
         self.stale_until = {}
@@ -45,10 +48,13 @@ class Workload:
         self.failures = []
         kinds = ("idempotent", "plain", "unsafe")
         self.writers = [Producer(self, kind, index) for kind in kinds for index in self.indexes]
-        self.committers = [Transactor(self, 1), Transactor(self, 2)]
-        self.committers += [ClassicMember(self, "classic"), ConsumerMember(self, "consumer")]
+        self.updater, self.watcher = Updater(self), Watcher(self)
+        self.transactors = [Transactor(self, 1), Transactor(self, 2)]
+        members = [ClassicMember(self, "classic"), ConsumerMember(self, "consumer")]
+        self.committers = [*self.transactors, *members]
         self.consumers = [Consumer(self, it) for it in ("leader", "replica", "replica, committed")]
-        self.clients = [*self.writers, *self.committers, *self.consumers, Watcher(self)]
+        self.clients = [*self.writers, *self.committers, *self.consumers]
+        self.clients += [self.updater, self.watcher]
         self.threads = [
             threading.Thread(target=self.drive, args=[it], daemon=True) for it in self.clients
         ]
@@ -63,12 +69,15 @@ class Workload:
                 began = time.monotonic()
                 client.step()
                 client.done_at = began
-                scale = HURRIED if time.monotonic() < self.hurries_until else self.scale
-                with self.changed:
-                    if not self.is_over:
-                        self.changed.wait(client.chance.uniform(0, 2) * client.PAUSE_S * scale)
+                self.pause(client)
         except Exception:  # noqa: BLE001 - the main thread reports it
             self.failures.append(f"{client.name}, {client.last_request}: {traceback.format_exc()}")
+
+    def pause(self, client, share=1):
+        scale = HURRIED if time.monotonic() < self.hurries_until else self.scale
+        with self.changed:
+            if not self.is_over:
+                self.changed.wait(client.chance.uniform(0, 2) * client.PAUSE_S * scale * share)
 
     def rest(self):
         self.scale = RESTING
@@ -100,24 +109,24 @@ class Workload:
         """Whether every client has completed a step that it began after that time."""
         return all(it.done_at > since for it in self.clients)
 
-    def learn(self, index, leader, epoch, replicas):
-        if epoch >= self.known[index].epoch and leader >= 0:
-            self.known[index] = Known(leader, epoch, replicas)
+    def learn(self, topic, index, leader, epoch, replicas):
+        if epoch >= self.known[topic][index].epoch and leader >= 0:
+            self.known[topic][index] = Known(leader, epoch, replicas)
 
-    def leader(self, index):
-        return self.cluster.node(self.known[index].leader)
+    def leader(self, topic, index):
+        return self.cluster.node(self.known[topic][index].leader)
 
     def replicas(self, index):
-        return self.known[index].replicas
+        return self.known[self.topic][index].replicas
 
     def read_to_the_end(self, ends):
         """The consumers catch up, and new ones read the committed records of every replica."""
         for index, partition in enumerate(self.cluster.admin.partitions(self.topic)):
-            self.learn(index, partition.leader, partition.epoch, partition.replicas)
+            self.learn(self.topic, index, partition.leader, partition.epoch, partition.replicas)
         for consumer in self.consumers:
             for index, end in enumerate(ends):
                 consumer.read_to(index, consumer.source(index), end)
-        for place in range(max(len(it.replicas) for it in self.known)):
+        for place in range(max(len(it.replicas) for it in self.known[self.topic])):
             consumer = Consumer(self, f"replica {place} in the list, committed, afterwards")
             for index, end in enumerate(ends):
                 ids = self.replicas(index)

@@ -54,6 +54,20 @@ class Transaction:
     outcome: str
 
 
+@dataclass(slots=True)
+class Update:
+    """An acknowledged record of a compacted topic. The value of a tombstone is None."""
+
+    offset: int
+    key: bytes
+    value: bytes | None
+    transaction: Transaction | None = None
+
+    @property
+    def outcome(self):
+        return self.transaction.outcome if self.transaction else COMMITTED
+
+
 @dataclass
 class History:
     writes: list = field(default_factory=list)
@@ -66,11 +80,13 @@ class History:
     watermarks: dict = field(default_factory=lambda: defaultdict(list))
     # By group: the outcome and the offset of each commit, and each offset that was fetched.
     offsets: dict = field(default_factory=lambda: defaultdict(list))
+    # By partition of a compacted topic: its updates, in any order.
+    updates: dict = field(default_factory=lambda: defaultdict(list))
 
 
 def text_of(history):
     lines = [*history.writes, *history.transactions]
-    for part in (history.reads, history.watermarks, history.offsets):
+    for part in (history.reads, history.watermarks, history.offsets, history.updates):
         lines += [f"{source}: {it}" for source, events in list(part.items()) for it in events]
     return "".join(f"{it}\n" for it in lines)
 
@@ -145,6 +161,54 @@ def wrong_outcome(what, outcome, counts):
         yield f"lost: {share}"
     elif counts and set(counts) not in allowed:
         yield f"torn: {share}"
+
+
+# Rules for the replicas of one partition.
+
+
+def wrong_stable_offsets(where, found, least, most=math.inf):
+    """`found` has each replica's last stable offset."""
+    for replica, offset in found.items():
+        if offset < least:
+            yield f"hanging: {where} is stable before {offset} at {replica}, not before {least}"
+        elif offset > most:
+            yield f"forgotten: {where} is stable before {offset} at {replica}, but {most} is open"
+
+
+def table_of(records):
+    """The offset and the value of each key that is not deleted."""
+    newest = {key: (offset, value) for offset, key, value in records}
+    return {key: it for key, it in newest.items() if it[1] is not None}
+
+
+def wrong_contents(where, found, updates):
+    """`found` has, for each replica, (offset, key, value) of the committed records that it serves.
+    Replicas are cleaned at different times, so only the keys' newest values have to be equal."""
+    for replica, records in found.items():
+        yield from wrong_table(f"{where} at {replica}", records, updates)
+    tables = [(replica, table_of(records)) for replica, records in found.items()]
+    for (one, ours), (other, theirs) in pairwise(tables):
+        if keys := sorted({key for key, _ in ours.items() ^ theirs.items()}):
+            yield f"diverged: {where} differs between {one} and {other} in {shorten(keys)}"
+
+
+def wrong_table(where, records, updates):
+    """Each key is as its last committed update left it, or a later one whose outcome is open."""
+    outcomes = {(it.offset, it.key, it.value): it.outcome for it in updates}
+    for record in records:
+        if (outcome := outcomes.get(record, "never sent")) not in (COMMITTED, UNKNOWN):
+            yield f"{outcome}: {where} shows {shorten(record)}"
+    table, possible = table_of(records), defaultdict(lambda: [None])
+    for it in sorted(updates, key=lambda it: it.offset):
+        state = None if it.value is None else (it.offset, it.value)
+        if it.outcome == COMMITTED:
+            possible[it.key] = [state]
+        elif it.outcome == UNKNOWN:
+            possible[it.key].append(state)
+    for key, states in possible.items():
+        if table.get(key) not in states:
+            kind = "lost" if states[0] else "not deleted"
+            yield f"{kind}: {where} has {shorten(table.get(key))} for {key}, not {shorten(states)}"
 
 
 # Rules for a history. `logs` has the final log of each partition.

@@ -12,6 +12,7 @@ from system.support.history import (
     UNKNOWN,
     History,
     Transaction,
+    Update,
     Write,
 )
 
@@ -109,6 +110,39 @@ class Rules(unittest.TestCase):
             (kept(3), written, 4, "lost"),
             (kept(1, 2), written, 4, "lost"),
         )
+
+    def test_stable_offsets(self):
+        self.check(
+            history.wrong_stable_offsets,
+            ({1: 5, 2: 7}, 5, None),
+            ({1: 5, 2: 4}, 5, "hanging"),
+            ({1: 5, 2: 5}, 5, 5, None),
+            ({1: 5, 2: 7}, 5, 5, "forgotten"),
+        )
+
+    def test_compacted_replicas(self):
+        log = list(zip(range(8), "aabbacdd", [1, 2, 3, None, 4, 5, 6, None], strict=True))
+        updates = [Update(*it) for it in log]
+        for offset, outcome in {1: COMMITTED, 4: ABORTED, 5: UNKNOWN, 7: ABORTED}.items():
+            updates[offset].transaction = Transaction([], outcome)
+
+        def kept(*offsets):
+            return [log[it] for it in offsets]
+
+        for one, other, kinds in (
+            (kept(0, 1, 2, 3, 6), kept(1, 6), set()),
+            (kept(1, 3, 5, 6), kept(1, 5, 6), set()),
+            (kept(1, 5, 6), kept(1, 6), {"diverged"}),
+            (kept(1, 6), kept(0, 6), {"lost", "diverged"}),
+            (kept(1), kept(1), {"lost"}),
+            (kept(1, 6), kept(1, 2, 6), {"not deleted", "diverged"}),
+            (kept(1, 2, 6), kept(1, 2, 6), {"not deleted"}),
+            (kept(1, 6), kept(1, 4, 6), {"aborted", "lost", "diverged"}),
+            (kept(1, 6, 7), kept(1, 6, 7), {"aborted", "lost"}),
+            (kept(1, 6), [(0, "a", 9), *kept(1, 6)], {"never sent"}),
+        ):
+            found = history.wrong_contents("here", {1: one, 2: other}, updates[::-1])
+            self.assertEqual({it.partition(":")[0] for it in found}, kinds, (one, other))
 
     def test_gaps(self):
         self.check(

@@ -41,8 +41,9 @@ def damage(folder, chance):
                     places.append((file, end, batch))
         if not places:
             return None
-        # The last batches may be truncated meanwhile.
-        file, end, batch = chance.choice(places[: len(places) * 3 // 4 + 1])
+        # The first batches of the compacted topic are its old beginning. The last ones of any log
+        # may be truncated meanwhile.
+        file, end, batch = chance.choice(places[: chance.choice([4, len(places) * 3 // 4 + 1])])
         data = bytearray(batch.data)
         data[-2] ^= 1
         file.seek(end - 2)

@@ -9,6 +9,7 @@ import time
 
 from system.cluster import replicas
 from system.cluster.admin import TOPIC, checked, patiently
+from system.cluster.clients import Transactor
 from system.cluster.readers import KeyReader
 from system.support import lib, record_batch
 from system.support.history import ABORTED, Transaction
@@ -56,12 +57,11 @@ def transactions_across_rolls(folder):
 class Ageing:
     """Gives each partition a segment whose producer snapshot has an open transaction, and then has
     every replica remove that transaction's records and marker, an aborted one's, and a tombstone.
-    It borrows two clients that have not started yet."""
+    It runs before the workload's clients start."""
 
     def __init__(self, workload):
         self.cluster, self.topic = workload.cluster, workload.compacted
-        self.indexes = workload.indexes
-        self.updater, self.transactor = workload.updater, workload.transactors[-1]
+        self.workload, self.indexes, self.updater = workload, workload.indexes, workload.updater
 
     def run(self):
         self.configure(WHILE_AGEING)
@@ -70,7 +70,6 @@ class Ageing:
         self.transact(b"aborted", commits=False)
         self.put(b"replaced", b"new")
         self.put(b"deleted", None)
-        # The cleaner keeps a producer's last batch and its marker.
         ends = self.transact(b"kept", commits=True)
         while not all(self.has_aged(it, ends[at]) for at, it in folders(self.cluster, self.topic)):
             self.put(b"rolling", b"any")
@@ -83,7 +82,9 @@ class Ageing:
 
     def transact(self, key, commits, large_keys=()):
         """Returns the offset of the transaction's record in each partition."""
-        client = self.transactor
+        # A later marker of the same producer would end a transaction that a replica has reopened.
+        client = Transactor(self.workload, 2)
+        client.id += f"-{key.decode()}"
         while True:
             client.begin_anew()
             transaction = Transaction([], ABORTED)
@@ -99,7 +100,8 @@ class Ageing:
 
     @staticmethod
     def has_aged(folder, end):
-        log = replicas.batches(folder)
+        """The cleaner keeps the header of a producer's last marker."""
+        log = [it for it in replicas.batches(folder) if it.record_count or not it.is_control]
         old = list(itertools.takewhile(lambda it: it.base < end, log))
         keys = [key for batch in old for _, key, _ in batch.records()]
         return (

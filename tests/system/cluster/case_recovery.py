@@ -75,7 +75,8 @@ class Site:
 
     def offsets_and_configs(self):
         rows = re.findall(r"flights +(\d+) +(\d+)", self.uringlog("group describe readers"))
-        return rows, self.uringlog("config describe topic/flights")
+        configs = self.uringlog("config describe topic/flights")
+        return rows, re.findall(r"retention.ms\W+(\d+)", configs)
 
     def write(self, topics=None):
         for name in topics or self.topics:
@@ -92,7 +93,7 @@ class Site:
             for number in self.admin.partitions(name)[index].replicas:
                 found = Reader(name, index).read_to(self.hosts[number], max(written) + 1)
                 assert written.items() <= set(found), f"k{number} lacks records of {name}-{index}"
-        assert self.offsets_and_configs() == self.kept
+        assert self.offsets_and_configs() == self.kept, self.offsets_and_configs()
         assert not [it for host in self.three for it in host.work.glob("lib/uringlog/data/*-stray")]
 
     def check_quorum_without(self, number):

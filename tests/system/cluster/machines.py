@@ -81,7 +81,10 @@ class Machine(Node):
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_text(text)
             path.chmod(0o755 if text.startswith("#!") else 0o644)
-        self.start().run("id uringlog || useradd --system --user-group uringlog")
+        self.start()
+        # The kernel counts locked memory by user id, across all namespaces.
+        self.run("id uringlog || useradd --system --user-group uringlog")
+        self.run(f"usermod --non-unique --uid {20_000 + self.process.pid % 40_000} uringlog")
         self.run(recipe("apt install").splitlines()[-1])
         for text in (it for it in blocks("cluster.md", "Three hosts") if "$TOKEN" in it):
             self.run(f"TOKEN={'0123456789abcdef' * 4}\n{text}")

@@ -26,7 +26,7 @@ use crate::units::Offset;
 
 const OLD_COPY_MUST_NOT_LEAD: &str = "the data directory is an old copy, so this replica waits to \
     catch up with another broker. Start the other replicas' brokers; if none is elected, run \
-    `uringlog cluster elect --unclean` for the topic, which loses what the new leader lacks. To \
+    `uringlog cluster elect --unclean --topic NAME`, which loses what the new leader lacks. To \
     serve the old records and lose the later ones, stop this broker and run `uringlog cluster \
     accept` on its directory";
 

@@ -78,7 +78,7 @@ impl RetentionSurvey {
 
     /// Adds a broker's values, and its own survey if it makes one.
     pub fn add(&mut self, broker: BrokerId, values: &Retention, theirs: Option<&RetentionSurvey>) {
-        // A broker that has lost its survey shows unlimited values until it has an answer itself.
+        // A broker that has lost its survey counts again once it has an answer itself.
         if theirs.is_some_and(|it| it.is_lost) {
             return;
         }

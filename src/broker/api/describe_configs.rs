@@ -179,7 +179,9 @@ fn for_survey(
         && keys.iter().any(|it| it.as_str() == RetentionSurvey::NAME)
         && caller.check(Operation::ClusterAction, Resource::Cluster).is_ok();
     is_survey.then(|| {
-        let mut entries = config::describe_server(&broker.config());
+        // Inherited values travel in the survey, which says whether they are to be passed on.
+        let (all, own) = broker.image().settings().of_brokers(broker.shared.node);
+        let mut entries = config::describe_server(&broker.shared.config.changed(&all, &own));
         entries.retain(|entry| RetentionSurvey::names().any(|it| it == entry.name));
         entries.push(RetentionSurvey::describe(cluster.retention_survey.borrow().as_ref()));
         entries

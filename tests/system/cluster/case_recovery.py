@@ -94,7 +94,9 @@ class Site:
                 found = Reader(name, index).read_to(self.hosts[number], max(written) + 1)
                 assert written.items() <= set(found), f"k{number} lacks records of {name}-{index}"
         assert self.offsets_and_configs() == self.kept, self.offsets_and_configs()
-        assert not [it for host in self.three for it in host.work.glob("lib/uringlog/data/*-stray")]
+        strays = [it for host in self.three for it in host.work.glob("lib/uringlog/data/*-stray")]
+        # `cluster found` renames the standalone server's metadata log.
+        assert all(it.name.startswith("__cluster_metadata") for it in strays), strays
 
     def check_quorum_without(self, number):
         """A topic can be created only if both other controllers vote."""

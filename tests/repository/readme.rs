@@ -16,6 +16,8 @@ const END: &str = "<!-- settings: end -->\n";
 /// Set, the test writes the settings into their page instead of comparing them.
 const RENEW: &str = "RENEW_README";
 const SETTINGS_PAGE: &str = "docs/configuration.md";
+/// This page has whole scripts, which the cluster's `recovery::` cases run.
+const SCRIPTS_PAGE: &str = "docs/cluster-recovery.md";
 /// Programs that examples may use beside our own.
 const FOREIGN: &[&str] = &[
     "kcat",
@@ -40,6 +42,11 @@ const FOREIGN: &[&str] = &[
     "docker",
     "sudo",
     "useradd",
+    "cp",
+    "scp",
+    "rm",
+    "helm",
+    "kubectl",
     "until",
     "uuid()",
 ];
@@ -67,12 +74,12 @@ fn the_settings_are_those_of_the_source() {
     assert!(table == expected, "out of date; renew it: {RENEW}=1 cargo test --test repository");
 }
 
-/// The commands of all shell examples, pipelines taken apart, continued lines joined.
+/// The commands of all shell examples, pipelines and lists taken apart, continued lines joined.
 fn commands(text: &str) -> Vec<Vec<String>> {
     let blocks = text.split("```sh\n").skip(1);
     let blocks = blocks.map(|rest| rest.split("```").next().expect("a split has a first part"));
     let lines = blocks.flat_map(|block| {
-        let joined = block.replace("\\\n", " ");
+        let joined = block.replace("\\\n", " ").replace(" &&", " |");
         joined.lines().map(str::to_owned).collect::<Vec<_>>()
     });
     lines.flat_map(|line| pipeline(&line)).filter(|words| !words.is_empty()).collect()
@@ -180,7 +187,9 @@ fn whole_manual() -> String {
 
 #[test]
 fn every_command_exists() {
-    let all = commands(&whole_manual());
+    let scripts = read(SCRIPTS_PAGE);
+    let mut all = commands(&whole_manual().replace(&scripts, ""));
+    all.extend(commands(&scripts).into_iter().filter(|words| words[0] == "uringlog"));
     assert!(10 < all.len(), "only {} commands were found", all.len());
     for words in all {
         check_command(&words).unwrap_or_else(|error| panic!("{}: {error}", words.join(" ")));
@@ -212,7 +221,7 @@ fn every_command_in_the_text_exists() {
 
 #[test]
 fn a_wrong_command_is_found() {
-    for line in ["uringlog topic make t", "scripts/absent", "scripts/kafka nothing", "rm x"] {
+    for line in ["uringlog topic make t", "scripts/absent", "scripts/kafka nothing", "shred x"] {
         let words = pipeline(line).concat();
         assert!(check_command(&words).is_err(), "{line}");
     }

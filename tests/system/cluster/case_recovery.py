@@ -182,8 +182,9 @@ def controllers_that_were_formatted_anew_are_restored(site):
         host.lose_disk(*CONTROLLER)
         host.run("install -d -o kafka -g kafka /var/lib/kafka")
     site.format_and_start()
-    site.run("# on each host\nsystemctl stop uringlog")
     for host in site.three:
+        has_ended = lambda it=host: it.attempt("systemctl is-active uringlog").returncode
+        lib.wait_until(has_ended, f"the broker of {host.name} to stop by itself", pause=0.5)
         said = host.attempt("systemctl start uringlog").stderr.decode()
         assert "cluster accept" in said, said
     site.restore_controllers("/var/lib/uringlog/data")

@@ -103,8 +103,8 @@ pub fn advice(error: &CommandError) -> Option<String> {
                 .to_owned(),
         ),
         ClientError::Unsupported { .. } => Some(
-            "the broker is too old for this, or was made without it; see what it speaks with: \
-             uringlog cluster api-versions"
+            "the broker is too old for this, lacks it, or is a controller; see what it speaks \
+             with: uringlog cluster api-versions"
                 .to_owned(),
         ),
         ClientError::Wire { .. } => {

@@ -47,6 +47,7 @@ fn mistakes_are_named() {
     for line in [
         "quota set --user a producer_rate=1",
         "quota set --user a request_percentage=NaN",
+        "quota set --user <default> producer_byte_rate=1",
         "cluster rebalance --throttle 0",
         "cluster reassign --cancel --to 1",
     ] {
@@ -57,8 +58,12 @@ fn mistakes_are_named() {
 #[test]
 fn one_broker_has_nothing_to_move_or_elect() {
     let server = Serving::with_topic("t");
-    for line in ["rebalance --throttle 1MB", "reassign --cancel", "elect", "elect --unclean --all"]
-    {
+    for line in [
+        "rebalance --throttle 1MB --tolerance 5%",
+        "reassign --cancel",
+        "elect",
+        "elect --unclean --all",
+    ] {
         assert_eq!(server.json(&format!("cluster {line}"))["partitions"], json!([]), "{line}");
     }
 }

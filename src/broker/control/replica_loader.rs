@@ -30,6 +30,10 @@ const OLD_COPY_MUST_NOT_LEAD: &str = "the data directory is an old copy, so this
     serve the old records and lose the later ones, stop this broker and run `uringlog cluster \
     accept` on its directory";
 
+const OLD_COPY_ALONE: &str = "the data directory counts as an old copy, and no other broker has \
+    this partition. Put the right directory back; or, to serve the records that this one has, \
+    stop this broker and run `uringlog cluster accept` on its directory";
+
 const OLD_COPY_IN_THE_WAY: &str = "the data directory is an old copy, and the folder of this name \
     is unusable or another topic's; move the folder out of the directory, and the replica is \
     fetched anew";
@@ -65,7 +69,10 @@ impl ReplicaLoader {
             shared.clear_old_copy(key);
         }
         if shared.is_old_copy(key) && !self.has_other_leader() {
-            return Err(OLD_COPY_MUST_NOT_LEAD.to_owned().into());
+            let is_alone = self.registration.replicas().len() == 1;
+            return Err(if is_alone { OLD_COPY_ALONE } else { OLD_COPY_MUST_NOT_LEAD }
+                .to_owned()
+                .into());
         }
         match occupant {
             Occupant::Own => self.open(disk, spec),

@@ -17,8 +17,7 @@ pub struct Rebalance {
     #[arg(long, value_name = "IDS", value_delimiter = ',')]
     pub without: Vec<i32>,
     /// Brokers whose bytes differ by no more than this count as even.
-    #[arg(long, value_name = "PERCENT", default_value_t = 10,
-          value_parser = value_parser!(u8).range(1..=100))]
+    #[arg(long, value_name = "PERCENT", default_value_t = 10, value_parser = parse_percent)]
     pub tolerance: u8,
     /// Bytes a second that each broker may send, and receive, for the moves: 50MB, 1GiB.
     #[arg(long, value_name = "RATE", value_parser = parse_limit)]
@@ -79,4 +78,9 @@ pub(super) fn parse_limit(text: &str) -> Result<u64, String> {
         rate if i64::try_from(rate).is_err() => Err(format!("the most is {}", i64::MAX)),
         rate => Ok(rate),
     }
+}
+
+fn parse_percent(text: &str) -> Result<u8, &'static str> {
+    let number = text.strip_suffix('%').unwrap_or(text).trim().parse().ok();
+    number.filter(|it| (1..=100).contains(it)).ok_or("it must be a whole number from 1 to 100")
 }

@@ -1,6 +1,5 @@
 //! `uringlog quota`.
 
-use clap::builder::NonEmptyStringValueParser as NonEmpty;
 use clap::{Args, Subcommand};
 
 use super::clients::Server;
@@ -72,25 +71,36 @@ pub enum Quota {
 #[derive(Clone, PartialEq, Debug, Args)]
 pub struct Entity {
     /// A user, without the User: of ACLs.
-    #[arg(long, value_name = "NAME", value_parser = NonEmpty::new())]
+    #[arg(long, value_name = "NAME", value_parser = parse_name)]
     pub user: Option<String>,
     /// Each user that has no quota of its own.
     #[arg(long, alias = "user-defaults", conflicts_with = "user")]
     pub default_user: bool,
     /// The clients with this client.id.
-    #[arg(long, alias = "client", value_name = "ID", value_parser = NonEmpty::new())]
+    #[arg(long, alias = "client", value_name = "ID", value_parser = parse_name)]
     pub client_id: Option<String>,
     /// Each client id that has no quota of its own.
     #[arg(long, alias = "client-defaults", conflicts_with = "client_id")]
     pub default_client_id: bool,
     /// An IP address.
-    #[arg(long, value_name = "ADDRESS", value_parser = NonEmpty::new(),
+    #[arg(long, value_name = "ADDRESS", value_parser = parse_name,
           conflicts_with_all = ["user", "default_user", "client_id", "default_client_id"])]
     pub ip: Option<String>,
     /// Each address that has no quota of its own.
     #[arg(long, alias = "ip-defaults",
           conflicts_with_all = ["user", "default_user", "client_id", "default_client_id", "ip"])]
     pub default_ip: bool,
+}
+
+/// `quota list` shows a default as `<default>`, which would be an ordinary name here.
+fn parse_name(text: &str) -> Result<String, &'static str> {
+    match text {
+        "" => Err("the name is empty"),
+        "<default>" => {
+            Err("for a default, use --default-user, --default-client-id or --default-ip")
+        }
+        _ => Ok(text.to_owned()),
+    }
 }
 
 fn parse_quota(text: &str) -> Result<(String, f64), String> {

@@ -28,6 +28,7 @@ use crate::format::names::{DirectoryState, FileKind, PartitionDirectory, Segment
 use crate::format::properties::DirectoryId;
 use crate::format::{durable_points, partition_metadata};
 use crate::inspect::image;
+use crate::replica::admission::DirectoryKind;
 use crate::shard::now;
 use crate::units::{BrokerId, LeaderEpoch, Offset};
 
@@ -82,11 +83,16 @@ pub fn leave(options: &LeaveOptions) -> Result<Left, ConvertError> {
     }
     losses.extend(lost_denials(&image));
     if !losses.is_empty() && !options.accepts_loss {
-        let reason = format!(
-            "leaving would lose something: {}. Start the cluster and run `uringlog cluster \
-             reassign --to {node} --replicas 1` first; or add --accept-loss",
-            listed(&losses, "; ")
-        );
+        // The running cluster can't add anything to a backup.
+        let remedy = match root.kind() == DirectoryKind::Backup {
+            true => "To go on with what the backup has,".to_owned(),
+            false => format!(
+                "Start the cluster and run `uringlog cluster reassign --to {node} --replicas 1` \
+                 first; or"
+            ),
+        };
+        let losses = listed(&losses, "; ");
+        let reason = format!("leaving would lose something: {losses}. {remedy} add --accept-loss");
         return Err(refused(&root.path, reason));
     }
     let records = records::of_one_broker(&root, &image, &kept, node);

@@ -65,7 +65,11 @@ def layout_of(given):
         brokers=brokers,
         uringlogs=uringlogs,
         controller_settings=quorum,
-        broker_settings=(*common, "replica.lag.time.max.ms=6000"),
+        broker_settings=(
+            *common,
+            "replica.lag.time.max.ms=6000",
+            "log.flush.offset.checkpoint.interval.ms=2000",
+        ),
         uringlog_settings=(
             *common,
             "uringlog.sync.interval.ms=2000",

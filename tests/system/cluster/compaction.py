@@ -71,6 +71,10 @@ class Ageing:
         self.put(b"replaced", b"new")
         self.put(b"deleted", None)
         ends = self.transact(b"kept", commits=True)
+        # After a kill, Apache Kafka loads the snapshot of the segment that has its recovery point.
+        # Were later segments merged into the old one, it would reopen that transaction.
+        time.sleep(2 * WHILE_AGEING["segment.ms"] / 1000)
+        self.put(b"large-2", LARGE)
         while not all(self.has_aged(it, ends[at]) for at, it in folders(self.cluster, self.topic)):
             self.put(b"rolling", b"any")
             time.sleep(0.5)

@@ -49,7 +49,7 @@ pub(super) fn applicant<'a>(config: &'a ServerConfig, cluster: &'a ClusterConfig
     }
 }
 
-/// What an image says of the cluster with this id. It does not say which controllers still vote.
+/// Describes the cluster with this id. An image does not say which controllers still vote.
 pub(super) fn facts(id: &str, image: &Image) -> ClusterFacts {
     let broker = |it: &BrokerRegistration| BrokerFacts {
         id: it.id,

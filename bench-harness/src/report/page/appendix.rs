@@ -110,7 +110,7 @@ fn by_load(page: &mut Page, runs: &[Run], experiment: &str, figures: &[&str]) {
     page.compare(&rows.collect_vec(), &[&RIVALS[..], &[DIRECT, PLAIN], &others].concat());
 }
 
-/// What an experiment says of its method, as items of a list.
+/// An experiment's notes on its method, as items of a list.
 fn notes(run: &Run, experiment: &str) -> String {
     let notes = run.lines(experiment).iter().filter_map(|it| match it {
         Line::Note { text, .. } => Some(format!("- {text}\n")),
@@ -174,7 +174,7 @@ fn costs(page: &mut Page, run: &Run) {
     page.text.extend(notes.iter().map(|it| format!("{it}\n\n")));
 }
 
-/// What tells a row from the others of its table.
+/// The text that tells a row from the others of its table.
 fn case(place: &Place, row: &[String]) -> Vec<String> {
     let server = if place.engine == "kafka" { "Kafka" } else { "uringlog" };
     vec![server.to_owned(), place.tier.clone(), row.first().cloned().unwrap_or_default()]

@@ -33,6 +33,8 @@ mod epochs;
 
 mod producers;
 
+mod stale_snapshots;
+
 mod recent_batches;
 
 pub(in crate::log) mod files;
@@ -418,7 +420,7 @@ impl Recovery<'_> {
             proven,
             is_deferred: deferred.is_some(),
             now: self.now,
-            expiration_ms: self.spec.config.producer_expiration_ms,
+            config: &self.spec.config,
         };
         let known = rebuild.run_confirmed(snapshots, &txn_indexes, rebuilt.has_transactions)?;
         examined.sealed.iter_mut().for_each(|it| it.extras = known.extras(it.base));

@@ -19,6 +19,7 @@ use crate::format::aborted::{self, AbortedTransaction};
 use crate::format::durable_points::Prefix;
 use crate::format::names::{FileKind, SegmentFile};
 use crate::format::producer_snapshot;
+use crate::log::LogConfig;
 use crate::log::producers::{Ended, Producers};
 use crate::log::segment::{Extras, SealedSegment, snapshot_steps};
 use crate::units::{ByteCount, Offset, Position, Timestamp, byte_count};
@@ -55,7 +56,7 @@ pub(super) struct Rebuild<'a, 'b> {
     /// Whether the tail is left to a background sync, which records a durable point.
     pub is_deferred: bool,
     pub now: Timestamp,
-    pub expiration_ms: u64,
+    pub config: &'a LogConfig,
 }
 
 /// The segments that Kafka would recover, oldest first (`LogLoader#recoverSegment`). For each,
@@ -145,7 +146,7 @@ impl Rebuild<'_, '_> {
                 snapshots.insert(at);
                 newest = at;
                 if follows_recovered {
-                    producers.reload(self.now, self.expiration_ms);
+                    producers.reload(self.now, self.config.producer_expiration_ms);
                 }
             }
             follows_recovered = is_recovered;
@@ -185,7 +186,7 @@ impl Rebuild<'_, '_> {
                 snapshots.insert(end);
             }
             if follows_recovered {
-                producers.reload(self.now, self.expiration_ms);
+                producers.reload(self.now, self.config.producer_expiration_ms);
             }
         }
         producers.replicated(end);
@@ -375,8 +376,10 @@ impl Rebuild<'_, '_> {
         self.doubt_newest(snapshots)?;
         while let Some((&at, &length)) = snapshots.last_key_value() {
             let bytes = self.files.read_range(&name(at), 0, length.0.min(SNAPSHOT_BYTES_MAX))?;
-            if let Ok(entries) = producer_snapshot::decode(&bytes) {
-                let producers = Producers::of_entries(&entries, self.now, self.expiration_ms);
+            if let Ok(mut entries) = producer_snapshot::decode(&bytes) {
+                self.forget_cleaned(at, &mut entries)?;
+                let producers =
+                    Producers::of_entries(&entries, self.now, self.config.producer_expiration_ms);
                 return Ok((at, producers));
             }
             snapshots.remove(&at);
@@ -435,7 +438,8 @@ impl Rebuild<'_, '_> {
             let length = length.0.min(SNAPSHOT_BYTES_MAX);
             let bytes = self.files.read_range(&name(*at), 0, length)?;
             if let Ok(entries) = producer_snapshot::decode(&bytes) {
-                let producers = Producers::of_entries(&entries, self.now, self.expiration_ms);
+                let producers =
+                    Producers::of_entries(&entries, self.now, self.config.producer_expiration_ms);
                 return Ok((*at, producers));
             }
         }
@@ -444,7 +448,7 @@ impl Rebuild<'_, '_> {
 }
 
 /// Applies a segment's batches from `from` on to `producers`. Returns the aborted transactions.
-fn replay(
+pub(super) fn replay(
     rebuild: &mut Rebuild<'_, '_>,
     span: Span,
     from: Offset,

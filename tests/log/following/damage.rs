@@ -4,16 +4,17 @@ use std::path::Path;
 
 use uringlog::disk::sim::SimDisk;
 use uringlog::disk::{Disk, FileId, Lane, Place, Plan, PlanTag, Step};
+use uringlog::format::batch::BatchHeader;
 use uringlog::format::names::{FileKind, SegmentFile};
 use uringlog::log::{
-    Durability, LogSpec, OpenError, OpenOptions, Opening, PartitionLog, RecoveryReport,
-    ReplicaOpening,
+    CleanupPolicy, Durability, LogConfig, LogSpec, OpenError, OpenOptions, Opening, PartitionLog,
+    RecoveryReport, ReplicaOpening,
 };
 use uringlog::units::{ByteCount, LeaderEpoch, Offset, Position};
 
 use super::truncation::{SEGMENT, committed, pairs};
-use super::{Sim, TIERS, copies, leader, spec_of, stamped};
-use crate::support::{CLEAN, KILLED, START, Store, config};
+use super::{Sim, TIERS, copies, leader, spec_of, stamped, with_header};
+use crate::support::{CLEAN, KILLED, START, Store, config, idempotent};
 
 /// So many batches of [`pairs`] fill a segment.
 const PER_SEGMENT: u64 = 14;
@@ -121,6 +122,38 @@ fn the_gaps_of_an_earlier_compaction_are_no_holes() {
         assert!(opens(3, None, how), "the segment has further gaps");
         assert!(!opens(3, Some(2 * PER_SEGMENT), how) && !opens(2, None, how));
     }
+}
+
+#[test]
+fn a_kill_reopens_no_transaction_that_the_cleaner_has_removed() {
+    let last_stable = |is_removed: bool, compact: bool| {
+        let cleanup_policy = CleanupPolicy { compact, delete: !compact };
+        let config = LogConfig { cleanup_policy, ..config(Durability::Device) };
+        let mut batches = pairs(4 * PER_SEGMENT);
+        let BatchHeader { producer_id, producer_epoch, base_sequence, .. } =
+            *idempotent(7, 0, 2).header();
+        let header = BatchHeader {
+            attributes: 0x10,
+            producer_id,
+            producer_epoch,
+            base_sequence,
+            ..*batches[0].header()
+        };
+        batches[0] = with_header(&batches[0], header);
+        let mut replica = committed(config.clone(), batches);
+        replica.close();
+        let mut disk = replica.disk.reopen();
+        if is_removed {
+            let (file, parts) = (FILE, [stamped(0, 0, 2).freeze()].into_iter().collect());
+            let write = Step::Write { file, at: Position(0), parts };
+            run(&mut disk, [Step::Open { file, place: segment(0) }, write, Step::Close { file }]);
+        }
+        let how = Opening { recovery_point: Some(Offset(3 * PER_SEGMENT)), ..KILLED };
+        super::open(disk, config, how, Offset::MAX).log.last_stable()
+    };
+    assert_eq!(last_stable(true, true), Offset(8 * PER_SEGMENT));
+    assert_eq!(last_stable(false, true), Offset(0), "the transaction is still open");
+    assert_eq!(last_stable(true, false), Offset(0), "without compaction the snapshot counts");
 }
 
 #[test]

@@ -2,8 +2,8 @@
 
 use std::rc::Rc;
 
-use super::{Driver, keeping};
 use super::reports::report_all;
+use super::{Driver, keeping};
 use crate::broker::control::roles;
 use crate::replica::follower::{Action, Append, Key, Task, Ticket};
 use crate::shard::{Partition, runtime};

@@ -37,6 +37,7 @@ MEMBER_ID_REQUIRED = 79
 FENCED = (47, 48, 90)
 # A coordinator that does not know that it was replaced judges by an old state, in Apache Kafka too.
 OF_A_FORMER_COORDINATOR = (*FENCED, 49, 120)
+TRANSACTION_ABORTABLE = 120
 RETRY_PAUSE_S = 0.3
 LARGE_BYTES = 150_000
 # The clients share so many keys of each compacted partition at a time, and drop one for good after
@@ -199,7 +200,7 @@ class Transactor(Client):
         self.offsets = self.history.offsets[self.group]
         self.numbers = itertools.count()
         self.producer, self.sequences = None, {}
-        self.may_be_fenced = False
+        self.may_be_fenced = self.may_lack_partition = False
         # It is held during each request that makes the coordinator send markers.
         self.ending = threading.Lock()
 
@@ -253,7 +254,8 @@ class Transactor(Client):
     def is_excused(self, code):
         is_stale = self.workload.may_be_stale(self.last_address)
         is_fenced = self.may_be_fenced and code in FENCED
-        return is_fenced or (is_stale and code in OF_A_FORMER_COORDINATOR)
+        is_unverified = self.may_lack_partition and code == TRANSACTION_ABORTABLE
+        return is_fenced or is_unverified or (is_stale and code in OF_A_FORMER_COORDINATOR)
 
     def put(self, index, pair, transaction):
         offset = self.write(self.workload.compacted, index, pair)
@@ -277,6 +279,8 @@ class Transactor(Client):
         answer = self.ask(address, "AddPartitionsToTxn", 3, **fields)
         if code := answer.ResultsByTopicV3AndBelow[0].ResultsByPartition[0].PartitionErrorCode:
             raise lib.Refused(code)
+        # A former coordinator writes nothing if its last transaction has the partition already.
+        self.may_lack_partition = self.workload.may_be_stale(address)
 
     def send_offset(self, number):
         fields = {"GroupId": self.group, **self.producer}

@@ -23,7 +23,7 @@ pub enum Quota {
     /// List all quotas, or those that name a user, client id or address.
     #[command(alias = "describe")]
     List {
-        /// Whose quotas.
+        /// The clients that the quotas apply to.
         #[command(flatten)]
         entity: Entity,
         /// The server.
@@ -33,7 +33,7 @@ pub enum Quota {
     /// Set quotas of a user, a client id, both together, or an address. They hold per broker.
     #[command(aliases = ["add", "alter"])]
     Set {
-        /// Whose quotas.
+        /// The clients that the quotas apply to.
         #[command(flatten)]
         entity: Entity,
         /// producer_byte_rate or consumer_byte_rate, such as 10MB a second; for an address,
@@ -52,7 +52,7 @@ pub enum Quota {
     /// Delete quotas of a user, a client id, both together, or an address.
     #[command(aliases = ["remove", "unset"])]
     Delete {
-        /// Whose quotas.
+        /// The clients that the quotas apply to.
         #[command(flatten)]
         entity: Entity,
         /// The quotas [default: all that it has].

@@ -609,7 +609,7 @@ async fn read_answer(
     mut waiting: Waiting,
     receiving: &mut Receiving,
 ) -> Result<(), String> {
-    let (mut frame, _share) = match receiving {
+    let (mut frame, share) = match receiving {
         Receiving::Apart(budget) => read_frame(stream, budget.as_ref()).await?,
         Receiving::Ahead(buffer) => tokio::select! {
             biased;
@@ -624,6 +624,11 @@ async fn read_answer(
     }
     // Whoever no longer waits has given up.
     let _ = waiting.reply.send(frame);
+    if share.is_some() {
+        // The caller counts or drops the frame when it runs. Until then the share is held, or all
+        // connections whose responses are complete in their sockets would take it in turn.
+        tokio::task::yield_now().await;
+    }
     Ok(())
 }
 

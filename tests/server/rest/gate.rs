@@ -234,7 +234,9 @@ fn a_reader_that_takes_nothing_is_dropped_and_holds_no_memory() {
 
 #[test]
 fn a_large_record_for_many_followers_takes_no_more_than_the_limit_and_leaves_room_to_write() {
-    let (broker, port) = start(&["uringlog.rest.in.flight.bytes.max=16000000"]);
+    // With this threshold glibc returns each freed response, so the peak counts only live memory.
+    let launch = Launch::new("uring").wrapped(["env", "MALLOC_MMAP_THRESHOLD_=131072"]);
+    let (broker, port) = rest::start(launch.set("uringlog.rest.in.flight.bytes.max=16000000"));
     let write = |path: &str, bytes: usize| {
         let answer = post(port, path, "application/octet-stream", vec![b'x'; bytes]);
         assert_eq!(answer.status, 200, "{}", answer.text());

@@ -97,7 +97,7 @@ impl<'a> TopicConfigs<'a> {
             segment_bytes,
             segment_ms: resolved.millis("segment.ms"),
             segment_jitter_ms: resolved.millis("segment.jitter.ms"),
-            segment_index_bytes: resolved.bytes("segment.index.bytes"),
+            segment_index_bytes: resolved.index_bytes(),
             index_interval_bytes: resolved.bytes("index.interval.bytes"),
             retention_ms: u64::try_from(resolved.number("retention.ms")).ok(),
             retention_bytes: u64::try_from(resolved.number("retention.bytes")).ok().map(ByteCount),
@@ -231,6 +231,14 @@ impl Resolved<'_> {
 
     fn bytes(&self, name: &str) -> ByteCount {
         ByteCount(parse(&self.text(name)))
+    }
+
+    /// An Apache broker accepts sizes below our minimum, and they count as that minimum.
+    fn index_bytes(&self) -> ByteCount {
+        const NAME: &str = "segment.index.bytes";
+        let own = self.overrides.get(NAME).and_then(|it| Kind::INT_POSITIVE.stored(it));
+        let least = ByteCount(table::INDEX_BYTES_MIN.unsigned_abs().into());
+        own.map_or_else(|| self.bytes(NAME), |it| ByteCount(parse(&it)).max(least))
     }
 
     /// A number of which the largest that Kafka can write means "never".

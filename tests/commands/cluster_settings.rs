@@ -192,6 +192,7 @@ fn what_a_controller_took_is_shown_and_voids_nothing_beside_it() {
     let log = topics.resolve(&own);
     assert_eq!((log.cleanup_policy.compact, log.cleanup_policy.delete), (true, false));
     assert_eq!((log.retention_ms, log.segment_bytes.0), (Some(7), 1 << 30));
+    assert_eq!(log.segment_index_bytes.0, 24);
     assert_eq!([0, 1].map(|it| topics.is_follower_throttled(&own, PartitionId(it))), [false, true]);
     assert!(!topics.is_leader_throttled(&own, PartitionId(1)));
     let strict = map(&[("min.insync.replicas", "3")]);

@@ -142,7 +142,7 @@ impl ReplicaLoader {
         let reached = self.reached();
         let (lines, confirmed) = loader.confirm()?;
         let replica = Some(ReplicaOpening {
-            high_watermark: state.checkpoints.high_watermark(key).unwrap_or_default(),
+            high_watermark: self.committed().unwrap_or_default(),
             is_last_copy: !self.has_other_leader(),
             has_readers: loader.past == Past::Failed,
             first_dirty: confirmed.first_dirty,
@@ -165,7 +165,7 @@ impl ReplicaLoader {
         log.note_rebuilt(&report, self.is_clean());
         log_loader::tell(key, &report);
         let (end, directory) = (report.log_end, log.directory());
-        let committed = state.checkpoints.high_watermark(key).unwrap_or_default();
+        let committed = self.committed().unwrap_or_default();
         if end < committed && self.would_cut_the_others(committed) {
             return Err(must_not_lead(&format!("its committed records from offset {end} on")));
         }
@@ -177,7 +177,7 @@ impl ReplicaLoader {
             );
         }
         let found = self.missing_segments(&log, &report, lines).or_else(|| lost_marker(&report));
-        let found = found.or_else(|| cut_of_compacted(&log, &report, lines));
+        let found = found.or_else(|| self.cut_of_compacted(&log, &report, lines));
         let damaged_from = first_loss(directory, found);
         let is_cut = end < reached || report.is_lossy();
         if is_cut || damaged_from.is_some() {
@@ -216,13 +216,39 @@ impl ReplicaLoader {
         is_lost.then(|| loss(report.log_start))
     }
 
+    /// Recovery only cuts at damage, and a compacted replica has to be healed from its start. If
+    /// the previous start was killed after its cut, only the checkpoints still show that cut.
+    fn cut_of_compacted(
+        &self,
+        log: &PartitionLog,
+        report: &RecoveryReport,
+        lines: Lines,
+    ) -> Option<Loss> {
+        let is_compacted = log.is_or_was_compacted() || lines.first_dirty.is_some();
+        let is_short = Some(report.log_end) < self.synced().min(self.committed());
+        let is_cut = report.cut_at_damage.is_some() || (is_short && self.has_other_leader());
+        let (kind, from) = (LossKind::Damaged, Some(report.log_start));
+        (is_compacted && is_cut && report.log_start < report.log_end).then(|| Loss {
+            kind,
+            from,
+            ..Loss::default()
+        })
+    }
+
     /// How far the replica is known to have come.
     fn reached(&self) -> Offset {
+        let reached = self.synced().max(self.committed());
+        reached.filter(|_| self.loader.past != Past::New).unwrap_or_default()
+    }
+
+    fn synced(&self) -> Option<Offset> {
         let state = self.loader.state();
         let point = state.points.reached(self.loader.name);
-        let (checkpoints, key) = (&state.checkpoints, &self.loader.key);
-        let line = checkpoints.recovery_point(key).max(checkpoints.high_watermark(key));
-        point.max(line).filter(|_| self.loader.past != Past::New).unwrap_or_default()
+        point.max(state.checkpoints.recovery_point(&self.loader.key))
+    }
+
+    fn committed(&self) -> Option<Offset> {
+        self.loader.state().checkpoints.high_watermark(&self.loader.key)
     }
 
     /// Whether the controller may elect it without asking what it has.
@@ -263,18 +289,6 @@ fn must_not_lead(lost: &str) -> LoadFailure {
          resort, and can lose acknowledged records"
     );
     why.into()
-}
-
-/// Recovery only cuts at damage, and a compacted replica has to be healed from its start.
-fn cut_of_compacted(log: &PartitionLog, report: &RecoveryReport, lines: Lines) -> Option<Loss> {
-    let is_compacted = log.is_or_was_compacted() || lines.first_dirty.is_some();
-    let is_due =
-        is_compacted && report.cut_at_damage.is_some() && report.log_start < report.log_end;
-    is_due.then(|| Loss {
-        kind: LossKind::Damaged,
-        from: Some(report.log_start),
-        ..Loss::default()
-    })
 }
 
 /// Damage in the part of the last segment that recovery has trusted, if it has taken a marker.

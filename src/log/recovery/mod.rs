@@ -419,6 +419,8 @@ impl Recovery<'_> {
             recovered,
             proven,
             is_deferred: deferred.is_some(),
+            is_compacted: self.spec.config.cleanup_policy.compact
+                || self.start.replica.is_some_and(|it| it.first_dirty.is_some()),
             now: self.now,
             config: &self.spec.config,
         };

@@ -126,7 +126,7 @@ fn the_gaps_of_an_earlier_compaction_are_no_holes() {
 
 #[test]
 fn a_kill_reopens_no_transaction_that_the_cleaner_has_removed() {
-    let last_stable = |is_removed: bool, compact: bool| {
+    let last_stable = |is_removed: bool, compact: bool, first_dirty: Option<Offset>| {
         let cleanup_policy = CleanupPolicy { compact, delete: !compact };
         let config = LogConfig { cleanup_policy, ..config(Durability::Device) };
         let mut batches = pairs(4 * PER_SEGMENT);
@@ -149,11 +149,16 @@ fn a_kill_reopens_no_transaction_that_the_cleaner_has_removed() {
             run(&mut disk, [Step::Open { file, place: segment(0) }, write, Step::Close { file }]);
         }
         let how = Opening { recovery_point: Some(Offset(3 * PER_SEGMENT)), ..KILLED };
-        super::open(disk, config, how, Offset::MAX).log.last_stable()
+        let replica = Some(ReplicaOpening { first_dirty, ..ReplicaOpening::new(Offset::MAX) });
+        let options = OpenOptions { replica, ..OpenOptions::at(how, &[]) };
+        let opened = PartitionLog::open(&mut disk, spec_of(config), options, START);
+        opened.expect("it opens").0.last_stable()
     };
-    assert_eq!(last_stable(true, true), Offset(8 * PER_SEGMENT));
-    assert_eq!(last_stable(false, true), Offset(0), "the transaction is still open");
-    assert_eq!(last_stable(true, false), Offset(0), "without compaction the snapshot counts");
+    let (end, cleaned) = (Offset(8 * PER_SEGMENT), Some(Offset(6 * PER_SEGMENT)));
+    assert_eq!(last_stable(true, true, None), end);
+    assert_eq!(last_stable(true, false, cleaned), end, "the policy has changed since");
+    assert_eq!(last_stable(false, true, None), Offset(0), "the transaction is still open");
+    assert_eq!(last_stable(true, false, None), Offset(0), "without compaction the snapshot counts");
 }
 
 #[test]

@@ -218,15 +218,19 @@ def what_a_stopped_node_has_lost_is_fetched_again(cluster):
 def a_compacted_replica_is_healed_from_its_start(cluster):
     compacted = {"cleanup.policy": "compact", "min.compaction.lag.ms": 3_600_000}
     node = cluster.join(*SCRUBBER)
-    scrubbed, cut = (filled(cluster, node, compacted) for _ in range(2))
+    scrubbed, cut, cut_before = topics = [filled(cluster, node, compacted) for _ in range(3)]
     assert node.stop() == 0
-    for topic in (scrubbed, cut):
+    for topic in topics:
         (node.work / topic).hardlink_to(segments(node, topic)[0])
     flip_a_bit(segments(node, scrubbed)[1])
     second = segments(node, cut)[1]
     second.write_bytes(second.read_bytes()[:500_000])
+    # A start that is killed right after its cut leaves a short log without damage.
+    for segment in segments(node, cut_before)[1:]:
+        for file in segment.parent.glob(f"{segment.stem}.*"):
+            file.unlink()
     node.start()
-    for topic in (scrubbed, cut):
+    for topic in topics:
         node.wait_to_say(f"{topic}-0 is online again")
         assert_healed(cluster, node, topic)
         assert not (node.work / topic).samefile(segments(node, topic)[0])

@@ -210,8 +210,8 @@ def two_lost_hosts_are_restored_from_the_third(site):
 
 @on_hosts
 def a_standalone_server_founds_the_three_hosts(site):
-    """By the commands of docs/cluster-migration.md."""
-    convert, seed, replicate = blocks("cluster-migration.md", "From a standalone server")
+    """By the commands of docs/cluster.md."""
+    convert, seed, replicate = blocks("cluster.md", "From a standalone server")
     first, file = site.hosts[1], "/etc/uringlog/uringlog.toml"
     first.run(f"sed -i 's/^uringlog.join/#&/' {file}\nsystemctl start uringlog")
     site.fill({"flights": [[1]] * 3})

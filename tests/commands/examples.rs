@@ -42,17 +42,12 @@ fn the_command_line_prints_what_it_shows() {
 
 #[test]
 fn the_offline_tools_print_what_they_show() {
-    check("docs/kafka-directories.md", 4);
+    check("docs/data-directory.md", 4);
 }
 
 #[test]
 fn config_check_prints_what_it_shows() {
-    check("docs/server-properties.md", 1);
-}
-
-#[test]
-fn acls_print_what_they_show() {
-    check_with(&Serving::with_authorizer(), "docs/acls.md", 2);
+    check("docs/compatibility.md", 1);
 }
 
 /// This page makes a certificate and starts a server of its own, here on a free port. Its clients
@@ -67,8 +62,7 @@ fn the_security_page_prints_what_it_shows() {
     let admin = fs::read_to_string(here.join("admin.properties")).expect("the page has it");
     fs::write(here.join("ada.properties"), admin.replace("admin", "ada")).expect("a file");
 
-    let mut all = examples(&text);
-    all.retain(|it| !it.commands.starts_with("kcat "));
+    let all = examples(&text);
     let at = all.iter().position(|it| it.commands.starts_with("uringlog serve "));
     let (before, rest) = all.split_at(at.expect("the page starts a server"));
     let (start, after) = rest.split_first().expect("it was found");
@@ -79,10 +73,11 @@ fn the_security_page_prints_what_it_shows() {
     serve.current_dir(&here).env_clear();
     let server = Serving::spawn(serve, directory);
     let (_, port) = server.address.rsplit_once(':').expect("an address has a port");
-    let script = script(after, &here).replace("-b localhost ", &format!("-b localhost:{port} "));
+    let script = script(after, &here).replace("-b localhost ", "-b localhost:9092 ");
+    let script = script.replace("localhost:9092", &format!("localhost:{port}"));
     let mut shell = shell(&here);
     shell.env("URINGLOG_BOOTSTRAP", &server.address).env("URINGLOG_NEW_PASSWORD", "ada-secret");
-    assert!(7 <= after.len(), "only {} commands are run", after.len());
+    assert!(10 <= after.len(), "only {} commands are run", after.len());
     compare(page, after, &run(shell, &script).replace(&format!(":{port}"), ":9092"));
 }
 
@@ -97,10 +92,7 @@ fn other_output_is_noticed() {
 
 /// `compared_min` keeps a page from passing because nothing of it was run.
 fn check(page: &str, compared_min: usize) {
-    check_with(&Serving::start(), page, compared_min);
-}
-
-fn check_with(server: &Serving, page: &str, compared_min: usize) {
+    let server = Serving::start();
     let text = read(page);
     let mut examples = examples(&text);
     examples.retain(|it| can_run(it.commands));

@@ -35,158 +35,226 @@ const fn count(name: &'static str, default: &'static str, text: &'static str) ->
 
 /// The settings, in the order of the documentation.
 pub(super) const CLUSTER: &[Setting] = &[
-    of(JOIN, Kind::List, None, "The controllers, as HOST:PORT: `--join`. It beats the next three."),
-    of(ROLES, Kind::List, None, "`broker` joins the controllers that the next two name."),
-    of(BOOTSTRAP, Kind::List, None, "The controllers, as HOST:PORT."),
-    of(VOTERS, Kind::List, None, "The controllers, as ID@HOST:PORT, unless the previous is set."),
-    of(RACK, Kind::Text, None, "This broker's rack or zone: `--rack`."),
+    of(
+        JOIN,
+        Kind::List,
+        None,
+        "Controllers to join, as HOST:PORT. Overrides all other settings that name controllers.",
+    ),
+    of(
+        ROLES,
+        Kind::List,
+        None,
+        "Set to `broker` to join the controllers named in `controller.quorum.bootstrap.servers` \
+         or `controller.quorum.voters`.",
+    ),
+    of(BOOTSTRAP, Kind::List, None, "Controller addresses, as HOST:PORT."),
+    of(
+        VOTERS,
+        Kind::List,
+        None,
+        "Controller addresses, as ID@HOST:PORT. Used if `controller.quorum.bootstrap.servers` is \
+         not set.",
+    ),
+    of(RACK, Kind::Text, None, "The broker's rack or availability zone."),
     of(
         INTER_BROKER_LISTENER,
         Kind::Text,
         None,
-        "The listener at which leaders are reached, with the protocol that it has here. Not set: \
-         the only one, or PLAINTEXT.",
+        "Listener for traffic between brokers. Defaults to PLAINTEXT if there are several \
+         listeners.",
     ),
-    of(INTER_BROKER_PROTOCOL, Kind::Text, None, "The same, for a listener named as its protocol."),
-    of(INTER_BROKER_MECHANISM, Kind::Text, None, "SASL mechanism towards leaders. Kafka: GSSAPI."),
-    of(CONTROLLER_MECHANISM, Kind::Text, None, "The same towards controllers. Kafka: GSSAPI."),
+    of(
+        INTER_BROKER_PROTOCOL,
+        Kind::Text,
+        None,
+        "Security protocol between brokers. Selects the listener that is named after the \
+         protocol.",
+    ),
+    of(
+        INTER_BROKER_MECHANISM,
+        Kind::Text,
+        None,
+        "SASL mechanism for connections to other brokers.",
+    ),
+    of(CONTROLLER_MECHANISM, Kind::Text, None, "SASL mechanism for connections to controllers."),
     of(
         NAME_CHECK,
         Kind::Text,
         Some("https"),
-        "Empty: the certificates of controllers and leaders need not name their hosts.",
+        "An empty value disables host name verification for connections to controllers and \
+         brokers.",
     ),
     of(
         "sasl.oauthbearer.token.endpoint.url",
         Kind::Text,
         None,
-        "Where this broker gets its own tokens: an https, http or file URL.",
+        "URL from which the broker obtains its own OAuth tokens (https, http or file).",
     ),
-    of("sasl.oauthbearer.client.credentials.client.id", Kind::Text, None, "Its name there."),
-    of("sasl.oauthbearer.client.credentials.client.secret", Kind::Password, None, "Its secret."),
-    of("sasl.oauthbearer.scope", Kind::Text, None, "The scope that it asks for."),
+    of(
+        "sasl.oauthbearer.client.credentials.client.id",
+        Kind::Text,
+        None,
+        "The broker's OAuth client id.",
+    ),
+    of(
+        "sasl.oauthbearer.client.credentials.client.secret",
+        Kind::Password,
+        None,
+        "The broker's OAuth client secret.",
+    ),
+    of("sasl.oauthbearer.scope", Kind::Text, None, "The OAuth scope that the broker requests."),
     of(
         IGNORE_ACLS,
         Kind::Boolean,
         Some("false"),
-        "Join a cluster that has ACLs without an authorizer: every client of this broker may then \
-         read all of its replicas.",
+        "Lets a broker without an authorizer join a cluster that has ACLs. Any client can then \
+         read all data on that broker.",
     ),
     of(
         TRUNCATED_BYTES_MAX,
         Kind::LONG_NOT_NEGATIVE,
         Some("10737418240"),
-        "The total size of the files that keep committed records which a leader lacks. A replica \
-         whose records don't fit is not cut, and stays offline.",
+        "Disk space for saving committed records that a follower must truncate. If the records do \
+         not fit, the replica stays offline.",
     ),
     of(
         CORDONED,
         Kind::List,
         None,
-        "Unless it is empty, controllers place no new replicas here by themselves, and those of \
-         Kafka 4.4 none at all.",
+        "If not empty, the controllers stop placing new replicas on this broker. Kafka 4.4 \
+         controllers also reject manual placement.",
     ),
-    positive("broker.heartbeat.interval.ms", "2000", "Time between two heartbeats."),
+    positive(
+        "broker.heartbeat.interval.ms",
+        "2000",
+        "Interval between heartbeats to the controller.",
+    ),
     positive(
         "broker.session.timeout.ms",
         "9000",
-        "Time without a heartbeat after which the controllers fence a broker; give their value.",
+        "Time without a heartbeat after which a broker is fenced. Use the same value as on the \
+         controllers.",
     ),
     positive(
         "initial.broker.registration.timeout.ms",
         "60000",
-        "How long a start waits for a controller, and for its node id to be free.",
+        "Timeout for registering with the controller at startup.",
     ),
     of(
         "controlled.shutdown.enable",
         Kind::Boolean,
         Some("true"),
-        "Whether a stop first has the controller elect other leaders, and shrink the ISRs.",
+        "Moves partition leadership to other brokers before shutdown.",
     ),
     positive(
         "uringlog.controlled.shutdown.timeout.ms",
         "15000",
-        "How long it waits for that. Kafka: 5 minutes.",
+        "Timeout for moving leadership before shutdown.",
     ),
-    positive("controller.quorum.request.timeout.ms", "2000", "Time for a controller's answer."),
+    positive(
+        "controller.quorum.request.timeout.ms",
+        "2000",
+        "Timeout for a request to a controller.",
+    ),
     positive(
         "controller.quorum.fetch.timeout.ms",
         "2000",
-        "Time without metadata from the active controller after which the others are asked.",
+        "How long the broker waits for metadata before trying another controller.",
     ),
-    count("controller.quorum.retry.backoff.ms", "20", "Pause after a controller's error."),
-    positive("controller.quorum.fetch.max.bytes", MEBIBYTE, "Metadata that one fetch asks for."),
-    positive("controller.quorum.fetch.snapshot.max.bytes", MEBIBYTE, "The same of a snapshot."),
-    count("replica.fetch.wait.max.ms", "500", "How long a leader may hold a fetch back."),
-    count("replica.fetch.min.bytes", "1", "Bytes that it waits for meanwhile."),
-    count("replica.fetch.max.bytes", MEBIBYTE, "Bytes asked for of one partition in a fetch."),
-    count("replica.fetch.response.max.bytes", "10485760", "Bytes asked for in a whole fetch."),
-    count("replica.fetch.backoff.ms", "1000", "Pause of a partition after a leader's error."),
-    positive("replica.socket.timeout.ms", "30000", "Time for a leader's answer."),
+    count(
+        "controller.quorum.retry.backoff.ms",
+        "20",
+        "Delay before retrying a failed request to a controller.",
+    ),
+    positive("controller.quorum.fetch.max.bytes", MEBIBYTE, "Maximum size of a metadata fetch."),
+    positive(
+        "controller.quorum.fetch.snapshot.max.bytes",
+        MEBIBYTE,
+        "Maximum size of one fetch from a metadata snapshot.",
+    ),
+    count(
+        "replica.fetch.wait.max.ms",
+        "500",
+        "Maximum time that a follower's fetch waits for new records.",
+    ),
+    count(
+        "replica.fetch.min.bytes",
+        "1",
+        "Minimum amount of data that a follower's fetch waits for.",
+    ),
+    count(
+        "replica.fetch.max.bytes",
+        MEBIBYTE,
+        "Maximum size of a follower's fetch, per partition.",
+    ),
+    count(
+        "replica.fetch.response.max.bytes",
+        "10485760",
+        "Maximum total size of a follower's fetch.",
+    ),
+    count("replica.fetch.backoff.ms", "1000", "Delay before a follower retries a failed fetch."),
+    positive("replica.socket.timeout.ms", "30000", "Timeout for a follower's request to a leader."),
     of(
         FOLLOWER_RATE,
         Kind::LONG_NOT_NEGATIVE,
         None,
-        "Bytes per second for the replicas in follower.replication.throttled.replicas that are \
-         not in sync.",
+        "Maximum bytes per second fetched for throttled replicas that are out of sync.",
     ),
     of(
         LEADER_RATE,
         Kind::LONG_NOT_NEGATIVE,
         None,
-        "The same for what a leader sends, by leader.replication.throttled.replicas.",
+        "Maximum bytes per second sent to throttled replicas that are out of sync.",
     ),
     of(
         "replica.lag.time.max.ms",
         Kind::LONG_POSITIVE,
         Some("30000"),
-        "Time for which a follower may be behind before its leader takes it out of the ISR.",
+        "Time after which a lagging follower is removed from the in-sync replicas.",
     ),
     of(
         SELECTOR,
         Kind::Text,
         None,
-        "Kafka's RackAwareReplicaSelector, by its full name, sends consumers to a replica in \
-         their rack. Not set: they read at the leader.",
+        "Set to `org.apache.kafka.common.replica.RackAwareReplicaSelector` to let consumers read \
+         from a replica in their own rack.",
     ),
-    positive(
-        "request.timeout.ms",
-        "30000",
-        "Time for another broker's answer about a transaction.",
-    ),
+    positive("request.timeout.ms", "30000", "Timeout for transaction requests to other brokers."),
     positive(
         "offsets.commit.timeout.ms",
         "5000",
-        "How long a write of a group's coordinator waits for the followers.",
+        "How long a group coordinator waits for a write to be replicated.",
     ),
     of(
         "default.replication.factor",
         FACTOR,
         Some("1"),
-        "Of topics that a Metadata request creates. Not set: the controllers' value counts, as \
-         for num.partitions.",
+        "Replication factor of automatically created topics. If this is not set, the controllers' \
+         value applies.",
     ),
     positive(
         "min.insync.replicas",
         "1",
-        "The default of topics. With eligible leader replicas on, the controllers set one for the \
-         whole cluster, which beats this.",
+        "Default minimum of in-sync replicas. The cluster-wide value overrides this setting when \
+         eligible leader replicas (KIP-966) are enabled.",
     ),
     of(
         "offsets.topic.replication.factor",
         FACTOR,
         Some("3"),
-        "Of `__consumer_offsets`, if it is created here. That waits for so many brokers.",
+        "Replication factor of `__consumer_offsets`. The topic is not created until this many \
+         brokers are running.",
     ),
     of(
         "transaction.state.log.replication.factor",
         FACTOR,
         Some("3"),
-        "The same of `__transaction_state`.",
+        "Replication factor of `__transaction_state`.",
     ),
     positive(
         "transaction.state.log.min.isr",
         "2",
-        "Its min.insync.replicas, if it is created here.",
+        "`min.insync.replicas` for `__transaction_state`.",
     ),
 ];

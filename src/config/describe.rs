@@ -320,9 +320,9 @@ fn server_setting(server: &ServerConfig, setting: &Setting) -> Described {
 
 /// The configs of a subscription to clients' metrics (KIP-714).
 const METRICS: &[(&str, Kind, &str, &str)] = &[
-    ("interval.ms", Kind::Int(100, 3_600_000), "300000", "Time between two reports of a client."),
-    ("match", Kind::List, "", "Which clients are to report."),
-    ("metrics", Kind::List, "", "Beginnings of the names of the metrics that are wanted."),
+    ("interval.ms", Kind::Int(100, 3_600_000), "300000", "Interval between a client's reports."),
+    ("match", Kind::List, "", "Patterns that select the clients that report metrics."),
+    ("metrics", Kind::List, "", "Name prefixes of the metrics to report."),
 ];
 
 /// All configs of a subscription to clients' metrics. Nobody is told of it: no receiver is there.

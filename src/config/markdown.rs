@@ -6,37 +6,57 @@ use super::cluster_settings::CLUSTER;
 use super::server_settings::SERVER;
 use super::table::Setting;
 use super::topic_settings::TOPIC;
+use super::value::Kind;
 
-/// The server's settings, those of a cluster and the topic configs, each as a Markdown table under
-/// a heading of the third level.
+/// The sections of the server's settings, each as its first setting and its heading.
+const SECTIONS: &[(&str, &str)] = &[
+    ("node.id", "General"),
+    ("log.segment.bytes", "Logs and retention"),
+    ("log.cleaner.enable", "Compaction"),
+    ("uringlog.listen", "Addresses and monitoring"),
+    ("uringlog.shards", "Storage engine and memory"),
+    ("metadata.log.max.record.bytes.between.snapshots", "Metadata log"),
+    ("offsets.topic.num.partitions", "Consumer groups"),
+    ("transaction.state.log.num.partitions", "Transactions"),
+    ("ssl.keystore.location", "TLS, SASL and connection limits"),
+    ("uringlog.rest", "REST port"),
+];
+
+/// Kafka writes "no limit" as the largest value of the setting's type.
+const UNLIMITED: &[&str] = &["2147483647", "9223372036854775807", "1.7976931348623157E308"];
+
+/// The topic configs, the server's settings and a cluster's settings, as Markdown tables under
+/// headings of the third level.
 pub fn markdown_table() -> String {
-    let mut out = String::from("### Settings of the server\n\n");
-    settings(&mut out, SERVER);
-    out.push_str("\n### Settings in a cluster\n\n");
-    settings(&mut out, CLUSTER);
-    out.push_str("\n### Configs of topics\n\n");
-    row(&mut out, ["name", "default", "values", "meaning"]);
-    out.push_str("|---|---|---|---|\n");
+    let mut out = String::new();
+    begin_table(&mut out, "Topic configs");
     for setting in TOPIC.iter().filter(|setting| !setting.is_hidden) {
-        let names: Vec<_> = setting.synonyms.iter().map(|synonym| code(synonym.name)).collect();
-        let default = match names.as_slice() {
-            [] => setting.default.map_or("not set".to_owned(), code),
-            names => names.join(", "),
-        };
-        let values = setting.kind.to_string();
-        row(&mut out, [&code(setting.name), &default, &values, setting.text]);
+        let names: Vec<_> = setting.synonyms.iter().map(|synonym| synonym.name).collect();
+        let default = if names.is_empty() { default_cell(setting.default) } else { list(&names) };
+        row(&mut out, [&code(setting.name), &default, &values_cell(setting.kind), setting.text]);
     }
-    out
+    for setting in SERVER {
+        if let Some((_, heading)) = SECTIONS.iter().find(|(first, _)| *first == setting.name) {
+            begin_table(&mut out, heading);
+        }
+        setting_row(&mut out, setting, &meaning_cell(setting));
+    }
+    begin_table(&mut out, "Settings in a cluster");
+    for setting in CLUSTER {
+        setting_row(&mut out, setting, setting.text);
+    }
+    out.trim_start().to_owned()
 }
 
-fn settings(out: &mut String, all: &[Setting]) {
+fn begin_table(out: &mut String, heading: &str) {
+    writeln!(out, "\n### {heading}\n").expect("writing to a string can't fail");
     row(out, ["name", "default", "values", "meaning"]);
     out.push_str("|---|---|---|---|\n");
-    for setting in all {
-        let default = setting.default.map_or("not set".to_owned(), code);
-        let values = setting.kind.to_string();
-        row(out, [&code(setting.name), &default, &values, setting.text]);
-    }
+}
+
+fn setting_row(out: &mut String, setting: &Setting, meaning: &str) {
+    let default = default_cell(setting.default);
+    row(out, [&code(setting.name), &default, &values_cell(setting.kind), meaning]);
 }
 
 fn row(out: &mut String, cells: [&str; 4]) {
@@ -44,8 +64,46 @@ fn row(out: &mut String, cells: [&str; 4]) {
     writeln!(out, "| {line} |").expect("writing to a string can't fail");
 }
 
+fn default_cell(default: Option<&str>) -> String {
+    match default {
+        None => "unset".to_owned(),
+        Some("") => "empty".to_owned(),
+        Some(value) if UNLIMITED.contains(&value) => "unlimited".to_owned(),
+        Some(value) => code(value),
+    }
+}
+
+/// Unlike an error message, the table omits bounds that only restate the size of the type.
+fn values_cell(kind: Kind) -> String {
+    match kind {
+        Kind::Int(i32::MIN, i32::MAX) | Kind::Long(i64::MIN, i64::MAX) => "integer".to_owned(),
+        Kind::Int(least, i32::MAX) => format!("≥{least}"),
+        Kind::Long(least, i64::MAX) => format!("≥{least}"),
+        Kind::Int(1, 1) => "1 if standalone".to_owned(),
+        Kind::Boolean => "boolean".to_owned(),
+        Kind::OneOf(words) => list(words),
+        Kind::AnyOf(words) => format!("list of {}", list(words)),
+        Kind::List => "list".to_owned(),
+        Kind::Password => "secret".to_owned(),
+        _ => kind.to_string(),
+    }
+}
+
+/// Refers to the topic config where the page would otherwise repeat its description.
+fn meaning_cell(setting: &Setting) -> String {
+    let mut twins = TOPIC.iter().filter(|config| config.text == setting.text);
+    match twins.find(|config| config.synonyms.iter().any(|it| it.name == setting.name)) {
+        Some(config) => format!("Default for a topic's `{}`.", config.name),
+        None => setting.text.to_owned(),
+    }
+}
+
+fn list(words: &[&str]) -> String {
+    words.iter().copied().map(code).collect::<Vec<_>>().join(", ")
+}
+
 fn code(text: &str) -> String {
-    if text.is_empty() { "empty".to_owned() } else { format!("`{text}`") }
+    format!("`{text}`")
 }
 
 #[cfg(test)]
@@ -66,5 +124,22 @@ mod tests {
         for line in text.lines().filter(|line| line.starts_with('|')) {
             assert_eq!(line.matches('|').count(), 5, "{line}");
         }
+    }
+
+    #[test]
+    fn every_section_begins_at_a_setting() {
+        assert_eq!(SECTIONS[0].0, SERVER[0].name);
+        for (first, _) in SECTIONS {
+            assert!(table::server(first).is_some(), "{first}");
+        }
+    }
+
+    #[test]
+    fn only_the_bounds_of_types_are_omitted() {
+        let text = markdown_table();
+        assert!(!text.contains("214748364"));
+        assert!(!text.contains("922337203685477580"));
+        assert!(text.contains("| `max.connections.per.ip` | unlimited | ≥0 |"));
+        assert!(text.contains("| `uringlog.shards` | unset | 1 to 256 |"));
     }
 }

@@ -21,40 +21,40 @@ pub const METADATA_LOG: &[Setting] = &[
         SNAPSHOT_BYTES,
         Kind::LONG_POSITIVE,
         None,
-        "Bytes of metadata changes after which a snapshot is written. Not set: as many as the \
-         last snapshot has, and at least 256 KiB. Kafka: 20971520.",
+        "Bytes of metadata changes that trigger a snapshot. A standalone broker defaults to the \
+         last snapshot's size, but at least 256 KiB.",
     ),
     of(
         SNAPSHOT_INTERVAL,
         Kind::LONG_NOT_NEGATIVE,
         Some("3600000"),
-        "Longest time that a metadata change waits for a snapshot. 0 sets no limit.",
+        "Maximum time between a metadata change and the next snapshot. 0 means no limit.",
     ),
     of(
         "metadata.log.segment.bytes",
         Kind::INT_POSITIVE,
         Some("1073741824"),
-        "Largest segment of the metadata log; less than 8 MiB counts as that. Each snapshot also \
-         begins a segment.",
+        "Maximum size of a metadata segment. Values below 8 MiB are raised to 8 MiB.",
     ),
     of(
         "metadata.log.segment.ms",
         Kind::LONG_POSITIVE,
         Some("604800000"),
-        "Longest time that a segment of the metadata log takes records.",
+        "Age at which a metadata segment is rolled.",
     ),
     of(
         RETENTION_BYTES,
         Kind::LONG,
         None,
-        "Segments that a snapshot covers are kept until the metadata log is larger; -1 sets no \
-         limit. With neither this nor the next set, they go at once. With only the next: 100 MiB.",
+        "Amount of old metadata to keep after a snapshot. -1 means no limit. Defaults to 100 MiB \
+         if `metadata.max.retention.ms` is set, and otherwise to none.",
     ),
     of(
         RETENTION_MS,
         Kind::LONG,
         None,
-        "Or until they are older; -1 sets no limit. With only the previous set: 7 days.",
+        "How long to keep old metadata after a snapshot. -1 means no limit. Defaults to 7 days if \
+         `metadata.max.retention.bytes` is set.",
     ),
 ];
 

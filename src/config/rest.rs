@@ -27,72 +27,78 @@ const IDLE: &str = "uringlog.rest.idle.timeout.ms";
 pub(super) const COPIES_OF_A_BODY: usize = 3;
 
 pub(super) const REST: &[Setting] = &[
-    of(
-        ADDRESS,
-        Kind::Address,
-        None,
-        "Where records are written and read over HTTP: `--rest`. A port alone is on 127.0.0.1.",
-    ),
+    of(ADDRESS, Kind::Address, None, "Address of the REST port. The host defaults to 127.0.0.1."),
     of(
         LISTENER,
         Kind::Text,
         None,
-        "The listener whose TLS, logins and limits the REST port has. Not set: the strictest.",
+        "Listener whose security settings and limits apply to the REST port. Defaults to the \
+         strictest listener.",
     ),
     of(
         HOSTS,
         Kind::List,
         None,
-        "Names that the REST port answers to, beside addresses, localhost, the host's name and \
-         those of the listeners; `*` is any.",
+        "Additional names that the REST port accepts in the `Host` header. `*` allows all names.",
     ),
     of(
         ORIGINS,
         Kind::List,
         None,
-        "Origins whose web pages may use the REST port, such as `https://app.example.org`; `*` is \
-         any.",
+        "Origins allowed to make cross-origin (CORS) requests, such as `https://app.example.org`. \
+         `*` allows all origins.",
     ),
     of(
         BODY,
         Kind::INT_POSITIVE,
         Some("16777216"),
-        "Largest body of a REST request, as sent. The default follows the memory budget.",
+        "Maximum size of a request body before decompression. A memory budget can lower the \
+         default.",
     ),
     of(
         DECODED,
         Kind::INT_POSITIVE,
         Some("67108864"),
-        "Largest body after decompression. Unless set, it follows the memory budget, and is at \
-         least the limit as sent.",
+        "Maximum size of a request body after decompression. A memory budget can lower the \
+         default.",
     ),
     of(
         IN_FLIGHT,
         Kind::Long(1, 1 << 40),
         Some("201326592"),
-        "Memory for the records of all REST requests. Unless set, it follows the memory budget, \
-         and is at least three times the limit after decompression.",
+        "Total memory for REST requests. The default is at least three times \
+         `uringlog.rest.decoded.bytes.max`. A memory budget can lower the default.",
     ),
     of(
         CONNECTIONS,
         Kind::INT_POSITIVE,
         Some("1024"),
-        "Connections to the REST port. Beyond it an idle one is closed, or the new one gets 503. \
-         The default follows the memory budget.",
+        "Maximum number of REST connections. A memory budget can lower the default.",
     ),
     of(
         FOLLOWERS,
         Kind::INT_NOT_NEGATIVE,
         Some("512"),
-        "REST requests that follow a topic. The default follows the memory budget.",
+        "Maximum number of REST requests that follow a topic. A memory budget can lower the \
+         default.",
     ),
-    of(RECEIVE, Kind::INT_POSITIVE, Some("30000"), "How long a slow sender is waited for."),
-    of(SEND, Kind::INT_POSITIVE, Some("30000"), "How long a REST client may read nothing."),
+    of(
+        RECEIVE,
+        Kind::INT_POSITIVE,
+        Some("30000"),
+        "Timeout for a client that sends its request body too slowly.",
+    ),
+    of(
+        SEND,
+        Kind::INT_POSITIVE,
+        Some("30000"),
+        "Timeout for a client that stops reading its response.",
+    ),
     of(
         IDLE,
         Kind::INT_POSITIVE,
         Some("120000"),
-        "How long a REST connection is kept between two requests.",
+        "Time after which an idle REST connection is closed.",
     ),
 ];
 

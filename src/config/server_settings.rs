@@ -42,575 +42,564 @@ const fn joined<const COUNT: usize>() -> [Setting; COUNT] {
 }
 
 const BROKER: &[Setting] = &[
+    of("node.id", Kind::INT_NOT_NEGATIVE, Some("1"), "The broker's id. Required in a cluster."),
+    of("log.dirs", Kind::List, None, "The data directory. Only one directory is supported."),
+    of("log.dir", Kind::Text, None, "The data directory, if `log.dirs` is not set."),
     of(
-        "node.id",
-        Kind::INT_NOT_NEGATIVE,
+        "num.partitions",
+        Kind::INT_POSITIVE,
         Some("1"),
-        "This broker's number: `--node-id`. In a cluster it has no default.",
+        "Default number of partitions for a new topic.",
     ),
-    of(
-        "log.dirs",
-        Kind::List,
-        None,
-        "The data directory; exactly one. `--dir` beats it. It beats log.dir.",
-    ),
-    of("log.dir", Kind::Text, None, "The same by its other name. Kafka: /tmp/kafka-logs."),
-    of("num.partitions", Kind::INT_POSITIVE, Some("1"), "Partitions of a topic that names none."),
-    of(
-        "default.replication.factor",
-        ONE,
-        Some("1"),
-        "A standalone server has one replica of each partition.",
-    ),
+    of("default.replication.factor", ONE, Some("1"), "Default number of replicas for a new topic."),
     of(
         "authorizer.class.name",
         Kind::Text,
         Some(""),
-        "org.apache.kafka.metadata.authorizer.StandardAuthorizer enforces ACLs. Empty: every \
-         client may do anything.",
+        "Set to `org.apache.kafka.metadata.authorizer.StandardAuthorizer` to enforce ACLs. If \
+         empty, every client has full access.",
     ),
     of(
         "super.users",
         Kind::Text,
         None,
-        "Principals that no ACL binds, separated by semicolons: `User:admin;User:ops`.",
+        "Principals that bypass ACLs, such as `User:admin;User:ops`.",
     ),
     of(
         "allow.everyone.if.no.acl.found",
         Kind::Boolean,
         Some("false"),
-        "Whether a resource that no ACL covers is open to all, or to super users alone.",
+        "Allows everyone to access resources that have no ACL.",
     ),
     of(
         "auto.create.topics.enable",
         Kind::Boolean,
         Some("true"),
-        "Whether a client's Metadata request creates the topics that it asks for.",
+        "Creates a missing topic when a client requests its metadata.",
     ),
     // Sizes and limits of requests and connections.
     of(
         "message.max.bytes",
         Kind::INT_NOT_NEGATIVE,
         Some("1048588"),
-        "Largest batch, in bytes as it is stored. Topics: max.message.bytes.",
+        "Maximum size of a record batch, after compression.",
     ),
     of(
         "socket.request.max.bytes",
         Kind::INT_POSITIVE,
         Some("104857600"),
-        "Largest request; a longer one closes its connection. The default follows the memory \
-         budget.",
+        "Maximum request size. A larger request closes the connection. A memory budget can lower \
+         the default.",
     ),
     of(
         "fetch.max.bytes",
         Kind::Int(1024, i32::MAX),
         Some("57671680"),
-        "Largest answer to a fetch, whatever the client asks for; at least one batch is sent.",
+        "Maximum size of a Fetch response. The first batch is always returned, even if it is \
+         larger.",
     ),
     of(
         "max.connections",
         Kind::INT_NOT_NEGATIVE,
         Some("10000"),
-        "Most connections of the broker; further ones are closed at once. The default follows the \
-         memory budget. Kafka: 2147483647.",
+        "Maximum number of client connections. A memory budget can lower the default.",
     ),
     of(
         "max.incremental.fetch.session.cache.slots",
         Kind::INT_NOT_NEGATIVE,
         Some("1000"),
-        "Fetch sessions that one shard keeps; further clients name all their partitions in every \
-         fetch. Kafka: per broker.",
+        "Maximum number of fetch sessions per shard.",
     ),
     of(
         "connections.max.idle.ms",
         Kind::LONG,
         Some("600000"),
-        "A connection without a request for so long is closed; below 0 never.",
+        "Time after which an idle connection is closed. -1 means never.",
     ),
     // Segments.
     of(
         "log.segment.bytes",
         SEGMENT_BYTES,
         Some("1073741824"),
-        "Size at which a segment is rolled.",
+        "Segment size at which a new segment is started.",
     ),
-    of("log.roll.ms", Kind::LONG_POSITIVE, None, "Age, by timestamps, at which it is rolled."),
+    of(
+        "log.roll.ms",
+        Kind::LONG_POSITIVE,
+        None,
+        "Segment age at which a new segment is started, measured by record timestamps.",
+    ),
     of(
         "log.roll.hours",
         Kind::INT_POSITIVE,
         Some("168"),
-        "The same in hours; log.roll.ms beats it.",
+        "Segment age at which a new segment is started, if `log.roll.ms` is not set.",
     ),
     of(
         "log.roll.jitter.ms",
         Kind::LONG_NOT_NEGATIVE,
         None,
-        "Most that is taken off that age by chance, so that partitions don't roll together.",
+        "Maximum random time subtracted from `log.roll.ms`, so that partitions roll at different \
+         times.",
     ),
     of(
         "log.roll.jitter.hours",
         Kind::INT_NOT_NEGATIVE,
         Some("0"),
-        "The same in hours; log.roll.jitter.ms beats it.",
+        "Maximum random time subtracted from the roll time, if `log.roll.jitter.ms` is not set.",
     ),
     of(
         "log.index.size.max.bytes",
         INDEX_BYTES,
         Some("10485760"),
-        "Size of an active segment's indexes; a full one rolls the segment. Kafka: from 4.",
+        "Maximum size of a segment's index. A new segment is started when an index is full.",
     ),
     of(
         "log.index.interval.bytes",
         Kind::INT_NOT_NEGATIVE,
         Some("4096"),
-        "Bytes of batches between two entries of an index.",
+        "Bytes of records between two index entries.",
     ),
     of(
         "log.preallocate",
         Kind::Boolean,
         Some("false"),
-        "Whether a new segment's file has its full size at once.",
+        "Creates each segment file at its full size.",
     ),
     of(
         "log.segment.delete.delay.ms",
         Kind::LONG_NOT_NEGATIVE,
         Some("60000"),
-        "Time between the renaming of a deleted file and its removal.",
+        "Delay before a deleted segment's files are removed from the disk.",
     ),
     // Retention.
     of(
         "log.retention.ms",
         Kind::LONG,
         None,
-        "Age, by timestamps, at which segments are deleted; -1 keeps them.",
+        "Age at which segments are deleted, measured by record timestamps. -1 means never.",
     ),
-    of("log.retention.minutes", Kind::INT, None, "The same in minutes; log.retention.ms beats it."),
-    of("log.retention.hours", Kind::INT, Some("168"), "The same in hours; the two others beat it."),
+    of(
+        "log.retention.minutes",
+        Kind::INT,
+        None,
+        "Age at which segments are deleted, if `log.retention.ms` is not set.",
+    ),
+    of(
+        "log.retention.hours",
+        Kind::INT,
+        Some("168"),
+        "Age at which segments are deleted, if neither `log.retention.ms` nor \
+         `log.retention.minutes` is set.",
+    ),
     of(
         "log.retention.bytes",
         Kind::LONG,
         Some("-1"),
-        "Size of a partition above which its oldest segments are deleted; below 0 there is none.",
+        "Partition size above which the oldest segments are deleted. -1 means no limit.",
     ),
     of(
         "log.retention.check.interval.ms",
         Kind::LONG_POSITIVE,
         Some("300000"),
-        "Time between two looks for segments to delete.",
+        "Interval between retention checks.",
     ),
     of(
         "log.initial.task.delay.ms",
         Kind::LONG_NOT_NEGATIVE,
         Some("30000"),
-        "Time from the start to the first of these looks. A disk that stays full ends it early.",
+        "Delay between startup and the first retention check. A full disk shortens the delay.",
     ),
     of(
         "log.cleanup.policy",
         CLEANUP,
         Some("delete"),
-        "delete, compact, both or neither: what becomes of old segments. compact keeps the newest \
-         record of each key, and demands keys.",
+        "`delete` removes old segments. `compact` keeps the newest record for each key, and \
+         rejects records without a key.",
     ),
     // Durability.
     of(
         "log.flush.interval.messages",
         Kind::LONG_POSITIVE,
         Some("1"),
-        "Records between two syncs. 1 is device mode: an acknowledged record is on the device. \
-         Kafka: 9223372036854775807, page-cache mode. `--durability` sets it.",
+        "Number of records between syncs. 1 selects device mode, which syncs records before \
+         acknowledging them. Larger values select page-cache mode.",
     ),
     of(
         "log.flush.interval.ms",
         Kind::LONG_NOT_NEGATIVE,
         None,
-        "Time after which records are synced, in page-cache mode.",
+        "Time after which records are synced in page-cache mode.",
     ),
     of(
         "log.flush.scheduler.interval.ms",
         Kind::LONG_NOT_NEGATIVE,
         NEVER,
-        "The same where log.flush.interval.ms isn't set.",
+        "Time after which records are synced in page-cache mode, if `log.flush.interval.ms` is \
+         not set.",
     ),
     of(
         "log.flush.offset.checkpoint.interval.ms",
         Kind::LONG_NOT_NEGATIVE,
         Some("60000"),
-        "Time between two writes of recovery-point-offset-checkpoint.",
+        "Interval between checkpoints of recovery points.",
     ),
     of(
         "log.flush.start.offset.checkpoint.interval.ms",
         Kind::LONG_NOT_NEGATIVE,
         Some("60000"),
-        "Time between two writes of log-start-offset-checkpoint.",
+        "Interval between checkpoints of log start offsets.",
     ),
     of(
         "replica.high.watermark.checkpoint.interval.ms",
         Kind::LONG_NOT_NEGATIVE,
         Some("5000"),
-        "Time between two writes of replication-offset-checkpoint.",
+        "Interval between checkpoints of high watermarks.",
     ),
     // What a batch must be like.
     of(
         "compression.type",
         COMPRESSION,
         Some("producer"),
-        "Codec that batches are stored with; producer keeps them as they come.",
+        "Compression codec for stored batches. `producer` keeps the producer's codec.",
     ),
-    of("compression.gzip.level", Kind::GzipLevel, Some("-1"), "Level when the broker uses gzip."),
+    of("compression.gzip.level", Kind::GzipLevel, Some("-1"), "Compression level for gzip."),
     of(
         "compression.lz4.level",
         LZ4_LEVEL,
         Some("9"),
-        "Accepted; the broker's LZ4 encoder has one level.",
+        "Ignored, because the LZ4 encoder has only one level.",
     ),
-    of("compression.zstd.level", ZSTD_LEVEL, Some("3"), "Level when the broker uses zstd."),
+    of("compression.zstd.level", ZSTD_LEVEL, Some("3"), "Compression level for zstd."),
     of(
         "log.message.timestamp.type",
         TIMESTAMP_TYPE,
         Some("CreateTime"),
-        "Whether records keep the producer's time or get that of the append.",
+        "Selects whether the producer or the broker sets record timestamps.",
     ),
     of(
         "log.message.timestamp.before.max.ms",
         Kind::LONG_NOT_NEGATIVE,
         NEVER,
-        "How far a record's time may lie in the past.",
+        "How far in the past a record's timestamp may be.",
     ),
     of(
         "log.message.timestamp.after.max.ms",
         Kind::LONG_NOT_NEGATIVE,
         Some("3600000"),
-        "How far it may lie in the future.",
+        "How far in the future a record's timestamp may be.",
     ),
     of(
         "producer.id.expiration.ms",
         Kind::INT_POSITIVE,
         DAY_MS,
-        "Time after which a silent idempotent producer's sequence numbers are forgotten, by this \
-         server's clock since its last append or the start (Kafka: since its last timestamp).",
+        "Idle time after which the broker forgets an idempotent producer. Restarting the broker \
+         resets the timer.",
     ),
-    of("min.insync.replicas", ONE, Some("1"), "A standalone server has one replica."),
+    of(
+        "min.insync.replicas",
+        ONE,
+        Some("1"),
+        "Minimum number of in-sync replicas for a write with `acks=all`.",
+    ),
     of(
         "unclean.leader.election.enable",
         Kind::Boolean,
         Some("false"),
-        "Accepted without effect: only a cluster's controllers elect.",
+        "Ignored on a broker, because the controllers elect leaders.",
     ),
     // Compaction.
-    of(
-        "log.cleaner.enable",
-        Kind::Boolean,
-        Some("true"),
-        "Whether compacted topics are compacted. Without it those with compact,delete still lose \
-         what is too old (Kafka: not).",
-    ),
+    of("log.cleaner.enable", Kind::Boolean, Some("true"), "Enables log compaction."),
     of(
         "log.cleaner.threads",
         Kind::INT_NOT_NEGATIVE,
         Some("1"),
-        "Each shard has one cleaner, whatever the number; 0: log.cleaner.enable=false.",
+        "0 disables compaction. Any other value runs one log cleaner per shard.",
     ),
     of(
         "log.cleaner.dedupe.buffer.size",
         Kind::Long((1 << 20) + 1, i64::MAX),
         Some("134217728"),
-        "Memory for the newest offsets of keys while a log is cleaned, 24 bytes each, shared out \
-         to the shards. A dirty part with more keys takes several rounds. \
-         The default follows the memory budget.",
+        "Total memory for tracking keys during compaction, at 24 bytes per key. A memory budget \
+         can lower the default.",
     ),
     of(
         "log.cleaner.io.buffer.size",
         Kind::INT_NOT_NEGATIVE,
         Some("524288"),
-        "Bytes that cleaning reads and writes at a time, shared out to the shards; 16 KiB to 512 \
-         KiB of each are obeyed.",
+        "Total size of the compaction I/O buffers. Each shard uses between 16 and 512 KiB.",
     ),
     of(
         "log.cleaner.io.buffer.load.factor",
         Kind::Double(0.01, 1.0),
         Some("0.9"),
-        "How full that memory gets.",
+        "Fraction of `log.cleaner.dedupe.buffer.size` that may be filled.",
     ),
     of(
         "log.cleaner.io.max.bytes.per.second",
         Kind::Double(1.0, f64::MAX),
         Some("1.7976931348623157E308"),
-        "Bytes per second that cleaning reads and writes at most, shared out to the shards.",
+        "Maximum I/O rate of compaction, for the whole broker.",
     ),
     of(
         "log.cleaner.backoff.ms",
         Kind::LONG_NOT_NEGATIVE,
         Some("15000"),
-        "Pause of the cleaner when nothing is dirty enough.",
+        "Time that the log cleaner sleeps when nothing needs compaction.",
     ),
     of(
         "log.cleaner.delete.retention.ms",
         Kind::LONG_NOT_NEGATIVE,
         DAY_MS,
-        "Time that tombstones and markers of transactions stay once they could go.",
+        "How long compaction retains tombstones and obsolete transaction markers.",
     ),
     of(
         "log.cleaner.min.compaction.lag.ms",
         Kind::LONG_NOT_NEGATIVE,
         Some("0"),
-        "Age, by timestamps, below which nothing is compacted.",
+        "Minimum age of a record before it can be compacted.",
     ),
     of(
         "log.cleaner.max.compaction.lag.ms",
         Kind::LONG_POSITIVE,
         NEVER,
-        "Age, by timestamps, at which segments of compacted topics are rolled, and compacted \
-         however small the dirty part is.",
+        "Record age at which compaction runs regardless of the dirty ratio.",
     ),
     of(
         "log.cleaner.min.cleanable.ratio",
         Kind::Double(0.0, 1.0),
         Some("0.5"),
-        "A compacted log is cleaned when more than this part of it is dirty.",
+        "Compaction starts when more than this fraction of the log is uncompacted.",
     ),
     // Own settings.
     of(
         "uringlog.listen",
         Kind::Address,
         Some(super::ADDRESS_DEFAULT),
-        "Where clients connect: `--listen`, or Kafka's listeners.",
+        "Address on which the broker accepts Kafka clients.",
     ),
-    of(
-        "uringlog.advertise",
-        Kind::Address,
-        None,
-        "The address that clients are told: `--advertise`, or Kafka's advertised.listeners.",
-    ),
-    of("uringlog.http", Kind::Address, None, "Where metrics and health checks are: `--http`."),
+    of("uringlog.advertise", Kind::Address, None, "Address that clients are told to connect to."),
+    of("uringlog.http", Kind::Address, None, "Address of the monitoring port."),
     of(
         "uringlog.metrics.token.file",
         Kind::Text,
         None,
-        "Locks the HTTP port: `--http-token-file`.",
+        "File containing the access token for the monitoring port.",
     ),
     of(
         "uringlog.metrics.public",
         Kind::Boolean,
         Some("false"),
-        "Without a token, show other hosts the names of topics and groups too.",
+        "Gives remote hosts full access to the monitoring port if no token is set.",
     ),
     of(
         "uringlog.metrics.series.max",
         Kind::INT_NOT_NEGATIVE,
         Some("1000"),
-        "Most series of one metric that names topics, partitions or groups.",
+        "Maximum number of series for each topic, partition or group metric.",
     ),
-    of("uringlog.shards", Kind::Int(1, 256), None, "Number of shards: `--shards`."),
+    of(
+        "uringlog.shards",
+        Kind::Int(1, 256),
+        None,
+        "Number of shards, the threads that serve partitions.",
+    ),
     of(
         "uringlog.engine",
         Kind::OneOf(&["auto", "uring", "plain-file"]),
         Some("auto"),
-        "What runs the file operations: `--engine`.",
+        "Selects io_uring or ordinary system calls for file I/O. `auto` prefers io_uring.",
     ),
     of(
         "journal.enable",
         Kind::OneOf(&["auto", "true", "false"]),
         Some("auto"),
-        "Whether small appends are made durable together, by one write to the shard's commit \
-         journal, instead of an fdatasync of each file. auto: unless a probe at the start finds a \
-         direct write slower than a sync; true: wherever the file system permits it.",
+        "Enables the commit journal, which makes small appends to many partitions durable in one \
+         write. `auto` decides by timing the disk at startup.",
     ),
     of(
         "journal.bytes",
         Kind::Long(1 << 20, 1 << 30),
         Some("67108864"),
-        "Length of each shard's journal, shard-N.journal in the data directory; rounded up to \
-         4,096. A crash costs its replay: well below a second for the default.",
+        "Size of each shard's commit journal.",
     ),
     of(
         "journal.plan.bytes.max",
         Kind::Long(4096, 1 << 20),
         Some("131072"),
-        "Largest write to one partition that goes through the journal. A larger one syncs its own \
-         file, since the journal writes everything twice.",
+        "Largest append that uses the commit journal. Larger appends are synced in their segment \
+         files, to avoid writing them twice.",
     ),
     of(
         "uringlog.memory.bytes.max",
         Kind::Long(-1, i64::MAX),
         Some("-1"),
-        "The memory budget, which lowers the defaults of buffers and limits; at least 32 MiB. -1: \
-         the cgroup's limit, if there is one. 0: no budget.",
+        "The memory budget, at least 32 MiB. -1 uses the cgroup's memory limit. 0 disables the \
+         budget.",
     ),
     of(
         "uringlog.write.cache.bytes.max",
         Kind::Long(-1, i64::MAX),
         Some("-1"),
-        "Memory for durable records on their way to their segments, and for consumers at the end \
-         of a log, for the whole server. -1: 256 MiB, or an eighth of the memory budget if that \
-         is less. 0: records are written through the page cache before they are acknowledged.",
+        "Total size of the write cache. -1 means 256 MiB or an eighth of the memory budget, \
+         whichever is less. 0 disables the cache.",
     ),
     of(
         "uringlog.sync.interval.ms",
         Kind::Long(0, 86_400_000),
         Some("2000"),
-        "A partition is synced in the background this long after it grew, and a start after a \
-         crash reads only what came since. Unless this is set, a busy shard waits 8 s for less \
-         than 256 KiB that its journal has. 0 turns background syncs off.",
+        "Delay between an append and its background sync. If this is not set, a busy shard may \
+         delay small syncs for 8 seconds. 0 disables background syncs.",
     ),
     of(
         "uringlog.sync.bytes",
         Kind::LONG_NOT_NEGATIVE,
         Some("67108864"),
-        "When a shard's partitions have together grown by this much, those with 256 KiB or more \
-         are synced without waiting for the interval. The default follows the memory budget.",
+        "Bytes appended to a shard that trigger an early background sync. A memory budget can \
+         lower the default.",
     ),
     of(
         "uringlog.sync.per.second",
         Kind::Long(1, 1_000_000),
         Some("200"),
-        "Most background syncs of indexes, and of less than 256 KiB, per shard. An idle shard \
-         makes ten times as many.",
+        "Maximum rate of small background syncs on a busy shard.",
     ),
     of(
         "uringlog.unsynced.bytes.max",
         Kind::LONG_NOT_NEGATIVE,
         Some("1073741824"),
-        "Page-cache mode: most unsynced bytes of a shard, in partitions that have 256 KiB or more. \
-         Their producers are slowed from half of it on. 0, or no background syncs: only the kernel \
-         limits them. The default follows the memory budget.",
+        "Maximum unsynced bytes per shard in page-cache mode. Throttling of producers begins at \
+         half this value. 0 means no limit. A memory budget can lower the default.",
     ),
     of(
         "uringlog.reserve.bytes",
         Kind::LONG_NOT_NEGATIVE,
         Some("16777216"),
-        "Size of a file that the server holds while it runs, and gives up so that it can delete, \
-         serve groups, stop, or start after a crash, on a full disk. Up to 128 MiB are added for \
-         the records that only the commit journals have. 0 turns it off.",
+        "Disk space reserved for deletions, shutdown and recovery on a full disk. The broker adds \
+         up to 128 MiB for the commit journals. 0 disables the reserve.",
     ),
     of(
         "uringlog.cache.bytes.max",
         Kind::LONG_NOT_NEGATIVE,
         Some("0"),
-        "So many bytes of the newest records may stay in the page cache, for the whole server. 0 \
-         leaves that to the kernel.",
+        "Approximate limit on record data in the page cache. 0 means no limit.",
     ),
     of(
         "uringlog.scrub.bytes.per.second",
         Kind::LONG_NOT_NEGATIVE,
         Some("4194304"),
-        "How fast the scrubber reads segments to find damage, for the whole server. 0 turns \
-         it off.",
+        "Read rate of the scrubber, which checks segments for corruption. 0 disables the \
+         scrubber.",
     ),
     of(
         "uringlog.scrub.interval.ms",
         Kind::Long(1, i64::MAX),
         Some("86400000"),
-        "Least time from the beginning of one pass of the scrubber to that of the next.",
+        "Minimum interval between the starts of two scrubber passes.",
     ),
     of(
         "uringlog.metadata.loss.pause.ms",
         Kind::LONG_NOT_NEGATIVE,
         Some("86400000"),
-        "How long a loss in the metadata log pauses its snapshots, retention and compaction. 0 \
-         ends it.",
+        "How long retention, compaction and metadata snapshots are suspended after metadata is \
+         lost. 0 resumes them.",
     ),
     of(
         "uringlog.splice.bytes.min",
         Kind::LONG_NOT_NEGATIVE,
         Some("131072"),
-        "Answers of so many bytes and more travel from the file to the socket by splice; smaller \
-         ones are read and sent.",
+        "Minimum response size for zero-copy transfer with `splice`.",
     ),
     of(
         "uringlog.cluster.id",
         Kind::Text,
         None,
-        "The id of a new data directory; else random. In a cluster: the id that it must have.",
+        "Cluster id for a new data directory; random by default. A broker refuses to join a \
+         cluster with a different id.",
     ),
     of(
         "uringlog.frames.bytes.max",
         Kind::LONG_POSITIVE,
         Some("134217728"),
-        "Bytes of requests that one shard holds in memory; above, it stops reading its sockets. If \
-         set, at least socket.request.max.bytes. The default grows with that, and follows the \
-         memory budget.",
+        "Memory for requests, per shard. Must be at least `socket.request.max.bytes`. A memory \
+         budget can lower the default.",
     ),
     of(
         "uringlog.decompressed.bytes.max",
         Kind::LONG_POSITIVE,
         Some("134217728"),
-        "Largest size of one batch's records when they are decompressed for validation. \
-         The default follows the memory budget.",
+        "Maximum size of a record batch after decompression. A memory budget can lower the \
+         default.",
     ),
     of(
         "uringlog.connection.pipeline.max",
         Kind::Int(1, 10_000),
         Some("1024"),
-        "Produce requests of one connection that may wait for their answers; then it isn't read.",
+        "Maximum number of Produce requests in flight per connection.",
     ),
     of(
         "uringlog.connection.follow.enable",
         Kind::Boolean,
         Some("true"),
-        "Whether a connection moves to the shard that has nearly all partitions that it asks for.",
+        "Moves each connection to the shard whose partitions it uses most.",
     ),
     of(
         "uringlog.ring.entries",
         Kind::Int(64, 32_768),
         Some("1024"),
-        "Entries of a shard's submission queue; rounded up to a power of two.",
+        "Size of each shard's io_uring submission queue.",
     ),
     of(
         "uringlog.ring.files.max",
         Kind::Int(64, 1 << 20),
         Some("65536"),
-        "Files that one shard holds open, if RLIMIT_NOFILE allows as many; further ones are \
-         closed and opened again.",
+        "Maximum number of open files per shard.",
     ),
     of(
         "uringlog.ring.writes",
         Kind::OneOf(&["auto", "inline", "chains"]),
         Some("auto"),
-        "Who writes appends that need no sync: the shard's thread (`inline`) or io_uring \
-         (`chains`). auto: inline on local file systems that hand io_uring's writes to kernel \
-         workers, as ext4 and XFS do. With `chains` a shard goes on answering while the kernel \
-         holds writers back.",
+        "Method for writes that need no sync. `inline` uses system calls, which can block the \
+         shard. `chains` uses io_uring. `auto` selects `inline` on ext4, XFS and similar file \
+         systems.",
     ),
     of(
         "uringlog.plain.syncs",
         Kind::OneOf(&["inline", "pool"]),
         Some("inline"),
-        "Who waits for the device when the plain-file engine makes appends durable: the shard's \
-         thread (inline), or up to 32 other threads while the shard goes on (pool). \
-         The default is pool where `--engine auto` falls back to plain files.",
+        "Runs the plain-file engine's syncs on the shard's thread (`inline`) or on a thread pool. \
+         Defaults to `pool` when `--engine auto` selects that engine.",
     ),
     of(
         "uringlog.plain.writes",
         Kind::OneOf(&["buffered", "direct"]),
         Some("buffered"),
-        "How the plain-file engine empties the write cache: through the page cache (buffered), or \
-         with O_DIRECT on other threads (direct). \
-         The default is direct where `--engine auto` falls back to plain files.",
+        "Selects buffered or direct I/O for the plain-file engine. Defaults to `direct` when \
+         `--engine auto` selects that engine.",
     ),
     of(
         "uringlog.pipes.max",
         Kind::Int(1, 1024),
         Some("16"),
-        "Pipes of 1 MiB that one shard splices through at a time; further answers wait.",
+        "Maximum number of concurrent `splice` transfers per shard.",
     ),
     of(
         "uringlog.workers.bounded.max",
         Kind::Int(1, 1024),
         Some("6"),
-        "A shard's io_uring workers for files; each sync in flight there holds one, and one is \
-         kept free for the commit journal. Without a journal, many busy partitions gain from more.",
+        "Number of io_uring worker threads for file I/O, per shard. Raise it if many partitions \
+         are busy and the commit journal is disabled.",
     ),
     of(
         "uringlog.workers.unbounded.max",
         Kind::Int(1, 1024),
         Some("2"),
-        "A shard's io_uring workers for splices.",
+        "Number of io_uring worker threads for `splice`, per shard.",
     ),
     of(
         "uringlog.partitions.max",
         Kind::Int(1, 1_000_000),
         Some("20000"),
-        "Most partitions of the whole server; creating more is refused. \
-         The default follows the memory budget.",
+        "Maximum number of partitions on the broker. A memory budget can lower the default.",
     ),
 ];

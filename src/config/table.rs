@@ -1,7 +1,7 @@
 //! Every setting of the server and of topics: name, values, default, meaning.
 //!
-//! Names, ranges and defaults are Kafka's; where ours differ the text says so. Own settings begin
-//! with `uringlog.`.
+//! Names, ranges and defaults are Kafka's, except as docs/compatibility.md says. Our own settings
+//! begin with `uringlog.`.
 
 use super::cluster_settings::JOIN;
 use super::server_settings::SERVER;

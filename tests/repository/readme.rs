@@ -16,6 +16,7 @@ const END: &str = "<!-- settings: end -->\n";
 /// Set, the test writes the settings into their page instead of comparing them.
 const RENEW: &str = "RENEW_README";
 const SETTINGS_PAGE: &str = "docs/configuration.md";
+const LIMITS_PAGE: &str = "docs/limits.md";
 /// This page has whole scripts, which the cluster's `recovery::` cases run.
 const SCRIPTS_PAGE: &str = "docs/cluster-recovery.md";
 /// Programs that examples may use beside our own.
@@ -231,7 +232,7 @@ fn a_wrong_command_is_found() {
 
 #[test]
 fn every_limit_has_its_name() {
-    let text = read("docs/limits.md");
+    let text = [read(LIMITS_PAGE), read("docs/dev/limits.md")].join("\n");
     let sources = sources(&top().join("src"));
     let settings = markdown_table();
     let tables = text.split("\n\n").filter(|block| block.starts_with('|'));
@@ -248,6 +249,14 @@ fn every_limit_has_its_name() {
         count += 1;
     }
     assert!(10 < count, "only {count} rows were found");
+}
+
+#[test]
+fn users_see_no_constants_among_the_limits() {
+    let visible = regex::Regex::new("[^-]`[A-Z]+(_[A-Z]+)+`").expect("the pattern is valid");
+    let text = read(LIMITS_PAGE);
+    let found = visible.find(&text).map(|it| it.as_str());
+    assert_eq!(found, None, "put the name in a comment: <!--`NAME`-->");
 }
 
 fn sources(directory: &Path) -> String {

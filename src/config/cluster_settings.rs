@@ -236,8 +236,8 @@ pub(super) const CLUSTER: &[Setting] = &[
     positive(
         "min.insync.replicas",
         "1",
-        "Default minimum of in-sync replicas. The cluster-wide value overrides this setting when \
-         eligible leader replicas (KIP-966) are enabled.",
+        "Default minimum number of in-sync replicas. The cluster-wide value overrides this \
+         setting when eligible leader replicas (KIP-966) are enabled.",
     ),
     of(
         "offsets.topic.replication.factor",
@@ -255,6 +255,6 @@ pub(super) const CLUSTER: &[Setting] = &[
     positive(
         "transaction.state.log.min.isr",
         "2",
-        "`min.insync.replicas` for `__transaction_state`.",
+        "Minimum number of in-sync replicas for `__transaction_state`.",
     ),
 ];

@@ -181,7 +181,7 @@ pub const COORDINATORS: &[Setting] = &[
         "transaction.state.log.min.isr",
         ONE,
         Some("1"),
-        "`min.insync.replicas` for `__transaction_state`.",
+        "Minimum number of in-sync replicas for `__transaction_state`.",
     ),
     of(
         "transaction.max.timeout.ms",

@@ -21,14 +21,14 @@ pub const METADATA_LOG: &[Setting] = &[
         SNAPSHOT_BYTES,
         Kind::LONG_POSITIVE,
         None,
-        "Bytes of metadata changes that trigger a snapshot. A standalone broker defaults to the \
-         last snapshot's size, but at least 256 KiB.",
+        "Volume of metadata changes that triggers a snapshot. On a standalone broker, the default \
+         is the previous snapshot's size or 256 KiB, whichever is larger.",
     ),
     of(
         SNAPSHOT_INTERVAL,
         Kind::LONG_NOT_NEGATIVE,
         Some("3600000"),
-        "Maximum time between a metadata change and the next snapshot. 0 means no limit.",
+        "Maximum time between a metadata change and the next snapshot. `0` means no limit.",
     ),
     of(
         "metadata.log.segment.bytes",
@@ -46,15 +46,16 @@ pub const METADATA_LOG: &[Setting] = &[
         RETENTION_BYTES,
         Kind::LONG,
         None,
-        "Amount of old metadata to keep after a snapshot. -1 means no limit. Defaults to 100 MiB \
-         if `metadata.max.retention.ms` is set, and otherwise to none.",
+        "Amount of old metadata to keep after a snapshot. `-1` means no limit. Defaults to 100 \
+         MiB if `metadata.max.retention.ms` is set. If neither is set, old metadata is deleted at \
+         once.",
     ),
     of(
         RETENTION_MS,
         Kind::LONG,
         None,
-        "How long to keep old metadata after a snapshot. -1 means no limit. Defaults to 7 days if \
-         `metadata.max.retention.bytes` is set.",
+        "How long to keep old metadata after a snapshot. `-1` means no limit. Defaults to 7 days \
+         if `metadata.max.retention.bytes` is set.",
     ),
 ];
 

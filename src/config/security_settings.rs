@@ -31,8 +31,8 @@ pub(super) const SECURITY: &[Setting] = &[
         "ssl.client.auth",
         Kind::OneOf(&["none", "requested", "required"]),
         Some("none"),
-        "Whether clients must present a certificate. For a SASL_SSL listener, add the prefix \
-         `listener.name.NAME.`.",
+        "Whether clients must present a certificate. For a SASL_SSL listener, set \
+         `listener.name.NAME.ssl.client.auth` instead.",
     ),
     of(
         "ssl.enabled.protocols",
@@ -60,7 +60,8 @@ pub(super) const SECURITY: &[Setting] = &[
     ),
     secret(
         "sasl.jaas.config",
-        "Users and passwords for PLAIN. Requires the prefix `listener.name.NAME.plain.`.",
+        "Users and passwords for PLAIN. Must be set as \
+         `listener.name.NAME.plain.sasl.jaas.config`.",
     ),
     of(
         "sasl.server.max.receive.size",
@@ -99,7 +100,7 @@ pub(super) const SECURITY: &[Setting] = &[
         "connections.max.reauth.ms",
         Kind::LONG_NOT_NEGATIVE,
         Some("0"),
-        "Time after which a SASL client must authenticate again. 0 means never.",
+        "Time after which a SASL client must authenticate again. `0` means never.",
     ),
     of(
         "connection.failed.authentication.delay.ms",

@@ -114,7 +114,7 @@ const BROKER: &[Setting] = &[
         "connections.max.idle.ms",
         Kind::LONG,
         Some("600000"),
-        "Time after which an idle connection is closed. -1 means never.",
+        "Time after which an idle connection is closed. `-1` means never.",
     ),
     // Segments.
     of(
@@ -177,7 +177,7 @@ const BROKER: &[Setting] = &[
         "log.retention.ms",
         Kind::LONG,
         None,
-        "Age at which segments are deleted, measured by record timestamps. -1 means never.",
+        "Age at which segments are deleted, measured by record timestamps. `-1` means never.",
     ),
     of(
         "log.retention.minutes",
@@ -196,7 +196,7 @@ const BROKER: &[Setting] = &[
         "log.retention.bytes",
         Kind::LONG,
         Some("-1"),
-        "Partition size above which the oldest segments are deleted. -1 means no limit.",
+        "Partition size above which the oldest segments are deleted. `-1` means no limit.",
     ),
     of(
         "log.retention.check.interval.ms",
@@ -222,7 +222,7 @@ const BROKER: &[Setting] = &[
         "log.flush.interval.messages",
         Kind::LONG_POSITIVE,
         Some("1"),
-        "Number of records between syncs. 1 selects device mode, which syncs records before \
+        "Number of records between syncs. `1` selects device mode, which syncs records before \
          acknowledging them. Larger values select page-cache mode.",
     ),
     of(
@@ -314,7 +314,7 @@ const BROKER: &[Setting] = &[
         "log.cleaner.threads",
         Kind::INT_NOT_NEGATIVE,
         Some("1"),
-        "0 disables compaction. Any other value runs one log cleaner per shard.",
+        "`0` disables compaction. Any other value runs one log cleaner per shard.",
     ),
     of(
         "log.cleaner.dedupe.buffer.size",
@@ -363,7 +363,7 @@ const BROKER: &[Setting] = &[
         "log.cleaner.max.compaction.lag.ms",
         Kind::LONG_POSITIVE,
         NEVER,
-        "Record age at which compaction runs regardless of the dirty ratio.",
+        "Record age at which compaction runs even if most of the log is already compacted.",
     ),
     of(
         "log.cleaner.min.cleanable.ratio",
@@ -434,29 +434,29 @@ const BROKER: &[Setting] = &[
         "uringlog.memory.bytes.max",
         Kind::Long(-1, i64::MAX),
         Some("-1"),
-        "The memory budget, at least 32 MiB. -1 uses the cgroup's memory limit. 0 disables the \
-         budget.",
+        "The memory budget, at least 32 MiB. `-1` uses the cgroup's memory limit. `0` disables \
+         the budget.",
     ),
     of(
         "uringlog.write.cache.bytes.max",
         Kind::Long(-1, i64::MAX),
         Some("-1"),
-        "Total size of the write cache. -1 means 256 MiB or an eighth of the memory budget, \
-         whichever is less. 0 disables the cache.",
+        "Total size of the write cache. `-1` means 256 MiB or an eighth of the memory budget, \
+         whichever is less. `0` disables the cache.",
     ),
     of(
         "uringlog.sync.interval.ms",
         Kind::Long(0, 86_400_000),
         Some("2000"),
         "Delay between an append and its background sync. If this is not set, a busy shard may \
-         delay small syncs for 8 seconds. 0 disables background syncs.",
+         delay small syncs for 8 seconds. `0` disables background syncs.",
     ),
     of(
         "uringlog.sync.bytes",
         Kind::LONG_NOT_NEGATIVE,
         Some("67108864"),
-        "Bytes appended to a shard that trigger an early background sync. A memory budget can \
-         lower the default.",
+        "Amount of new data in a shard that triggers an early background sync. A memory budget \
+         can lower the default.",
     ),
     of(
         "uringlog.sync.per.second",
@@ -469,26 +469,26 @@ const BROKER: &[Setting] = &[
         Kind::LONG_NOT_NEGATIVE,
         Some("1073741824"),
         "Maximum unsynced bytes per shard in page-cache mode. Throttling of producers begins at \
-         half this value. 0 means no limit. A memory budget can lower the default.",
+         half this value. `0` means no limit. A memory budget can lower the default.",
     ),
     of(
         "uringlog.reserve.bytes",
         Kind::LONG_NOT_NEGATIVE,
         Some("16777216"),
         "Disk space reserved for deletions, shutdown and recovery on a full disk. The broker adds \
-         up to 128 MiB for the commit journals. 0 disables the reserve.",
+         up to 128 MiB for the commit journals. `0` disables the reserve.",
     ),
     of(
         "uringlog.cache.bytes.max",
         Kind::LONG_NOT_NEGATIVE,
         Some("0"),
-        "Approximate limit on record data in the page cache. 0 means no limit.",
+        "Approximate limit on record data in the page cache. `0` means no limit.",
     ),
     of(
         "uringlog.scrub.bytes.per.second",
         Kind::LONG_NOT_NEGATIVE,
         Some("4194304"),
-        "Read rate of the scrubber, which checks segments for corruption. 0 disables the \
+        "Read rate of the scrubber, which checks segments for corruption. `0` disables the \
          scrubber.",
     ),
     of(
@@ -502,7 +502,7 @@ const BROKER: &[Setting] = &[
         Kind::LONG_NOT_NEGATIVE,
         Some("86400000"),
         "How long retention, compaction and metadata snapshots are suspended after metadata is \
-         lost. 0 resumes them.",
+         lost. `0` ends the suspension.",
     ),
     of(
         "uringlog.splice.bytes.min",
@@ -567,15 +567,15 @@ const BROKER: &[Setting] = &[
         "uringlog.plain.syncs",
         Kind::OneOf(&["inline", "pool"]),
         Some("inline"),
-        "Runs the plain-file engine's syncs on the shard's thread (`inline`) or on a thread pool. \
-         Defaults to `pool` when `--engine auto` selects that engine.",
+        "Selects whether the plain-file engine syncs on the shard's thread or on a thread pool. \
+         Defaults to `pool` if the broker falls back from io_uring.",
     ),
     of(
         "uringlog.plain.writes",
         Kind::OneOf(&["buffered", "direct"]),
         Some("buffered"),
-        "Selects buffered or direct I/O for the plain-file engine. Defaults to `direct` when \
-         `--engine auto` selects that engine.",
+        "Selects buffered or direct I/O for the plain-file engine. Defaults to `direct` if the \
+         broker falls back from io_uring.",
     ),
     of(
         "uringlog.pipes.max",

@@ -80,7 +80,7 @@ pub const TOPIC: &[TopicSetting] = &[
         "flush.messages",
         Kind::LONG_POSITIVE,
         &[syn("log.flush.interval.messages")],
-        "Number of records between syncs. 1 selects device mode, which syncs records before \
+        "Number of records between syncs. `1` selects device mode, which syncs records before \
          acknowledging them. Larger values select page-cache mode.",
     ),
     topic(
@@ -105,7 +105,7 @@ pub const TOPIC: &[TopicSetting] = &[
         "max.compaction.lag.ms",
         Kind::LONG_POSITIVE,
         &[syn("log.cleaner.max.compaction.lag.ms")],
-        "Record age at which compaction runs regardless of the dirty ratio.",
+        "Record age at which compaction runs even if most of the log is already compacted.",
     ),
     topic(
         "min.compaction.lag.ms",
@@ -141,8 +141,8 @@ pub const TOPIC: &[TopicSetting] = &[
         "min.insync.replicas",
         ONE,
         &[syn("min.insync.replicas")],
-        "Number of in-sync replicas required to accept `acks=all` writes and to show consumers \
-         new records. A cluster accepts values above 1.",
+        "Minimum number of in-sync replicas. Below this number, `acks=all` writes fail and \
+         consumers receive no new records.",
     ),
     topic(
         "preallocate",
@@ -154,7 +154,7 @@ pub const TOPIC: &[TopicSetting] = &[
         "retention.bytes",
         Kind::LONG,
         &[syn("log.retention.bytes")],
-        "Partition size above which the oldest segments are deleted. -1 means no limit.",
+        "Partition size above which the oldest segments are deleted. `-1` means no limit.",
     ),
     topic(
         "retention.ms",
@@ -164,7 +164,7 @@ pub const TOPIC: &[TopicSetting] = &[
             Synonym { name: "log.retention.minutes", factor: MINUTE_MS },
             Synonym { name: "log.retention.hours", factor: HOUR_MS },
         ],
-        "Age at which segments are deleted, measured by record timestamps. -1 means never.",
+        "Age at which segments are deleted, measured by record timestamps. `-1` means never.",
     ),
     topic(
         "segment.bytes",

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::Write;
+use std::net::TcpListener;
 use std::process::{Command, Stdio};
 
 use crate::pages::{read, top};
@@ -46,6 +47,46 @@ fn released_paths_lead_to_their_tools_and_suites() {
     for name in ["bystander", "hand-over", "keep-run", "pairs", "tls-cost"] {
         assert!(run(name).contains("is replaced by"), "{name}");
     }
+}
+
+/// Runs a shell command in a copy of `scripts` whose status page has the given port. The copy
+/// builds nothing. Its server prints the page's address, and then runs `SECOND` as a child.
+fn serve(page_port: u16, command: &str) -> String {
+    let prepare = r#"mkdir scripts trial && PATH=$PWD/scripts:$PATH
+        sed "s/^page_port=.*/page_port=$1/" "$0" >scripts/serve
+        echo 'top=$PWD; need_rust() { :; }; cargo() { :; }; target_dir() { pwd; }' >scripts/lib.sh
+        printf '#!/bin/sh\necho ${URINGLOG_HTTP:-none}\n' >trial/uringlog
+        echo 'unset URINGLOG_HTTP; SECOND= $SECOND' >>trial/uringlog
+        chmod +x scripts/serve trial/uringlog && eval "$2""#;
+    let copy = tempfile::tempdir().expect("a temporary directory");
+    let mut shell = Command::new("sh");
+    shell.env_clear().env("PATH", "/usr/bin:/bin").current_dir(copy.path());
+    shell.args(["-c", prepare]).arg(top().join("scripts/serve")).arg(page_port.to_string());
+    let output = shell.arg(command).output().expect("sh runs");
+    String::from_utf8(output.stdout).expect("text").trim_end().to_owned()
+}
+
+#[test]
+fn serve_adds_the_status_page_unless_its_port_is_configured_or_busy() {
+    let cases = [
+        ("serve", "127.0.0.1:0"),
+        ("serve --rest 8082 --dir http --set uringlog.rest.origins=http://a", "127.0.0.1:0"),
+        ("echo '# http = 1' >file; serve --config file", "127.0.0.1:0"),
+        ("SECOND=serve serve", "127.0.0.1:0\nnone"),
+        ("URINGLOG_HTTP=a:1 serve", "a:1"),
+        ("URINGLOG_HTTP_TOKEN=secret serve", "none"),
+        ("serve --http a:1", "none"),
+        ("serve --set=uringlog.http=a:1", "none"),
+        ("serve --rest 9644", "none"),
+        ("echo 'http = 1' >file; serve --config=file", "none"),
+        ("echo 'uringlog.http a:1' >file; URINGLOG_CONFIG=file serve", "none"),
+        ("echo | serve --config /dev/stdin", "none"),
+    ];
+    for (command, address) in cases {
+        assert_eq!(serve(0, command), address, "{command}");
+    }
+    let busy = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    assert_eq!(serve(busy.local_addr().expect("it is bound").port(), "serve"), "none");
 }
 
 #[test]

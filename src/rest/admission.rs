@@ -19,7 +19,7 @@ use super::caller::Caller;
 use super::error::RestError;
 use super::gateway::{Gateway, Shared, Stage};
 use super::login::Login;
-use super::{browser, read};
+use super::{browser, page, read};
 
 /// The state of an HTTP connection that its requests need.
 pub(super) struct Peer {
@@ -57,6 +57,7 @@ impl Peer {
         let (parts, body) = request.into_parts();
         let body = Body::new(RequestBody::new(body, self.activity.clone(), traffic.clone()));
         let origin = parts.headers.get(header::ORIGIN).cloned();
+        let challenge_header = page::challenge_header(&parts.headers);
         let (method, uri) = (parts.method.clone(), parts.uri.clone());
         let (mut response, caller) =
             self.route(parts, body).await.unwrap_or_else(|error| (error.into_response(), None));
@@ -66,7 +67,7 @@ impl Peer {
         browsers.mark(origin, headers);
         if status == StatusCode::UNAUTHORIZED {
             for challenge in logins.challenges() {
-                headers.append(header::WWW_AUTHENTICATE, challenge);
+                headers.append(&challenge_header, challenge);
             }
         }
         // The rest of a body would be taken for the next request.
@@ -85,7 +86,7 @@ impl Peer {
         browsers.check(&parts).inspect_err(|why| {
             logins.complain(|| format!("{}: refused at the REST port: {why}", self.address));
         })?;
-        if let Some(response) = browser::preflight(&parts) {
+        if let Some(response) = browser::preflight(&parts).or_else(|| page::file(&parts)) {
             return Ok((response, None));
         }
         if let Some(uri) = without_final_slash(&parts.uri) {

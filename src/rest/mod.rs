@@ -35,6 +35,8 @@ mod write;
 
 mod listing;
 
+mod page;
+
 mod activity;
 
 mod bodies;

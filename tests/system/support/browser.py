@@ -34,7 +34,7 @@ FLAGS = (
     "--remote-debugging-pipe",
 )
 # By name: the code of the key, and the text that it types.
-KEYS = {"Enter": (13, "\r"), "Escape": (27, ""), "Tab": (9, "")}
+KEYS = {"Enter": (13, "\r"), "Escape": (27, ""), "Tab": (9, ""), "ArrowDown": (40, "")}
 
 
 class Browser:

@@ -1,0 +1,90 @@
+// Reads partitions forwards or backwards, filters their records, and merges them by time.
+// Only previews are kept, so the memory does not depend on the size of the records.
+"use strict";
+
+// A chunk is the response to one request. Chunks start small and grow towards these sizes.
+const CHUNK_RECORDS_FIRST = 16;
+const CHUNK_CHARACTERS = 4 << 20;
+const BUFFERED_RECORDS_MAX = 50_000;
+
+// Returns a function that reduces a record to a row. Only a matching row has a key and a value.
+function rowMaker({ key, text }) {
+  const wanted = text.toLowerCase();
+  const contains = (field) => {
+    const stored = textOf(field);
+    return stored.toLowerCase().includes(wanted)
+      || (stored.includes("\\") && unescapeJson(stored).toLowerCase().includes(wanted));
+  };
+  const hasText = (record) => contains(record.value) || contains(record.key)
+    || record.headers.some((it) => contains(it.name) || contains(it.value));
+  return (record) => {
+    const { partition, offset, timestamp } = record;
+    const matches = (!key || record.key === key) && (!text || hasText(record));
+    const row = { partition, offset, timestamp, matches };
+    if (!matches) return row;
+    return { ...row, key: preview(record.key), value: preview(record.value, "null (tombstone)") };
+  };
+}
+
+// Many JSON libraries write "ü" as \u00fc, and a search for "ü" should find those records too.
+function unescapeJson(text) {
+  return text.replace(/\\(u[\da-fA-F]{4}|["\\/])/g, (escape) => JSON.parse(`"${escape}"`));
+}
+
+// Extends the ranges of a listing (see listing.js) in one direction, one record at a time.
+class Scan {
+  constructor(query, ranges, isBackward, signal) {
+    Object.assign(this, { topic: query.topic, toRow: rowMaker(query), isBackward, signal });
+    // The next row of a partition is the last element of its buffer.
+    this.cursors = ranges.map((range) => ({ range, buffer: [], count: CHUNK_RECORDS_FIRST }));
+  }
+
+  offsetsLeft(range) {
+    return this.isBackward ? range.low - range.start : range.end - range.high;
+  }
+
+  // Passes rows to `accept` until the partitions end or `accept` returns false.
+  async run(accept) {
+    const needsChunk = (it) => it.buffer.length === 0 && this.offsetsLeft(it.range) > 0;
+    await inParallel(this.cursors.filter(needsChunk), (it) => this.fill(it));
+    for (let cursor = this.nextCursor(); cursor; cursor = this.nextCursor()) {
+      const row = cursor.buffer.pop();
+      if (this.isBackward) cursor.range.low = row.offset;
+      else cursor.range.high = row.offset + 1;
+      if (!accept(row)) return;
+      if (needsChunk(cursor)) await this.fill(cursor);
+    }
+  }
+
+  // Ties are broken by partition, so that both directions give the same order.
+  nextCursor() {
+    let best = null;
+    for (const cursor of this.cursors) {
+      if (cursor.buffer.length === 0) continue;
+      const isOlder = best && cursor.buffer.at(-1).timestamp < best.buffer.at(-1).timestamp;
+      if (!best || isOlder !== this.isBackward) best = cursor;
+    }
+    return best;
+  }
+
+  async fill(cursor) {
+    const { range, count } = cursor;
+    const bounds = this.isBackward
+      ? { from: -count, until: range.low }
+      : { from: range.high, until: range.end, limit: count };
+    const parameters = { partition: range.partition, ...bounds };
+    const response = await requestRecords(this.topic, parameters, this.signal);
+    const rows = [];
+    const length = await eachRecord(response, (record) => rows.push(this.toRow(record)));
+    if (rows.length === 0) {
+      // The remaining offsets are transaction markers, or compaction has removed their records.
+      if (this.isBackward) range.low = range.start;
+      else range.high = range.end;
+      return;
+    }
+    cursor.buffer = this.isBackward ? rows : rows.reverse();
+    const fitting = CHUNK_CHARACTERS * rows.length / length;
+    const share = BUFFERED_RECORDS_MAX / this.cursors.length;
+    cursor.count = Math.ceil(Math.min(4 * count, fitting, share));
+  }
+}

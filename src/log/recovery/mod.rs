@@ -405,10 +405,9 @@ impl Recovery<'_> {
         if !has_id {
             write_topic_id(files, self.spec.topic_id)?;
         }
-        let wanted = self.how.log_start.unwrap_or(Offset(0));
-        let last = self.last_segment(files, &mut report, &mut examined, wanted)?;
-        let (base, found, log_end) = last;
-        let log_start = wanted.max(examined.sealed.first().map_or(base, |first| first.base));
+        let start = self.how.log_start.unwrap_or(Offset(0));
+        let (base, found, log_end) = self.last_segment(files, &mut report, &mut examined, start)?;
+        let log_start = start.max(examined.sealed.first().map_or(base, |first| first.base));
         let mut spans: Vec<Span> = examined.sealed.iter().map(Span::of).collect();
         spans.push(Span { base, end: log_end, bytes: found.size });
         let rebuild = Rebuild {
@@ -419,8 +418,7 @@ impl Recovery<'_> {
             recovered,
             proven,
             is_deferred: deferred.is_some(),
-            is_compacted: self.spec.config.cleanup_policy.compact
-                || self.start.replica.is_some_and(|it| it.first_dirty.is_some()),
+            first_dirty: self.start.replica.and_then(|it| it.first_dirty),
             now: self.now,
             config: &self.spec.config,
         };
@@ -437,7 +435,7 @@ impl Recovery<'_> {
         (report.log_start, report.active, report.log_end) = (log_start, base, log_end);
         rebuilt.epochs.truncate_from_end(log_end);
         // As Kafka does, use the checkpointed log start and not the base of the first segment.
-        rebuilt.epochs.truncate_from_start(wanted);
+        rebuilt.epochs.truncate_from_start(start);
         let parts = LogParts {
             cursors: Cursors::recovered(log_start, log_end, self.recovery_point(&report)),
             sealed: VecDeque::from(examined.sealed),

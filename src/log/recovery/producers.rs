@@ -55,8 +55,8 @@ pub(super) struct Rebuild<'a, 'b> {
     pub proven: Option<&'a Proven>,
     /// Whether the tail is left to a background sync, which records a durable point.
     pub is_deferred: bool,
-    /// Whether the log is compacted, or is a replica that was compacted under an earlier policy.
-    pub is_compacted: bool,
+    /// The offset up to which a replica was compacted, possibly under an earlier policy.
+    pub first_dirty: Option<Offset>,
     pub now: Timestamp,
     pub config: &'a LogConfig,
 }

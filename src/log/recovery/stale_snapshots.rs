@@ -21,7 +21,8 @@ impl Rebuild<'_, '_> {
     ) -> Result<(), OpenError> {
         // The active segment has all its markers, and a durable point has a newer state.
         let is_sealed = self.spans.last().is_some_and(|active| at < active.base);
-        if !(self.is_compacted && is_sealed && self.proven.is_none()) {
+        let is_compacted = self.config.cleanup_policy.compact || self.first_dirty.is_some();
+        if !(is_compacted && is_sealed && self.proven.is_none()) {
             return Ok(());
         }
         let Some(from) = entries.iter().filter_map(|it| it.transaction).min() else {

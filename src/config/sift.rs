@@ -230,7 +230,7 @@ fn without_effect(setting: &Given, all: &[Given]) -> Option<&'static str> {
 /// A listener's setting that is not obeyed fares as it would without the prefix.
 fn judge_prefixed(setting: &Given, base: &str) -> Result<Treatment, String> {
     if table::own_name(base).is_some() {
-        return Err(format!("{base} can't have this prefix; see docs/listeners.md"));
+        return Err(format!("{base} can't have this prefix; see docs/dev/security.md"));
     }
     if let Some(remedy) = refusals::remedy(base, &setting.value) {
         return Err(remedy.to_owned());

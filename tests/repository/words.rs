@@ -32,8 +32,7 @@ fn prose(markdown: &str) -> String {
         Event::SoftBreak => " ".to_owned(),
         _ => "|".to_owned(),
     });
-    // The values of settings are not in code spans.
-    texts.collect::<String>().replace("one of auto, inline, chains", "")
+    texts.collect()
 }
 
 /// The help of a command and of all commands below it.

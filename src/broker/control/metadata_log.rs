@@ -100,7 +100,7 @@ pub enum MetadataError {
         "{CLUSTER_METADATA}-0 begins at offset {start}, and no snapshot reaches that far{damaged}; \
          restore its .checkpoint files or the folder. An older folder takes back later changes, \
          and its retention may delete records, so copy the directory first. Without a backup, move \
-         the folder away and take the topics over anew (docs/recovery.md); ACLs, users, quotas and \
+         the folder away and take the topics over anew (docs/backup.md); ACLs, users, quotas and \
          configs are gone then"
     )]
     NoSnapshot {

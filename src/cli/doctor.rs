@@ -4,7 +4,7 @@
 //! layer and put into words as [`RingFindings`]. The report and the verdict are functions of both.
 
 mod findings;
-mod mounts;
+mod verdict;
 
 use std::fmt::Write as _;
 use std::fs::{self, File};
@@ -18,23 +18,19 @@ use crate::ring::probe::{Punting, probe, punting};
 use crate::ring::{Writes, limits};
 use crate::server::cores::cpus;
 use crate::server::memory;
+use crate::server::mounts::Mount;
 use crate::shard::journals::{JournalProbe, try_journal};
 use crate::shard::write_behind::{NoDirectWrites, check_direct_writes};
 use crate::shard::{JournalMode, NoJournal};
 use crate::sorting::DynSort;
 
 pub use findings::{RingFeature, RingFindings};
-pub use mounts::{Mount, mount_of};
 
 /// Exit status when the uring engine can run.
 pub const EXIT_RING: u8 = 0;
 /// Exit status when `auto` would fall back to plain files.
 pub const EXIT_FALLBACK: u8 = 3;
 
-/// Open files that a server with many partitions and connections wants.
-const OPEN_FILES_WANTED: u64 = 65_536;
-/// Locked memory that the journals' buffers of four shards are charged with.
-const MEMLOCK_BYTES_WANTED: u64 = 8 << 20;
 /// Capacity of the pipes that answers are spliced through, in bytes.
 const PIPE_BYTES_WANTED: u64 = 1 << 20;
 /// Pipes of one shard.
@@ -79,14 +75,14 @@ pub struct Storage {
     pub asked: PathBuf,
     /// Whether that exists.
     pub exists: bool,
+    /// A file that stands where the directory or one of its parents would be created.
+    pub file_in_path: Option<PathBuf>,
     /// The directory that was looked at: itself or the nearest one above that exists.
     pub directory: PathBuf,
     /// Its mount.
     pub mount: Option<Mount>,
     /// Bytes free for this user and bytes in all.
     pub free: Option<(u64, u64)>,
-    /// Whether an ext4 has a journal; `None` for others and where it can't be seen.
-    pub has_journal: Option<bool>,
     /// Times of appends of 4 KiB with their sync, sorted.
     pub syncs: Result<Vec<Duration>, String>,
     /// What a commit journal would cost, or why `journal.enable=auto` does without.
@@ -162,8 +158,7 @@ pub fn examine_host() -> Host {
 /// Looks at the file system of `asked`, and times syncs in a file that is removed again.
 pub fn examine_storage(asked: &Path) -> Storage {
     let directory = nearest_directory(asked);
-    let mountinfo = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-    let mount = mount_of(&mountinfo, &directory);
+    let mount = Mount::of(&directory);
     let free = rustix::fs::statvfs(&directory).ok().map(|stat| {
         (stat.f_bavail.saturating_mul(stat.f_frsize), stat.f_blocks.saturating_mul(stat.f_frsize))
     });
@@ -172,9 +167,9 @@ pub fn examine_storage(asked: &Path) -> Storage {
     Storage {
         asked: asked.to_owned(),
         exists: asked.is_dir(),
+        file_in_path: asked.ancestors().find(|it| it.exists() && !it.is_dir()).map(PathBuf::from),
         writes: Writes::best_in(&directory),
         no_direct_writes: try_direct_writes(&directory),
-        has_journal: mount.as_ref().and_then(has_journal),
         directory,
         mount,
         free,
@@ -183,9 +178,9 @@ pub fn examine_storage(asked: &Path) -> Storage {
     }
 }
 
-/// The report: one line a finding, advice behind a dash, the verdict last.
+/// The report: the verdict and the warnings, and then one line for each finding.
 pub fn report(host: &Host, storage: &Storage, findings: &RingFindings) -> String {
-    let mut out = Lines(String::new());
+    let mut out = Lines(verdict::text(host, storage, &auto_engine(findings)) + "\n");
     report_host(&mut out, host);
     report_ring(&mut out, findings);
     report_storage(&mut out, storage);
@@ -238,21 +233,13 @@ fn report_host(out: &mut Lines, host: &Host) {
     let memlock = match (host.memlock, host.may_lock_memory) {
         (None, _) => "no limit".to_owned(),
         (Some(bytes), true) => format!("{}, not enforced for this process", size(bytes)),
-        (Some(bytes), false) if bytes < MEMLOCK_BYTES_WANTED => {
-            format!("{} - raise with LimitMEMLOCK= or ulimit -l", size(bytes))
-        }
         (Some(bytes), false) => size(bytes),
     };
     out.line("locked memory", &memlock);
     let (soft, hard) = host.open_files;
     out.line("open files", &open_files(soft, hard));
     if let Some(bytes) = host.pipe_bytes_max {
-        let advice = if bytes < PIPE_BYTES_WANTED {
-            format!(" - sysctl -w fs.pipe-max-size={PIPE_BYTES_WANTED}")
-        } else {
-            String::new()
-        };
-        out.line("pipe size", &format!("up to {}{advice}", size(bytes)));
+        out.line("pipe size", &format!("up to {}", size(bytes)));
     }
     match host.pipe_pages_max {
         None => {}
@@ -264,27 +251,19 @@ fn report_host(out: &mut Lines, host: &Host) {
     }
     match host.io_uring_disabled {
         Some(0) => out.line("io_uring sysctl", "enabled"),
-        Some(1) => out.line("io_uring sysctl", {
-            "restricted to a group - sysctl -w kernel.io_uring_disabled=0"
-        }),
-        Some(_) => {
-            out.line("io_uring sysctl", "disabled - sysctl -w kernel.io_uring_disabled=0");
-        }
+        Some(1) => out.line("io_uring sysctl", "restricted to a group"),
+        Some(_) => out.line("io_uring sysctl", "disabled"),
         None => {}
     }
 }
 
-/// `serve` raises the soft limit to the hard one, so only the hard one needs advice.
+/// `serve` raises the soft limit to the hard one.
 fn open_files(soft: Option<u64>, hard: Option<u64>) -> String {
     let shown = |limit: Option<u64>| limit.map_or("no limit".to_owned(), |limit| limit.to_string());
-    let advice = match hard {
-        Some(hard) if hard < OPEN_FILES_WANTED => " - raise with LimitNOFILE= or ulimit -Hn",
-        _ => "",
-    };
     if soft == hard {
-        return format!("{}{advice}", shown(hard));
+        return shown(hard);
     }
-    format!("{}, serve raises it to {}{advice}", shown(soft), shown(hard))
+    format!("{}, serve raises it to {}", shown(soft), shown(hard))
 }
 
 fn report_ring(out: &mut Lines, findings: &RingFindings) {
@@ -317,15 +296,11 @@ fn report_storage(out: &mut Lines, storage: &Storage) {
     out.line("directory", &directory);
     match &storage.mount {
         Some(mount) => {
-            let Mount { kind, device, point, options } = mount;
+            let Mount { kind, device, point, options, .. } = mount;
             let point = point.display();
             out.line("file system", &format!("{kind} on {device} at {point} ({options})"));
-            mount.warnings().for_each(|warning| out.line("", warning));
         }
         None => out.line("file system", "its mount is not visible"),
-    }
-    if storage.has_journal == Some(false) {
-        out.line("", "ext4 without a journal - names may be lost when the power fails");
     }
     if let Some((free, all)) = storage.free {
         out.line("space", &format!("{} free of {}", size(free), size(all)));
@@ -336,7 +311,7 @@ fn report_storage(out: &mut Lines, storage: &Storage) {
     }
     out.line("commit journal", &journal(&storage.journal));
     if storage.syncs.is_ok() && matches!(storage.journal, Ok(_) | Err(NoJournal::Slower(_))) {
-        out.line("", "these best cases only choose the method - expect the median for a sync");
+        out.line("", "these are best cases; expect the median above for a typical sync");
     }
     let segments = match (&storage.journal, storage.no_direct_writes) {
         (Ok(_), None) => "written directly (O_DIRECT), from the write cache".to_owned(),
@@ -404,14 +379,6 @@ fn nearest_directory(asked: &Path) -> PathBuf {
     fs::canonicalize(found).unwrap_or_else(|_| found.to_owned())
 }
 
-fn has_journal(mount: &Mount) -> Option<bool> {
-    // `/dev/mapper/NAME` is a link to the `dm-N` that sysfs knows.
-    let device = fs::canonicalize(&mount.device).unwrap_or_else(|_| mount.device.clone().into());
-    let device = device.file_name()?.to_str()?;
-    let path = format!("/sys/fs/ext4/{device}/journal_task");
-    let task = (mount.kind == "ext4").then(|| fs::read_to_string(path).ok())??;
-    Some(task.trim().parse::<u32>().is_ok())
-}
 
 fn time_syncs(directory: &Path) -> io::Result<Vec<Duration>> {
     let path = directory.join(format!(".uringlog-doctor-{}", std::process::id()));
@@ -456,15 +423,16 @@ mod tests {
             asked: "/srv/data".into(),
             writes: Writes::Inline,
             exists: false,
+            file_in_path: None,
             directory: "/srv".into(),
             mount: Some(Mount {
                 point: "/srv".into(),
                 kind: "ext4".to_owned(),
                 device: "/dev/vdb".to_owned(),
                 options: "rw,noatime".to_owned(),
+                has_journal: Some(false),
             }),
             free: Some((3 << 30, 10 << 30)),
-            has_journal: Some(false),
             no_direct_writes: None,
             syncs: Ok([1, 2, 30].map(Duration::from_millis).to_vec()),
             journal: Ok(JournalProbe {
@@ -487,6 +455,10 @@ mod tests {
             buffered_writes: Ok(Punting::Always),
         };
         let expected = "\
+verdict: uringlog can run here with the io_uring engine; 1 warning
+warning: this ext4 has no file system journal, so a power cut can lose new files
+  remedy: use XFS, or unmount the file system and run tune2fs -O has_journal on its device
+
 kernel            6.18.1 x86_64, 2 cores
 locked memory     8.0 MiB
 open files        1024, serve raises it to 524288
@@ -497,11 +469,10 @@ io_uring          the uring engine can run
   splice          missing, not needed - EINVAL (22)
 directory         /srv/data doesn't exist yet, looking at /srv
 file system       ext4 on /dev/vdb at /srv (rw,noatime)
-                  ext4 without a journal - names may be lost when the power fails
 space             3.0 GiB free of 10.0 GiB
 fdatasync         median 2.00 ms, fastest 1.00 ms, worst 30.00 ms of 3 appends of 4 KiB
 commit journal    used: the fastest direct write took 170 us, the fastest append 390 us
-                  these best cases only choose the method - expect the median for a sync
+                  these are best cases; expect the median above for a typical sync
 durable segments  written directly (O_DIRECT), from the write cache
 buffered writes   handed to kernel workers on this file system
 write method      inline: appends without a sync go by system call, all others by io_uring
@@ -534,10 +505,10 @@ engine auto       uring: everything that it needs works
             io_uring_disabled: Some(2),
             ..host()
         };
-        let mut out = Lines(String::new());
-        report_host(&mut out, &low);
+        let text = verdict::text(&low, &storage(), &AutoEngine::PlainFile("refused".to_owned()));
+        assert!(text.contains("with the plain-file engine; 5 warnings\n"), "{text}");
         for advice in ["LimitMEMLOCK=", "LimitNOFILE=", "fs.pipe-max-size=", "_disabled=0"] {
-            assert!(out.0.contains(advice), "{advice}: {}", out.0);
+            assert!(text.contains(advice), "{advice}: {text}");
         }
     }
 

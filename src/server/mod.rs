@@ -12,6 +12,8 @@ pub mod cores;
 
 pub mod memory;
 
+pub mod mounts;
+
 mod write_cache;
 
 mod shards;

@@ -6,6 +6,7 @@ use crate::broker::state::Shared;
 use crate::disk::plain::file_system_type;
 use crate::log::Durability;
 use crate::server::lifecycle::Chosen;
+use crate::server::mounts::{Mount, Risk};
 use crate::server::shards::Shards;
 use crate::server::write_cache::WriteThrough;
 use crate::shard::journals::Journals;
@@ -18,12 +19,13 @@ pub(super) fn durability_line(
 ) -> String {
     /// tmpfs and ramfs.
     const IN_MEMORY: [Option<u32>; 2] = [Some(0x0102_1994), Some(0x8584_58f6)];
-    let promise = match shared.config.durability() {
-        _ if IN_MEMORY.contains(&file_system_type(shared.log_dir().path())) => {
-            "on a file system in memory; a restart of the host loses all of them"
-        }
-        Durability::Device => "on disk, and survive a power cut",
-        Durability::PageCache => "in the page cache; a power cut can lose the newest",
+    let directory = shared.log_dir().path().to_owned();
+    // The type is known even where /proc is not mounted.
+    let promise = if IN_MEMORY.contains(&file_system_type(&directory)) {
+        "on a file system in memory; a restart of the host loses all of them".to_owned()
+    } else {
+        let risks = Mount::of(&directory).map(|it| it.risks()).unwrap_or_default();
+        promise(shared.config.durability(), &risks)
     };
     // A missing journal costs speed, and its reason may be a full disk.
     let how = match fallback {
@@ -32,6 +34,17 @@ pub(super) fn durability_line(
         Some(why) => format!("; no direct writes: {why}"),
     };
     format!("durability: acknowledged records are {promise}{how}")
+}
+
+fn promise(durability: Durability, risks: &[Risk]) -> String {
+    const CACHED: &str = "in the page cache; a power cut can lose the newest";
+    let problems = Vec::from_iter(risks.iter().map(|it| it.problem)).join("; ");
+    match (durability, risks) {
+        (Durability::Device, []) => "on disk, and survive a power cut".to_owned(),
+        (Durability::Device, _) => format!("on disk, but {problems} (see uringlog doctor)"),
+        (Durability::PageCache, []) => CACHED.to_owned(),
+        (Durability::PageCache, _) => format!("{CACHED}; {problems} (see uringlog doctor)"),
+    }
 }
 
 /// Scripts wait for the first of these, and take the address from it.
@@ -55,4 +68,18 @@ pub(super) fn ready_lines(
         _ => format!("ready: the same broker at {address}"),
     };
     at.iter().enumerate().map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn survival_is_promised_only_without_risks() {
+        let risks = [Risk { problem: "syncs are ignored", remedy: "" }];
+        assert_eq!(promise(Durability::Device, &[]), "on disk, and survive a power cut");
+        let qualified = "on disk, but syncs are ignored (see uringlog doctor)";
+        assert_eq!(promise(Durability::Device, &risks), qualified);
+        assert!(promise(Durability::PageCache, &risks).contains("newest; syncs are ignored"));
+    }
 }

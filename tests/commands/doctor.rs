@@ -76,6 +76,9 @@ fn where_io_uring_is_refused_plain_files_are_taken() {
 fn a_directory_that_cannot_be_written_is_still_reported() {
     let (status, report) = doctor(Command::new(BINARY), Path::new("/proc/self"));
     assert_eq!(status, Some(0), "{report}");
+    let (_, of_file) = doctor(Command::new(BINARY), Path::new("/proc/version/data"));
+    assert!(of_file.contains("\nwarning: /proc/version is not a directory\n"), "{of_file}");
+    assert!(report.starts_with("verdict: uringlog cannot store data"), "{report}");
     assert!(line(&report, "file system").starts_with("proc"), "{report}");
     assert!(line(&report, "fdatasync").starts_with("not measured"), "{report}");
     assert!(line(&report, "commit journal").starts_with("not used: it can't be tried"), "{report}");

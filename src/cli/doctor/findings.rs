@@ -94,13 +94,13 @@ fn links(found: Links) -> RingFeature {
         operations.iter().filter(|(_, breaks)| !breaks).map(|(name, _)| *name).collect();
     let rest = match last.as_slice() {
         [] => String::new(),
-        names => format!("; never followed by a link: {}", names.join(", ")),
+        names => format!("; operations that uringlog waits for separately: {}", names.join(", ")),
     };
     RingFeature {
         name: "linked writes".to_owned(),
         works: found.open && found.short,
         is_needed: true,
-        detail: format!("a short or failed write cancels what is linked to it{rest}"),
+        detail: format!("a short or failed write cancels the next operations{rest}"),
     }
 }
 
@@ -129,7 +129,7 @@ mod tests {
             socket_reads_wait: true,
         };
         let lines = check(all, [true; 4]);
-        assert!(lines[1].detail.ends_with("never followed by a link: truncate, sync"));
+        assert!(lines[1].detail.ends_with("operations that uringlog waits for separately: truncate, sync"));
         let few = Features {
             flags: SetupFlags::Clamp,
             all_in_chains: false,

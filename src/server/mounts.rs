@@ -1,5 +1,6 @@
-//! Which mount a directory lies on, from the text of `/proc/self/mountinfo`.
+//! The mount of a directory, from `/proc/self/mountinfo`, and its risks to durability.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 
 /// A mounted file system.
@@ -13,21 +14,70 @@ pub struct Mount {
     pub device: String,
     /// Options of the mount and of the file system, each once.
     pub options: String,
+    /// Whether an ext4 has a file system journal; `None` for other types, or if sysfs doesn't say.
+    pub has_journal: Option<bool>,
 }
 
+/// A property of a file system that can lose records after they were synced.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Risk {
+    /// The property and its consequence, as a clause.
+    pub problem: &'static str,
+    /// The operator's remedy, as an imperative.
+    pub remedy: &'static str,
+}
+
+const IN_MEMORY: Risk = Risk {
+    problem: "the file system is in memory, so a restart of the host loses all records",
+    remedy: "put the data directory on a local disk with XFS or ext4",
+};
+const VOLATILE: Risk = Risk {
+    problem: "the volatile mount ignores syncs, so a power cut can lose records",
+    remedy: "put the data directory on a volume",
+};
+const NO_BARRIERS: Risk = Risk {
+    problem: "write barriers are off, so a power cut can lose records in the disk's cache",
+    remedy: "mount the file system without nobarrier or barrier=0",
+};
+const NO_JOURNAL: Risk = Risk {
+    problem: "this ext4 has no file system journal, so a power cut can lose new files",
+    remedy: "use XFS, or unmount the file system and run tune2fs -O has_journal on its device",
+};
+const NEVER_A_JOURNAL: Risk = Risk {
+    problem: "ext2 and FAT have no file system journal, so a power cut can lose new files",
+    remedy: IN_MEMORY.remedy,
+};
+const REMOTE: Risk = Risk {
+    problem: "a network or FUSE file system may lose synced records in a power cut",
+    remedy: IN_MEMORY.remedy,
+};
+const OVERLAY: Risk = Risk {
+    problem: "the file system is an overlay, so removing the container loses all records",
+    remedy: VOLATILE.remedy,
+};
+
 impl Mount {
-    /// What speaks against keeping records here.
-    pub fn warnings(&self) -> impl Iterator<Item = &'static str> {
+    /// Looks up the mount of an existing directory.
+    pub fn of(directory: &Path) -> Option<Mount> {
+        let mountinfo = fs::read("/proc/self/mountinfo").ok()?;
+        let path = fs::canonicalize(directory).ok()?;
+        let mount = mount_of(&String::from_utf8_lossy(&mountinfo), &path)?;
+        Some(Mount { has_journal: has_journal(&mount), ..mount })
+    }
+
+    /// The risks of this mount, worst first. Both `doctor` and a starting server report them.
+    pub fn risks(&self) -> Vec<Risk> {
         let has = |names: [&str; 2]| self.options.split(',').any(|it| names.contains(&it));
         let all = [
-            (self.is_read_only(), "read-only - nothing can be stored here"),
-            (self.is_memory(), "in memory - nothing here survives a restart of the host"),
-            (self.is_remote(), "over a network - use a local disk"),
-            (self.kind == "overlay", "an overlay - it goes with its container: use a volume"),
-            (has(["volatile", "fsync=volatile"]), "volatile - syncs do nothing here"),
-            (has(["nobarrier", "barrier=0"]), "no barriers - syncs end in the disk's cache"),
+            (self.is_memory(), IN_MEMORY),
+            (has(["volatile", "fsync=volatile"]), VOLATILE),
+            (has(["nobarrier", "barrier=0"]), NO_BARRIERS),
+            (self.has_journal == Some(false), NO_JOURNAL),
+            (["ext2", "vfat", "exfat"].contains(&self.kind.as_str()), NEVER_A_JOURNAL),
+            (self.is_remote(), REMOTE),
+            (self.kind == "overlay", OVERLAY),
         ];
-        all.into_iter().filter_map(|(applies, warning)| applies.then_some(warning))
+        all.into_iter().filter_map(|(applies, risk)| applies.then_some(risk)).collect()
     }
 
     /// Whether nothing can be written.
@@ -50,10 +100,19 @@ impl Mount {
 
 /// The mount that `path`, absolute and without links, lies on: the longest mount point above it,
 /// and of equal ones the last.
-pub fn mount_of(mountinfo: &str, path: &Path) -> Option<Mount> {
+fn mount_of(mountinfo: &str, path: &Path) -> Option<Mount> {
     let mounts = mountinfo.lines().filter_map(parse);
     let above = mounts.filter(|mount| path.starts_with(&mount.point));
     above.max_by_key(|mount| mount.point.components().count())
+}
+
+fn has_journal(mount: &Mount) -> Option<bool> {
+    // `/dev/mapper/NAME` is a link to the `dm-N` that sysfs knows.
+    let device = fs::canonicalize(&mount.device).unwrap_or_else(|_| mount.device.clone().into());
+    let device = device.file_name()?.to_str()?;
+    let path = format!("/sys/fs/ext4/{device}/journal_task");
+    let task = (mount.kind == "ext4").then(|| fs::read_to_string(path).ok())??;
+    Some(task.trim().parse::<u32>().is_ok())
 }
 
 /// One line: id, parent, device number, root, mount point, options, optional fields, a dash, type,
@@ -75,6 +134,7 @@ fn parse(line: &str) -> Option<Mount> {
         kind: kind.to_owned(),
         device: unescaped(device),
         options: options.join(","),
+        has_journal: None,
     })
 }
 
@@ -92,11 +152,13 @@ mod tests {
     fn mounts_that_lose_what_was_synced_are_warned_of() {
         let check = |back: &str| {
             let mount = parse(&format!("1 1 0:1 / / rw - {back}")).expect("a line");
-            mount.warnings().filter_map(|it| it.split(" - ").next()).collect::<Vec<_>>()
+            mount.risks()
         };
-        assert_eq!(check("overlay overlay rw,fsync=volatile"), ["an overlay", "volatile"]);
-        assert_eq!(check("ext4 /dev/sda rw,nobarrier"), ["no barriers"]);
-        assert_eq!(check("ext4 /dev/sda rw,barrier=1"), [""; 0]);
+        assert_eq!(check("overlay overlay rw,fsync=volatile"), [VOLATILE, OVERLAY]);
+        assert_eq!(check("ext4 /dev/sda rw,nobarrier"), [NO_BARRIERS]);
+        assert_eq!(check("ext2 /dev/sda rw"), [NEVER_A_JOURNAL]);
+        assert_eq!(check("nfs4 box:/export rw"), [REMOTE]);
+        assert_eq!(check("ext4 /dev/sda rw,barrier=1"), []);
     }
 
     const MOUNTINFO: &str = "\

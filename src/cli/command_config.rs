@@ -3,21 +3,21 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use super::args::Bootstrap;
 use super::output::say;
 use crate::client::{ClientError, ClientOptions, Security};
 use crate::config::{ADDRESS_DEFAULT, Providers, read_client_properties};
 use crate::security::tls::TlsSettings;
 
 /// Secrets that the file may leave to the environment.
-const VARIABLES: [(&str, &str); 2] = [
+pub(super) const VARIABLES: [(&str, &str); 2] = [
     ("sasl.password", "URINGLOG_SASL_PASSWORD"),
     ("ssl.key.password", "URINGLOG_SSL_KEY_PASSWORD"),
 ];
 
 /// How to connect to `bootstrap`.
 pub(super) fn read(path: &Path, bootstrap: &str) -> Result<(ClientOptions, Security), ClientError> {
-    let fault = |why: String| refusal(path, &why);
-    let mut properties = properties(path)?;
+    let properties = properties(path)?;
     if bootstrap == ADDRESS_DEFAULT
         && properties.get("bootstrap.servers").is_some_and(|it| it != bootstrap)
     {
@@ -25,19 +25,30 @@ pub(super) fn read(path: &Path, bootstrap: &str) -> Result<(ClientOptions, Secur
             "bootstrap.servers is not read: asking {bootstrap}; --bootstrap names another"
         ));
     }
+    settings(properties).map_err(|why| refusal(path, &why))
+}
+
+/// Interprets a client's properties, and reads the files that they name.
+pub(super) fn settings(
+    mut properties: BTreeMap<String, String>,
+) -> Result<(ClientOptions, Security), String> {
     let mut options = ClientOptions::default();
     if let Some(id) = properties.remove("client.id") {
         if i16::try_from(id.len()).is_err() {
-            return Err(fault(format!("client.id has more than {} bytes", i16::MAX)));
+            return Err(format!("client.id has more than {} bytes", i16::MAX));
         }
         options.connection.client_id = id;
     }
-    Ok((options, Security::from_properties(&properties).map_err(|it| fault(it.to_string()))?))
+    Ok((options, Security::from_properties(&properties).map_err(|it| it.to_string())?))
 }
 
 /// The `ssl.*` alone, for an HTTPS port.
-pub(super) fn tls(path: Option<&Path>) -> Result<Box<TlsSettings>, ClientError> {
-    let properties = path.map(properties).transpose()?.unwrap_or_default();
+pub(super) fn tls(server: &Bootstrap) -> Result<Box<TlsSettings>, ClientError> {
+    let properties = match (&server.command_config, &server.loaded) {
+        (Some(path), _) => properties(path)?,
+        (None, Some(profile)) => profile.resolved().map_err(ClientError::Argument)?,
+        (None, None) => BTreeMap::new(),
+    };
     Ok(Box::new(TlsSettings::read(|name| properties.get(name).map(String::as_str))))
 }
 
@@ -64,7 +75,7 @@ fn properties(path: &Path) -> Result<BTreeMap<String, String>, ClientError> {
 }
 
 /// Only in what is read here: the file may be an application's, with placeholders of its own.
-fn fill_placeholders(properties: &mut BTreeMap<String, String>) -> Result<(), String> {
+pub(super) fn fill_placeholders(properties: &mut BTreeMap<String, String>) -> Result<(), String> {
     let variables = std::env::vars_os().filter_map(|it| Some((it.0.into_string().ok()?, it.1)));
     let (environment, written) = (BTreeMap::from_iter(variables), properties.clone());
     let providers = Providers::new(written.iter().map(|it| (&**it.0, &**it.1)), &environment);

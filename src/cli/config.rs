@@ -10,7 +10,7 @@ use super::command::{self, CommandError};
 use super::output::{Cell, Table, Tone, left};
 use super::{args, misspelt};
 use crate::client::{Alteration, Client, ClientError, Resource, Setting};
-use crate::config::{is_secret, read_properties};
+use crate::config::{is_secret, read_properties, without_unit};
 use crate::format::names::TopicName;
 use crate::wire::error::ErrorCode;
 
@@ -100,8 +100,19 @@ fn wanted(
     };
     let mut filed = file.map(read).transpose().map_err(CommandError::Usage)?.unwrap_or_default();
     filed.retain(|name, _| arguments.iter().all(|it| it.0 != *name));
-    let all = filed.into_iter().chain(arguments.iter().cloned());
-    Ok(all.map(|(name, value)| Alteration::Set(name, value)).collect())
+    let all = without_units(&Vec::from_iter(filed.into_iter().chain(arguments.iter().cloned())))?;
+    Ok(all.into_iter().map(|(name, value)| Alteration::Set(name, value)).collect())
+}
+
+/// Converts spans and sizes to the plain numbers that brokers accept.
+pub(super) fn without_units(
+    settings: &[(String, String)],
+) -> Result<Vec<(String, String)>, CommandError> {
+    let convert = |(name, value): &(String, String)| match without_unit(name, value) {
+        Ok(plain) => Ok((name.clone(), plain)),
+        Err(why) => Err(CommandError::Usage(format!("invalid value for {name:?}: {why}"))),
+    };
+    settings.iter().map(convert).collect()
 }
 
 /// Changes settings, all or none.

@@ -5,13 +5,13 @@ use std::pin::pin;
 use std::process::ExitCode;
 
 use super::args::clients::{AssignorChoice, ProtocolChoice};
-use super::args::{self, Cluster, Command, Config};
+use super::args::{self, Cluster, Command, CommandLine, Config};
 use super::command::{self, CommandError};
 use super::consume::{Start, Style};
 use super::{
     Version, acl, bench, cluster, cluster_image, config, config_check, consume, doctor, group,
-    health, logging, manual, offsets, output, produce, recover, serve, top, topic, transaction,
-    user, wire_number,
+    health, logging, manual, offsets, output, produce, profile, recover, serve, top, topic,
+    transaction, user, wire_number,
 };
 use crate::broker::metadata::log_levels::LogLevels;
 use crate::client::member::Protocol;
@@ -21,7 +21,20 @@ use crate::inspect::{dump, explain, flat, repair, verify};
 /// What a failed command exits with; clap's own errors exit with 2.
 const FAILURE: u8 = 1;
 
-pub(super) fn run(command: Command, version: Version, log_levels: LogLevels) -> ExitCode {
+pub(super) fn run(mut line: CommandLine, version: Version, log_levels: LogLevels) -> ExitCode {
+    let applied = line.command.connection().map(|server| profile::apply(server, line.origins));
+    let note = match applied.transpose() {
+        Ok(note) => note.flatten(),
+        Err(why) => return exit(Err(why)),
+    };
+    let status = run_command(line.command, version, log_levels);
+    if let Some(note) = note.filter(|_| status == ExitCode::from(FAILURE)) {
+        output::say(&format!("  note: {note}"));
+    }
+    status
+}
+
+fn run_command(command: Command, version: Version, log_levels: LogLevels) -> ExitCode {
     let out = || io::BufWriter::new(io::stdout().lock());
     match command {
         Command::Serve(own) => match serve::run(&own, version, log_levels) {
@@ -59,6 +72,7 @@ pub(super) fn run(command: Command, version: Version, log_levels: LogLevels) -> 
         Command::Health(own) => run_client(health::run(&own, &mut out())),
         Command::Top(own) => run_client(top::run(&own, &mut out())),
         Command::Bench(own) => run_client(bench::run(&own, &mut out())),
+        Command::Profile(own) => exit_advised(profile::run(&own, &mut out())),
         Command::Completions(own) => exit_advised(manual::completions(own.shell, &mut out())),
         Command::Man(own) => exit_advised(manual::pages(&own.dir, version).map(|pages| {
             output::say(&format!("{pages} pages in {}", own.dir.display()));

@@ -379,7 +379,6 @@ fn nearest_directory(asked: &Path) -> PathBuf {
     fs::canonicalize(found).unwrap_or_else(|_| found.to_owned())
 }
 
-
 fn time_syncs(directory: &Path) -> io::Result<Vec<Duration>> {
     let path = directory.join(format!(".uringlog-doctor-{}", std::process::id()));
     let file = File::options().write(true).create_new(true).open(&path)?;

@@ -18,6 +18,8 @@ pub mod command;
 
 mod command_config;
 
+mod profile;
+
 mod dispatch;
 
 pub mod output;
@@ -99,7 +101,7 @@ pub fn main_of(version: Version) -> ExitCode {
         }
         _ => logging::start(None, logging::LogFormat::Text),
     };
-    dispatch::run(line.command, version, log_levels)
+    dispatch::run(line, version, log_levels)
 }
 
 fn wire_number(partition: crate::units::PartitionId) -> i32 {

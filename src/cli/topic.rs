@@ -87,7 +87,7 @@ async fn create_one<W: Write>(
         name: name.to_string(),
         partitions: create.partitions.unwrap_or(-1),
         replication_factor: create.replication_factor.unwrap_or(-1),
-        configs: create.config.clone(),
+        configs: super::config::without_units(&create.config)?,
     };
     let (line, id) = match client.create_topic(&topic).await {
         Ok(id) => {
@@ -153,7 +153,8 @@ async fn alter(
     set: &[(String, String)],
     unset: &[String],
 ) -> Result<(), CommandError> {
-    let set = set.iter().map(|(name, value)| Alteration::Set(name.clone(), value.clone()));
+    let set = super::config::without_units(set)?;
+    let set = set.into_iter().map(|(name, value)| Alteration::Set(name, value));
     let unset = unset.iter().map(|name| Alteration::Unset(name.clone()));
     let alterations: Vec<_> = set.chain(unset).collect();
     super::config::alter(client, &Resource::Topic(name.to_string()), &alterations, false).await

@@ -33,7 +33,8 @@ pub async fn run(command: &User, out: &mut impl Write) -> Result<(), CommandErro
     let (Account { name, server, .. }, verb, changed) = match command {
         User::List(server) => return list(server, out).await,
         User::Add { account, password_file, iterations } => {
-            let password = password(password_file.as_deref()).map_err(CommandError::Usage)?;
+            let password =
+                password(password_file.as_deref(), VARIABLE).map_err(CommandError::Usage)?;
             (account, "set", add(account, &password, *iterations).await?)
         }
         User::Delete(account) => (account, "deleted", delete(account).await?),
@@ -43,7 +44,8 @@ pub async fn run(command: &User, out: &mut impl Write) -> Result<(), CommandErro
     server.output().line(out, &line, &json!({"user": name, verb: names}))
 }
 
-fn password(file: Option<&Path>) -> Result<String, String> {
+/// Reads a password from the file, the variable, a prompt or standard input, in that order.
+pub(super) fn password(file: Option<&Path>, variable: &str) -> Result<String, String> {
     let ask = |prompt| {
         let terminal = console::Term::stderr();
         terminal
@@ -52,17 +54,17 @@ fn password(file: Option<&Path>) -> Result<String, String> {
             .map_err(|it| it.to_string())
     };
     let warn = |text: String| super::output::say(&format!("warning: {text}"));
-    let password = match (file, std::env::var_os(VARIABLE)) {
+    let password = match (file, std::env::var_os(variable)) {
         (Some(path), _) if path != "-" => read_password(path, warn)?,
         (None, Some(value)) => {
-            value.into_string().map_err(|_| format!("{VARIABLE} is not UTF-8"))?
+            value.into_string().map_err(|_| format!("{variable} is not UTF-8"))?
         }
         _ if io::stdin().is_terminal() => {
             let (first, second) = (ask("password: ")?, ask("again: ")?);
             (first == second).then_some(first).ok_or("the two passwords differ")?
         }
         _ => read_password(Path::new("/dev/stdin"), warn)
-            .map_err(|why| format!("{why}; or use --password-file or {VARIABLE}"))?,
+            .map_err(|why| format!("{why}; or use --password-file or {variable}"))?,
     };
     if password.is_empty() { Err("the password is empty".to_owned()) } else { Ok(password) }
 }

@@ -17,6 +17,23 @@ pub struct HostPort {
 }
 
 impl HostPort {
+    /// Parses `HOST:PORT`, or a port alone, which means that port on 127.0.0.1.
+    ///
+    /// # Errors
+    /// If the text is neither.
+    pub fn or_port(text: &str) -> Result<HostPort, String> {
+        let is_number = |text: &str| text.parse::<u64>().is_ok();
+        match text.strip_prefix(':') {
+            // Programs disagree about this form, and a wrong guess would expose the port.
+            Some(port) if is_number(port) => Err(format!(
+                "{text:?} is not HOST:PORT; write {port} for this host only, or put a host before \
+                 the colon (0.0.0.0 listens on every interface)"
+            )),
+            _ if is_number(text) => format!("127.0.0.1:{text}").parse(),
+            _ => text.parse(),
+        }
+    }
+
     /// Whether it means every address of this host.
     pub fn is_wildcard(&self) -> bool {
         let address: IpAddr = self.host.parse().unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));

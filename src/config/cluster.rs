@@ -343,7 +343,8 @@ fn controller(entry: &str, name: &str) -> Result<Controller, String> {
         Some((_, address)) => address,
         None => address,
     };
-    let address: HostPort = address.parse().map_err(|why: String| {
+    let address = if name == JOIN { HostPort::or_port(address) } else { address.parse() };
+    let address = address.map_err(|why| {
         format!("{why}; name the controllers' own listeners, as in c1:9093,c2:9093")
     })?;
     match address::unusable(&address.host).or((address.port == 0).then_some("without a port")) {

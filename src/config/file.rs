@@ -114,6 +114,31 @@ pub fn read_client_properties(path: &Path) -> Result<BTreeMap<String, String>, S
     pairs(&Vec::from_iter(text.lines().map(escaped)).join("\n"))
 }
 
+/// Reads a TOML file, however it was saved, as dotted names with values. `check` sees each pair
+/// and returns the value to keep.
+///
+/// # Errors
+/// The path, the line and the cause. The line is not quoted, because it may hold a secret.
+pub fn read_toml(
+    path: &Path,
+    check: impl Fn(&str, &str) -> Result<String, String>,
+) -> Result<BTreeMap<String, String>, String> {
+    let text = text(path).map_err(|error| format!("{}: {error}", path.display()))?;
+    let (given, errors) = source::parse_toml(path, &text, "write NAME = \"VALUE\", as in TOML");
+    if let Some(SyntaxError { origin, text }) = errors.first() {
+        return Err(format!("{origin}: {text}"));
+    }
+    let mut settings = BTreeMap::new();
+    for Given { name, value, origin, .. } in given {
+        let name = name.to_lowercase();
+        let value = check(&name, &value).map_err(|why| format!("{origin}: {why}"))?;
+        if settings.insert(name.clone(), value).is_some() {
+            return Err(format!("{origin}: {name:?} is set twice"));
+        }
+    }
+    Ok(settings)
+}
+
 fn pairs(text: &str) -> Result<BTreeMap<String, String>, String> {
     let properties = java_properties::parse(text);
     let pair = |Property { line, pair, .. }| match pair {

@@ -36,6 +36,7 @@ mod notes;
 mod plain_files;
 mod prefixed;
 mod providers;
+mod quantity;
 mod refusals;
 mod rest;
 mod retention;
@@ -44,6 +45,7 @@ mod security_settings;
 mod server_settings;
 mod sift;
 mod source;
+pub(crate) mod span;
 mod table;
 mod topic;
 mod topic_settings;
@@ -72,7 +74,7 @@ pub use dynamic::{
     DynamicError, is_dynamic, server_list_default, server_name_of, topic_list_default,
     validate_dynamic,
 };
-pub use file::{read_client_properties, read_password, read_properties};
+pub use file::{read_client_properties, read_password, read_properties, read_toml};
 pub use groups::{GroupConfigError, describe_group, group_number, validate_group};
 pub use host_name::canonical_host_name;
 pub use images::ScramUser;
@@ -84,6 +86,7 @@ pub use metadata_log::MetadataLogConfig;
 pub use notes::Notes;
 pub use prefixed::{HTTP_LISTENER, ListenerSettings};
 pub use providers::Providers;
+pub use quantity::{parse_size, without_unit};
 pub use rest::{RestConfig, RestLimits};
 pub use retention::Retention;
 pub use security::is_secret;
@@ -813,14 +816,19 @@ fn check_one(given: Given, mode: Mode) -> Result<(&'static str, Value), ConfigFa
     let Some(setting) = prefixed::setting(&name, mode) else {
         return Err(not_a_setting(name, origin));
     };
-    let value = if setting.name == rest::ADDRESS { rest::with_host(value) } else { value };
-    match setting.kind.check(&value) {
+    let plain = match setting.kind {
+        value::Kind::Int(..) | value::Kind::Long(..) | value::Kind::Double(..) => {
+            without_unit(setting.name, &value)
+        }
+        _ => Ok(value.clone()),
+    };
+    match plain.and_then(|it| setting.kind.check(&it)) {
         Ok(text) => Ok((setting.name, Value { text, origin })),
         Err(mut why) => {
             if setting.kind == table::ONE {
                 why.push_str(
                     "; a standalone server has no replication, so set it to 1 if one copy is \
-                     enough",
+                     enough, or see docs/cluster.md",
                 );
             }
             let allowed = setting.kind.to_string();

@@ -242,11 +242,6 @@ impl ServerConfig {
     }
 }
 
-/// The address for a value that is only a port.
-pub(super) fn with_host(value: String) -> String {
-    value.trim().parse::<u16>().map_or(value, |port| format!("127.0.0.1:{port}"))
-}
-
 /// As a browser sends it: in lower case, without a path and without the scheme's usual port.
 fn origin(written: &str) -> Option<String> {
     if written == "*" {

@@ -87,13 +87,17 @@ pub struct SyntaxError {
 /// Reads the text of a TOML file. Tables and dotted keys make dotted names; a quoted key with dots
 /// means the same. What can't be read is reported beside the rest.
 pub fn parse_file(path: &Path, text: &str) -> (Vec<Given>, Vec<SyntaxError>) {
-    let text = &with_bare_rest(text);
+    parse_toml(path, &with_bare_rest(text), AS_TOML)
+}
+
+/// Reads any TOML text as [`parse_file`] does. `hint` follows the message of a syntax error.
+pub fn parse_toml(path: &Path, text: &str, hint: &str) -> (Vec<Given>, Vec<SyntaxError>) {
     let mut walk = Walk { path: path.into(), text, given: Vec::new(), errors: Vec::new() };
     match DeTable::parse(text) {
         Ok(table) => walk.table("", table.get_ref()),
         Err(error) => {
             let at = error.span().map_or(0, |span| span.start);
-            walk.error(at, format!("{} ({AS_TOML})", error.message()));
+            walk.error(at, format!("{} ({hint})", error.message()));
         }
     }
     (walk.given, walk.errors)

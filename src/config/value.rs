@@ -80,7 +80,7 @@ impl Kind {
             Kind::OneOf(words) => Err(format!("String must be one of: {}", words.join(", "))),
             Kind::AnyOf(words) => any_of(text, words),
             Kind::List => Ok(items(text).collect::<Vec<_>>().join(",")),
-            Kind::Address => text.parse().map(|address: HostPort| address.to_string()),
+            Kind::Address => HostPort::or_port(text).map(|address| address.to_string()),
             Kind::Password => Ok(whole.to_owned()),
             Kind::Text => Ok(text.to_owned()),
             Kind::GzipLevel => match text.parse::<i32>() {

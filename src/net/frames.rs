@@ -22,6 +22,10 @@ const LENGTH_BYTES: usize = size_of::<i32>();
 /// So much of a frame tells whether it is pipelined.
 const KIND_BYTES: usize = 4;
 
+/// The first bytes of each HTTP method, and of the preface of HTTP/2.
+const HTTP_STARTS: [&[u8; LENGTH_BYTES]; 10] =
+    [b"GET ", b"HEAD", b"POST", b"PUT ", b"DELE", b"OPTI", b"PATC", b"CONN", b"TRAC", b"PRI "];
+
 /// Why no further frame can be had from a connection.
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
@@ -46,6 +50,9 @@ pub enum FrameError {
     /// A TLS handshake.
     #[error("the client speaks TLS on a plaintext port; see its security.protocol")]
     Tls,
+    /// An HTTP request.
+    #[error("HTTP on the Kafka port; use the port of --rest for records or of --http for status")]
+    Http,
     /// The peer left in the middle of a frame.
     #[error("the peer closed the connection {missing} bytes before a frame's end")]
     Cut {
@@ -206,6 +213,7 @@ impl<'a> FrameReader<'a> {
             // These few lengths near 352 MiB are given up, should the limit allow them.
             _ if matches!(prefix, [HANDSHAKE_RECORD, 3, 0..=3, _]) => Err(FrameError::Tls),
             Ok(bytes) if u64_of(bytes) <= self.limit.0 => Ok(Some(bytes)),
+            _ if HTTP_STARTS.contains(&prefix) => Err(FrameError::Http),
             _ => Err(FrameError::Length { length, limit: self.limit.0 }),
         }
     }

@@ -166,6 +166,7 @@ impl<S: Service> Server<S> {
             FrameError::Length { .. }
             | FrameError::BeforeLogin { .. }
             | FrameError::Tls
+            | FrameError::Http
             | FrameError::NoMemory(_) => self.service.rejected(peer, &error.to_string()),
             FrameError::Cut { .. } | FrameError::Socket(_) => {
                 tracing::info!(target: LOGGER, %peer, %error, "connection closed");

@@ -27,7 +27,7 @@ impl FromStr for From {
     /// `earliest`, `latest`, an offset, or a time.
     fn from_str(text: &str) -> Result<From, String> {
         let parsed = match text {
-            "earliest" | "beginning" => Some(From::Earliest),
+            "earliest" | "beginning" | "start" => Some(From::Earliest),
             "latest" | "end" => Some(From::Latest),
             _ => offset(text).map(From::Offset).or_else(|| text.parse().ok().map(From::Time)),
         };

@@ -26,7 +26,7 @@ fn what_the_broker_refuses_comes_with_advice() {
     let error = server.say("topic create u --config retention.ms=soon").failed();
     check(&error, &["INVALID_CONFIG", "retention.ms", "help:", "uringlog config describe"]);
     let error = server.say("topic create u --replication-factor 3").failed();
-    check(&error, &["INVALID_REPLICATION_FACTOR"]);
+    check(&error, &["INVALID_REPLICATION_FACTOR", "set up a cluster"]);
 }
 
 #[test]

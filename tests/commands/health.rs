@@ -44,7 +44,7 @@ fn configure(home: &Path, protocol: &str, client_auth: &str, address: &str) {
 fn program(home: &Path, line: &str) -> Command {
     let mut program = Command::new(PROGRAM);
     program.args(line.split(' ')).current_dir(home).env_remove("URINGLOG_BOOTSTRAP");
-    program.env("URINGLOG_CONFIG", "server.properties");
+    program.env("URINGLOG_CONFIG", "server.properties").env("URINGLOG_PROFILE", "");
     program
 }
 

@@ -24,6 +24,7 @@ mod ingest;
 mod logins;
 mod manual;
 mod producing;
+mod profiles;
 mod provider;
 mod proxy;
 mod rebalancing;

@@ -129,7 +129,7 @@ impl Drop for Serving {
 pub fn command(line: &str, address: &str) -> Command {
     let mut command = Command::new(PROGRAM);
     command.args(line.split_whitespace()).env("URINGLOG_BOOTSTRAP", address);
-    command.env_remove("NO_COLOR").env_remove("RUST_LOG");
+    command.env_remove("NO_COLOR").env_remove("RUST_LOG").env("URINGLOG_PROFILE", "");
     command
 }
 

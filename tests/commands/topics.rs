@@ -121,3 +121,23 @@ fn a_dry_run_shows_the_outcome_and_deletes_nothing() {
         assert_eq!(server.fine(&format!("topic trim t --before {before}")), dry.out);
     }
 }
+
+#[test]
+fn spans_and_sizes_are_stored_as_numbers() {
+    let server = Serving::with_options(&["--set", "log.roll.ms=2d"]);
+    server.fine("topic create t -c retention.ms=7d");
+    server.fine("topic alter t -c retention.bytes=10GiB");
+    server.fine("config set topic/t segment.bytes=50MB");
+    let error = server.say("config set topic/t retention.ms=1M").failed();
+    assert!(error.contains("a span such as"), "{error}");
+    let all = server.json("config describe topic/t --all");
+    for (name, value) in [
+        ("segment.ms", "172800000"),
+        ("retention.ms", "604800000"),
+        ("retention.bytes", "10737418240"),
+        ("segment.bytes", "50000000"),
+    ] {
+        let found = all.as_array().expect("a list").iter().find(|it| it["name"] == name);
+        assert_eq!(found.expect(name)["value"], value);
+    }
+}

@@ -182,7 +182,7 @@ fn check_replication(factor: i16) -> Result<(), Refusal> {
             ErrorCode::InvalidReplicationFactor,
             format!(
                 "replication factor {factor}: this broker serves one host and keeps one replica; \
-                 use 1 (or -1)"
+                 use 1 (or -1), or set up a cluster for more replicas (docs/cluster.md)"
             ),
         )),
         _ => Err(Refusal::new(

@@ -26,14 +26,14 @@ pub enum Acl {
     /// Allow or deny operations on resources; all in one step.
     #[command(alias = "create", mut_group("who", |it| it.required(true)))]
     Add(Change),
-    /// Remove what add makes of the same options, or all ACLs of principals or resources.
+    /// Remove the ACLs that match the options, or all ACLs of principals or resources.
     #[command(alias = "delete")]
     Remove {
         /// All ACLs of this principal, on the given resources or on any. May be repeated.
         #[arg(long, value_parser = parse_principal, conflicts_with_all =
               ["who", "allow_host", "deny_host", "operation", "role", "idempotent"])]
         principal: Vec<String>,
-        /// That no ACL matches is no error.
+        /// Don't fail if no ACL matches.
         #[arg(long)]
         if_exists: bool,
         /// Which ones.
@@ -73,7 +73,7 @@ pub struct Change {
     /// With --producer: idempotent-write on the cluster, which Kafka before 2.8 needs.
     #[arg(long, requires = "producer")]
     pub idempotent: bool,
-    /// With remove and no principal: remove everybody's ACLs of the resources. Else no effect.
+    /// Let remove delete the resources' ACLs for all principals if no principal is given.
     #[arg(long)]
     pub force: bool,
     /// Show the ACLs and change nothing.
@@ -109,8 +109,8 @@ pub struct Resources {
     /// The owner of delegation tokens (of Kafka).
     #[arg(long, value_name = "NAME")]
     pub user_principal: Vec<String>,
-    /// How names are meant: literal or prefixed. To list and remove also any (both), and match (all
-    /// ACLs that bear on the name).
+    /// Pattern type of the names: literal or prefixed. For list and remove, "any" selects both
+    /// types, and "match" selects all ACLs that apply to the name.
     #[arg(long, alias = "resource-pattern-type", value_parser = parse_pattern)]
     #[arg(default_value = "literal")]
     pub pattern: PatternFilter,

@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::clients::{Server, parse_bootstrap, parse_partition, parse_topic};
+use super::clients::{Server, parse_partition, parse_topic};
+use super::connection::parse_bootstrap;
 use super::{Overrides, parse_pair};
 use crate::cli::config::Target;
 use crate::cli::output::{ColourChoice, Output};
@@ -15,7 +16,7 @@ use crate::units::PartitionId;
 /// `uringlog offsets`.
 #[derive(Clone, PartialEq, Debug, Args)]
 pub struct Offsets {
-    /// Topics; without one, all but the broker's own.
+    /// Topics [default: all except internal topics].
     #[arg(value_parser = parse_topic)]
     pub topics: Vec<TopicName>,
     /// Partition [default: all].
@@ -33,7 +34,7 @@ pub struct Offsets {
 /// `uringlog health`.
 #[derive(Clone, PartialEq, Debug, Args)]
 pub struct Health {
-    /// How long the answer may take: 500ms, 5s.
+    /// Time to wait for the response, such as 500ms or 5s.
     #[arg(long, value_name = "DURATION", default_value = "5s")]
     pub timeout: Span,
     /// Whether `--bootstrap` or its variable is given.
@@ -50,9 +51,9 @@ pub enum Config {
     /// The settings of a broker that runs.
     #[command(flatten)]
     Live(LiveConfig),
-    /// Say what a server would obey, ignore and refuse of a configuration, without starting one.
+    /// Show which settings a server would apply, ignore or reject, without starting a server.
     ///
-    /// Exit status: 0 when a server would take it, 1 when not.
+    /// The exit status is 0 if a server would accept the configuration, and 1 otherwise.
     Check(Check),
 }
 
@@ -62,7 +63,7 @@ pub struct Check {
     /// TOML, or Kafka's server.properties.
     #[arg(env = "URINGLOG_CONFIG", required_unless_present_any = ["kafka_env", "set"])]
     pub file: Option<PathBuf>,
-    /// What beats the file.
+    /// Settings that override the file.
     #[command(flatten)]
     pub overrides: Overrides,
     /// Print JSON instead of a table.
@@ -75,7 +76,7 @@ pub struct Check {
 pub enum LiveConfig {
     /// Show settings.
     Describe {
-        /// topic/NAME, group/NAME, broker/ID, loggers/ID, or brokers for what holds of all brokers.
+        /// topic/NAME, group/NAME, broker/ID, loggers/ID, or brokers for the cluster-wide defaults.
         #[arg(value_name = "RESOURCE")]
         target: Target,
         /// Show defaults too.
@@ -85,34 +86,34 @@ pub enum LiveConfig {
         #[command(flatten)]
         server: Server,
     },
-    /// Change settings, all or none.
+    /// Change settings atomically.
     Set {
-        /// topic/NAME, group/NAME, broker/ID, loggers/ID, or brokers for what holds of all brokers.
+        /// topic/NAME, group/NAME, broker/ID, loggers/ID, or brokers for the cluster-wide defaults.
         #[arg(value_name = "RESOURCE")]
         target: Target,
-        /// Settings and their values.
+        /// Settings and their values. Times and sizes may have units, as in 7d or 10GiB.
         #[arg(value_name = "NAME=VALUE", value_parser = parse_pair)]
         #[arg(required_unless_present = "file")]
         settings: Vec<(String, String)>,
         /// Properties file with settings; passwords and keys are taken only from here.
         #[arg(long, alias = "add-config-file", value_name = "FILE")]
         file: Option<PathBuf>,
-        /// Have the broker check it only.
+        /// Let the broker validate the change without applying it.
         #[arg(long)]
         dry_run: bool,
         /// The server.
         #[command(flatten)]
         server: Server,
     },
-    /// Let settings go back to their defaults.
+    /// Reset settings to their defaults.
     Unset {
-        /// topic/NAME, group/NAME, broker/ID, loggers/ID, or brokers for what holds of all brokers.
+        /// topic/NAME, group/NAME, broker/ID, loggers/ID, or brokers for the cluster-wide defaults.
         #[arg(value_name = "RESOURCE")]
         target: Target,
         /// Settings.
         #[arg(value_name = "NAME", required = true)]
         settings: Vec<String>,
-        /// Have the broker check it only.
+        /// Let the broker validate the change without applying it.
         #[arg(long)]
         dry_run: bool,
         /// The server.
@@ -156,7 +157,7 @@ impl ClusterCommand {
 /// `uringlog cluster status`.
 #[derive(Clone, PartialEq, Debug, Args)]
 pub struct ClusterStatus {
-    /// Show every partition, not only the 20 that stand worst.
+    /// Show every partition, not only the 20 least healthy.
     #[arg(long, short)]
     pub all: bool,
     /// The server.
@@ -170,8 +171,8 @@ pub struct ClusterHealth {
     /// Check again until the status is 0, for at most this long: 30s, 10m.
     #[arg(long, value_name = "SPAN")]
     pub wait: Option<Span>,
-    /// Exit with 0 only if stopping this broker or controller stops no writes, and else with 3, or
-    /// with 4 if writes are refused already.
+    /// Check whether this broker or controller can stop without blocking writes. The exit status is
+    /// 0 if it can, 3 if it cannot, and 4 if writes are already refused.
     #[arg(long, value_name = "ID")]
     pub safe_to_restart: Option<i32>,
     /// The server.
@@ -185,20 +186,20 @@ pub enum Cluster {
     /// What a cluster that runs says.
     #[command(flatten)]
     Live(LiveCluster),
-    /// Show features, brokers and partitions as a metadata log on disk has them.
+    /// Show the features, brokers and partitions in a metadata log on disk.
     ///
     /// Reads the files of a controller or a broker, Apache Kafka's or ours, and changes nothing.
     Image(ClusterImage),
-    /// Change how many replicas partitions have and on which brokers, and wait until that is done.
+    /// Change the number or placement of replicas, and wait for the moves to finish.
     ///
-    /// Spreads replicas and preferred leaders evenly over brokers and racks, and moves no more than
-    /// that takes. A replica is dropped only when the new ones are in sync.
+    /// The command spreads replicas and preferred leaders evenly over brokers and racks, without
+    /// needless moves. An old replica is dropped only after the new replicas are in sync.
     Reassign(super::reassign::Reassign),
-    /// Spread replicas and leaders by size, rack and cordon, as after adding a broker.
+    /// Balance replicas and leaders over the brokers, for example after adding a broker.
     ///
-    /// Shows each broker before and after, and the moves. On a terminal it asks before it begins.
-    /// Then it reports progress until all is in sync. A balanced cluster is left alone.
-    /// `uringlog cluster reassign --cancel` stops the moves.
+    /// The command considers partition sizes, racks and cordoned brokers. It shows the proposed
+    /// moves, asks for confirmation on a terminal, and reports progress until all replicas are in
+    /// sync. `uringlog cluster reassign --cancel` stops the moves.
     Rebalance(super::maintenance::Rebalance),
     /// Give leaderships back to the preferred replicas, or hold an unclean election.
     ///
@@ -220,7 +221,7 @@ pub struct ClusterImage {
     /// Print JSON instead of tables.
     #[arg(long)]
     pub json: bool,
-    /// Colours; without one, on a terminal unless NO_COLOR is set.
+    /// When to use colour; auto means on a terminal, unless NO_COLOR is set.
     #[arg(long, value_enum, default_value_t = ColourChoice::Auto, value_name = "WHEN")]
     pub color: ColourChoice,
     /// Show all columns in full, however narrow the terminal is.
@@ -241,13 +242,16 @@ impl ClusterImage {
 pub enum LiveCluster {
     /// Show who leads, who lags, and why a replica is not in sync; the default.
     Status(ClusterStatus),
-    /// Say whether the cluster is whole, or whether a node is safe to restart.
+    /// Check whether the cluster is healthy, or whether a node is safe to restart.
     ///
-    /// Exit status: 0 when it is whole, 3 when it is degraded, 4 when a partition refuses writes or
-    /// the controllers have no quorum, 1 when the cluster cannot be asked.
+    /// The exit status is 0 if the cluster is healthy, 3 if it is degraded, 4 if a partition
+    /// refuses writes or the controllers have no quorum, and 1 if the check itself fails.
     Health(ClusterHealth),
     /// Show the cluster's id, its active controller and its brokers.
-    #[command(visible_alias = "brokers")]
+    ///
+    /// The controller is shown as -1 if none responds within 5 s, or if you may not describe the
+    /// cluster.
+    #[command(visible_alias = "brokers", aliases = ["info", "metadata"])]
     Describe {
         /// The server.
         #[command(flatten)]
@@ -261,16 +265,16 @@ pub enum LiveCluster {
     },
     /// Show the APIs that a broker speaks, and their versions.
     ApiVersions {
-        /// Number of the broker [default: any].
+        /// Id of the broker [default: any].
         #[arg(long, value_name = "ID")]
         broker: Option<i32>,
         /// The server.
         #[command(flatten)]
         server: Server,
     },
-    /// Show log directories, their room, and the size of what lies in them.
+    /// Show log directories with their used and free space.
     LogDirs {
-        /// Number of the broker [default: all].
+        /// Id of the broker [default: all].
         #[arg(long, value_name = "ID")]
         broker: Option<i32>,
         /// Show each partition.

@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 
+use crate::config::parse_size;
+
 /// `uringlog backup`.
 #[derive(Clone, PartialEq, Debug, Args)]
 pub struct Backup {
@@ -21,10 +23,10 @@ pub struct Backup {
         aliases = ["throttle", "rate-limit", "limit-rate", "max-rate", "bytes-per-second"]
     )]
     pub rate: Option<u64>,
-    /// Read what DEST has already, and copy again what is damaged there.
+    /// Verify the files that are already in DEST, and copy damaged files again.
     #[arg(long, aliases = ["checksum", "verify"])]
     pub recheck: bool,
-    /// Go on when records are damaged or a partition is offline, and keep what is sound.
+    /// Continue if records are damaged or a partition is offline, and back up the intact data.
     #[arg(long, alias = "keep-going")]
     pub allow_damage: bool,
     /// Replace DEST even if it has records that DIR lacks, which are then lost for good. Implies
@@ -59,28 +61,10 @@ pub struct Restore {
     pub json: bool,
 }
 
-/// A letter alone is a power of 1024, as for curl and dd.
 pub(super) fn parse_rate(text: &str) -> Result<u64, String> {
-    let wrong = || "write bytes a second, such as 500000, 50MB or 1.5GiB".to_owned();
     let text = text.trim().to_ascii_lowercase();
-    let text = text.strip_suffix("/s").unwrap_or(&text);
-    let is_unit = |it: char| !it.is_ascii_digit() && it != '.';
-    let (number, unit) = text.split_at(text.find(is_unit).unwrap_or(text.len()));
-    let factor: u128 = match unit.trim() {
-        "" | "b" => 1,
-        "kb" => 1_000,
-        "mb" => 1_000_000,
-        "gb" => 1_000_000_000,
-        "k" | "ki" | "kib" => 1 << 10,
-        "m" | "mi" | "mib" => 1 << 20,
-        "g" | "gi" | "gib" => 1 << 30,
-        _ => return Err(wrong()),
-    };
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    let digits: u64 = format!("{whole}{fraction}").parse().map_err(|_| wrong())?;
-    let scale = u32::try_from(fraction.len()).ok().and_then(|it| 10_u128.checked_pow(it));
-    let bytes = (u128::from(digits) * factor).div_ceil(scale.ok_or_else(wrong)?);
-    u64::try_from(bytes).map_err(|_| wrong())
+    parse_size(text.strip_suffix("/s").unwrap_or(&text))
+        .ok_or_else(|| "write bytes a second, such as 500000, 50MB or 1.5GiB".to_owned())
 }
 
 #[cfg(test)]

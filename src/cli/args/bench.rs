@@ -22,7 +22,7 @@ pub struct BenchProduce {
     /// The topic.
     #[arg(value_parser = parse_topic)]
     pub topic: TopicName,
-    /// Stop after so many records [default: 1000000, unless --duration is given].
+    /// Stop after this many records [default: 1000000, unless --duration is given].
     #[arg(long, short = 'n', value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub records: Option<u64>,
     /// Stop after so long: 90s, 15m.
@@ -64,13 +64,13 @@ pub struct BenchConsume {
     /// The topic.
     #[arg(value_parser = parse_topic)]
     pub topic: TopicName,
-    /// Stop after so many records [default: what the topic holds].
+    /// Stop after this many records [default: what the topic holds].
     #[arg(long, short = 'n', value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub records: Option<u64>,
     /// Stop after so long: 90s, 15m.
     #[arg(long, value_name = "DURATION")]
     pub duration: Option<Span>,
-    /// Bytes of one partition in one answer, at most.
+    /// Maximum bytes per partition in a fetch response.
     #[arg(long, value_name = "N", default_value_t = 1 << 20,
           value_parser = clap::value_parser!(i32).range(1..))]
     pub partition_bytes: i32,

@@ -1,4 +1,4 @@
-//! Where a server is, and the commands about topics and records.
+//! The commands about topics and records.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -7,48 +7,15 @@ use std::str::FromStr;
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::structure::Structure;
-use super::{ADDRESS_DEFAULT, BATCH_BYTES_MAX, HostPort, parse_pair};
-use crate::cli::command_config;
+use super::{BATCH_BYTES_MAX, Bootstrap, parse_pair};
 use crate::cli::consume::{From, Start, Until};
 use crate::cli::output::{ColourChoice, Output};
 use crate::cli::produce::Wait;
 use crate::cli::record_format::{self, RecordFormat};
-use crate::client::{Client, ClientError, ClientOptions, Isolation, Security};
+use crate::client::Isolation;
 use crate::format::batch;
 use crate::format::names::TopicName;
 use crate::units::PartitionId;
-
-/// Where to find a server.
-#[derive(Clone, PartialEq, Debug, Args)]
-pub struct Bootstrap {
-    /// Address of a broker; the port is 9092 unless given. A list with commas is tried in order.
-    #[arg(long, short = 'b', value_name = "HOST:PORT", env = "URINGLOG_BOOTSTRAP",
-          visible_alias = "bootstrap-server",
-          aliases = ["bootstrap-servers", "broker-list", "brokers"],
-          default_value = ADDRESS_DEFAULT, value_parser = parse_bootstrap)]
-    pub bootstrap: String,
-    /// Properties of a Kafka client: security.protocol, ssl.*, sasl.*, client.id.
-    #[arg(long, value_name = "FILE", env = "URINGLOG_COMMAND_CONFIG",
-          aliases = ["producer.config", "consumer.config"])]
-    pub command_config: Option<PathBuf>,
-}
-
-impl Bootstrap {
-    /// A client of it.
-    ///
-    /// # Errors
-    /// As [`Client::connect`].
-    pub async fn connect(&self) -> Result<Client, ClientError> {
-        let (options, security) = self.settings()?;
-        Client::connect_secured(&self.bootstrap, options, security).await
-    }
-
-    /// What `--command-config` says. It may be a pipe, which can be read only once.
-    pub(in crate::cli) fn settings(&self) -> Result<(ClientOptions, Security), ClientError> {
-        let read = |path| command_config::read(path, &self.bootstrap);
-        Ok(self.command_config.as_deref().map(read).transpose()?.unwrap_or_default())
-    }
-}
 
 /// Where to find a server, and how to show what it says.
 #[derive(Clone, PartialEq, Debug, Args)]
@@ -59,7 +26,7 @@ pub struct Server {
     /// Print JSON instead of a table.
     #[arg(long)]
     pub json: bool,
-    /// Colours; without one, on a terminal unless NO_COLOR is set.
+    /// When to use colour; auto means on a terminal, unless NO_COLOR is set.
     #[arg(long, value_enum, default_value_t = ColourChoice::Auto, value_name = "WHEN")]
     pub color: ColourChoice,
     /// Show all columns in full, however narrow the terminal is.
@@ -101,7 +68,7 @@ pub enum Topic {
     /// List topics.
     #[command(visible_alias = "ls")]
     List {
-        /// List the topics of the broker itself too.
+        /// Include internal topics.
         #[arg(long)]
         internal: bool,
         /// The server.
@@ -109,8 +76,11 @@ pub enum Topic {
         server: Server,
     },
     /// Show ids, partitions and configs of topics.
+    ///
+    /// While a transaction holds records back, the table also shows the last stable offset and the
+    /// age of the oldest transaction. A hanging transaction's age is available only in the metrics.
     Describe {
-        /// Their names.
+        /// Names of the topics.
         #[arg(value_parser = parse_topic, required = true)]
         names: Vec<TopicName>,
         /// The server.
@@ -120,7 +90,7 @@ pub enum Topic {
     /// Delete topics and their records.
     #[command(visible_alias = "rm")]
     Delete {
-        /// Their names.
+        /// Names of the topics.
         #[arg(value_parser = parse_topic, required = true)]
         names: Vec<TopicName>,
         /// Don't fail for a topic that doesn't exist.
@@ -135,10 +105,10 @@ pub enum Topic {
     },
     /// Give a topic more partitions.
     AddPartitions {
-        /// Its name.
+        /// Name of the topic.
         #[arg(value_parser = parse_topic)]
         name: TopicName,
-        /// Number of partitions that it shall have.
+        /// New total number of partitions.
         #[arg(long, alias = "partitions", value_name = "N",
               value_parser = clap::value_parser!(i32).range(1..))]
         total: i32,
@@ -149,11 +119,12 @@ pub enum Topic {
     /// Change configs of a topic; the same as config set and config unset.
     #[command(group(clap::ArgGroup::new("change").args(["set", "unset"]).required(true)
                     .multiple(true)))]
+    #[command(alias = "alter-config")]
     Alter {
-        /// Its name.
+        /// Name of the topic.
         #[arg(value_parser = parse_topic)]
         name: TopicName,
-        /// A config and its value. May be repeated.
+        /// A config to set, such as retention.ms=7d or retention.bytes=10GiB. May be repeated.
         #[arg(long = "config", short = 'c', visible_alias = "set", alias = "add-config",
               value_name = "NAME=VALUE", value_parser = parse_pair)]
         set: Vec<(String, String)>,
@@ -166,7 +137,7 @@ pub enum Topic {
     },
     /// Delete the records of a topic below an offset.
     Trim {
-        /// Its name.
+        /// Name of the topic.
         #[arg(value_parser = parse_topic)]
         name: TopicName,
         /// Partition [default: all].
@@ -187,17 +158,19 @@ pub enum Topic {
 /// `uringlog topic create`.
 #[derive(Clone, PartialEq, Debug, Args)]
 pub struct CreateTopic {
-    /// Their names.
+    /// Names of the topics.
     #[arg(value_parser = parse_topic, required = true)]
     pub names: Vec<TopicName>,
     /// Number of partitions [default: num.partitions of the server].
     #[arg(long, short, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
     pub partitions: Option<i32>,
     /// Number of replicas [default: default.replication.factor of the server].
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
+    #[arg(long, short, alias = "replicas", value_name = "N",
+          value_parser = clap::value_parser!(i16).range(1..))]
     pub replication_factor: Option<i16>,
-    /// A config of the topic. May be repeated.
+    /// A topic config, such as retention.ms=7d or retention.bytes=10GiB. May be repeated.
     #[arg(long, short, visible_alias = "set", value_name = "NAME=VALUE", value_parser = parse_pair)]
+    #[arg(alias = "topic-config")]
     pub config: Vec<(String, String)>,
     /// Don't fail for a topic that exists.
     #[arg(long)]
@@ -213,10 +186,11 @@ pub struct Produce {
     /// Topic to send to (or -t, --topic); a missing one is created if the broker allows that.
     #[arg(value_parser = parse_topic)]
     pub topic: TopicName,
-    /// Partition [default: by key; without keys one after the other, from a random one on].
+    /// Partition [default: chosen by the key; batches without keys rotate through the partitions,
+    /// starting at a random partition].
     #[arg(long, short, value_name = "P", value_parser = parse_partition)]
     pub partition: Option<PartitionId>,
-    /// Fail where the topic is missing.
+    /// Fail if the topic does not exist.
     #[arg(long)]
     pub no_create: bool,
     /// How lines become records.
@@ -228,8 +202,8 @@ pub struct Produce {
     /// Warn of a line that is malformed or too large for the topic, and go on without it.
     #[arg(long, aliases = ["skip-bad-lines", "skip-errors", "skip-long-lines"])]
     pub skip_invalid: bool,
-    /// How long the server may be absent, also at the start: 90s, 15m, 2h or forever [default: 30s,
-    /// but not at the start].
+    /// How long to wait for an unreachable server: 90s, 15m, 2h or forever [default: 30s once
+    /// connected, and no wait for the first connection].
     #[arg(long, aliases = ["wait-for-server", "retry-for"], value_name = "SPAN",
           allow_negative_numbers = true)]
     pub wait: Option<Wait>,
@@ -262,8 +236,8 @@ pub struct Produce {
 /// How `produce` makes records of its input.
 #[derive(Clone, PartialEq, Debug, Args)]
 pub struct LineFormat {
-    /// What separates key and value in a line; \t, \0, \xHH and \\ are escapes. A line without it
-    /// is an error, an empty one is skipped.
+    /// Separator between key and value; \t, \0, \xHH and \\ are escapes. Blank lines are skipped.
+    /// Any other line without the separator ends the run, and the earlier lines stay stored.
     #[arg(long, short = 'K', value_name = "S", value_parser = parse_separator)]
     pub key_separator: Option<Box<[u8]>>,
     /// Send a line without the separator as a record without a key.
@@ -279,7 +253,7 @@ pub struct LineFormat {
     /// Send a value or key that is this text as null.
     #[arg(long, value_name = "TEXT", conflicts_with = "null_empty")]
     pub null_marker: Option<String>,
-    /// Keep every byte but the newline: also a carriage return before it, and a byte order mark.
+    /// Keep carriage returns at line ends and byte order marks, which are removed by default.
     #[arg(long)]
     pub raw: bool,
     /// Send each file as one record, byte for byte.
@@ -373,11 +347,15 @@ pub struct Consume {
     /// Partition of each topic [default: all].
     #[arg(long, short, value_name = "P", value_parser = parse_partition)]
     pub partition: Option<PartitionId>,
-    /// Where to begin: earliest, latest, an offset, or a time: @ and milliseconds since the epoch,
-    /// 2026-11-30T14:00 (UTC, unless it ends in an offset such as +01:00), 15m (ago). A time leaves
-    /// out all older records, wherever they stand. -5 is the last five records of all partitions
-    /// together, the newest by their times. With --group: only where to begin in partitions in
-    /// which the group has no committed offset.
+    /// Where to start: earliest, latest, an offset, a time, or -N for the last N records.
+    ///
+    /// A time is a date such as 2026-11-30T14:00 (UTC, unless it ends in an offset such as +01:00),
+    /// an age such as 15m, or @ followed by milliseconds since 1970. Older records are skipped even
+    /// if timestamps are out of order.
+    ///
+    /// -5 selects the five newest records of all partitions together, whereas kcat counts per
+    /// partition. With --group, this option only sets the starting point in partitions that have no
+    /// committed offset.
     #[arg(
         long,
         short,
@@ -397,8 +375,9 @@ pub struct Consume {
     /// Leave out records from this offset or time on, in the forms of --from.
     #[arg(long, value_name = "WHERE", value_parser = parse_until)]
     pub until: Option<Until>,
-    /// Stop after so many records.
+    /// Stop after this many records.
     #[arg(long, short = 'n', short_alias = 'c', visible_alias = "max-messages", value_name = "N")]
+    #[arg(alias = "num")]
     pub count: Option<u64>,
     /// Wait for more records at the end instead of stopping.
     #[arg(long, short = 'F')]
@@ -412,25 +391,25 @@ pub struct Consume {
     #[arg(long, short, short_alias = 'G', value_name = "GROUP", conflicts_with = "partition",
           value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub group: Option<String>,
-    /// How members of the group speak to the broker [default: classic].
+    /// Group protocol [default: classic].
     #[arg(long, value_enum, requires = "group")]
     pub protocol: Option<ProtocolChoice>,
-    /// How the group shares out partitions [default: range, and cooperative-sticky where the others
-    /// offer nothing else; with --protocol consumer the broker's first, which is uniform].
+    /// Partition assignor [default: range, or cooperative-sticky if the other members require it;
+    /// with --protocol consumer, the broker's default].
     #[arg(long, value_enum, requires = "group")]
     pub assignor: Option<AssignorChoice>,
-    /// A name of its own in the group (static membership).
+    /// Join as a static member with this instance id.
     #[arg(long, value_name = "NAME", requires = "group")]
     pub instance: Option<String>,
     /// Show on standard error, with each commit, the log start, committed offset, position, high
     /// watermark, log end and lag of each partition of the group.
     #[arg(long, requires = "group")]
     pub lag: bool,
-    /// What is printed of a record, in kcat's tokens: %s value, %k key, %h headers, %t topic,
-    /// %p partition, %o offset, %T timestamp, \n newline; and %U for the time in UTC.
+    /// Output format, with kcat's tokens: %s value, %k key, %h headers, %t topic, %p partition, %o
+    /// offset, %T timestamp, \n newline. In addition, %U prints the time in UTC.
     #[arg(long, default_value = record_format::DEFAULT, value_parser = parse_format)]
     pub format: RecordFormat,
-    /// Print these before the value, with tabs between.
+    /// Columns to print before the value, separated by tabs.
     #[arg(long, short, value_enum, value_delimiter = ',', conflicts_with_all = ["format", "json"])]
     pub with: Vec<With>,
     /// Print each record as a line of JSON.
@@ -466,10 +445,10 @@ impl std::convert::From<IsolationChoice> for Isolation {
 pub enum AssignorChoice {
     /// Neighbouring partitions of each topic.
     Range,
-    /// One after the other.
+    /// Assign the partitions to the members in rotation.
     #[value(name = "roundrobin")]
     RoundRobin,
-    /// As few moves as possible, without a stop.
+    /// Move as few partitions as possible, and keep reading the others.
     CooperativeSticky,
     /// Even shares, as few moves as possible; with --protocol consumer.
     Uniform,
@@ -478,9 +457,9 @@ pub enum AssignorChoice {
 /// `--protocol`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum ProtocolChoice {
-    /// A member shares out partitions, while all of them wait.
+    /// One member assigns the partitions while all members wait.
     Classic,
-    /// The broker does, and only those wait whose partitions move (KIP-848).
+    /// The broker assigns the partitions, and only the affected members wait (KIP-848).
     Consumer,
 }
 
@@ -501,25 +480,6 @@ pub enum With {
     Headers,
     /// All of them but the topic.
     All,
-}
-
-pub(super) fn parse_bootstrap(text: &str) -> Result<String, String> {
-    let default: HostPort = ADDRESS_DEFAULT.parse()?;
-    let address = |text: &str| {
-        let text = match text.trim().split_once("://") {
-            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("PLAINTEXT") => rest,
-            _ => text.trim(),
-        };
-        let whole = if text.parse::<u64>().is_ok() {
-            format!("{}:{text}", default.host)
-        } else if text.ends_with(']') || !text.contains(':') {
-            format!("{text}:{}", default.port)
-        } else {
-            text.to_owned()
-        };
-        whole.parse::<HostPort>().map(|_| whole)
-    };
-    Ok(text.split(',').map(address).collect::<Result<Vec<_>, _>>()?.join(","))
 }
 
 fn parse_separator(text: &str) -> Result<Box<[u8]>, String> {

@@ -41,8 +41,8 @@ pub enum Convert {
     },
     /// Make a cleanly stopped broker of a cluster a standalone server.
     ///
-    /// It keeps the topics of which it has every partition, and configs, users, ACLs and quotas.
-    /// Folders of other topics are renamed, never deleted.
+    /// The server keeps its configs, users, ACLs and quotas, and each topic whose partitions are
+    /// all on this broker. The directories of other topics are renamed, never deleted.
     Leave {
         /// The broker's data directory.
         #[arg(value_name = "DIR")]
@@ -54,10 +54,12 @@ pub enum Convert {
         #[arg(long)]
         dry_run: bool,
     },
-    /// Let a stopped broker go on that has found a new controller log, or is an old copy.
+    /// Allow a broker to start after it detected a new controller log or an outdated data
+    /// directory.
     ///
-    /// With a new controller log, the broker renames the partitions that the log lacks to *-stray.
-    /// An old copy may lead again, and other replicas then cut the records that it lacks.
+    /// Stop the broker first. With a new controller log, the broker renames partitions that the log
+    /// lacks to *-stray. A broker with outdated data may become a leader again, and the other
+    /// replicas then delete the records that it lacks.
     Accept {
         /// The broker's data directory.
         #[arg(value_name = "DIR")]

@@ -12,6 +12,10 @@ use crate::query::time::{Span, When};
 #[derive(Clone, PartialEq, Debug, Subcommand)]
 pub enum Group {
     /// List groups, each with its lag.
+    ///
+    /// A partition's lag is unknown until the group commits an offset for it. If such a partition
+    /// has records, the table shows "-" or a lower bound such as "60+". In JSON, `lag` is then
+    /// null, and `known_lag` is the sum over the other partitions.
     #[command(visible_alias = "ls")]
     List {
         /// Only groups in this state, such as Stable or Empty.
@@ -22,8 +26,13 @@ pub enum Group {
         server: Server,
     },
     /// Show offsets and lag of groups, partition by partition.
+    ///
+    /// If the cause of a lag is known, it follows the table. While a transaction is open,
+    /// LAST-STABLE shows where read_committed consumers stop. A committed offset after the log's
+    /// end is shown as "beyond-end". In JSON, that partition has `beyond_end` and a
+    /// `reset_command`.
     Describe {
-        /// Their names; without one, all groups.
+        /// Names of the groups [default: all].
         groups: Vec<String>,
         /// As Kafka's tool asks for all.
         #[arg(long, hide = true, conflicts_with = "groups")]
@@ -34,7 +43,7 @@ pub enum Group {
     },
     /// Show who is in a group and what each member reads.
     Members {
-        /// Its name.
+        /// Name of the group.
         group: String,
         /// The server.
         #[command(flatten)]
@@ -46,7 +55,7 @@ pub enum Group {
     /// Delete groups without members, and their offsets.
     #[command(visible_alias = "rm")]
     Delete {
-        /// Their names.
+        /// Names of the groups.
         #[arg(required = true)]
         groups: Vec<String>,
         /// Whether to do it.
@@ -58,7 +67,7 @@ pub enum Group {
     },
     /// Forget the offsets of a group in topics that it no longer reads.
     DeleteOffsets {
-        /// Its name.
+        /// Name of the group.
         group: String,
         /// Topic, or topic and partitions: t, t:0, t:0,2-4. May be repeated.
         #[arg(long, short, value_name = "TOPIC[:P,...]", required = true)]
@@ -80,7 +89,7 @@ pub enum Group {
 ])))]
 #[command(group(clap::ArgGroup::new("scope").args(["topic", "all_topics"])))]
 pub struct Reset {
-    /// Its name.
+    /// Name of the group.
     pub group: String,
     /// Topic, or topic and partitions: t, t:0, t:0,2-4. May be repeated.
     #[arg(long, short, value_name = "TOPIC[:P,...]")]
@@ -94,7 +103,7 @@ pub struct Reset {
     /// To the high watermark.
     #[arg(long)]
     pub to_latest: bool,
-    /// To where it is; makes a file for --from-file together with --csv.
+    /// Keep the current offsets. With --csv, this exports them for --from-file.
     #[arg(long)]
     pub to_current: bool,
     /// To this offset.
@@ -107,7 +116,7 @@ pub struct Reset {
     /// To the first record that is younger than this: 90s, 15m, 2h, 1d, or PT1H30M.
     #[arg(long, value_name = "DURATION")]
     pub by_duration: Option<Span>,
-    /// So many records on, or back when it is negative.
+    /// Move forward by N offsets, or back if N is negative.
     #[arg(long, value_name = "N", allow_hyphen_values = true)]
     pub shift_by: Option<i64>,
     /// To the offsets in a file with lines TOPIC,PARTITION,OFFSET.

@@ -13,7 +13,7 @@ pub struct Rebalance {
     /// Spread only this topic, whatever else the brokers hold; may be repeated [default: all].
     #[arg(long, short, value_name = "NAME", value_parser = parse_topic)]
     pub topic: Vec<TopicName>,
-    /// Brokers that are to hold no replicas, whether they run or not, with commas.
+    /// Comma-separated brokers to move all replicas away from. They need not be running.
     #[arg(long, value_name = "IDS", value_delimiter = ',')]
     pub without: Vec<i32>,
     /// Brokers whose bytes differ by no more than this count as even.
@@ -36,8 +36,8 @@ pub struct Rebalance {
 /// `uringlog cluster elect`.
 #[derive(Clone, PartialEq, Debug, Args)]
 pub struct Elect {
-    /// Give partitions without a leader one that is not in sync. The records that it lacks are
-    /// lost, even acknowledged ones. Needs --topic or --all.
+    /// Elect an out-of-sync replica for each partition that has no leader. Records that this
+    /// replica lacks are lost, even if they were acknowledged. Requires --topic or --all.
     #[arg(long)]
     pub unclean: bool,
     /// Only this topic.
@@ -60,10 +60,11 @@ pub struct Elect {
 /// `uringlog cluster unregister`.
 #[derive(Clone, PartialEq, Debug, Args)]
 pub struct Unregister {
-    /// Number of the broker.
+    /// Id of the broker.
     #[arg(value_parser = value_parser!(i32).range(0..))]
     pub id: i32,
-    /// Go on even if it runs or has replicas. It stops serving, and its replicas go offline.
+    /// Unregister the broker even if it is running or has replicas. The broker stops serving, and
+    /// its replicas go offline.
     #[arg(long)]
     pub force: bool,
     /// The server.

@@ -17,6 +17,10 @@ pub mod backup;
 
 pub mod bench;
 
+pub mod connection;
+
+pub mod profile;
+
 pub mod clients;
 
 pub mod structure;
@@ -35,19 +39,22 @@ pub mod quota;
 
 mod examples;
 
+mod overview;
+
 mod spellings;
 
 #[cfg(test)]
 mod lines;
 
-use clap::parser::ValueSource;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 pub use self::acl::Acl;
 pub use self::admin::{Cluster, Config, Health, Offsets};
 pub use self::backup::{Backup, Restore};
 pub use self::bench::Bench;
-pub use self::clients::{Acks, Bootstrap, Consume, Input, Produce, Server, Topic};
+pub use self::clients::{Acks, Consume, Input, Produce, Server, Topic};
+pub use self::connection::Bootstrap;
+use self::connection::Origins;
 pub use self::group::Group;
 pub use self::serve::{Overrides, Recover, Serve};
 pub use self::transaction::Transaction;
@@ -71,13 +78,16 @@ pub struct CommandLine {
     /// What to do.
     #[command(subcommand)]
     pub command: Command,
+    #[arg(skip)]
+    pub(super) origins: Origins,
 }
 
 impl CommandLine {
     /// The definition with version and examples, as help and man pages show it.
     pub fn definition(version: Version) -> clap::Command {
         // Clap wants a text that lives for ever; a process asks once or twice.
-        examples::added(CommandLine::command().version(&*version.to_string().leak()), "")
+        let program = CommandLine::command().version(&*version.to_string().leak());
+        overview::grouped(examples::added(program, ""))
     }
 
     /// Parses the words of a line, the program's name first, in our spelling or in Kafka's.
@@ -88,13 +98,18 @@ impl CommandLine {
         version: Version,
         words: impl IntoIterator<Item = impl Into<OsString>>,
     ) -> Result<CommandLine, clap::Error> {
-        let words = spellings::translated(words.into_iter().map(Into::into).collect());
-        let matches = CommandLine::definition(version).try_get_matches_from(words);
-        let matches = matches.map_err(spellings::with_tip)?;
+        let definition = CommandLine::definition(version);
+        let words = words.into_iter().map(Into::into).collect();
+        let words = spellings::translated(spellings::commands_first(&definition, words));
+        let first = words.get(1).cloned().unwrap_or_default();
+        let matches = definition.try_get_matches_from(words);
+        let matches = matches.map_err(|error| spellings::with_tip(error, &first))?;
         let mut line = CommandLine::from_arg_matches(&matches)?;
-        if let (Command::Health(health), Some((_, own))) = (&mut line.command, matches.subcommand())
-        {
-            health.has_address = own.value_source("bootstrap") != Some(ValueSource::DefaultValue);
+        if line.command.connection().is_some() {
+            line.origins = Origins::of(&matches);
+        }
+        if let Command::Health(health) = &mut line.command {
+            health.has_address = line.origins.has_address();
         }
         Ok(line)
     }
@@ -105,19 +120,21 @@ impl CommandLine {
 pub enum Command {
     /// Serve Kafka clients from a data directory.
     ///
-    /// Options can also stand in the configuration file (uringlog.listen) and in the environment
+    /// Options can also be set in the configuration file (uringlog.listen) or in the environment
     /// (URINGLOG_DIR, URINGLOG_LISTEN, URINGLOG_ADVERTISE, URINGLOG_HTTP, URINGLOG_REST,
-    /// URINGLOG_SHARDS, URINGLOG_ENGINE, URINGLOG_DURABILITY), as can every setting
-    /// (URINGLOG_NUM_PARTITIONS). An option beats a variable, and a variable the file.
+    /// URINGLOG_SHARDS, URINGLOG_ENGINE, URINGLOG_DURABILITY). Every setting has such a variable,
+    /// for example URINGLOG_NUM_PARTITIONS. An option overrides a variable, and a variable
+    /// overrides the file. In an address, a port alone means that port on 127.0.0.1.
+    #[command(aliases = ["start", "server", "run"])]
     Serve(Serve),
-    /// Bring a data directory in order after a crash, without serving anybody.
+    /// Recover a data directory after a crash, without serving clients.
     Recover(Recover),
-    /// Copy a data directory as of one moment, whether its server runs or not.
+    /// Back up a data directory, even while its server runs.
     ///
-    /// DEST becomes a cleanly stopped Kafka directory, for `uringlog restore`. Run again, it copies
-    /// only what is new, and DEST stays the previous backup until the next one is complete. It
-    /// refuses if DIR has lost records that DEST has. Run it on the server's host, as the server's
-    /// user or as root.
+    /// DEST becomes a consistent snapshot in Kafka's format, for `uringlog restore`. A later run
+    /// copies only new data, and the previous backup stays valid until that run completes. The
+    /// command refuses to run if DIR has lost records that DEST has. Run it on the server's host,
+    /// as the server's user or as root.
     Backup(Backup),
     /// Verify a backup and copy it into a new data directory.
     ///
@@ -127,7 +144,7 @@ pub enum Command {
     /// List, create, describe, alter and delete topics.
     #[command(subcommand, alias = "topics")]
     Topic(Topic),
-    /// List and describe consumer groups, set their offsets, delete them.
+    /// Show consumer groups and their lag; reset or delete offsets.
     #[command(subcommand, aliases = ["groups", "consumer-groups"])]
     Group(Group),
     /// List, describe and abort transactions.
@@ -137,53 +154,67 @@ pub enum Command {
     Produce(Produce),
     /// Print records of a topic.
     Consume(Consume),
-    /// Show where partitions begin and end, and what offset a time has.
+    /// Show the start and end offsets, or the offset at a time.
     Offsets(Offsets),
-    /// Show and change settings of topics and brokers; check a configuration file.
+    /// Show and change settings, or check a configuration file.
     #[command(subcommand, alias = "configs")]
     Config(Config),
-    /// List, add and remove ACLs: who may do what.
+    /// List, add and remove access control rules.
     #[command(subcommand, alias = "acls")]
     Acl(Acl),
-    /// Show leaders, lags and brokers of a cluster, or found, leave or rearrange one.
+    /// Show a cluster's state, move replicas and manage brokers.
     Cluster(admin::ClusterCommand),
     /// Add, list and delete the users who log in with SCRAM.
     #[command(subcommand, alias = "users")]
     User(user::User),
-    /// List, set and delete the quotas of users, client ids and addresses.
+    /// List, set and delete client quotas.
     #[command(subcommand, alias = "quotas")]
     Quota(quota::Quota),
-    /// Check that a broker serves: exit status 0 when it does, 1 when not.
+    /// Exit with 0 if a broker responds, and with 1 otherwise.
     Health(Health),
-    /// Watch a broker: throughput, latency by stage, partitions by rate or size, groups by lag.
+    /// Watch a broker's throughput, latency and consumer lag.
     ///
-    /// Latencies, byte rates and retention come from the broker's HTTP port; the rest works with
-    /// any Kafka broker. Keys: r and s order the partitions by rate and by size, q quits.
+    /// Latencies, byte rates and retention come from the broker's monitoring port. The other
+    /// figures work with any Kafka broker. Press r to sort the partitions by rate, s to sort them
+    /// by size, and q to quit.
     Top(top::Top),
-    /// Measure how fast a broker takes and gives records.
+    /// Measure a broker's produce and consume speed.
     #[command(subcommand)]
     Bench(Bench),
+    /// Save a broker's address, TLS settings and login under a name.
+    ///
+    /// A client command uses the profile that --profile or URINGLOG_PROFILE names, or else the
+    /// default profile. Each profile is a TOML file in ~/.config/uringlog/profiles, or under
+    /// XDG_CONFIG_HOME if that variable is set. You can edit the file by hand.
+    #[command(subcommand, aliases = ["profiles", "context", "connection", "connections"])]
+    Profile(profile::ProfileCommand),
     /// Print completions for a shell.
+    #[command(alias = "completion")]
     Completions(Completions),
     /// Write man pages of all commands into a directory.
     Man(Man),
-    /// Say what this host offers and which engine would run.
+    /// Check whether this host and its file system suit a server.
+    ///
+    /// The exit status is 0 if the io_uring engine can run, and 3 if a server would fall back to
+    /// the plain-file engine. Warnings do not change the exit status.
     Doctor(Doctor),
-    /// Print what lies in the files of a Kafka log directory, as kafka-dump-log does.
+    /// Print segment and index files, as kafka-dump-log does.
     Dump(Dump),
     /// Check a Kafka log directory without changing it.
     ///
-    /// Exit status: 0 when nothing is wrong, 1 with findings, 2 when something, or the whole
-    /// directory, could not be looked at.
+    /// The exit status is 0 if nothing is wrong, 1 if problems were found, and 2 if some files
+    /// could not be checked.
     Verify(Verify),
-    /// Show a partition's segments, the way to an offset, and what goes or rolls next.
+    /// Explain a partition's segments, offset lookups and retention.
     Explain(Explain),
-    /// Bring a Kafka log directory in order, in a copy or in place.
+    /// Repair a Kafka log directory, in a copy or in place.
     ///
     /// Exit status: 0 when nothing is lost, 1 when something is, 2 when a partition or the whole
     /// directory could not be repaired.
     Repair(Repair),
-    /// Print a flat file of records, the layout that some articles mistake for Kafka's.
+    /// Print a flat file of records that is not in Kafka's format.
+    ///
+    /// Some articles mistake this layout for Kafka's. For real segment files, use `uringlog dump`.
     DecodeFlat(DecodeFlat),
 }
 
@@ -206,7 +237,7 @@ pub struct Completions {
 /// `uringlog man`.
 #[derive(Clone, PartialEq, Debug, Args)]
 pub struct Man {
-    /// The directory; made when it is absent.
+    /// Output directory, which is created if necessary.
     #[arg(value_name = "DIR")]
     pub dir: PathBuf,
 }
@@ -214,7 +245,7 @@ pub struct Man {
 /// `uringlog doctor`.
 #[derive(Clone, PartialEq, Debug, Args)]
 pub struct Doctor {
-    /// Directory whose file system is looked at.
+    /// Data directory to check.
     #[arg(long, value_name = "DIR", default_value = DIRECTORY_DEFAULT)]
     pub dir: PathBuf,
 }

@@ -42,7 +42,7 @@ pub enum Quota {
         #[arg(value_name = "NAME=VALUE", value_parser = parse_quota, required = true)]
         #[arg(value_delimiter = ',')]
         quotas: Vec<(String, f64)>,
-        /// Have the broker check it only.
+        /// Let the broker validate the change without applying it.
         #[arg(long)]
         dry_run: bool,
         /// The server.
@@ -58,7 +58,7 @@ pub enum Quota {
         /// The quotas [default: all that it has].
         #[arg(value_name = "NAME", value_delimiter = ',')]
         names: Vec<String>,
-        /// Have the broker check it only.
+        /// Let the broker validate the change without applying it.
         #[arg(long)]
         dry_run: bool,
         /// The server.

@@ -13,17 +13,17 @@ pub struct Reassign {
     #[arg(long, value_name = "N", visible_alias = "replication-factor",
           value_parser = value_parser!(u16).range(1..))]
     pub replicas: Option<u16>,
-    /// The brokers that are to hold them, with commas [default: all].
+    /// Comma-separated brokers to place the replicas on [default: all].
     #[arg(long, value_name = "IDS", value_delimiter = ',', conflicts_with = "without")]
     pub to: Vec<i32>,
-    /// Brokers that are to hold none, whether they run or not.
+    /// Comma-separated brokers to move all replicas away from. They need not be running.
     #[arg(long, value_name = "IDS", value_delimiter = ',')]
     pub without: Vec<i32>,
-    /// Only this topic; may be repeated [default: all, the brokers' own too].
+    /// Only this topic; may be repeated [default: all, including internal topics].
     #[arg(long, short, value_name = "NAME", value_parser = parse_topic)]
     pub topic: Vec<TopicName>,
-    /// Raise min.insync.replicas to this at the end: the cluster's, and that of topics with a lower
-    /// one. Until then it is lowered for topics whose producers would be refused meanwhile.
+    /// After the moves, raise min.insync.replicas to N for the cluster and for topics with a lower
+    /// value. During the moves, the value is lowered for topics that would otherwise reject writes.
     #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..))]
     pub min_isr: Option<u16>,
     /// Bytes a second that each broker may send, and receive, for the moves: 50MB, 1GiB.

@@ -16,23 +16,25 @@ use crate::units::u64_of;
 /// `uringlog serve`.
 #[derive(Clone, PartialEq, Debug, Args)]
 pub struct Serve {
-    /// Data directory; made when it is absent [default: log.dirs of the configuration, or data].
+    /// Data directory, which is created if necessary [default: log.dirs in the configuration, or
+    /// ./data].
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
-    /// Where clients connect; a name means all of its addresses. Port 0 takes a free one
-    /// [default: 127.0.0.1:9092].
-    #[arg(long, value_name = "HOST:PORT")]
+    /// Address for Kafka clients. A host name stands for all of its addresses, and port 0 picks a
+    /// free port [default: 127.0.0.1:9092].
+    #[arg(long, value_name = "[HOST:]PORT", value_parser = HostPort::or_port)]
     pub listen: Option<HostPort>,
     /// Short for --listen 127.0.0.1:PORT.
     #[arg(long, conflicts_with = "listen")]
     pub port: Option<u16>,
-    /// Address that clients are told [default: that of --listen].
-    #[arg(long, value_name = "HOST:PORT")]
+    /// Address that the broker advertises to clients [default: the --listen address].
+    #[arg(long, value_name = "[HOST:]PORT", value_parser = HostPort::or_port)]
     pub advertise: Option<HostPort>,
-    /// Join an Apache Kafka cluster as a broker that follows: its controllers, separated by commas.
-    #[arg(long, value_name = "HOST:PORT")]
+    /// Join the cluster of these Apache Kafka controllers, separated by commas. The broker then
+    /// leads and replicates partitions like any other broker.
+    #[arg(long, value_name = "[HOST:]PORT")]
     pub join: Option<String>,
-    /// This broker's id; with --join, one that no other node has [default: 1, without --join].
+    /// This broker's id, which must be unique in a cluster [default: 1 on a standalone server].
     #[arg(long, value_name = "ID", allow_negative_numbers = true)]
     pub node_id: Option<i32>,
     /// This broker's rack or zone in a cluster.
@@ -41,37 +43,38 @@ pub struct Serve {
     /// Number of shards: threads that share the partitions [default: one per CPU, at most 8].
     #[arg(long, value_name = "N", value_parser = shards())]
     pub shards: Option<usize>,
-    /// What runs the file operations [default: auto].
+    /// Storage engine [default: auto].
     #[arg(long, value_enum)]
     pub engine: Option<EngineChoice>,
-    /// What an acknowledgement promises [default: device, unless the configuration says otherwise].
+    /// Where records must be before they are acknowledged [default: device, unless the
+    /// configuration says otherwise].
     #[arg(long, value_enum)]
     pub durability: Option<DurabilityChoice>,
     /// Configuration file: TOML, or Kafka's server.properties.
     #[arg(long, value_name = "FILE", env = "URINGLOG_CONFIG")]
     pub config: Option<PathBuf>,
-    /// What beats the file.
+    /// Settings that override the file.
     #[command(flatten)]
     pub overrides: Overrides,
-    /// Address for the status page, /metrics, /livez and /readyz.
-    #[arg(long, value_name = "HOST:PORT")]
+    /// Address of the monitoring port, which serves the status page, /metrics, /livez and /readyz.
+    #[arg(long, value_name = "[HOST:]PORT", value_parser = HostPort::or_port)]
     pub http: Option<HostPort>,
-    /// File with the token that the HTTP port asks for, health checks excepted [default: the token
-    /// in URINGLOG_HTTP_TOKEN, or none].
+    /// File with the token that the monitoring port requires, except for health checks [default:
+    /// the token in URINGLOG_HTTP_TOKEN, or none].
     #[arg(long, value_name = "FILE", env = "URINGLOG_HTTP_TOKEN_FILE")]
     pub http_token_file: Option<String>,
-    /// Address for writing and reading records over HTTP, with the TLS and logins of the Kafka
-    /// port; a port alone is on 127.0.0.1.
+    /// Address of the REST port, for writing and reading records over HTTP. It uses the TLS
+    /// settings and logins of the Kafka port.
     #[arg(long, value_name = "[HOST:]PORT")]
     pub rest: Option<String>,
-    /// On restored data: start with less security than the backup has recorded.
+    /// Serve restored data even if the configuration is less secure than it was at the backup.
     #[arg(long)]
     pub allow_less_security: bool,
-    /// What is logged to standard error [default: the filter in RUST_LOG, or warn].
+    /// Level of the log on standard error [default: the filter in RUST_LOG, or warn].
     #[arg(long, value_name = "LEVEL", env = "URINGLOG_LOG_LEVEL", ignore_case = true,
           value_parser = ["off", "error", "warn", "info", "debug", "trace"])]
     pub log_level: Option<String>,
-    /// Form of the log's lines; under systemd they get their priority in any of them.
+    /// Format of log lines. Under systemd, each line also carries its priority.
     #[arg(long, value_enum, value_name = "FORMAT", env = "URINGLOG_LOG_FORMAT", ignore_case = true,
           default_value_t = LogFormat::Text)]
     pub log_format: LogFormat,
@@ -89,13 +92,13 @@ pub struct Recover {
     /// Number of threads that recover [default: one per CPU, at most 8].
     #[arg(long, value_name = "N", value_parser = shards())]
     pub shards: Option<usize>,
-    /// What runs the file operations [default: auto].
+    /// Storage engine [default: auto].
     #[arg(long, value_enum)]
     pub engine: Option<EngineChoice>,
     /// Configuration file, as for serve.
     #[arg(long, value_name = "FILE", env = "URINGLOG_CONFIG")]
     pub config: Option<PathBuf>,
-    /// What beats the file.
+    /// Settings that override the file.
     #[command(flatten)]
     pub overrides: Overrides,
 }
@@ -103,7 +106,8 @@ pub struct Recover {
 /// Settings beside the configuration file.
 #[derive(Clone, PartialEq, Debug, Args)]
 pub struct Overrides {
-    /// One setting; beats the file and the environment. May be repeated.
+    /// A setting, which overrides the file and the environment. Times and sizes may have units, as
+    /// in 7d or 10GiB. May be repeated.
     #[arg(long, alias = "override", value_name = "NAME=VALUE")]
     pub set: Vec<String>,
     /// Read settings from variables as Kafka's container images do: KAFKA_LOG_RETENTION_HOURS,
@@ -115,9 +119,9 @@ pub struct Overrides {
 /// `--engine`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum EngineChoice {
-    /// io_uring where it can run, plain files where not.
+    /// Use io_uring if it is available, and plain files otherwise.
     Auto,
-    /// io_uring, or no start.
+    /// Use io_uring, and fail if it is not available.
     Uring,
     /// Ordinary system calls.
     PlainFile,

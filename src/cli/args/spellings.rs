@@ -3,7 +3,7 @@
 //! Another name for an option is an alias in its definition. Here is what an alias can't say: an
 //! option of theirs that is a subcommand or a plain argument of ours.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 
 use clap::error::{ContextKind, ContextValue};
 
@@ -25,6 +25,52 @@ const ACTIONS: &[(&str, &str)] = &[
 const TRANSACTION_ACTIONS: &[&str] =
     &["list", "describe", "abort", "find-hanging", "forceTerminateTransaction"];
 const TRANSACTION_COMMANDS: &[&str] = &["transaction", "transactions", "txn"];
+
+/// Options that may stand before a subcommand, and that have a value.
+const COMMON_OPTIONS: &[&str] = &[
+    "-b",
+    "--bootstrap",
+    "--bootstrap-server",
+    "--bootstrap-servers",
+    "--broker-list",
+    "--brokers",
+    "--command-config",
+    "--profile",
+    "--context",
+    "--connection",
+    "--color",
+];
+
+/// Moves common options to after the last subcommand, where clap expects them. Also translates
+/// `version`, and rpk's `topic produce` and `topic consume`.
+pub(super) fn commands_first(program: &clap::Command, mut words: Vec<OsString>) -> Vec<OsString> {
+    let (mut command, mut at, mut options) = (Some(program), words.len().min(1), Vec::new());
+    while let Some(parent) = command.filter(|it| it.has_subcommands())
+        && let Some(word) = words.get(at).map(|it| it.to_string_lossy().into_owned())
+    {
+        let name = word.split('=').next().unwrap_or_default();
+        match (parent.get_name(), word.as_str()) {
+            ("uringlog", "version" | "-v" | "-version") => words[at] = "--version".into(),
+            ("topic", "produce" | "consume") => {
+                words.remove(at - 1);
+                break;
+            }
+            (_, word) if COMMON_OPTIONS.contains(&word) => {
+                options.extend(words.drain(at..words.len().min(at + 2)));
+            }
+            (_, "--json" | "--wide") => options.push(words.remove(at)),
+            _ if COMMON_OPTIONS.contains(&name) || name.starts_with("-b") => {
+                options.push(words.remove(at));
+            }
+            // A shell alias may put connection options before every line.
+            (_, "help" | "--help" | "-h" | "--version" | "-V") => return words,
+            _ if word.starts_with('-') => break,
+            _ => (command, at) = (parent.find_subcommand(&word), at + 1),
+        }
+    }
+    let rest = words.split_off(at);
+    [words, options, rest].concat()
+}
 
 /// Options whose value is the command's first argument, behind a prefix.
 fn operands(command: &str) -> &'static [(&'static str, &'static str)] {
@@ -124,8 +170,15 @@ fn take_values(words: &mut Vec<OsString>, option: &str) -> Vec<String> {
 }
 
 /// The error with a tip for an option of Kafka's that has no twin here, and without clap's tip to
-/// pass an unknown option as a value: `-- --config` is a valid name of a topic.
-pub(super) fn with_tip(mut error: clap::Error) -> clap::Error {
+/// pass an unknown option as a value: `-- --config` is a valid name of a topic. `first` is the word
+/// after the program's name.
+pub(super) fn with_tip(mut error: clap::Error, first: &OsStr) -> clap::Error {
+    let command = error.get(ContextKind::InvalidSubcommand).map(ToString::to_string);
+    let is_first = command.as_deref().is_some_and(|it| first == it);
+    if let Some(tip) = command.and_then(|it| command_tip(&it, is_first)) {
+        error.remove(ContextKind::SuggestedSubcommand);
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    }
     if error.kind() != clap::error::ErrorKind::UnknownArgument {
         return error;
     }
@@ -143,9 +196,36 @@ pub(super) fn with_tip(mut error: clap::Error) -> clap::Error {
         "--zookeeper" | "--host" | "--port" => {
             "a client finds its broker by --bootstrap HOST:PORT, serve takes --listen HOST:PORT"
         }
+        "-X" | "--user" | "--username" | "--password" | "--tls" | "--sasl-mechanism" => {
+            "save the address, TLS and a login with 'uringlog profile create', which reads the \
+             password from a prompt or from --password-file"
+        }
         _ => return error,
     };
     error.remove(ContextKind::SuggestedArg);
     error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
     error
+}
+
+/// Names our equivalent of another program's command.
+fn command_tip(command: &str, is_first: bool) -> Option<&'static str> {
+    Some(match command {
+        "seek" => "use 'uringlog group reset'",
+        "trim-prefix" | "delete-records" => "use 'uringlog topic trim'",
+        _ if !is_first => return None,
+        "stop" | "shutdown" | "restart" => {
+            "stop a server with Ctrl-C, SIGTERM or 'systemctl stop uringlog'"
+        }
+        "status" | "info" | "ping" | "brokers" => "use 'uringlog health' or 'uringlog cluster'",
+        "list" | "ls" | "create" | "describe" | "delete" => {
+            "name the kind of object first, as in 'uringlog topic list'"
+        }
+        "pub" | "publish" | "send" | "write" | "import" => "use 'uringlog produce'",
+        "sub" | "subscribe" | "read" | "tail" | "cat" | "export" => "use 'uringlog consume'",
+        "init" | "format" => "'uringlog serve' creates the data directory at its first start",
+        "login" | "connect" => "use 'uringlog profile create'",
+        "lag" => "use 'uringlog group describe'",
+        "check" => "use 'uringlog doctor' for the host, or 'uringlog verify' for a data directory",
+        _ => return None,
+    })
 }

@@ -16,11 +16,10 @@ pub struct Top {
     /// The server.
     #[command(flatten)]
     pub server: Server,
-    /// The broker's HTTP port, with https:// for TLS [default: the one that the broker at
-    /// --bootstrap names].
-    #[arg(long, value_name = "HOST:PORT", value_parser = http_address)]
+    /// The broker's monitoring port, with https:// for TLS [default: as reported by the broker].
+    #[arg(long, value_name = "[HOST:]PORT", value_parser = http_address)]
     pub http: Option<HttpAddress>,
-    /// File with that port's token [default: the token in URINGLOG_HTTP_TOKEN, or none].
+    /// File with the monitoring port's token [default: the token in URINGLOG_HTTP_TOKEN, or none].
     #[arg(long, value_name = "FILE", env = "URINGLOG_HTTP_TOKEN_FILE")]
     pub http_token_file: Option<PathBuf>,
     /// Open this consumer group: its lag by partition and member, and the likely cause.
@@ -29,11 +28,11 @@ pub struct Top {
     /// Order of the partitions.
     #[arg(long, value_enum, default_value_t = Sort::Rate)]
     pub sort: Sort,
-    /// Most partitions, and most groups [default: what fits the terminal, or 20].
+    /// Maximum number of rows in each table [default: as many as fit the terminal, or 20].
     #[arg(long, value_name = "N",
           value_parser = RangedU64ValueParser::<usize>::new().range(1..=u64_of(ROWS_MAX)))]
     pub limit: Option<usize>,
-    /// Time between two views; they come once a second at most.
+    /// Refresh interval; the minimum is one second.
     #[arg(long, value_name = "SPAN", default_value = "2s")]
     pub interval: Span,
     /// Print one view and end, as with --json or into a pipe.
@@ -76,6 +75,6 @@ fn http_address(text: &str) -> Result<HttpAddress, String> {
     if address.contains("://") || address.contains('@') {
         return Err("write HOST:PORT or http[s]://HOST:PORT".to_owned());
     }
-    let address = address.split('/').next().unwrap_or_default().parse()?;
+    let address = HostPort::or_port(address.split('/').next().unwrap_or_default())?;
     Ok(HttpAddress { address, is_https: secure.is_some() })
 }

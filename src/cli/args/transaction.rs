@@ -9,10 +9,17 @@ use crate::units::PartitionId;
 /// `uringlog transaction`.
 #[derive(Clone, PartialEq, Debug, Subcommand)]
 pub enum Transaction {
-    /// List open transactions, oldest first, and hanging ones, which no coordinator knows.
+    /// List open and hanging transactions, oldest first.
+    ///
+    /// A transaction is hanging if a partition has its records but no coordinator knows it. The age
+    /// compares this host's clock with the coordinator's start time. With ACLs, you need Describe
+    /// on the transactional ids and Read on the topics.
     #[command(visible_alias = "ls")]
     List(List),
-    /// Show the partitions of transactions, and how much each holds back from consumers.
+    /// Show the partitions of transactions, and how many offsets they hold back from consumers.
+    ///
+    /// HELD-BACK counts all offsets from the transaction's first record on, including the records
+    /// of other producers. With ACLs, you need the same rights as for `transaction list`.
     Describe {
         /// Their transactional ids; without one, all that have an open transaction.
         #[arg(value_name = "ID")]
@@ -21,7 +28,15 @@ pub enum Transaction {
         #[command(flatten)]
         server: Server,
     },
-    /// Abort an open transaction and fence its producer, or abort a hanging one in its partition.
+    /// Abort an open or hanging transaction.
+    ///
+    /// Given an id, the coordinator aborts the transaction's records and offset commits, and fences
+    /// the producer. The exit status is 0 if the transaction is aborted or none was open, and 1 if
+    /// the id is unknown or a commit has already begun. With ACLs, you also need Write on the id.
+    ///
+    /// For a hanging transaction, pass --topic, --partition and --start-offset. This form rejects a
+    /// transaction that a coordinator knows, and needs Alter on the cluster. Use it only if you may
+    /// describe all transactional ids, because transactions of hidden ids appear to be hanging.
     #[command(aliases = ["force-terminate", "forceTerminateTransaction"])]
     Abort(Abort),
 }

@@ -13,8 +13,8 @@ use crate::security::scram::{self, Scram};
 pub enum User {
     /// Add a user, or give one a new password.
     ///
-    /// The password comes from --password-file, else from URINGLOG_NEW_PASSWORD, else from standard
-    /// input; a terminal is asked twice. Only a salted hash of it is sent.
+    /// The password is read from --password-file, URINGLOG_NEW_PASSWORD, a prompt or standard
+    /// input, in that order. Only a salted hash is sent to the broker.
     #[command(aliases = ["create", "set"])]
     Add {
         /// Who.

@@ -129,7 +129,11 @@ mod tests {
             socket_reads_wait: true,
         };
         let lines = check(all, [true; 4]);
-        assert!(lines[1].detail.ends_with("operations that uringlog waits for separately: truncate, sync"));
+        assert!(
+            lines[1]
+                .detail
+                .ends_with("operations that uringlog waits for separately: truncate, sync")
+        );
         let few = Features {
             flags: SetupFlags::Clamp,
             all_in_chains: false,

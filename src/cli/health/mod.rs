@@ -61,7 +61,7 @@ async fn ask_any(server: &args::Bootstrap, lock: Lock) -> Result<Answer<'_>, Cli
         server.bootstrap.split(',').map(str::trim).zip(0_u32..).map(|(address, place)| {
             Box::pin(async move {
                 tokio::time::sleep(HEAD_START * place).await;
-                if server.command_config.is_none() && probe_locked(address, lock).await? {
+                if !server.has_settings() && probe_locked(address, lock).await? {
                     return Ok(Answer { address, cluster_id: None });
                 }
                 let client =

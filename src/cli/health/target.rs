@@ -27,7 +27,7 @@ pub(super) struct Target {
 impl Target {
     pub fn of(options: &args::Health) -> Target {
         let mut server = options.server.server.clone();
-        if server.command_config.is_some() {
+        if server.has_settings() {
             return Target { server, lock: Lock::Unknown };
         }
         // Faults are the server's to report; its secrets may not even be readable from here.

@@ -159,7 +159,7 @@ fn first_steps(address: SocketAddr) -> String {
         false => address.to_string(),
     };
     let bootstrap = match local.as_str() {
-        ADDRESS_DEFAULT => String::new(),
+        ADDRESS_DEFAULT if !super::profile::is_selected() => String::new(),
         _ if local.starts_with('[') => format!(" -b '{local}'"),
         _ => format!(" -b {local}"),
     };

@@ -215,7 +215,7 @@ impl Source {
     async fn open(options: &Top, query: &Query) -> Result<(Source, Value), CommandError> {
         let token = Token::find(options.http_token_file.as_deref());
         let token = token.map_err(|error| CommandError::Usage(error.to_string()))?;
-        let tls = command_config::tls(options.server.server.command_config.as_deref())?;
+        let tls = command_config::tls(&options.server.server)?;
         if let Some(HttpAddress { address, is_https }) = options.http.clone() {
             let port = ByHttp { address, token, tls: is_https.then_some(tls) };
             return port.status(query).await.map(|it| (Source::Http(port), it));

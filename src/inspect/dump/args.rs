@@ -18,7 +18,7 @@ pub struct Dump {
     /// The files as one list, as kafka-dump-log takes them.
     #[arg(long, value_name = "FILE,...", value_delimiter = ',')]
     pub files: Vec<PathBuf>,
-    /// Print the records of batches, too; what they hold as well.
+    /// Also print the records of each batch, with their keys and values.
     #[arg(long)]
     pub print_data_log: bool,
     /// Print the records of batches, too.
@@ -27,14 +27,14 @@ pub struct Dump {
     /// Check entries of indexes without printing them.
     #[arg(long)]
     pub verify_index_only: bool,
-    /// Only check what decides whether an index is rebuilt at a start.
+    /// Run only the checks that make a broker rebuild an index at startup.
     #[arg(long)]
     pub index_sanity_check: bool,
     /// Largest batch that an index may point to.
     #[arg(long, value_name = "BYTES", default_value_t = MAX_MESSAGE_DEFAULT,
           allow_negative_numbers = true)]
     pub max_message_size: i32,
-    /// Read so much of each log at most.
+    /// Maximum number of bytes to read from each log.
     #[arg(long, value_name = "BYTES", default_value_t = i32::MAX, allow_negative_numbers = true)]
     pub max_bytes: i32,
     /// Kafka's class that reads keys: StringDecoder, IntegerDecoder or LongDecoder.
@@ -60,7 +60,7 @@ pub struct Dump {
     /// Read records as those of __share_group_state.
     #[arg(long)]
     pub share_group_state_decoder: bool,
-    /// Print of records only what they hold.
+    /// Print the contents of records without their metadata.
     #[arg(long)]
     pub skip_record_metadata: bool,
     /// One JSON object a line instead of Kafka's text.

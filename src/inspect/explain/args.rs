@@ -5,23 +5,24 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::ExplainOptions;
+use crate::config::without_unit;
 use crate::inspect::words::parse_pair;
 use crate::query::time;
 
 /// `uringlog explain`.
 #[derive(Clone, PartialEq, Debug, Args)]
 pub struct Explain {
-    /// The folder of a partition, a file in it, or a log directory.
+    /// A partition's directory, a file in that directory, or a data directory.
     #[arg(value_name = "DIR|FILE")]
     pub path: PathBuf,
-    /// Show the way to this offset.
+    /// Show how this offset is looked up.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(0..))]
     pub offset: Option<i64>,
-    /// Show the way to the first record of this time or later, in ms since 1970.
+    /// Show how the first record at or after this time is looked up, in ms since 1970.
     #[arg(long, value_name = "MS", value_parser = clap::value_parser!(i64).range(0..))]
     pub timestamp: Option<i64>,
-    /// A topic config to count with instead of what the directory's metadata says. May be repeated.
-    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_pair)]
+    /// A topic config that overrides the directory's metadata. May be repeated.
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_config)]
     pub config: Vec<(String, String)>,
     /// Explain as if it were this time, in ms since 1970 [default: now].
     #[arg(long, value_name = "MS", value_parser = clap::value_parser!(i64).range(0..))]
@@ -39,4 +40,9 @@ impl Explain {
             now: self.now.unwrap_or(time::now_ms()),
         }
     }
+}
+
+fn parse_config(text: &str) -> Result<(String, String), String> {
+    let (name, value) = parse_pair(text)?;
+    without_unit(&name, &value).map(|plain| (name, plain))
 }

@@ -11,7 +11,7 @@ use crate::query::time;
 #[derive(Clone, PartialEq, Debug, Args)]
 #[command(group(ArgGroup::new("place").required(true)))]
 pub struct Repair {
-    /// A log directory of Kafka's or of uringlog's, or the folder of one partition.
+    /// A Kafka or uringlog data directory, or the directory of one partition.
     #[arg(value_name = "DIR")]
     pub directory: PathBuf,
     /// Where the repaired copy goes.

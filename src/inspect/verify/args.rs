@@ -10,13 +10,13 @@ use crate::ring::affinity;
 /// `uringlog verify`.
 #[derive(Clone, PartialEq, Debug, Args)]
 pub struct Verify {
-    /// A log directory of Kafka's or of uringlog's, or the folder of one partition.
+    /// A Kafka or uringlog data directory, or the directory of one partition.
     #[arg(value_name = "DIR")]
     pub directory: PathBuf,
     /// Segments that are read at the same time [default: the cores that this process may run on].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     pub threads: Option<u16>,
-    /// Take the records of all batches apart, too: compressed ones are unpacked.
+    /// Also decompress and check the records in every batch.
     #[arg(long)]
     pub deep: bool,
     /// One JSON object a line instead of text.

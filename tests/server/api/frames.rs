@@ -103,6 +103,8 @@ fn who_is_turned_away_is_named_in_the_log_with_the_reason() {
         wait::until("the log names it", || {
             broker.output().contains("closed: frame length -1 is outside 0..=104857600")
         });
+        assert_closes(&broker, b"GET / HTTP/1.1\r\n\r\n", host);
+        wait::until("the log names it", || broker.output().contains("HTTP on the Kafka port"));
     }
 }
 

@@ -90,7 +90,8 @@ EXPLAINED = [
         CREATED_WITH_THREE,
         r"(?<=^-ERROR )Unable to replicate the partition 3 time\(s\): .*|"
         r"(?<=: )Unable to replicate the partition 3 time\(s\): .*|"
-        r"replication factor 3: this broker serves one host and keeps one replica; use 1 \(or -1\)",
+        r"replication factor 3: this broker serves one host and keeps one replica; use 1 \(or -1\)"
+        r", or set up a cluster for more replicas \(docs/cluster\.md\)",
         "says why there can be one replica only",
     ),
     (r"^topics --describe", r"\bmin\.insync\.replicas=1,?", KEPT_MINIMUM),

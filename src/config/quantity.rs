@@ -1,0 +1,87 @@
+//! Values with units, such as `7d` and `10GiB`. They are converted where a person writes them,
+//! because the wire protocol and the metadata log hold only Kafka's plain numbers.
+
+use super::span::{HOUR_MS, MINUTE_MS, SECOND_MS, Span};
+
+const TIME_UNITS: [(&str, i64); 4] =
+    [("ms", 1), ("seconds", SECOND_MS), ("minutes", MINUTE_MS), ("hours", HOUR_MS)];
+/// The endings of settings that count bytes without having that word in their names.
+const SIZE_ENDINGS: [&str; 3] = [".buffer.size", ".receive.size", ".throttled.rate"];
+
+/// Converts a span or a size to the unit in the setting's name. Other values stay as they are.
+/// The name decides, and not our table, so that this works for any broker's settings.
+///
+/// # Errors
+/// If the value's unit is unknown or doesn't suit the setting.
+pub fn without_unit(name: &str, value: &str) -> Result<String, String> {
+    let text = value.trim();
+    let has_word = |word: &str| name.split('.').any(|it| it == word);
+    let has_unit = text.starts_with(|it: char| it.is_ascii_digit() || it == 'P')
+        && text.ends_with(char::is_alphabetic);
+    if !has_unit {
+        Ok(value.to_owned())
+    } else if let Some((unit, unit_ms)) = TIME_UNITS.into_iter().find(|it| has_word(it.0)) {
+        // Units are case-sensitive: reading a month's `1M` as a minute would delete records.
+        let Span(ms) = text.parse().map_err(|_| {
+            format!("write a number of {unit}, or a span such as 90s, 15min, 1d12h or 2w")
+        })?;
+        let whole = (ms % unit_ms == 0).then(|| (ms / unit_ms).to_string());
+        whole.ok_or_else(|| format!("the span must be a whole number of {unit}"))
+    } else if has_word("bytes") || SIZE_ENDINGS.iter().any(|it| name.ends_with(it)) {
+        let is_rate = has_word("rate") || has_word("second");
+        let bytes = parse_size(text.strip_suffix("/s").filter(|_| is_rate).unwrap_or(text));
+        Ok(bytes.ok_or("write a number of bytes, or a size such as 500MB or 1.5GiB")?.to_string())
+    } else {
+        Ok(value.to_owned())
+    }
+}
+
+/// Parses `500000`, `50MB` or `1.5GiB`. A letter alone is a power of 1024, as for curl and dd.
+pub fn parse_size(text: &str) -> Option<u64> {
+    let is_unit = |it: char| !it.is_ascii_digit() && it != '.';
+    let (number, unit) = text.split_at(text.find(is_unit).unwrap_or(text.len()));
+    let factor: u128 = match unit.trim().to_ascii_lowercase().as_str() {
+        "" | "b" => 1,
+        "kb" => 1_000,
+        "mb" => 1_000_000,
+        "gb" => 1_000_000_000,
+        "tb" => 1_000_000_000_000,
+        "k" | "ki" | "kib" => 1 << 10,
+        "m" | "mi" | "mib" => 1 << 20,
+        "g" | "gi" | "gib" => 1 << 30,
+        "t" | "ti" | "tib" => 1 << 40,
+        _ => return None,
+    };
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let digits: u64 = format!("{whole}{fraction}").parse().ok()?;
+    let scale = 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
+    u64::try_from((u128::from(digits) * factor).div_ceil(scale)).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_decides_the_unit() {
+        for (name, value, expected) in [
+            ("retention.ms", "7d", Some("604800000")),
+            ("retention.ms", "PT1M", Some("60000")),
+            ("retention.ms", "-1", Some("-1")),
+            ("log.retention.hours", "1w", Some("168")),
+            ("retention.bytes", "10GiB", Some("10737418240")),
+            ("retention.bytes", "1.5 tb", Some("1500000000000")),
+            ("leader.replication.throttled.rate", "5MB/s", Some("5000000")),
+            ("broker.rack", "1d", Some("1d")),
+            ("group.max.size", "1k", Some("1k")),
+            ("log.retention.hours", "90m", None),
+            ("retention.ms", "1M", None),
+            ("retention.ms", "P1M", None),
+            ("retention.ms", "99999999999999w", None),
+            ("retention.bytes", "7d", None),
+            ("retention.bytes", "1,5GB", None),
+        ] {
+            assert_eq!(without_unit(name, value).ok().as_deref(), expected, "{name}={value}");
+        }
+    }
+}

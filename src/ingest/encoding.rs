@@ -19,6 +19,11 @@ const SIGNATURES: &[(&[u8], Result<Encoding, &str>)] = &[
     (b"\xfe\xff", Ok(Encoding::Utf16Big)),
     (b"\x1f\x8b", Err("this is compressed with gzip; unpack it (or send Content-Encoding: gzip)")),
     (b"\x28\xb5\x2f\xfd", Err("this is compressed with zstd; unpack it (or send its encoding)")),
+    (b"\xd0\xcf\x11\xe0", Err("this is an Excel spreadsheet (.xls) or the like; save it as CSV")),
+    (b"PAR1\x15", Err("this is a Parquet file; export it as CSV or NDJSON")),
+    (b"SQLite format 3\0", Err("this is a SQLite database; export a table as CSV")),
+    (b"\xfd7zXZ\0", Err("this is compressed with xz; unpack it")),
+    (b"BZh91AY&SY", Err("this is compressed with bzip2; unpack it")),
     (b"PK\x03\x04", Err("this is a ZIP archive or a spreadsheet; unpack it, or save it as CSV")),
 ];
 

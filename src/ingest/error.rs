@@ -1,13 +1,11 @@
 //! Why an input is refused.
 
-use super::{CSV_COLUMNS_MAX, JSON_DEPTH_MAX};
+use super::{CSV_COLUMNS_MAX, JSON_DEPTH_MAX, Spelling};
 
 /// Names that a message lists.
 const NAMES_MAX: usize = 20;
 /// Characters of a name or a time that a message repeats.
 const EXCERPT_CHARS_MAX: usize = 48;
-
-const TIME_FORMAT: &str = "--time-format (time_format over HTTP)";
 
 /// Where an input is wrong, and how.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -19,7 +17,7 @@ pub struct ParseError {
     pub cause: Cause,
 }
 
-/// What is wrong with a record. Of its contents only names and times are repeated.
+/// What is wrong with a record. Of its contents only possible names and times are repeated.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Cause {
     /// It is larger than this limit.
@@ -38,42 +36,43 @@ pub enum Cause {
     #[error("the JSON is nested deeper than {JSON_DEPTH_MAX} levels")]
     TooDeep,
     /// A quoted field of CSV has no end.
-    #[error("a quote that opens in this row is never closed")]
-    UnclosedQuote,
+    #[error(
+        "a quote that opens in this row is never closed; if quotes are ordinary text, give {}",
+        .0.option("quoting", "none")
+    )]
+    UnclosedQuote(Spelling),
     /// A quoted field of CSV goes on after its end.
     #[error(
         "text follows a closing quote: a quote in this row is not closed, or a quote inside a \
-         field is not written twice (\"\")"
+         field is not written twice (\"\"); give {} if quotes are ordinary text, or {} for \\\"",
+        .0.option("quoting", "none"),
+        .0.option("quoting", "backslash")
     )]
-    TextAfterQuote,
+    TextAfterQuote(Spelling),
     /// A row of CSV has too many columns.
     #[error("the row has more than {CSV_COLUMNS_MAX} columns")]
     TooManyColumns,
-    /// The first row of CSV names one of many columns.
-    #[error("this looks like a title, not a header; remove the lines above the column names")]
-    Title,
-    /// The first row of CSV has this time where a name should be.
+    /// Two readings remain. The text names both, and the option that selects each.
+    #[error("{0}")]
+    Ambiguous(String),
+    /// The sample ended before the header.
     #[error(
-        "this looks like data, not a header: it has the time {0:?}; put a line with the column \
-         names first, or, if these are the names, choose one as the key field"
+        "the table begins too late for its layout to be inferred; give {} and a separator, such \
+         as {}",
+.0.option("header_row", "LINE"),
+        .0.option("separator", "comma")
     )]
-    NoHeader(String),
-    /// A row of CSV doesn't fit the header.
-    #[error(
-        "the row has {found} field(s), but the header on line {header_line} has {wanted} \
-         (separated by {separator:?}): {names}"
-    )]
+    BeyondSample(Spelling),
+    /// The line that was given as the header has no content.
+    #[error("the header row is empty or beyond the end of the input; empty lines count as lines")]
+    NoHeader,
+    /// A row of CSV doesn't fit the columns.
+    #[error("the row has {found} field(s), but {wanted}")]
     Ragged {
         /// Fields of the row.
         found: usize,
-        /// Columns of the header.
-        wanted: usize,
-        /// Where the header is.
-        header_line: u64,
-        /// The separator in use.
-        separator: char,
-        /// The header's names.
-        names: String,
+        /// The columns, and the options that change them.
+        wanted: String,
     },
     /// The key field or the time field isn't there.
     #[error("no field {field:?}; there are: {names}")]
@@ -95,27 +94,32 @@ pub enum Cause {
     /// This text is in no known spelling, or names a day that doesn't exist.
     #[error(
         "{0:?} is not a valid time; write 2026-11-30T14:00:00Z or seconds since 1970, or give \
-         its layout with {TIME_FORMAT}, such as '%d.%m.%Y %H:%M'"
+         its layout, such as {option}",
+        option = .1.option("time_format", "%d.%m.%Y %H:%M")
     )]
-    NoTime(String),
-    /// This date doesn't show which number is the day.
-    #[error(
-        "the time {0:?} is ambiguous: day or month may come first; give its layout with \
-         {TIME_FORMAT}, such as '%d/%m/%Y %H:%M' or '%m/%d/%Y %H:%M'"
-    )]
-    AmbiguousDate(String),
+    NoTime(String, Spelling),
     /// The size of this number doesn't show its unit.
     #[error(
-        "the time {0:?} is ambiguous: its size doesn't show a unit; give {TIME_FORMAT} as s, ms, \
-         us or ns since 1970, or as a layout such as '%Y%m%d%H%M'"
+        "the time {0:?} is ambiguous: its size doesn't show a unit; give {unit} (or ms, us, ns) \
+         for a count since 1970, or a layout such as {layout}",
+        unit = .1.option("time_format", "s"),
+        layout = .1.option("time_format", "%y%m%d")
     )]
-    AmbiguousNumber(String),
+    AmbiguousNumber(String, Spelling),
     /// This number has lost the digits that tell the minute.
     #[error(
-        "the time {0:?} is rounded, as a spreadsheet shows long numbers; format the column as a \
-         number without decimals, and save it again"
+        "the time {0:?} is rounded, as spreadsheets and awk print long numbers; format the column \
+         as a number without an exponent, and save it again"
     )]
     RoundedNumber(String),
+    /// The format that was given is wrong for any time.
+    #[error("the time format {format:?} is invalid: {why}")]
+    BadTimeFormat {
+        /// The format.
+        format: String,
+        /// Its fault.
+        why: String,
+    },
     /// The time doesn't fit the format that was given.
     #[error("the time {text:?} doesn't fit the format {format:?}: {why}")]
     TimeFormat {
@@ -129,6 +133,12 @@ pub enum Cause {
     /// Kafka has no negative timestamps.
     #[error("the time {0:?} is before 1970, which a record's timestamp can't be")]
     Before1970(String),
+}
+
+impl Cause {
+    pub(super) fn ambiguous(subject: &str, one: String, other: String) -> Cause {
+        Cause::Ambiguous(format!("{subject} is ambiguous: either {one}, or {other}"))
+    }
 }
 
 /// The start of a text, for a message.

@@ -5,7 +5,8 @@
 use std::borrow::Cow;
 
 use super::error::{Names, excerpt};
-use super::{Cause, Options, event_time, event_time_as, json};
+use super::time::Times;
+use super::{Cause, Options, json};
 use crate::units::Timestamp;
 
 /// What the fields of a record say.
@@ -16,7 +17,11 @@ pub(super) struct Found<'a> {
 }
 
 /// The fields of a valid JSON value.
-pub(super) fn of_json<'a>(text: &'a str, options: &Options) -> Result<Found<'a>, Cause> {
+pub(super) fn of_json<'a>(
+    text: &'a str,
+    options: &Options,
+    times: &mut Times,
+) -> Result<Found<'a>, Cause> {
     let mut found = Found::default();
     if let Some(field) = &options.key_field {
         found.key = member(text, field)?.map(|key| match key {
@@ -25,17 +30,9 @@ pub(super) fn of_json<'a>(text: &'a str, options: &Options) -> Result<Found<'a>,
         });
     }
     if let Some(field) = &options.time_field {
-        found.timestamp = Some(time(&member(text, field)?.unwrap_or_default(), options)?);
+        found.timestamp = Some(times.read(&member(text, field)?.unwrap_or_default(), options)?);
     }
     Ok(found)
-}
-
-/// The time that a field's text means.
-pub(super) fn time(text: &str, options: &Options) -> Result<Timestamp, Cause> {
-    match &options.time_format {
-        Some(format) => event_time_as(text, format),
-        None => event_time(text),
-    }
 }
 
 /// Which of a header's names is the field.
@@ -57,7 +54,7 @@ fn is_equal(name: &str, field: &str) -> bool {
     name == field
 }
 
-fn is_alike(name: &str, field: &str) -> bool {
+pub(super) fn is_alike(name: &str, field: &str) -> bool {
     let [name, field] = [name, field].map(|it| it.trim().chars().flat_map(char::to_lowercase));
     name.eq(field)
 }

@@ -55,7 +55,23 @@ pub(super) fn validate(text: &str, line: u64, format: Format) -> Result<(), Pars
         }
         _ => format!("{what} at column {column}"),
     };
+    let at_fault = text.split('\n').nth(error.line().saturating_sub(1));
+    let why = match at_fault.and_then(|it| it.get(column.saturating_sub(1)..)).and_then(habit) {
+        Some(habit) => format!("{why}; {habit}"),
+        None => why,
+    };
     Err(ParseError { line: line + below, cause: Cause::Json(why) })
+}
+
+/// Names the habit of another language with which the rest of a line begins.
+fn habit(rest: &str) -> Option<&'static str> {
+    const HABITS: &[(&[&str], &str)] = &[
+        (&["NaN", "Inf", "inf"], "JSON has no NaN or Infinity, so write null or a string"),
+        (&["None", "True", "False", "undefined"], "JSON's words are null, true and false"),
+        (&["'", "“"], "JSON's strings have straight double quotes"),
+        (&["//", "/*", "#"], "JSON has no comments"),
+    ];
+    HABITS.iter().find(|(starts, _)| starts.iter().any(|it| rest.starts_with(it))).map(|it| it.1)
 }
 
 /// Calls `each` with the name and the value of each member, both as they are written. Returns

@@ -1,16 +1,23 @@
 //! Files and request bodies with structure become records: lines, NDJSON, JSON and CSV.
 //!
 //! `produce` and the REST port share this parser. It does no I/O: [`Parser`] takes the input in
-//! pieces of any size and holds at most one record of it.
+//! pieces of any size. It holds a bounded sample at the start, from which it infers the
+//! [`Reading`], and at most one record afterwards.
 //!
 //! ```text
-//! bytes -> encoding -> where a record ends -> its value -> its key and its time
-//!          (BOM)       (parser, values, rows) (json, rows) (fields, time)
+//! bytes -> encoding -> sample   -> where a record ends    -> its value   -> its key and its time
+//!          (BOM)       (parser)    (divider, values, csv)    (json, csv)    (fields, time)
 //! ```
+
+mod options;
 
 mod error;
 
 mod parser;
+
+mod reading;
+
+mod divider;
 
 mod encoding;
 
@@ -18,16 +25,21 @@ mod values;
 
 mod json;
 
-mod rows;
+mod csv;
 
 mod fields;
 
 mod time;
 
+pub use self::csv::CSV_COLUMNS_MAX;
 pub use self::error::{Cause, ParseError};
 pub use self::json::{JSON_DEPTH_MAX, check_depth};
-pub use self::parser::{Parser, parse};
-pub use self::rows::CSV_COLUMNS_MAX;
+pub use self::options::{
+    CSV_OPTIONS, HeaderRow, Options, Quoting, Spelling, columns, header_row, quoting, separator,
+    time_format,
+};
+pub use self::parser::{Parser, SAMPLE_BYTES_MAX, SAMPLE_LINES_MAX, parse, parse_each};
+pub use self::reading::Reading;
 pub use self::time::{event_time, event_time_as};
 use crate::units::Timestamp;
 
@@ -49,41 +61,6 @@ pub enum Format {
     Binary,
 }
 
-/// What to make of an input.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Options {
-    /// How it is divided.
-    pub format: Format,
-    /// The column, member or dotted path that has the key.
-    pub key_field: Option<String>,
-    /// The one that has the time.
-    pub time_field: Option<String>,
-    /// How times are written, as [`event_time_as`] takes it; any usual spelling without one.
-    pub time_format: Option<String>,
-    /// The separator of CSV; without one the header shows it.
-    pub separator: Option<u8>,
-    /// The largest record, in the input and as a value.
-    pub record_bytes_max: usize,
-}
-
-impl Options {
-    /// Records without keys and times.
-    pub fn new(format: Format) -> Options {
-        Options {
-            format,
-            key_field: None,
-            time_field: None,
-            time_format: None,
-            separator: None,
-            record_bytes_max: RECORD_BYTES_MAX,
-        }
-    }
-
-    fn has_fields(&self) -> bool {
-        self.key_field.is_some() || self.time_field.is_some()
-    }
-}
-
 /// One record of an input.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Parsed<'a> {
@@ -98,18 +75,19 @@ pub struct Parsed<'a> {
     pub line: u64,
 }
 
-/// The separator of CSV that a user names: a character, `\t`, or a word such as `tab`.
-///
-/// # Errors
-/// A message.
-pub fn separator(text: &str) -> Result<u8, String> {
-    match text.to_ascii_lowercase().as_bytes() {
-        b"tab" | br"\t" => Ok(b'\t'),
-        b"comma" => Ok(b','),
-        b"semicolon" => Ok(b';'),
-        b"pipe" => Ok(b'|'),
-        b"space" => Ok(b' '),
-        [byte] if rows::can_separate(*byte) => Ok(*byte),
-        _ => Err(format!("{text:?} is no separator; give one character such as ; or write tab")),
+/// A record with a fault that leaves the other records readable.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Rejected<'a> {
+    /// The line of the fault, from 1.
+    pub line: u64,
+    /// The fault.
+    pub cause: Cause,
+    /// The record as the input has it, cut to [`Options::record_bytes_max`].
+    pub bytes: &'a [u8],
+}
+
+impl From<Rejected<'_>> for ParseError {
+    fn from(Rejected { line, cause, .. }: Rejected<'_>) -> ParseError {
+        ParseError { line, cause }
     }
 }

@@ -4,7 +4,7 @@
 use memchr::memchr3;
 
 use super::Cause;
-use super::parser::Scan;
+use super::divider::Scan;
 
 /// What has come before the next value.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
@@ -34,6 +34,8 @@ pub(super) struct Values {
     inside: Inside,
     /// Open brackets of the current value.
     depth: usize,
+    /// Whether the latest value ended with all its brackets and strings closed.
+    is_balanced: bool,
 }
 
 impl Values {
@@ -60,6 +62,11 @@ impl Values {
             }
         };
         Ok(Scan::Between(1))
+    }
+
+    /// Whether the end of the latest value is certain, whatever faults the value has inside.
+    pub(super) fn is_delimited(&self) -> bool {
+        self.inside == Inside::Nothing && self.is_balanced
     }
 
     /// Fails if the input has ended inside the top-level array.
@@ -94,6 +101,7 @@ impl Values {
     }
 
     fn end(&mut self, used: usize) -> Scan {
+        self.is_balanced = self.depth == 0 && self.inside != Inside::String;
         (self.inside, self.depth) = (Inside::Nothing, 0);
         Scan::End(used)
     }

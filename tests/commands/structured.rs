@@ -122,7 +122,7 @@ fn a_bad_line_ends_the_run_or_is_skipped() {
     let input = format!("{{\"k\":1}}\n{{\"k\":\n{{\"k\":\"{}\"}}\n{{\"k\":4}}\n", "x".repeat(200));
     let run = |line: &str| said(server.command(line), input.as_bytes());
     let error = run("produce t --key-field k").failed();
-    assert!(error.starts_with("1 record") && error.contains("line 2: invalid JSON"), "{error}");
+    assert!(error.contains("\n1 record") && error.contains("line 2: invalid JSON"), "{error}");
     let skipped = run("produce t --key-field k --skip-invalid");
     assert!(skipped.err.contains("line 3 is skipped: the record needs"), "{skipped:?}");
     assert!(skipped.code == Some(0) && skipped.err.contains("; 2 skipped"), "{skipped:?}");
@@ -172,4 +172,41 @@ fn a_stream_waits_for_its_server_at_the_start_and_after_a_kill() {
     drop(input);
     assert!(child.wait().expect("it ends").success());
     assert_eq!(server.fine("consume t --format %k"), "12");
+}
+
+/// The address belongs to a listener that never responds.
+fn dry_run(options: &str, input: &[u8]) -> serving::Said {
+    let silent = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = silent.local_addr().expect("it is bound").to_string();
+    said(serving::command(&format!("produce t --dry-run {options}"), &address), input)
+}
+
+#[test]
+fn a_dry_run_shows_records_without_a_broker() {
+    let row = "2024-05-01T12:00:00.000Z\ta\t{\"k\":\"a\",\"t\":\"1714564800\"}\n";
+    for (options, input, shown) in [
+        ("--key-field k --time-field t", &b"Title\nk;t\na;1714564800\n"[..], row),
+        ("--key-field k --time-field t --columns k,t", b"a,1714564800", row),
+        ("--format json --key k", b"[{\n}]", "(now)\tk\t{\\n}\n"),
+        ("-K : -Z", b"a:\n:\x1b\xff\n", "(now)\ta\t(null)\n(now)\t(null)\t\\u{1b}\\xff\n"),
+        ("--whole", b"a\nb", "(now)\t(null)\ta\\nb\n"),
+        ("--json", b"a", "{\"key\":null,\"timestamp\":null,\"value\":\"a\"}\n"),
+    ] {
+        assert_eq!(dry_run(options, input).fine(), shown, "{options}");
+    }
+    assert_eq!(dry_run("", &b"a\n".repeat(50)).fine().lines().count(), 10);
+}
+
+#[test]
+fn the_reading_and_likely_mistakes_are_told() {
+    for (options, input, code, told) in [
+        ("--csv", "a;b\n1;2", 0, "as CSV, separator semicolon, quoting double, header on line 1"),
+        ("--csv", "1;2\n3;4", 1, "--header-row none"),
+        ("", "[\n{}\n]\n", 0, "--input-format json"),
+        ("hello", "", 1, "echo hello | uringlog produce t"),
+        ("--ndjson --quoting none", "", 1, "--quoting is for --input-format csv"),
+    ] {
+        let run = dry_run(options, input.as_bytes());
+        assert!(run.code == Some(code) && run.err.contains(told), "{run:?}");
+    }
 }

@@ -2,7 +2,7 @@
 
 use clap::{Args, ValueEnum};
 
-use crate::ingest;
+use crate::ingest::{self, HeaderRow, Quoting};
 
 /// How `produce` reads JSON and CSV.
 #[derive(Clone, PartialEq, Debug, Args)]
@@ -24,13 +24,26 @@ pub struct Structure {
     #[arg(long, aliases = ["timestamp-field", "time-column"], value_name = "FIELD")]
     pub time_field: Option<String>,
     /// How the times are written, where that is ambiguous: a layout of strptime such as
-    /// '%d/%m/%Y %H:%M', or a unit since 1970: s, ms, us, ns.
+    /// '%d/%m/%Y %H:%M', a unit since 1970 (s, ms, us, ns), or excel, ticks, filetime or ntp.
     #[arg(long, alias = "timestamp-format", value_name = "FORMAT", requires = "time_field")]
     pub time_format: Option<String>,
-    /// What separates the fields of CSV [default: the comma, semicolon, tab or | of the header].
+    /// What separates the fields of CSV [default: comma, semicolon, tab or |, inferred].
     #[arg(long, aliases = ["delimiter", "csv-separator"], value_name = "CHARACTER",
           value_parser = ingest::separator)]
     pub separator: Option<u8>,
+    /// The line of CSV that has the column names, or none; earlier lines are skipped [default:
+    /// inferred].
+    #[arg(long, alias = "header-line", value_name = "LINE", value_parser = ingest::header_row)]
+    pub header_row: Option<HeaderRow>,
+    /// The column names of CSV without a header; with --header-row they replace the header's names.
+    #[arg(long, alias = "column-names", value_name = "A,B,C", value_parser = ingest::columns)]
+    pub columns: Option<Box<[String]>>,
+    /// How the fields of CSV are quoted: double, single, backslash or none [default: inferred].
+    #[arg(long, value_name = "STYLE", value_parser = ingest::quoting)]
+    pub quoting: Option<Quoting>,
+    /// Check the input and show its first records as they would be stored; needs no broker.
+    #[arg(long)]
+    pub dry_run: bool,
 }
 
 /// `--input-format`.
@@ -53,8 +66,19 @@ pub enum InputFormat {
 impl Structure {
     /// The format, if an option says or implies it.
     pub fn format(&self) -> Option<InputFormat> {
-        let implied = (self.csv || self.separator.is_some()).then_some(InputFormat::Csv);
+        let implied = (self.csv || self.csv_flag().is_some()).then_some(InputFormat::Csv);
         self.input_format.or(self.ndjson.then_some(InputFormat::Ndjson)).or(implied)
+    }
+
+    /// The first given flag that applies to CSV only.
+    pub fn csv_flag(&self) -> Option<&'static str> {
+        let flags = [
+            ("--header-row", self.header_row.is_some()),
+            ("--columns", self.columns.is_some()),
+            ("--quoting", self.quoting.is_some()),
+            ("--separator", self.separator.is_some()),
+        ];
+        flags.into_iter().find_map(|(name, is_given)| is_given.then_some(name))
     }
 
     /// Whether the input is parsed, and not only cut into lines.

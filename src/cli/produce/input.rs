@@ -3,10 +3,13 @@
 
 use std::fs::File;
 use std::io::{self, Read};
+use std::os::fd::AsFd;
+use std::time::Instant;
 
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio::sync::mpsc;
 
-use crate::cli::args::Input;
+use crate::cli::args::{Input, Produce};
 use crate::cli::command::CommandError;
 use crate::ingest::RECORD_BYTES_MAX;
 
@@ -30,11 +33,36 @@ pub(super) fn check(input: &Input) -> Result<(), CommandError> {
     checked.map_err(|source| CommandError::Input { name: input.to_string(), source })
 }
 
-pub(super) fn open(input: &Input) -> io::Result<Box<dyn Read>> {
+/// Standard input is opened without its buffer, which would hide bytes from [`is_ready`].
+pub(super) fn open(input: &Input) -> io::Result<File> {
     match input {
-        Input::StandardInput => Ok(Box::new(io::stdin())),
-        Input::File(path) => Ok(Box::new(File::open(path)?)),
+        Input::StandardInput => io::stdin().as_fd().try_clone_to_owned().map(File::from),
+        Input::File(path) => File::open(path),
     }
+}
+
+/// The extension of a file's name in small letters, or an empty text.
+pub(super) fn extension(input: &Input) -> String {
+    let Input::File(path) = input else { return String::new() };
+    path.extension().and_then(|it| it.to_str()).unwrap_or_default().to_ascii_lowercase()
+}
+
+/// Whether the input is a regular file, which has an end and never pauses.
+pub(super) fn is_regular(input: &Input) -> bool {
+    let found = match input {
+        Input::StandardInput => open(input).and_then(|file| file.metadata()),
+        Input::File(path) => path.metadata(),
+    };
+    found.is_ok_and(|it| it.is_file())
+}
+
+/// Waits until a read would not block. Returns false if the deadline comes first.
+pub(super) fn is_ready(source: &File, deadline: Instant) -> io::Result<bool> {
+    let ready = rustix::io::retry_on_intr(|| {
+        let left = Timespec::try_from(deadline.saturating_duration_since(Instant::now())).ok();
+        poll(&mut [PollFd::new(source, PollFlags::IN)], left.as_ref())
+    })?;
+    Ok(ready > 0)
 }
 
 /// How an input is cut into chunks.
@@ -47,6 +75,16 @@ pub(super) enum Cut {
     /// After lines. A line beyond [`RECORD_BYTES_MAX`] loses its middle, but stays too large to
     /// send.
     AnyLines,
+}
+
+impl Cut {
+    pub(super) fn of(options: &Produce) -> Cut {
+        match (options.format.whole, options.skip_invalid) {
+            (true, _) => Cut::Whole,
+            (false, false) => Cut::Lines,
+            (false, true) => Cut::AnyLines,
+        }
+    }
 }
 
 /// The input in chunks.

@@ -9,6 +9,10 @@ mod lines;
 
 mod structured;
 
+mod hints;
+
+mod dry_run;
+
 mod rules;
 
 mod waiting;
@@ -29,12 +33,13 @@ pub use self::waiting::Wait;
 use self::waiting::Waiter;
 use self::window::{Place, Window};
 use super::args::clients::{Codec, LineFormat};
+use super::args::structure::InputFormat;
 use super::args::{Input, Produce};
 use super::command::{self, CommandError, Interrupt};
 use super::{output, topic};
 use crate::client::Client;
 use crate::format::record::{Header, NewRecord};
-use crate::ingest::{Parsed, RECORD_BYTES_MAX};
+use crate::ingest::{self, Parsed, RECORD_BYTES_MAX};
 use crate::shard::now;
 use crate::units::{Timestamp, usize_of};
 
@@ -48,7 +53,9 @@ const LULL: Duration = Duration::from_millis(20);
 pub async fn run(options: &Produce) -> Result<(), CommandError> {
     let interrupt = Interrupt::install()?;
     check(options)?;
-    output::hint(csv_hint(options));
+    if options.structure.dry_run {
+        return dry_run::run(options, interrupt).await;
+    }
     let (window, rules) = open_window(options).await?;
     let is_typed = options.files == [Input::StandardInput] && io::stdin().is_terminal();
     if is_typed {
@@ -100,24 +107,18 @@ fn check(options: &Produce) -> Result<(), CommandError> {
              --separator"
         )));
     }
-    options.files.iter().try_for_each(input::check)
-}
-
-/// Without an option that asks for CSV, a file of it is cut into lines like any other.
-fn csv_hint(options: &Produce) -> Option<String> {
-    let Produce { structure, format, files, .. } = options;
-    if structure.is_wanted() || structure.format().is_some() || format.raw || format.whole {
-        return None;
+    // Released versions ignore --separator with other formats, and scripts may rely on that.
+    if let Some(name) = options.structure.csv_flag().filter(|name| *name != "--separator")
+        && !matches!(options.structure.format(), Some(InputFormat::Csv | InputFormat::Tsv))
+    {
+        return Err(CommandError::Usage(format!("{name} is for --input-format csv or tsv")));
     }
-    let is_csv = |input: &&Input| match input {
-        Input::File(path) => path.extension().is_some_and(|it| it.eq_ignore_ascii_case("csv")),
-        Input::StandardInput => false,
-    };
-    Some(format!(
-        "{} is sent line by line, its header too; --input-format csv, --key-field or --time-field \
-         sends its rows",
-        files.iter().find(is_csv)?
-    ))
+    if let Some(format) = &options.structure.time_format {
+        ingest::time_format(format).map_err(CommandError::Usage)?;
+    }
+    options.files.iter().try_for_each(|input| {
+        input::check(input).map_err(|error| hints::for_text_as_file(error, options))
+    })
 }
 
 async fn open_window(options: &Produce) -> Result<(Window, Rules), CommandError> {
@@ -210,12 +211,7 @@ impl Producer<'_> {
 
     /// Sends one input; breaks at an interrupt.
     async fn send(&mut self, input: &Input) -> Result<ControlFlow<()>, CommandError> {
-        let cut = match (self.options.format.whole, self.options.skip_invalid) {
-            (true, _) => Cut::Whole,
-            (false, false) => Cut::Lines,
-            (false, true) => Cut::AnyLines,
-        };
-        let mut chunks = input::read(input.clone(), cut);
+        let mut chunks = input::read(input.clone(), Cut::of(self.options));
         let mut number = 0;
         loop {
             let chunk = match self.next(&mut chunks).await? {
@@ -233,11 +229,28 @@ impl Producer<'_> {
         let (options, headers) = (self.options, self.headers);
         let common_key = options.format.key.as_deref().map(str::as_bytes);
         let mut chunks = structured::read(input.clone(), options.structure.clone());
+        let (mut is_sampling, mut deadline) = (true, None);
         loop {
-            let chunk = match self.next(&mut chunks).await? {
+            let next = match deadline {
+                None => self.next(&mut chunks).await?,
+                Some(deadline) => match tokio::time::timeout_at(deadline, chunks.recv()).await {
+                    Ok(Some(chunk)) if is_sampling => ControlFlow::Continue(Some(chunk)),
+                    _ => return Ok(ControlFlow::Break(())),
+                },
+            };
+            let chunk = match next {
                 ControlFlow::Continue(Some(chunk)) => chunk?,
+                // The records of the sample have been read, so an interrupt must not lose them.
+                ControlFlow::Break(()) if is_sampling => {
+                    deadline = Some(tokio::time::Instant::now() + structured::SAMPLE_WAIT + LULL);
+                    continue;
+                }
                 end => return Ok(end.map_continue(drop)),
             };
+            is_sampling &= chunk.reading.is_none();
+            if let Some(reading) = &chunk.reading {
+                self.bar.suspend(|| output::say(&format!("reading {input} as {reading}")));
+            }
             let now = now();
             for record in chunk.records() {
                 match record {
@@ -286,11 +299,8 @@ impl Producer<'_> {
     ) -> Result<u64, CommandError> {
         let (options, headers) = (self.options, self.headers);
         let format = &options.format;
-        let bad = |why| CommandError::Usage(format!("{input}, line 1: {why}"));
-        if number == 0
-            && let Some(warning) = format.sniff(chunk).map_err(bad)?
-        {
-            self.warn(&format!("{input} {warning}"));
+        if number == 0 {
+            self.bar.suspend(|| hints::check_lines(options, input, chunk))?;
         }
         let timestamp = now();
         for line in format.lines(chunk) {
@@ -323,18 +333,14 @@ impl Producer<'_> {
         self.window.push(record).await
     }
 
-    /// Fails because of a line, unless such lines are to be skipped.
     fn refuse(
         &mut self,
         input: &Input,
         line: u64,
         why: &dyn std::fmt::Display,
     ) -> Result<(), CommandError> {
-        if !self.options.skip_invalid {
-            return Err(CommandError::Usage(format!("{input}, line {line}: {why}")));
-        }
+        self.bar.suspend(|| refuse(self.options, input, line, why))?;
         self.skipped += 1;
-        self.warn(&format!("{input}, line {line} is skipped: {why}"));
         Ok(())
     }
 
@@ -346,6 +352,20 @@ impl Producer<'_> {
         self.bar.set_position(self.window.records());
         self.bar.set_message(output::byte_rate(self.window.bytes(), self.start.elapsed()));
     }
+}
+
+/// Fails because of a line, or only warns if such lines are to be skipped.
+fn refuse(
+    options: &Produce,
+    input: &Input,
+    line: u64,
+    why: &dyn std::fmt::Display,
+) -> Result<(), CommandError> {
+    if !options.skip_invalid {
+        return Err(CommandError::Usage(format!("{input}, line {line}: {why}")));
+    }
+    output::say(&format!("warning: {input}, line {line} is skipped: {why}"));
+    Ok(())
 }
 
 fn summary(window: &Window, elapsed: Duration) -> String {

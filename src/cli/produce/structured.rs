@@ -2,6 +2,7 @@
 
 use std::io::Read;
 use std::ops::Range;
+use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc;
 
@@ -9,15 +10,19 @@ use super::input::{self, CHUNK_BYTES, CHUNKS_MAX};
 use crate::cli::args::Input;
 use crate::cli::args::structure::{InputFormat, Structure};
 use crate::cli::command::CommandError;
-use crate::ingest::{Format, Options, ParseError, Parsed, Parser};
+use crate::ingest::{Format, Options, ParseError, Parsed, Parser, Reading, Rejected, Spelling};
 use crate::units::Timestamp;
 
 /// Records and errors in one chunk.
 const ENTRIES_MAX: usize = 4_096;
+/// The time for which the first records of a slow input wait for the rest of the sample.
+pub(super) const SAMPLE_WAIT: Duration = Duration::from_secs(1);
 
 /// Records of an input, and the errors between them.
 #[derive(Default)]
 pub(super) struct Chunk {
+    /// The reading of the input, in one of its first chunks.
+    pub reading: Option<Reading>,
     bytes: Vec<u8>,
     entries: Vec<Result<Entry, ParseError>>,
 }
@@ -41,7 +46,7 @@ impl Chunk {
         })
     }
 
-    fn push(&mut self, record: Result<Parsed<'_>, ParseError>) {
+    fn push(&mut self, record: Result<Parsed<'_>, Rejected<'_>>) {
         let mut keep = |bytes: &[u8]| {
             self.bytes.extend_from_slice(bytes);
             self.bytes.len() - bytes.len()..self.bytes.len()
@@ -52,7 +57,7 @@ impl Chunk {
             timestamp,
             line,
         });
-        self.entries.push(entry);
+        self.entries.push(entry.map_err(ParseError::from));
     }
 }
 
@@ -77,7 +82,7 @@ struct Outbox {
 
 impl Outbox {
     /// Sends as soon as a chunk is full: few bytes of CSV can become many records.
-    fn add(&mut self, record: Result<Parsed<'_>, ParseError>) -> Result<(), Stop> {
+    fn add(&mut self, record: Result<Parsed<'_>, Rejected<'_>>) -> Result<(), Stop> {
         self.open.push(record);
         let is_full =
             self.open.bytes.len() >= CHUNK_BYTES || self.open.entries.len() >= ENTRIES_MAX;
@@ -85,7 +90,7 @@ impl Outbox {
     }
 
     fn send(&mut self) -> Result<(), Stop> {
-        if self.open.entries.is_empty() {
+        if self.open.entries.is_empty() && self.open.reading.is_none() {
             return Ok(());
         }
         self.sender.blocking_send(Ok(std::mem::take(&mut self.open))).map_err(|_| Stop::Unwanted)
@@ -118,29 +123,51 @@ fn parse(input: &Input, structure: &Structure, outbox: &mut Outbox) -> Result<()
     let mut source = input::open(input).map_err(Stop::Unreadable)?;
     let mut piece = Vec::new();
     let mut has_more = read_first_line(&mut source, &mut piece).map_err(Stop::Unreadable)?;
-    let (format, separator) = match structure.format() {
-        Some(InputFormat::Lines) => (Format::Lines, None),
-        Some(InputFormat::Ndjson) => (Format::Ndjson, None),
-        Some(InputFormat::Json) => (Format::Json, None),
-        Some(InputFormat::Csv) => (Format::Csv, None),
-        Some(InputFormat::Tsv) => (Format::Csv, Some(b'\t')),
-        None => (guess(input, &piece), None),
-    };
-    let mut parser = Parser::new(Options {
-        key_field: structure.key_field.clone(),
-        time_field: structure.time_field.clone(),
-        time_format: structure.time_format.clone(),
-        separator: structure.separator.or(separator),
-        ..Options::new(format)
-    });
+    let mut parser = Parser::new(options(input, structure, &piece));
+    let (deadline, mut is_sampling) = (Instant::now() + SAMPLE_WAIT, true);
     loop {
-        parser.push::<Stop>(&piece, |record| outbox.add(record))?;
-        if !has_more {
-            return parser.finish::<Stop>(|record| outbox.add(record));
+        let mut parsed = parser.push::<Stop>(&piece, |record| outbox.add(record));
+        if parsed.is_ok() && !has_more {
+            parsed = parser.finish::<Stop>(|record| outbox.add(record));
+        } else if parsed.is_ok()
+            && is_sampling
+            && parser.reading().is_none()
+            && !input::is_ready(&source, deadline).map_err(Stop::Unreadable)?
+        {
+            parsed = parser.settle::<Stop>(|record| outbox.add(record));
+        }
+        if is_sampling {
+            outbox.open.reading = parser.reading();
+            is_sampling = outbox.open.reading.is_none();
+        }
+        if parsed.is_err() || !has_more {
+            return parsed;
         }
         outbox.send()?;
         piece.clear();
         has_more = input::read_some(&mut source, &mut piece).map_err(Stop::Unreadable)? > 0;
+    }
+}
+
+fn options(input: &Input, structure: &Structure, start: &[u8]) -> Options {
+    let format = match structure.format() {
+        Some(InputFormat::Lines) => Format::Lines,
+        Some(InputFormat::Ndjson) => Format::Ndjson,
+        Some(InputFormat::Json) => Format::Json,
+        Some(InputFormat::Csv | InputFormat::Tsv) => Format::Csv,
+        None => guess(input, start),
+    };
+    Options {
+        key_field: structure.key_field.clone(),
+        time_field: structure.time_field.clone(),
+        time_format: structure.time_format.clone(),
+        separator: structure.separator,
+        header_row: structure.header_row,
+        columns: structure.columns.clone(),
+        quoting: structure.quoting,
+        declares_tsv: structure.format() == Some(InputFormat::Tsv),
+        spelling: Spelling::Flag,
+        ..Options::new(format)
     }
 }
 
@@ -156,12 +183,8 @@ fn read_first_line(source: &mut impl Read, start: &mut Vec<u8>) -> std::io::Resu
 
 /// The format by the first line, unless the file's name rules that out.
 fn guess(input: &Input, start: &[u8]) -> Format {
-    let extension = match input {
-        Input::File(path) => path.extension().and_then(|it| it.to_str()).unwrap_or_default(),
-        Input::StandardInput => "",
-    };
     let mut line = content(start).take_while(|byte| !is_line_end(*byte)).filter(|it| *it != b' ');
-    match (extension.to_ascii_lowercase().as_str(), line.next(), line.last()) {
+    match (input::extension(input).as_str(), line.next(), line.last()) {
         ("csv" | "tsv", ..) => Format::Csv,
         // The name counts where the first line is cut short, but not for a lone brace.
         (_, Some(b'{'), Some(b'}')) | ("ndjson" | "jsonl", Some(b'{'), Some(_)) => Format::Ndjson,
@@ -172,7 +195,7 @@ fn guess(input: &Input, start: &[u8]) -> Format {
 }
 
 /// The bytes after a byte order mark and blank lines, without the zeros of UTF-16.
-fn content(start: &[u8]) -> impl Iterator<Item = u8> {
+pub(super) fn content(start: &[u8]) -> impl Iterator<Item = u8> {
     let bytes = start.iter().copied().filter(|byte| *byte != 0);
     bytes.skip_while(|byte| byte.is_ascii_whitespace() || b"\xef\xbb\xbf\xfe\xff".contains(byte))
 }

@@ -1,6 +1,6 @@
 //! Files and request bodies with structure, and the times in them.
 
-use uringlog::ingest::{self, Format, Options, ParseError, Parsed, Parser};
+use uringlog::ingest::{self, Format, Options, ParseError, Parsed, Parser, Rejected};
 
 use super::mutate;
 use super::runner::Target;
@@ -15,18 +15,24 @@ const BODIES: &[(Format, &str)] = &[
     ),
     (Format::Csv, "k,t,,k2\r\n\"a\"\"\n,b\",2026-11-30 14:00,,é\r\n\r\n c ,0,1, \"x\" \r\n"),
     (Format::Csv, "sep=;\nk; t\na; 30.11.2026\n;\nk; t\n"),
+    (Format::Csv, "Title,,\n# note\nk,t,n\n,s,kg\n'a,b',1796047200,1\n\"\\\"\",240313140500,2\n"),
+    (Format::Csv, "k\tt\n\"a\" b\t0\n\"c\n12\"\t0\nt\tk\n"),
     (Format::Binary, "{\"k\":true,\n\"t\":\"1796047200000\"}"),
 ];
+
+const OPTIONS: &str = "header_row=2|header_row=none|columns=k,t|quoting=none|quoting=single|\
+                       quoting=backslash|separator=space|time_format=excel";
 
 const TIMES: &str = "2026-11-30T14:00:00.123+01:00|20261130T140000Z|1796047200.5e3|20261130|\
                      Mon, 30 Nov 2026 14:00:00 GMT|[30/Nov/2026:15:00:00 +0100]|30.11.2026 14:00|\
                      Nov 30, 2026 2:00 PM|Mon Nov 30 14:00:00 2026|03/04/2026";
-const TIME_FORMATS: &str = "%d/%m/%Y|%Y-%m-%dT%H:%M:%S%.f%:z|%s|ms|ns|%a, %d %b %Y %T GMT";
+const TIME_FORMATS: &str =
+    "%d/%m/%Y|%Y-%m-%dT%H:%M:%S%.f%:z|%s|ms|ns|excel|ticks|%a, %d %b %Y %T GMT";
 
 /// The lines and values of the records, and whether all of the input was taken.
 fn read(body: &[u8], options: &Options, piece_bytes: usize) -> (Vec<(u64, Vec<u8>)>, bool) {
     let (mut parser, mut found) = (Parser::new(options.clone()), Vec::new());
-    let mut each = |record: Result<Parsed<'_>, ParseError>| -> Result<(), ParseError> {
+    let mut each = |record: Result<Parsed<'_>, Rejected<'_>>| -> Result<(), ParseError> {
         let record = record?;
         assert!(record.value.len() <= options.record_bytes_max);
         if matches!(options.format, Format::Ndjson | Format::Json | Format::Csv) {
@@ -50,6 +56,10 @@ fn bodies() {
         options.record_bytes_max = dice.pick(&[24, 1 << 16, 1 << 16]);
         if dice.one_in(2) {
             (options.key_field, options.time_field) = (Some("k".into()), Some("t".into()));
+        }
+        if dice.one_in(3) {
+            let (name, value) = dice.word(OPTIONS).split_once('=').expect("it has a value");
+            options.set(name, value).expect("it is valid");
         }
         let mut body = valid.as_bytes().to_vec();
         if dice.one_in(10) {

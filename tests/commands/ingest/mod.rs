@@ -1,9 +1,15 @@
 //! The parser of `produce` and the REST port, without a server.
 
+mod inference;
+
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use serde_json::{Value, json};
-use uringlog::ingest::{self, Format, JSON_DEPTH_MAX, Options, ParseError, Parsed, Parser};
+use uringlog::ingest::{
+    self, Format, JSON_DEPTH_MAX, Options, ParseError, Parsed, Parser, Rejected,
+};
+
+type Outcome<'a, 'b> = Result<Parsed<'a>, Rejected<'b>>;
 
 /// 2026-11-30T14:00:00Z.
 const TIME: i64 = 1_796_047_200_000;
@@ -14,18 +20,18 @@ fn with_fields(format: Format, key: &str, time: &str) -> Options {
 }
 
 /// A record as `LINE KEY VALUE`, or its error.
-fn shown(record: Result<Parsed<'_>, ParseError>) -> String {
+fn shown(record: Outcome<'_, '_>) -> String {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     match record {
         Ok(it) => format!("{} {} {}", it.line, text(it.key.unwrap_or(b"-")), text(it.value)),
-        Err(error) => error.to_string(),
+        Err(error) => ParseError::from(error).to_string(),
     }
 }
 
 /// All records, with those skipped that can be; an error that ends the input begins with `!`.
 fn in_pieces(body: &[u8], options: &Options, piece_bytes: usize) -> Vec<String> {
     let (mut parser, mut found) = (Parser::new(options.clone()), Vec::new());
-    let mut each = |record: Result<Parsed<'_>, ParseError>| -> Result<(), ParseError> {
+    let mut each = |record: Outcome<'_, '_>| -> Result<(), ParseError> {
         found.push(shown(record));
         Ok(())
     };
@@ -89,7 +95,8 @@ fn json_is_an_array_or_values_on_any_lines() {
     check(&plain, "[1,\n]", &["1 - 1", "!line 2: invalid JSON: trailing comma"]);
     check(&plain, "[1\n2]", &["1 - 1", "!line 2: invalid JSON: expected `,`"]);
     check(&plain, "[1,2", &["1 - 1", "1 - 2", "!line 1: invalid JSON: the array is not closed"]);
-    check(&plain, "\n{\"a\":1,\n\"b\" 2}", &["!line 3: invalid JSON: expected `:`"]);
+    check(&plain, "\n{\"a\":1,\n\"b\" 2}", &["line 3: invalid JSON: expected `:`"]);
+    check(&plain, "{\"a\":1,\n{}\n{}", &["!line 2: invalid JSON"]);
 }
 
 #[test]
@@ -106,7 +113,7 @@ fn depth_and_size_have_limits() {
     let [second, third] = [2, 3].map(|line| format!("line {line}: {large}"));
     check(&small(Format::Ndjson), body, &["1 - 1234567890", &second, &third, "4 - 4"]);
     check(&small(Format::Csv), format!("a\n123\n{long}\n4"), &[&second, &third, "4 - {"]);
-    check(&small(Format::Csv), format!("a\n\"\n{long}\n4"), &[&format!("!{second}")]);
+    check(&small(Format::Csv), format!("a\n\"\n{long}\n4"), &["!line 2: a quote that opens"]);
 }
 
 #[test]
@@ -164,10 +171,10 @@ fn csv_that_would_be_misread_is_refused() {
     check(&keyed, "a;b\n1;2", &["!line 1: no field \"id\"; there are: \"a\", \"b\""]);
     check(&keyed, "id,id\n1,2", &["!line 1: more than one field"]);
     let plain = Options::new(Format::Csv);
-    check(&plain, "a|2026-11-30 14:00\nb|2026-11-30 15:00", &["!line 1: this looks like data"]);
+    check(&plain, "a|2026-11-30 14:00\nb|2026-11-30 15:00", &["!line 1: the header is ambiguous"]);
     check(&plain, "0,1,2026\na,b,c", &["2 - {"]);
     check(&keyed, "id,2026-11-30\na,1", &["2 a {"]);
-    check(&keyed, "Report,,\nid,a,b\n", &["!line 1: this looks like a title"]);
+    check(&keyed, "Report,,\nid,a,b\nx,1,2", &["3 x {"]);
     check(&keyed, "id,".repeat(20_000), &["!line 1: the row has more than 16384 columns"]);
 }
 
@@ -186,7 +193,8 @@ fn the_usual_spellings_of_a_time_agree() {
         Mon Nov 30 2026 15:00:00 GMT+0100 (Central European Time)| 1796047200 |1796047200000|\
         1796047200000000|1796047200000999999|1.7960472e9|1.7960472E+12";
     let with_fraction = "2026-11-30T14:00:00.123Z|2026-11-30 14:00:00,123|1796047200.123|\
-        2026-11-30T14:00:00.123999999Z|2026/11/30 14:00:00,123|1796047200,1239|1796047200123.9";
+        2026-11-30T14:00:00.123999999Z|2026-11-30t14:00:00.123999999999z|\
+        2026/11/30 14:00:00,123|1796047200,1239|1796047200123.9";
     let dates = "2026-11-30|2026/11/30|20261130|30.11.2026|30 November 2026";
     for (texts, ms) in
         [(on_the_hour, TIME), (with_fraction, TIME + 123), (dates, TIME - 50_400_000)]
@@ -201,6 +209,7 @@ fn the_usual_spellings_of_a_time_agree() {
         ("3/4/1970", "%m/%d/%Y", 62 * 86_400_000),
         ("30/11/2026 15:00+01:00", "%d/%m/%Y %H:%M%z", TIME),
         ("30/11/2026 14:00Z", "%d/%m/%Y %H:%M%z", TIME),
+        ("2026-11-30 2:00 PM", "%F %H:%M %p", TIME),
         ("1500", "ms", 1_500),
         ("1.5", "epoch_seconds", 1_500),
     ] {
@@ -211,10 +220,11 @@ fn the_usual_spellings_of_a_time_agree() {
 #[test]
 fn doubtful_times_are_refused_with_the_cause() {
     for (texts, cause) in [
-        ("03/04/2026|25/12/2026 10:00|3-4-26", "day or month may come first"),
-        ("46356.58|2026|202611301400|99999999999999999999", "doesn't show a unit"),
-        ("1.79605E+12|1,79605E+12|1.8E+09", "is rounded"),
+        ("03/04/2026|25/12/2026 10:00|3-4-26", "the day comes first"),
+        ("2026|99999999999999999999", "doesn't show a unit"),
+        ("1.79605E+12|1,79605E+12|1.8E+09|1.71034e+09|1.710339e9", "is rounded"),
         ("1969-12-31T23:59:59Z|-5|1970-01-01T00:30+01:00", "before 1970"),
+        ("2026-11-30 14-05|2026-11-30 14:00-15:00", "not a valid time"),
         ("2026-02-30|2026-11-30 25:00|Nov 30 14:00:00|03.04.26|soon|14:00", "not a valid time"),
         ("2026-11-30 14:00 IST|2026-11-30T14:00[Europe/Paris]|2026-11-30 14:00 x", "not a valid"),
     ] {
@@ -223,7 +233,7 @@ fn doubtful_times_are_refused_with_the_cause() {
             assert!(error.contains(cause), "{error}");
         }
     }
-    for (text, format) in [("03/04/26", "%d/%m/%Y"), ("13/13/2026", "%d/%m/%Y"), ("1", "dd/MM")] {
+    for (text, format) in [("03/04/26", "%d/%m/%Y"), ("13/13/2026", "%d/%m/%Y")] {
         let error = ingest::event_time_as(text, format).expect_err(text).to_string();
         assert!(error.contains("doesn't fit the format"), "{error}");
     }

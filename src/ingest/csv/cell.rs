@@ -1,0 +1,111 @@
+//! Classifies a cell, as evidence of whether its row has names or data.
+
+/// A longer cell is text, whatever it holds.
+const CLASSIFIED_BYTES_MAX: usize = 256;
+
+const MISSING: &str = r"na n/a #n/a nan null none nil unknown missing \N - -- ? .";
+const BOOLEANS: &str = "true false";
+const MONTHS: &str = "jan feb mar apr may jun jul aug sep oct nov dec";
+/// Words that are frequent as column names and rare as values.
+const NAMES: &str = "id key name date time timestamp ts datetime year month day type value count \
+    amount price total qty quantity item product sku description title text message status \
+    category email city country region code number age score label note comment min max";
+const UNITS: &str =
+    "% kg g mm cm km ms sec °c °f hpa kwh m/s km/h pcs eur usd $ € int float string";
+
+/// The kind of a cell's content.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Kind {
+    /// Nothing, or a placeholder such as `N/A`.
+    Missing,
+    Text,
+    Number,
+    /// A date, a time of day, or other groups of digits such as a phone number.
+    Date,
+    Boolean,
+    /// An email address, an IP address, a URL or a path.
+    Address,
+    /// A word with many digits, such as a UUID or an order number.
+    Identifier,
+    /// Letters and then a few digits, which may be a value (`UA1714`) or a name (`sha256`).
+    Code,
+}
+
+impl Kind {
+    pub(super) fn of(cell: &str) -> Kind {
+        if cell.len() > CLASSIFIED_BYTES_MAX {
+            return Kind::Text;
+        }
+        let digits = cell.bytes().filter(u8::is_ascii_digit).count();
+        let is_word = !cell.contains(' ');
+        match digits {
+            0 if cell.is_empty() || is_among(cell, MISSING) => Kind::Missing,
+            0 if is_among(cell, BOOLEANS) => Kind::Boolean,
+            1.. if cell.parse::<std::net::IpAddr>().is_ok() => Kind::Address,
+            1.. if is_number(cell) => Kind::Number,
+            3.. if is_date(cell) => Kind::Date,
+            _ if is_word && is_address(cell) => Kind::Address,
+            3 | 4 if cell.trim_start_matches(char::is_alphabetic).len() == digits => Kind::Code,
+            3.. if is_word && 3 * digits >= cell.len() => Kind::Identifier,
+            _ => Kind::Text,
+        }
+    }
+
+    /// Whether the kind is typical of data, and not of names.
+    pub(super) fn is_value(self) -> bool {
+        !matches!(self, Kind::Missing | Kind::Text)
+    }
+}
+
+/// Whether the cell is a usual column name, such as `price` or `user_id`.
+pub(super) fn is_usual_name(cell: &str) -> bool {
+    cell.rsplit(['_', ' ']).next().is_some_and(|word| is_among(word, NAMES))
+        && cell.split(' ').nth(2).is_none()
+}
+
+/// Whether the cell is a unit or a type, as the second row of a header has them.
+pub(super) fn is_unit(cell: &str) -> bool {
+    is_among(cell, UNITS) || matches!(cell.as_bytes(), [b'[', _, .., b']'] | [b'(', _, .., b')'])
+}
+
+pub(super) fn is_total(cell: &str) -> bool {
+    let label = cell.trim().trim_end_matches(':');
+    is_among(label, "total totals subtotal sum") || label.eq_ignore_ascii_case("grand total")
+}
+
+pub(super) fn is_year(cell: &str) -> bool {
+    matches!(cell.parse(), Ok(1800..=2100_u16))
+}
+
+/// Whether two cells differ only in their digits, as `user1` and `user27` do.
+pub(super) fn is_same_series(one: &str, other: &str) -> bool {
+    let [left, right] = [one, other].map(|it| it.bytes().filter(|byte| !byte.is_ascii_digit()));
+    left.eq(right) && [one, other].iter().all(|it| it.bytes().any(|byte| byte.is_ascii_digit()))
+}
+
+fn is_among(word: &str, list: &str) -> bool {
+    list.split(' ').any(|it| it.eq_ignore_ascii_case(word))
+}
+
+fn is_number(cell: &str) -> bool {
+    let bare = cell.trim_matches(|it| "+-−$€£¥%() \u{a0}".contains(it));
+    let is_grouped =
+        bare.chars().all(|it| it.is_ascii_digit() || ".,' \u{a0}\u{202f}".contains(it));
+    let has_thousands = || bare.split('.').nth(1).is_some_and(|group| group.len() == 3);
+    bare.parse::<f64>().is_ok()
+        || (is_grouped && (bare.matches('.').count() < 2 || has_thousands()))
+}
+
+fn is_date(cell: &str) -> bool {
+    let has_clock =
+        cell.as_bytes().windows(3).any(|it| matches!(it, [b'0'..=b'9', b':', b'0'..=b'9']));
+    let is_month = |word: &str| word.get(..3).is_some_and(|start| is_among(start, MONTHS));
+    let words = cell.split(|it: char| !it.is_alphabetic());
+    words.filter(|it| !it.is_empty()).all(|it| is_month(it) || (has_clock && it.len() <= 4))
+}
+
+fn is_address(cell: &str) -> bool {
+    let is_email =
+        cell.split_once('@').is_some_and(|(user, host)| !user.is_empty() && host.contains('.'));
+    is_email || cell.contains("://") || cell.starts_with('/')
+}

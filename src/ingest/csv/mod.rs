@@ -1,0 +1,102 @@
+//! CSV: each row becomes a JSON object of strings, with the names of the header.
+//!
+//! [`infer`] derives the [`Layout`] from a sample. [`Rows`] then reads the input by that layout,
+//! and refuses the rows that contradict an inferred part of it.
+
+mod split;
+
+mod sample;
+
+mod separator;
+
+mod quoting;
+
+mod header;
+
+mod evidence;
+
+mod cell;
+
+mod rows;
+
+mod columns;
+
+use self::header::Header;
+use self::quoting::Certainty;
+pub(super) use self::rows::Rows;
+use self::sample::{Row, Sample};
+use self::split::{Dialect, Splitter};
+use super::parser::SampleEnd;
+use super::{HeaderRow, Options, ParseError, Quoting};
+
+/// Columns of a header: as many as a spreadsheet has.
+pub const CSV_COLUMNS_MAX: usize = 16_384;
+
+/// The separators that are inferred.
+const SEPARATORS: [u8; 4] = *b"\t;,|";
+/// The separator of a table with one column. UTF-8 never has this byte.
+const NO_SEPARATOR: u8 = 0xff;
+
+/// The way in which a table is written.
+#[derive(Clone)]
+pub(super) struct Layout {
+    dialect: Dialect,
+    certainty: Certainty,
+    header: Header,
+    /// Whether the sample may have ended inside a title, so that a separator may still appear.
+    may_be_title: bool,
+}
+
+/// Infers the parts of the layout that the options leave open.
+pub(super) fn infer(text: &[u8], end: SampleEnd, options: &Options) -> Result<Layout, ParseError> {
+    let sample = Sample::new(text, end, options)?;
+    let table = separator::infer(&sample, options)?;
+    quoting::check_single(&table, options)?;
+    let header = header::infer(&table, end, options)?;
+    let is_inferred = options.separator.is_none() && options.header_row.is_none();
+    if is_inferred && options.columns.is_none() {
+        separator::check_one_column(&table, options)?;
+    }
+    let may_be_title = is_inferred && table.width == 1 && end == SampleEnd::Pause;
+    Ok(Layout { dialect: table.dialect, certainty: table.certainty, header, may_be_title })
+}
+
+/// Whether these first lines of a slow input seem to reach beyond the header.
+pub(super) fn has_data(text: &[u8], options: &Options) -> bool {
+    let Ok(sample) = Sample::new(text, SampleEnd::Pause, options) else { return true };
+    let Ok(table) = separator::infer(&sample, options) else { return true };
+    // Of several comments, the last may be the header.
+    let comments = table.rows.iter().take_while(|row| row.text.starts_with("# ")).count();
+    let is_data = |row: &Row<'_>| row.cells.iter().any(|it| cell::Kind::of(it).is_value());
+    let has_header = table.rows.get(comments).is_some_and(is_data);
+    let rows = table.rows.iter().skip(comments.saturating_sub(usize::from(has_header)));
+    let is_divided = |row: &Row<'_>| {
+        row.text.bytes().any(|it| SEPARATORS.contains(&it) || it == table.dialect.separator)
+    };
+    // A single line with separators below lines without any may be a header below a title.
+    let has_columns = table.width > 1
+        || (options.header_row.is_none()
+            && table.rows.last().is_some_and(|row| is_divided(row) && row.quotes.enclosed == 0));
+    let rows = rows.skip_while(|row| {
+        has_columns && (!is_divided(row) || (row.filled() == 1 && row.cells.len() > 2))
+    });
+    rows.count() > usize::from(!is_headerless(options))
+}
+
+pub(super) fn can_separate(byte: u8) -> bool {
+    byte.is_ascii() && !byte.is_ascii_alphanumeric() && !b"\"\r\n".contains(&byte)
+}
+
+/// Splits a list of names at its commas.
+pub(super) fn names(list: &str) -> Option<Box<[String]>> {
+    let mut splitter = Splitter::new(Dialect { separator: b',', quoting: Quoting::Double });
+    splitter.split(list).ok()?;
+    Some(splitter.cells.iter().map(|name| name.trim().to_owned()).collect())
+}
+
+fn is_headerless(options: &Options) -> bool {
+    match options.header_row {
+        Some(row) => row == HeaderRow::None,
+        None => options.columns.is_some() && !options.declares_header,
+    }
+}

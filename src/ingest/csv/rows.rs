@@ -1,0 +1,253 @@
+//! Reads the rows of a table by its layout, and refuses those that contradict the layout.
+
+use std::collections::HashSet;
+
+use csv::StringRecord;
+
+use super::columns::Columns;
+use super::quoting::Certainty;
+use super::split::{RowEnd, Splitter};
+use super::{Layout, NO_SEPARATOR, SEPARATORS, cell};
+use crate::ingest::fields::Found;
+use crate::ingest::options::separator_name;
+use crate::ingest::time::Times;
+use crate::ingest::{Cause, HeaderRow, Options, ParseError, SAMPLE_BYTES_MAX, encoding};
+
+pub(in crate::ingest) struct Rows {
+    layout: Layout,
+    end: RowEnd,
+    splitter: Splitter,
+    /// The first lines above the header. Files that were joined repeat them.
+    titles: HashSet<Vec<u8>>,
+    title_bytes: usize,
+    /// The header as the input has it. Files that were joined, and rotated logs, repeat it.
+    header: StringRecord,
+    /// The header's names in small letters, if other headers are to be noticed.
+    known_names: HashSet<String>,
+    /// Absent before the header, and after a row has shown that the header no longer applies.
+    columns: Option<Columns>,
+}
+
+impl Rows {
+    pub fn new(layout: Layout) -> Rows {
+        Rows {
+            splitter: Splitter::new(layout.dialect),
+            layout,
+            end: RowEnd::default(),
+            titles: HashSet::new(),
+            title_bytes: 0,
+            header: StringRecord::new(),
+            known_names: HashSet::new(),
+            columns: None,
+        }
+    }
+
+    /// The line end of the row that begins on `line`, if it is among these next bytes.
+    pub fn find_end(&mut self, text: &[u8], line: u64) -> Option<usize> {
+        match self.is_title(line) {
+            true => memchr::memchr2(b'\n', b'\r', text),
+            false => self.end.find(text, self.layout.dialect),
+        }
+    }
+
+    /// The fault in the quotes of the latest row.
+    pub fn quote_fault(&self, options: &Options) -> Option<Cause> {
+        self.end.fault().map(|fault| fault.cause(options.spelling))
+    }
+
+    /// Whether the input can be read on after a fault in the latest row.
+    pub fn can_skip(&self, spans_lines: bool) -> bool {
+        let is_delimited =
+            self.end.fault().is_none() && self.layout.certainty == Certainty::Settled;
+        self.columns.is_some() && (is_delimited || !spans_lines)
+    }
+
+    /// The object and the fields of a row; nothing for a title, a header and an empty row.
+    pub fn convert(
+        &mut self,
+        row: &[u8],
+        line: u64,
+        options: &Options,
+        times: &mut Times,
+    ) -> Result<Option<(&[u8], Found<'_>)>, Cause> {
+        if self.is_title(line) {
+            self.title_bytes = self.title_bytes.saturating_add(row.len());
+            self.titles.extend((self.title_bytes <= SAMPLE_BYTES_MAX).then(|| row.to_vec()));
+            return Ok(None);
+        }
+        if self.columns.is_none() && !row.trim_ascii().is_empty() {
+            self.begin(row, line, options)?;
+            if self.layout.header.names.is_none() {
+                return Ok(None);
+            }
+        }
+        // Above a header that the user has chosen, the skipped lines may be data that recurs.
+        if options.header_row.is_none() && self.titles.contains(row) {
+            return Ok(None);
+        }
+        let text = encoding::text(row)?;
+        self.splitter.split(text).map_err(|fault| fault.cause(options.spelling))?;
+        let cells = &self.splitter.cells;
+        let is_empty =
+            text.trim().is_empty() || (cells.len() > 1 && cells.as_slice().trim().is_empty());
+        if is_empty || self.repeats_header(line) {
+            return Ok(None);
+        }
+        self.check(text, line, options)?;
+        let Some(columns) = &mut self.columns else { return Ok(None) };
+        let converted = columns.convert(&self.splitter.cells, options, times)?;
+        match self.layout.header.doubt.take_if(|doubt| doubt.line == line) {
+            Some(doubt) => Err(doubt.cause),
+            None => Ok(Some(converted)),
+        }
+    }
+
+    /// Fails if the input has ended before the header that the user has named.
+    pub fn finish(&self, options: &Options) -> Result<(), ParseError> {
+        match options.header_row {
+            Some(HeaderRow::Line(line)) if self.columns.is_none() && self.title_bytes > 0 => {
+                Err(ParseError { line, cause: Cause::NoHeader })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub fn describe(&self) -> String {
+        let Layout { dialect, header, .. } = &self.layout;
+        let separator = match dialect.separator {
+            NO_SEPARATOR => "no separator".to_owned(),
+            separator => format!("separator {}", separator_name(separator)),
+        };
+        let header = match header.names {
+            Some(_) => "no header".to_owned(),
+            None => format!("header on line {}", header.line),
+        };
+        let names = self.columns.as_ref().map(|it| format!(" ({})", it.listed)).unwrap_or_default();
+        format!("{separator}, quoting {}, {header}{names}", dialect.quoting.name())
+    }
+
+    fn is_title(&self, line: u64) -> bool {
+        self.columns.is_none() && line < self.layout.header.line
+    }
+
+    /// Takes the first row of the table, which is the header if there is one.
+    fn begin(&mut self, row: &[u8], line: u64, options: &Options) -> Result<(), Cause> {
+        let separator = self.layout.dialect.separator;
+        let mut after_separators = row.split(|byte| *byte == separator).skip(1).peekable();
+        self.splitter.is_spaced = after_separators.peek().is_some_and(|it| it.starts_with(b" "))
+            && after_separators.all(|it| it.first().is_none_or(|first| *first == b' '));
+        if let Some(names) = &self.layout.header.names {
+            if options.header_row.is_none() {
+                self.header = names.iter().collect();
+            }
+            self.columns =
+                Some(Columns::new(&Vec::from_iter(names.iter().map(String::as_str)), options)?);
+            return Ok(());
+        }
+        self.splitter.split(encoding::text(row)?).map_err(|fault| fault.cause(options.spelling))?;
+        self.header = self.splitter.cells.iter().map(str::trim).collect();
+        let is_missed = options.header_row.is_some_and(|it| it != HeaderRow::Line(line));
+        if options.header_row.is_some() && (is_missed || self.header.as_slice().is_empty()) {
+            return Err(Cause::NoHeader);
+        }
+        if options.header_row.is_none() {
+            let is_word = |name: &&str| name.len() > 1 && name.contains(char::is_alphabetic);
+            self.known_names =
+                self.header.iter().filter(is_word).map(str::to_ascii_lowercase).collect();
+        }
+        let names = match &options.columns {
+            Some(names) => Vec::from_iter(names.iter().map(String::as_str)),
+            None => Vec::from_iter(&self.header),
+        };
+        let columns = Columns::new(&names, options)?;
+        if !columns.fit(&self.header) {
+            return Err(self.ragged(&columns, options));
+        }
+        self.columns = Some(columns);
+        Ok(())
+    }
+
+    /// In a single column of text, a value may well equal the name.
+    fn repeats_header(&self, line: u64) -> bool {
+        let header = &self.layout.header;
+        self.splitter.cells.iter().map(str::trim).eq(self.header.iter())
+            && (header.is_distinct
+                || line == header.line
+                || self.header.iter().skip(1).any(|name| !name.is_empty()))
+    }
+
+    /// Fails for a row that contradicts the layout.
+    fn check(&mut self, text: &str, line: u64, options: &Options) -> Result<(), Cause> {
+        let option = |line: u64| options.spelling.option("header_row", line);
+        let other_header = if self.layout.may_be_title
+            && text.bytes().any(|it| SEPARATORS.contains(&it))
+            && self.splitter.quotes.enclosed == 0
+        {
+            Some(format!("this row is a header below a title ({})", option(line)))
+        } else {
+            self.has_known_names().then(|| {
+                "this row begins a table with other columns (send each table separately)".to_owned()
+            })
+        };
+        if let Some(header) = other_header {
+            self.columns = None;
+            let data = format!("it is data ({})", option(self.layout.header.line));
+            return Err(Cause::ambiguous("the header", header, data));
+        }
+        if self.is_totals() {
+            let totals = "it has the totals of the table (remove it)".to_owned();
+            let data = format!("it is data ({})", option(self.layout.header.line));
+            return Err(Cause::ambiguous("the row", totals, data));
+        }
+        self.layout.certainty.check(text, &self.splitter, options.spelling)?;
+        match &self.columns {
+            Some(columns) if !columns.fit(&self.splitter.cells) => {
+                Err(self.ragged(columns, options))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn is_totals(&self) -> bool {
+        let (cells, descriptive) = (&self.splitter.cells, &self.layout.header.descriptive);
+        !descriptive.is_empty()
+            && descriptive.iter().all(|at| cells.get(*at) == Some(""))
+            && cells.get(0).is_some_and(cell::is_total)
+    }
+
+    /// Whether most cells are names of the header, as in a joined file with reordered columns.
+    fn has_known_names(&self) -> bool {
+        let cells = &self.splitter.cells;
+        // Nearly every row of data ends here, without a look-up.
+        if cells.iter().any(|cell| cell.starts_with(|it: char| it.is_ascii_digit())) {
+            return false;
+        }
+        let lower = cells.as_slice().to_ascii_lowercase();
+        let lower = (0..cells.len()).filter_map(|at| lower.get(cells.range(at)?)).map(str::trim);
+        let known: HashSet<&str> = lower.filter(|it| self.known_names.contains(*it)).collect();
+        // A table of text may describe columns, so there a single other word makes the row data.
+        let needed = if self.layout.header.is_distinct { cells.len() / 2 + 1 } else { cells.len() };
+        known.len() >= needed.max(2)
+    }
+
+    fn ragged(&self, columns: &Columns, options: &Options) -> Cause {
+        let Layout { dialect, header, .. } = &self.layout;
+        let source = match (&options.columns, &header.names) {
+            (Some(_), _) => "the list of columns".to_owned(),
+            (None, Some(_)) => "the table".to_owned(),
+            (None, None) => format!("the header on line {}", header.line),
+        };
+        let separator = match dialect.separator {
+            NO_SEPARATOR => String::new(),
+            separator => format!(" (separated by {:?})", char::from(separator)),
+        };
+        let [row, character] = [("header_row", "LINE"), ("separator", "CHARACTER")]
+            .map(|(name, value)| options.spelling.option(name, value));
+        let wanted = format!(
+            "{source} has {}{separator}: {}; if these columns are wrong, give {row} or {character}",
+            columns.count(),
+            columns.listed
+        );
+        Cause::Ragged { found: self.splitter.cells.len(), wanted }
+    }
+}

@@ -1,0 +1,160 @@
+//! The first lines of a table, and their rows in a dialect that is being tried.
+
+use std::borrow::Cow;
+use std::cmp::Reverse;
+
+use csv::StringRecord;
+
+use super::quoting::Certainty;
+use super::split::{Dialect, Quotes, RowEnd, Splitter};
+use super::{SEPARATORS, can_separate};
+use crate::ingest::divider::LineCount;
+use crate::ingest::parser::SampleEnd;
+use crate::ingest::{Cause, HeaderRow, Options, ParseError, encoding};
+
+/// The start of an input, from the first line that may belong to the table.
+pub(super) struct Sample<'a> {
+    pub text: Cow<'a, str>,
+    /// The separator that a line `sep=;` names.
+    pub declared: Option<u8>,
+    lines_before: LineCount,
+    end: SampleEnd,
+}
+
+/// A sample as it reads in one dialect.
+pub(super) struct Table<'a> {
+    pub dialect: Dialect,
+    pub certainty: Certainty,
+    /// The rows that have content.
+    pub rows: Vec<Row<'a>>,
+    /// The most frequent number of cells, among the rows that have a separator.
+    pub width: usize,
+    /// The text of a last row that the sample has only in part.
+    pub cut: &'a str,
+    /// The line on which the sample begins.
+    pub line: u64,
+}
+
+pub(super) struct Row<'a> {
+    pub line: u64,
+    pub text: &'a str,
+    /// The cells without surrounding spaces. A malformed row has none.
+    pub cells: StringRecord,
+    /// The number of cells up to the last that isn't empty.
+    pub used: usize,
+    pub quotes: Quotes,
+}
+
+impl<'a> Sample<'a> {
+    pub(super) fn new(
+        mut text: &'a [u8],
+        end: SampleEnd,
+        options: &Options,
+    ) -> Result<Sample<'a>, ParseError> {
+        if let Err(cause @ Cause::NotText(_)) = encoding::text(text) {
+            return Err(ParseError { line: 1, cause });
+        }
+        let (mut lines_before, mut declared) = (LineCount::default(), None);
+        for line in text.split_inclusive(|byte| matches!(byte, b'\n' | b'\r')) {
+            let named = declared_separator(line);
+            let is_skipped = match options.header_row {
+                Some(HeaderRow::Line(header)) => lines_before.line() < header,
+                // Windows PowerShell's Export-Csv begins with the type of its objects.
+                _ => named.is_some() || line.starts_with(b"#TYPE "),
+            };
+            let is_blank = line.iter().all(|it| SEPARATORS.contains(it) || b" \r\n".contains(it));
+            if !is_skipped && !is_blank {
+                break;
+            }
+            declared = declared.or(named);
+            lines_before.add(line);
+            text = &text[line.len()..];
+        }
+        Ok(Sample { text: String::from_utf8_lossy(text), declared, lines_before, end })
+    }
+
+    pub(super) fn read(&self, dialect: Dialect) -> Table<'_> {
+        let (mut rest, mut lines) = (&*self.text, self.lines_before);
+        let (mut splitter, mut rows) = (Splitter::new(dialect), Vec::new());
+        while !rest.is_empty() {
+            let used = match RowEnd::default().find(rest.as_bytes(), dialect) {
+                Some(at) => at + 1,
+                None if self.end == SampleEnd::Input || rows.is_empty() => rest.len(),
+                None => break,
+            };
+            let text = rest[..used].trim_end_matches(['\r', '\n']).trim_start_matches('\u{feff}');
+            rows.extend(Row::new(text, lines.line(), &mut splitter));
+            lines.add(&rest.as_bytes()[..used]);
+            rest = &rest[used..];
+        }
+        let (width, line) = (usual_width(&rows), self.lines_before.line());
+        Table { dialect, certainty: Certainty::Settled, rows, width, cut: rest, line }
+    }
+}
+
+impl<'a> Table<'a> {
+    /// The rows of the usual width.
+    pub(super) fn regular(&self) -> impl Iterator<Item = &Row<'a>> {
+        self.rows.iter().filter(|row| row.cells.len() == self.width)
+    }
+}
+
+impl<'a> Row<'a> {
+    fn new(text: &'a str, line: u64, splitter: &mut Splitter) -> Option<Row<'a>> {
+        let cells = match splitter.split(text) {
+            Ok(()) if splitter.cells.as_slice().trim().is_empty() => return None,
+            Ok(()) => splitter.cells.iter().map(str::trim).collect(),
+            Err(_) => StringRecord::new(),
+        };
+        let used = cells.len() - cells.iter().rev().take_while(|it| it.is_empty()).count();
+        Some(Row { line, text, cells, used, quotes: splitter.quotes })
+    }
+
+    pub(super) fn cell(&self, at: usize) -> &str {
+        self.cells.get(at).unwrap_or_default()
+    }
+
+    /// The number of cells that aren't empty.
+    pub(super) fn filled(&self) -> usize {
+        self.cells.iter().filter(|cell| !cell.is_empty()).count()
+    }
+
+    /// Whether the row could be read under this header.
+    pub(super) fn fits(&self, header: &Row<'_>) -> bool {
+        header.used <= self.cells.len() && self.used <= header.cells.len()
+    }
+
+    /// A lone `#` before other cells is the name of a column of row numbers.
+    pub(super) fn is_comment(&self) -> bool {
+        let is_name = self.cell(0) == "#" && self.used > 1;
+        !is_name && ["#", "//", "-- ", "% "].iter().any(|mark| self.text.starts_with(mark))
+    }
+}
+
+/// The most frequent width. In a tie the largest counts, because titles are narrower than their
+/// table. If no width occurs twice, the first counts.
+fn usual_width(rows: &[Row<'_>]) -> usize {
+    let table = &rows[rows.iter().position(|row| !row.is_comment()).unwrap_or(0)..];
+    let table = if table.len() > 1 { table } else { rows };
+    let widths = Vec::from_iter(table.iter().map(|row| row.cells.len()).filter(|it| *it > 1));
+    let rank = |width: &usize| match widths.iter().filter(|it| *it == width).count() {
+        1 => Reverse((1, 0)),
+        count => Reverse((count, *width)),
+    };
+    widths.iter().copied().min_by_key(rank).unwrap_or(1)
+}
+
+/// Reads Excel's line `sep=;`, which other programs may have quoted or padded.
+fn declared_separator(line: &[u8]) -> Option<u8> {
+    let line = line.trim_ascii_start();
+    let (word, rest) = line.strip_prefix(b"\"").unwrap_or(line).split_at_checked(4)?;
+    let (named, rest) = match rest {
+        [b'\\', b't', rest @ ..] => (b'\t', rest),
+        [b' ', named, rest @ ..] if can_separate(*named) => (*named, rest),
+        [named, rest @ ..] => (*named, rest),
+        [] => return None,
+    };
+    let is_padding = |it: &u8| *it == named || SEPARATORS.contains(it) || b"\" \r\n".contains(it);
+    (word.eq_ignore_ascii_case(b"sep=") && can_separate(named) && rest.iter().all(is_padding))
+        .then_some(named)
+}

@@ -1,0 +1,123 @@
+//! Infers the separator: the character that gives the most rows the same number of cells.
+
+use std::cmp::Reverse;
+
+use super::cell::Kind;
+use super::sample::{Row, Sample, Table};
+use super::{NO_SEPARATOR, SEPARATORS, quoting};
+use crate::ingest::options::separator_name;
+use crate::ingest::{Cause, HeaderRow, Options, ParseError};
+
+/// The characters that raise a doubt if they divide every row of a single column alike.
+const POSSIBLE_SEPARATORS: &str = ",;|:^~\x01\x1f ";
+
+/// The evidence for a separator. An earlier field overrides the later fields.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    rows: usize,
+    /// Tabs are rare inside cells.
+    is_tab: bool,
+    is_not_punctuation: bool,
+    first_line: Reverse<Option<u64>>,
+    /// A lone row offers no other evidence than its number of cells.
+    lone_width: usize,
+}
+
+/// Reads the sample with the separator that is given, or that fits best.
+pub(super) fn infer<'a>(
+    sample: &'a Sample<'_>,
+    options: &Options,
+) -> Result<Table<'a>, ParseError> {
+    let given = options.separator.or(sample.declared).or(options.declares_tsv.then_some(b'\t'));
+    if let Some(separator) = given {
+        return Ok(quoting::infer(sample, separator, options));
+    }
+    let present = SEPARATORS.into_iter().filter(|it| sample.text.as_bytes().contains(it));
+    let tables = present.map(|separator| quoting::infer(sample, separator, options));
+    let mut tables = Vec::from_iter(tables.filter(|table| is_credible(table, options)));
+    tables.sort_by_cached_key(rank);
+    match (tables.pop(), tables.pop()) {
+        (Some(best), Some(second)) if rank(&best) == rank(&second) => {
+            let [one, other] =
+                [&best, &second].map(|it| reading(it.dialect.separator, it.width, options));
+            Err(ParseError {
+                line: best.line,
+                cause: Cause::ambiguous("the separator", one, other),
+            })
+        }
+        (Some(best), _) => Ok(best),
+        (None, _) => {
+            // Unless the user has confirmed the single column, a later comma is a contradiction.
+            let is_confirmed = options.columns.is_some()
+                || (matches!(options.header_row, Some(HeaderRow::Line(_)))
+                    && !sample.text.is_empty());
+            let table =
+                quoting::infer(sample, if is_confirmed { NO_SEPARATOR } else { b',' }, options);
+            Ok(Table { width: 1, ..table })
+        }
+    }
+}
+
+/// Fails for a single column that looks like a table with an unexpected separator.
+pub(super) fn check_one_column(table: &Table<'_>, options: &Options) -> Result<(), ParseError> {
+    let ([header, data @ ..], 1) = (table.rows.as_slice(), table.width) else { return Ok(()) };
+    for separator in POSSIBLE_SEPARATORS.bytes() {
+        let width = header.text.split(char::from(separator)).count();
+        let is_divided = |row: &Row<'_>| {
+            let mut cells = row.text.split(char::from(separator));
+            cells.clone().count() == width
+                && (separator != b' ' || cells.any(|cell| Kind::of(cell) == Kind::Number))
+        };
+        if width > 1
+            && header.quotes.enclosed == 0
+            && !data.is_empty()
+            && data.iter().all(is_divided)
+        {
+            let one =
+                format!("one column ({})", options.spelling.option("header_row", header.line));
+            let cause = Cause::ambiguous("the separator", reading(separator, width, options), one);
+            return Err(ParseError { line: header.line, cause });
+        }
+    }
+    Ok(())
+}
+
+fn reading(separator: u8, width: usize, options: &Options) -> String {
+    let option = options.spelling.option("separator", separator_name(separator));
+    format!("the rows have {width} columns ({option})")
+}
+
+/// Whether the character is more than an occasional part of the cells of a single column.
+fn is_credible(table: &Table<'_>, options: &Options) -> bool {
+    let is_divided = |row: &Row<'_>| row.cells.len() > 1;
+    let is_in_first = table.rows.first().is_some_and(is_divided);
+    match (&options.columns, options.header_row) {
+        (_, Some(HeaderRow::Line(_))) => is_in_first,
+        (Some(names), _) if names.len() == 1 => false,
+        _ => {
+            let rest = table.rows.iter().skip_while(|row| row.cells.len() != table.width);
+            let divided = rest.clone().filter(|row| is_divided(row)).count();
+            table.width > 1 && (is_in_first || (divided > 1 && 3 * divided >= 2 * rest.count()))
+        }
+    }
+}
+
+fn rank(table: &Table<'_>) -> Rank {
+    let first = table.regular().next();
+    let rows = table.rows.iter().filter(|row| row.cells.len() > 1 && !row.text.starts_with("# "));
+    Rank {
+        rows: rows.filter(|row| first.is_some_and(|it| row.fits(it))).count(),
+        is_tab: table.dialect.separator == b'\t',
+        is_not_punctuation: !is_punctuation(table),
+        first_line: Reverse(first.map(|row| row.line)),
+        lone_width: if table.rows.len() == 1 { table.width } else { 0 },
+    }
+}
+
+/// Whether the data has the character only as a decimal comma, or before a space as in a sentence.
+fn is_punctuation(table: &Table<'_>) -> bool {
+    let data = table.regular().skip(usize::from(table.rows.len() > 1));
+    data.flat_map(|row| row.text.as_bytes().windows(3))
+        .filter(|around| around[1] == table.dialect.separator)
+        .all(|around| matches!(around, [b'0'..=b'9', b',', b'0'..=b'9'] | [_, _, b' ']))
+}

@@ -1,0 +1,28 @@
+//! Tells the user how an input was read.
+
+use std::fmt;
+
+use super::Format;
+
+/// The format of an input, with all that was given or inferred. It is displayed as one line.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Reading {
+    pub(super) format: Format,
+    /// The separator, the quoting and the header of CSV.
+    pub(super) table: Option<String>,
+    /// The unit or the layout of the times.
+    pub(super) times: Option<String>,
+}
+
+impl fmt::Display for Reading {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(match self.format {
+            Format::Lines => "lines",
+            Format::Ndjson => "NDJSON",
+            Format::Json => "JSON",
+            Format::Csv => "CSV",
+            Format::Binary => "one value",
+        })?;
+        self.table.iter().chain(&self.times).try_for_each(|part| write!(formatter, ", {part}"))
+    }
+}

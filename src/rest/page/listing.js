@@ -120,7 +120,11 @@ async function startOffset(query, partition, signal) {
     case "offset": return wholeNumber(query.offset, "offset");
     case "time": {
       const parameters = { partition, from: timeParameter(query.time.trim()) };
-      return (await firstRecord(query.topic, parameters, signal))?.offset ?? Infinity;
+      const first = await firstRecord(query.topic, parameters, signal).catch((error) => {
+        // The port's own message suggests values that this input does not accept.
+        throw error.status === 400 ? invalidTime(query.time) : error;
+      });
+      return first?.offset ?? Infinity;
     }
     default: throw new Error(`"${query.from}" is not a starting point. Choose one under "Start at".`);
   }
@@ -136,6 +140,10 @@ function timeParameter(text) {
   if (/^\d{10}$/.test(text)) return `@${text}000`;
   if (/^\d{13}$/.test(text)) return `@${text}`;
   if (/^(\d{4}-\d\d-\d\d|@\d|\d+[a-z])/.test(text)) return text;
-  throw new Error(`"${text}" is not a time. Enter a time such as 2026-11-30 14:00, an age such as `
+  throw invalidTime(text);
+}
+
+function invalidTime(text) {
+  return new Error(`"${text}" is not a time. Enter a time such as 2026-11-30 14:00, an age such as `
     + "15m, or a Unix timestamp.");
 }

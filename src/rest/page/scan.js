@@ -3,9 +3,11 @@
 "use strict";
 
 // A chunk is the response to one request. Chunks start small and grow towards these sizes.
-const CHUNK_RECORDS_FIRST = 16;
 const CHUNK_CHARACTERS = 4 << 20;
 const BUFFERED_RECORDS_MAX = 50_000;
+// The first chunks of all partitions should fill a page together.
+const FIRST_RECORDS = 64;
+const FIRST_CHUNK_RECORDS_MIN = 8;
 
 // Returns a function that reduces a record to a row. Only a matching row has a key and a value.
 function rowMaker({ key, text }) {
@@ -35,8 +37,9 @@ function unescapeJson(text) {
 class Scan {
   constructor(query, ranges, isBackward, signal) {
     Object.assign(this, { topic: query.topic, toRow: rowMaker(query), isBackward, signal });
+    const count = Math.max(FIRST_CHUNK_RECORDS_MIN, Math.ceil(FIRST_RECORDS / ranges.length));
     // The next row of a partition is the last element of its buffer.
-    this.cursors = ranges.map((range) => ({ range, buffer: [], count: CHUNK_RECORDS_FIRST }));
+    this.cursors = ranges.map((range) => ({ range, buffer: [], count }));
   }
 
   offsetsLeft(range) {

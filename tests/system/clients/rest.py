@@ -17,7 +17,8 @@ def body(arguments):
     report = lib.Report("rest")
     with World(report, arguments) as world:
         for module in (contract, manual, pages, record_browser, shippers):
-            for name, check in vars(module).items():
+            # A warning during a check adds a name to the module.
+            for name, check in list(vars(module).items()):
                 if name.startswith("check_") and arguments.only in name:
                     try:
                         check(world)

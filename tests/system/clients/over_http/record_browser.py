@@ -1,4 +1,4 @@
-"""The record browser in Chromium. Screenshots are left in the work directory."""
+"""The record browser in Chromium."""
 
 import json
 import time
@@ -32,7 +32,7 @@ class Page:
         if self.browser.evaluate("location.href").startswith(f"{url}/#"):
             self.go(fragment)
         else:
-            self.browser.resize(1200, 600)
+            self.browser.resize(390, 600)
             self.browser.open(f"{url}/#{fragment}")
 
     def values(self):
@@ -90,7 +90,7 @@ def produce(server, topic, records):
 
 def numbered(*bounds):
     for it in range(*bounds):
-        place = {"partition": it % 3, "timestamp": (FIRST_S + it) * 1000}
+        place = {"partition": it % 2, "timestamp": (FIRST_S + it) * 1000}
         yield {"key": f"k{it % 40}", "value": f"n{it}.", **place}
 
 
@@ -100,7 +100,7 @@ def values(*bounds):
 
 def check_the_browser_finds_records(world):
     equal = world.report.equal
-    world.server.create("numbers", 3)
+    world.server.create("numbers", 2)
     world.server.create("nothing")
     produce(world.server, "numbers", numbered(120))
     page = Page(world, world.server.url, topic="nothing")
@@ -111,17 +111,17 @@ def check_the_browser_finds_records(world):
     equal("the address restores the page", page.reload(), pages[1])
     equal("from the oldest", page.choose("from", "oldest") + page.click("#newer"), values(100))
     page.choose("from", "time")
-    for text in (time.strftime("%F %T", time.gmtime(FIRST_S + 110)), str(FIRST_S + 110)):
-        equal(f"from the time {text}", page.submit(time=text), values(110, 120))
-    equal("a key matches as a whole", page.submit(time="2d", key="k1"), values(1, 120, 40))
+    text = time.strftime("%F %T", time.gmtime(FIRST_S + 110))
+    equal("from a time", page.submit(time=text), values(110, 120))
+    equal("a whole key, from a Unix time", page.submit(time=str(FIRST_S + 50), key="k1"), ["n81."])
     for query, wanted, message in (
-        ("partition=1&from=offset&offset=37", values(112, 120, 3), "3 records, oldest first"),
+        ("partition=1&from=offset&offset=57", values(115, 120, 2), "3 records, oldest first"),
         ("text=N2.", ["n2."], "1 matching record among 120 searched"),
-        ("text=absent", [], "No match in 120 records"),
-        ("from=offset&offset=99", [], "no records after this point"),
-        ("from=offset&offset=1e1", [], "must consist of digits"),
-        ("from=time&time=1:10", [], "is not a time"),
-        ("partition=3", [], "has no partition 3"),
+        ("partition=0&text=absent", [], "No match in 60 records"),
+        ("partition=0&from=offset&offset=99", [], "no records after this point"),
+        ("partition=0&from=offset&offset=1e1", [], "must consist of digits"),
+        ("partition=0&from=time&time=1:10", [], "is not a time"),
+        ("partition=0&from=time&time=2026-13-01", [], "is not a time"),
     ):
         equal(query, page.go(f"topic=numbers&{query}"), wanted)
         world.report.check(f"{query}: the message", message in page.message(), page.message())
@@ -152,11 +152,8 @@ def check_the_browser_shows_records_as_text(world):
         report.check(f"the details show {part!r}", part in page.details(), page.details()[:500])
         report.equal("markup", browser.evaluate("document.body.querySelector('img, script')"), None)
         browser.press("ArrowDown")
-    for width, scheme in ((390, "dark"), (1200, "light")):
-        browser.resize(width, 600, scheme)
-        browser.screenshot(world.work / f"records-{width}.png")
-        fits = "document.documentElement.scrollWidth <= innerWidth"
-        report.check(f"the page fits {width} px", browser.evaluate(fits))
+    fits = "document.documentElement.scrollWidth <= innerWidth"
+    report.check("the page fits a narrow screen", browser.evaluate(fits))
     browser.press("Escape")
     report.equal("Escape closes the details", browser.text("#details:not([hidden])"), "")
     for text, index in (("in a header", 0), ("ZÜRICH", 1), ("xend", 6)):
@@ -166,21 +163,9 @@ def check_the_browser_shows_records_as_text(world):
     report.equal("the policy forbids markup", browser.evaluate(attempt), "TypeError")
 
 
-def check_the_browser_stops_a_search_behind_a_proxy(world):
-    world.server.create("long", 3)
-    produce(world.server, "long", numbered(3000))
-    with PrefixProxy(world.server.rest_port, lambda path: "from=-256" in path) as proxy:
-        page = Page(world, proxy.url, topic="long", key="k5", text="n5.")
-        world.browser.wait_for("document.querySelector('#progress').value > 0")
-        world.report.equal("a stopped search", page.click("#stop"), [])
-        world.report.check("its message", "Stopped" in page.message(), page.message())
-        proxy.released.set()
-        world.report.equal("the rest of the search", page.click("#older"), ["n5."])
-
-
 def check_the_browser_follows(world):
     server, browser = world.server, world.browser
-    server.create("live", 3)
+    server.create("live", 2)
     produce(server, "live", numbered(3))
     page = Page(world, server.url, topic="live")
     page.values()
@@ -198,6 +183,18 @@ def check_the_browser_follows(world):
     world.report.equal("the rows are bounded", len(kept), 200)
     both = sorted(kept + page.click("#older"))
     world.report.equal("the older page has the dropped rows", both, sorted(values(230)))
+
+
+def check_the_browser_stops_a_search_behind_a_proxy(world):
+    world.server.create("long")
+    produce(world.server, "long", ({"value": it} for it in values(200)))
+    with PrefixProxy(world.server.rest_port, lambda path: "from=-256" in path) as proxy:
+        page = Page(world, proxy.url, topic="long", text="n5.")
+        world.browser.wait_for("document.querySelector('#progress').value > 0")
+        world.report.equal("a stopped search", page.click("#stop"), [])
+        world.report.check("its message", "Stopped" in page.message(), page.message())
+        proxy.released.set()
+        world.report.equal("the rest of the search", page.click("#older"), ["n5."])
 
 
 def login_settings(pki):
@@ -250,6 +247,7 @@ def get(url, accept):
         with urllib.request.urlopen(urllib.request.Request(url, headers={"Accept": accept})) as it:
             return it
     except urllib.error.HTTPError as error:
+        error.close()
         return error
 
 

@@ -13,6 +13,10 @@ pub struct RestTraffic {
     requests: Mutex<BTreeMap<u16, u64>>,
     /// Records that the broker has acknowledged.
     pub records_written: AtomicU64,
+    /// Invalid records that successful writes have stored in a dead-letter topic.
+    pub records_dead_lettered: AtomicU64,
+    /// Invalid records that successful writes have dropped.
+    pub records_skipped: AtomicU64,
     /// Records in answers.
     pub records_read: AtomicU64,
     /// Bytes of request bodies, as they were sent.
@@ -45,6 +49,11 @@ impl RestTraffic {
         out.family("uringlog_rest_requests_total", help, &Vec::from_iter(series), |count| {
             Some(*count)
         });
+        let series =
+            [("dead_letter", &self.records_dead_lettered), ("skip", &self.records_skipped)]
+                .map(|(action, it)| (Labels::of("action", action), it.load(Ordering::Relaxed)));
+        let help = "Invalid records that were stored in a dead-letter topic or skipped.";
+        out.family("uringlog_rest_invalid_records_total", help, &series, |count| Some(*count));
         for (name, help, counter) in [
             ("records_written", "Records stored by the REST port.", &self.records_written),
             ("records_read", "Records sent by the REST port.", &self.records_read),

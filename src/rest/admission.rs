@@ -19,7 +19,7 @@ use super::caller::Caller;
 use super::error::RestError;
 use super::gateway::{Gateway, Shared, Stage};
 use super::login::Login;
-use super::{browser, page, read};
+use super::{browser, page, protocol, read};
 
 /// The state of an HTTP connection that its requests need.
 pub(super) struct Peer {
@@ -83,6 +83,7 @@ impl Peer {
         body: Body,
     ) -> Result<(Response<Body>, Option<Caller>), RestError> {
         let Shared { broker, browsers, logins, .. } = &*self.gateway.shared;
+        protocol::check(&parts)?;
         browsers.check(&parts).inspect_err(|why| {
             logins.complain(|| format!("{}: refused at the REST port: {why}", self.address));
         })?;

@@ -84,6 +84,8 @@ impl Browsers {
             Some(_) | None => return,
         };
         set(header::ACCESS_CONTROL_EXPOSE_HEADERS, "Retry-After, WWW-Authenticate");
+        // Otherwise the page would see a `no-cors` write fail, although its records are stored.
+        headers.insert("cross-origin-resource-policy", HeaderValue::from_static("cross-origin"));
         headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, allowed);
     }
 

@@ -9,7 +9,6 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 
 use crate::client::ClientError;
-use crate::ingest::ParseError;
 use crate::wire::error::ErrorCode;
 
 /// The size limit of a message, which may quote the request. Fluent Bit accepts no response above
@@ -28,6 +27,8 @@ pub struct RestError {
     pub message: String,
     /// The value of the `Retry-After` header in a 503.
     retry_after: Duration,
+    /// The line of the body that is at fault. The message then begins with `line N: `.
+    line: Option<u64>,
 }
 
 impl RestError {
@@ -38,7 +39,7 @@ impl RestError {
             message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
             message.push_str("...");
         }
-        RestError { status, error_code, message, retry_after: Duration::from_secs(1) }
+        RestError { status, error_code, message, retry_after: Duration::from_secs(1), line: None }
     }
 
     /// 400: the request can never succeed.
@@ -71,6 +72,17 @@ impl RestError {
         RestError::new(StatusCode::SERVICE_UNAVAILABLE, 50302, message)
     }
 
+    /// Attributes the error to a line of the body.
+    #[must_use]
+    pub(super) fn at(self, line: u64) -> RestError {
+        RestError { message: format!("line {line}: {}", self.message), line: Some(line), ..self }
+    }
+
+    /// The line that [`RestError::at`] has named, and the message without it.
+    pub(super) fn line_and_cause(&self) -> Option<(u64, &str)> {
+        Some((self.line?, self.message.split_once(": ")?.1))
+    }
+
     /// Sets the time that the client should wait before it retries.
     #[must_use]
     pub fn retry_after(self, retry_after: Duration) -> RestError {
@@ -89,12 +101,6 @@ impl IntoResponse for RestError {
             response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(seconds));
         }
         response
-    }
-}
-
-impl From<ParseError> for RestError {
-    fn from(error: ParseError) -> RestError {
-        RestError::bad_request(error.to_string())
     }
 }
 

@@ -23,6 +23,8 @@ mod producers;
 
 mod login;
 
+mod protocol;
+
 mod browser;
 
 mod gateway;
@@ -30,6 +32,8 @@ mod gateway;
 mod caller;
 
 mod place;
+
+mod discovery;
 
 mod write;
 
@@ -79,6 +83,7 @@ fn router(gateway: Gateway) -> Router {
         .route("/openapi.json", get(([(header::CONTENT_TYPE, "application/json")], OPENAPI)))
         .merge(write::routes())
         .merge(listing::routes())
+        .merge(discovery::routes())
         .merge(read::routes())
         .fallback(no_route)
         .method_not_allowed_fallback(wrong_method)

@@ -4,13 +4,22 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write;
 
 use super::embedded::Embedded;
+use super::invalid::{LISTED_BYTES_MAX, Listed, Tally};
 use super::send::Stored;
 use super::v3::{self, Summary};
+use crate::format::names::TopicName;
 use crate::query::time::utc;
 
 /// The most entries in a response to Fluent Bit, which keeps the body below 3,000 bytes. Fluent Bit
 /// resends its records if a response exceeds 4,096 bytes, headers included.
 const SHORT_ENTRIES_MAX: usize = 32;
+/// The most entries in a response to Fluent Bit that also lists the causes of invalid records.
+const SHORT_ENTRIES_WITH_CAUSES_MAX: usize = 6;
+/// An upper bound for the fields about invalid records, with the longest topic name.
+const TALLY_BYTES_MAX: usize = 384 + LISTED_BYTES_MAX;
+/// The v2 entry of an invalid record. In Confluent's API, code 1 means that a retry cannot help.
+const V2_INVALID: &str =
+    r#"{"partition":null,"offset":null,"error_code":1,"error":"invalid record"}"#;
 /// An upper bound for an entry of a plain or v2 response, which has 85 bytes at most.
 const ENTRY_BYTES_MAX: usize = 88;
 /// An upper bound for an entry of a v3 response, without the cluster id and the topic name.
@@ -23,14 +32,15 @@ const FRAME_BYTES_MAX: usize = 320 + EXPIRED.len();
 const EXPIRED: &str = "some records are older than the topic's retention.ms and may be deleted \
                        within minutes; to keep them, set retention.ms=-1 on the topic";
 
-/// The format of the response, with the data that it needs about each record.
+/// The format of the response, with the data that it needs about each record. In the lists, `None`
+/// stands for an invalid record.
 pub enum Form {
-    /// An entry for each partition.
-    Plain,
+    /// An entry for each partition. For CSV, the text says how the body was read.
+    Plain(Option<String>),
     /// An entry for each record. The list has each record's partition.
-    V2(Vec<i32>),
+    V2(Vec<Option<i32>>),
     /// An object for each record.
-    V3(Vec<Summary>),
+    V3(Vec<Option<Summary>>),
 }
 
 /// All data of a write's response except the offsets.
@@ -42,12 +52,15 @@ pub struct Answer {
     pub is_short: bool,
     /// Whether some records are older than the topic's retention.
     pub has_expired: bool,
+    /// The invalid records, if the request tolerates them.
+    pub invalid: Option<Tally>,
+    pub dead_letter_topic: Option<TopicName>,
 }
 
 impl Answer {
     pub fn content_type(&self) -> &'static str {
         match self.form {
-            Form::Plain | Form::V3(_) => "application/json",
+            Form::Plain(_) | Form::V3(_) => "application/json",
             Form::V2(_) => "application/vnd.kafka.v2+json",
         }
     }
@@ -56,10 +69,12 @@ impl Answer {
     pub fn bytes_max(&self, batches: usize) -> usize {
         let names = self.topic.len() + self.cluster_id.len();
         FRAME_BYTES_MAX
+            + self.reading().len()
+            + self.invalid.as_ref().map_or(0, |_| TALLY_BYTES_MAX)
             + match &self.form {
                 Form::V3(records) => records.len() * (V3_ENTRY_BYTES_MAX + names),
                 _ if self.is_short => SHORT_ENTRIES_MAX * ENTRY_BYTES_MAX,
-                Form::Plain => batches * ENTRY_BYTES_MAX,
+                Form::Plain(_) => batches * ENTRY_BYTES_MAX,
                 Form::V2(records) => records.len() * ENTRY_BYTES_MAX,
             }
     }
@@ -67,17 +82,21 @@ impl Answer {
     /// Renders the response body. A topic name needs no JSON escapes.
     pub fn render(&self, stored: &[Stored]) -> String {
         let mut out = String::with_capacity(self.bytes_max(stored.len()));
-        let entries_max = if self.is_short { SHORT_ENTRIES_MAX } else { usize::MAX };
+        let entries_max = match (self.is_short, self.causes()) {
+            (false, _) => usize::MAX,
+            (true, []) => SHORT_ENTRIES_MAX,
+            (true, _) => SHORT_ENTRIES_WITH_CAUSES_MAX,
+        };
+        let count: i64 = stored.iter().map(|it| i64::from(it.records)).sum();
         let mut offsets = Offsets::new(stored);
         let written = match &self.form {
-            Form::Plain => self.plain(&mut out, &offsets, entries_max),
+            Form::Plain(_) => self.plain(&mut out, &offsets, entries_max),
             Form::V2(records) if records.len() <= entries_max => {
-                v2(&mut out, records.iter().map(|it| (*it, offsets.take(*it).base_offset)))
+                self.v2(&mut out, count, records.iter().map(|it| Some(offsets.take((*it)?))))
             }
             Form::V2(_) => {
-                let firsts =
-                    offsets.0.iter().map(|(partition, own)| (*partition, own[0].base_offset));
-                v2(&mut out, firsts.take(entries_max))
+                let firsts = offsets.0.values().map(|own| Some(own[0]));
+                self.v2(&mut out, count, firsts.take(entries_max))
             }
             Form::V3(records) => self.v3(&mut out, records, offsets),
         };
@@ -96,15 +115,77 @@ impl Answer {
             write!(out, r#"{comma}{{"partition":{partition},"offset":{offset},"#)?;
             write!(out, r#""records":{records}}}"#)?;
         }
-        match self.has_expired {
-            true => writeln!(out, r#"],"warning":"{EXPIRED}"}}"#),
-            false => writeln!(out, "]}}"),
+        write!(out, "]{}", self.reading())?;
+        self.tally(out)?;
+        if self.has_expired {
+            write!(out, r#","warning":"{EXPIRED}""#)?;
         }
+        writeln!(out, "}}")
     }
 
-    fn v3(&self, out: &mut String, records: &[Summary], mut offsets: Offsets) -> std::fmt::Result {
+    fn v2(
+        &self,
+        out: &mut String,
+        records: i64,
+        entries: impl Iterator<Item = Option<Stored>>,
+    ) -> std::fmt::Result {
+        out.push_str(r#"{"offsets":["#);
+        for (index, entry) in entries.enumerate() {
+            out.push_str(if index == 0 { "" } else { "," });
+            let Some(Stored { partition, base_offset, .. }) = entry else {
+                out.push_str(V2_INVALID);
+                continue;
+            };
+            write!(out, r#"{{"partition":{partition},"offset":{base_offset},"#)?;
+            out.push_str(r#""error_code":null,"error":null}"#);
+        }
+        out.push_str(r#"],"key_schema_id":null,"value_schema_id":null"#);
+        if self.invalid.is_some() {
+            write!(out, r#","records":{records}"#)?;
+        }
+        self.tally(out)?;
+        out.write_char('}')
+    }
+
+    /// The field `read_as`, or nothing if the body is not CSV.
+    fn reading(&self) -> String {
+        let Form::Plain(Some(reading)) = &self.form else { return String::new() };
+        format!(r#","read_as":{}"#, serde_json::Value::from(reading.as_str()))
+    }
+
+    fn causes(&self) -> &[Listed] {
+        self.invalid.as_ref().map(|it| it.listed.as_slice()).unwrap_or_default()
+    }
+
+    /// Appends the fields about invalid records, if the request tolerates such records.
+    fn tally(&self, out: &mut String) -> std::fmt::Result {
+        let Some(tally) = &self.invalid else { return Ok(()) };
+        write!(out, r#","invalid":{}"#, tally.count)?;
+        if let Some(topic) = &self.dead_letter_topic {
+            write!(out, r#","dead_letter_topic":"{topic}""#)?;
+        }
+        let errors = serde_json::to_string(&tally.listed).expect("it is plain data");
+        write!(out, r#","errors":{errors}"#)
+    }
+
+    fn v3(
+        &self,
+        out: &mut String,
+        records: &[Option<Summary>],
+        mut offsets: Offsets,
+    ) -> std::fmt::Result {
         let cluster = serde_json::Value::from(self.cluster_id.as_str()).to_string();
+        let mut causes = self.causes().iter().map(|it| format!("line {}: {}", it.line, it.cause));
         for record in records {
+            let Some(record) = record else {
+                let message = causes.next().unwrap_or_else(|| "invalid record".to_owned());
+                write!(
+                    out,
+                    "{}\r\n",
+                    serde_json::json!({ "error_code": 400, "message": message })
+                )?;
+                continue;
+            };
             let Stored { partition, base_offset, log_append_time, .. } =
                 offsets.take(record.partition);
             let time = utc(if log_append_time < 0 { record.timestamp.0 } else { log_append_time });
@@ -117,17 +198,6 @@ impl Answer {
         }
         Ok(())
     }
-}
-
-/// Renders a v2 response from pairs of partition and offset.
-fn v2(out: &mut String, entries: impl Iterator<Item = (i32, i64)>) -> std::fmt::Result {
-    out.push_str(r#"{"offsets":["#);
-    for (index, (partition, offset)) in entries.enumerate() {
-        let comma = if index == 0 { "" } else { "," };
-        write!(out, r#"{comma}{{"partition":{partition},"offset":{offset},"#)?;
-        out.push_str(r#""error_code":null,"error":null}"#);
-    }
-    out.write_str(r#"],"key_schema_id":null,"value_schema_id":null}"#)
 }
 
 fn v3_data(out: &mut String, name: &str, data: Option<(Embedded, usize)>) -> std::fmt::Result {

@@ -4,7 +4,6 @@
 //! checked against the topic's settings here, before the first batch is sent.
 
 use std::collections::BTreeMap;
-use std::fmt::Display;
 
 use super::destination::{Destination, no_partition};
 use super::memory::Memory;
@@ -52,7 +51,6 @@ pub struct Batch {
 
 /// Packs the records of one request into batches, by partition.
 pub struct Batcher<'a> {
-    pub memory: &'a mut Memory,
     pub to: &'a Destination,
     now: Timestamp,
     fill_bytes_max: usize,
@@ -60,7 +58,6 @@ pub struct Batcher<'a> {
     expected_bytes: usize,
     /// The total size of the finished batches before compression.
     unpacked_bytes: usize,
-    records: u64,
     open: BTreeMap<i32, OpenBatch>,
     finished: Vec<Batch>,
 }
@@ -77,18 +74,13 @@ struct OpenBatch {
 
 impl<'a> Batcher<'a> {
     /// Creates a batcher. `body_bytes` is used to size its buffers.
-    pub fn new(to: &'a Destination, memory: &'a mut Memory, body_bytes: usize) -> Batcher<'a> {
-        let limit = to.batch_bytes_max.min(FILL_BYTES_MAX);
-        // Compression enlarges random bytes, by a sixth at worst.
-        let margin = if to.codec() == Codec::None { 0 } else { limit / 6 + 64 };
+    pub fn new(to: &'a Destination, body_bytes: usize) -> Batcher<'a> {
         Batcher {
-            memory,
             to,
             now: crate::shard::now(),
-            fill_bytes_max: limit.saturating_sub(margin),
+            fill_bytes_max: to.before_compression(to.batch_bytes_max.min(FILL_BYTES_MAX)),
             expected_bytes: body_bytes + body_bytes / 4,
             unpacked_bytes: 0,
-            records: 0,
             open: BTreeMap::new(),
             finished: Vec::new(),
         }
@@ -99,17 +91,17 @@ impl<'a> Batcher<'a> {
         self.now
     }
 
-    /// Adds a record, and returns its partition.
-    pub fn push(&mut self, record: &Record<'_>) -> Result<i32, RestError> {
-        self.records += 1;
+    /// Adds a record, and returns its partition. After an error with a line, the batches lack
+    /// only that record.
+    pub fn push(&mut self, record: &Record<'_>, memory: &mut Memory) -> Result<i32, RestError> {
         let Record { line, key, value, headers, .. } = *record;
         let new =
             NewRecord { timestamp: record.timestamp.unwrap_or(self.now), key, value, headers };
-        self.check(line, &new)?;
+        self.check(&new).map_err(|it| it.at(line))?;
         let (partition, shares) = match (record.partition, key) {
             (Some(partition), _) if self.to.has(partition) => (partition, self.open.len() + 1),
             (Some(partition), _) => {
-                return Err(no_partition(self.at(line, self.to.lacks(partition))));
+                return Err(no_partition(self.to.lacks(partition)).at(line));
             }
             (None, Some(key)) => {
                 let partition = partition_of_key(key, self.to.partitions);
@@ -128,43 +120,49 @@ impl<'a> Batcher<'a> {
             let needed = filled + record::size(open.records, delta, &new);
             if 0 < open.records && self.fill_bytes_max < needed {
                 let full = std::mem::take(open);
-                self.close(partition, full)?;
+                self.close(partition, full, memory)?;
                 continue;
             }
             if open.bytes.capacity() < needed {
                 let wanted = (self.expected_bytes / shares).max(2 * open.bytes.capacity());
-                self.memory.grow(&mut open.bytes, wanted.min(self.fill_bytes_max).max(needed))?;
+                memory.grow(&mut open.bytes, wanted.min(self.fill_bytes_max).max(needed))?;
             }
             open.bytes.resize(filled, 0);
             record::encode(&mut open.bytes, open.records, delta, &new);
             open.records += 1;
             open.max_timestamp = open.max_timestamp.max(new.timestamp);
+            // Only a batch of one large record can outgrow the limit when it is compressed. It is
+            // closed now, so that the error belongs to this record.
+            if self.fill_bytes_max < needed {
+                let single = self.open.remove(&partition).expect("the record is in it");
+                self.close(partition, single, memory)?;
+            }
             return Ok(partition);
         }
     }
 
     /// Closes the open batches, and returns all batches of the request.
-    pub fn finish(mut self) -> Result<Vec<Batch>, RestError> {
+    pub fn finish(mut self, memory: &mut Memory) -> Result<Vec<Batch>, RestError> {
         for (partition, open) in std::mem::take(&mut self.open) {
-            self.close(partition, open)?;
+            self.close(partition, open, memory)?;
         }
         Ok(self.finished)
     }
 
-    fn check(&self, line: u64, record: &NewRecord<'_>) -> Result<(), RestError> {
+    fn check(&self, record: &NewRecord<'_>) -> Result<(), RestError> {
         let (config, limit) = (&self.to.config, self.to.batch_bytes_max);
         if limit < HEADER_BYTES + record.bytes_max() {
             // The exact size can only be computed below 2 GiB.
             let is_countable = i32::try_from(record.bytes_max()).is_ok();
             let size = if is_countable { record::size(0, 0, record) } else { record.bytes_max() };
             if limit < HEADER_BYTES + size {
-                return Err(RestError::too_large(self.at(line, self.to.too_large())));
+                return Err(RestError::too_large(self.to.too_large()));
             }
         }
         if config.cleanup_policy.compact && record.key.is_none() {
             let cause = "the record has no key, which a compacted topic (cleanup.policy=compact) \
                          needs; give it one, for example by ?key_field=NAME";
-            return Err(RestError::bad_request(self.at(line, cause)));
+            return Err(RestError::bad_request(cause));
         }
         let time = record.timestamp;
         let (side, distance_max_ms) = match time < self.now {
@@ -180,23 +178,19 @@ impl<'a> Batcher<'a> {
                 utc(time.0),
                 utc(self.now.0)
             );
-            return Err(RestError::bad_request(self.at(line, cause)));
+            return Err(RestError::bad_request(cause));
         }
         Ok(())
     }
 
-    /// Adds the line number to an error message, and the record's number if lines have several
-    /// records.
-    fn at(&self, line: u64, cause: impl Display) -> String {
-        match line < self.records {
-            true => format!("line {line}: {cause} (record {})", self.records),
-            false => format!("line {line}: {cause}"),
-        }
-    }
-
     /// Finishes a batch. The topic's `compression.type` is applied here, so that the final size can
     /// be checked and the shards don't have to compress.
-    fn close(&mut self, partition: i32, open: OpenBatch) -> Result<(), RestError> {
+    fn close(
+        &mut self,
+        partition: i32,
+        open: OpenBatch,
+        memory: &mut Memory,
+    ) -> Result<(), RestError> {
         let OpenBatch { mut bytes, records, first_line, base_timestamp, max_timestamp } = open;
         self.expected_bytes = self.expected_bytes.saturating_sub(bytes.len());
         let codec = self.to.codec();
@@ -204,18 +198,17 @@ impl<'a> Batcher<'a> {
             // A key or a column's name is repeated in every record. Compressed, terabytes of that
             // would fit in memory, and keep a thread busy for hours.
             self.unpacked_bytes += bytes.len();
-            self.memory.check(self.unpacked_bytes)?;
+            memory.check(self.unpacked_bytes)?;
             let levels =
                 Levels { gzip: self.to.config.gzip_level, zstd: self.to.config.zstd_level };
             let packed = codec::compress(codec, levels, &bytes[HEADER_BYTES..]);
             let packed = packed.expect("packing bytes in memory fails for none that are known");
             let size = HEADER_BYTES + packed.len();
+            memory.free(std::mem::take(&mut bytes));
             if self.to.batch_bytes_max < size {
-                let cause = self.to.too_large();
-                return Err(RestError::too_large(format!("line {first_line}: {cause}")));
+                return Err(RestError::too_large(self.to.too_large()).at(first_line));
             }
-            self.memory.free(std::mem::take(&mut bytes));
-            self.memory.grow(&mut bytes, size)?;
+            memory.grow(&mut bytes, size)?;
             bytes.resize(HEADER_BYTES, 0);
             bytes.extend_from_slice(&packed);
         }
@@ -234,7 +227,7 @@ impl<'a> Batcher<'a> {
             record_count: records,
         };
         batch::encode_in_place(&header, &mut bytes);
-        self.memory.charge(BATCH_OVERHEAD_BYTES)?;
+        memory.charge(BATCH_OVERHEAD_BYTES)?;
         self.finished.push(Batch { partition, records, max_timestamp, bytes });
         Ok(())
     }

@@ -1,13 +1,16 @@
 //! Converts a received body into batches. This is the CPU-heavy part of a write.
 
 use super::answer::Form;
-use super::batches::{Batch, Batcher};
+use super::batches::Batcher;
+use super::dead_letters::DeadLetters;
 use super::destination::Destination;
 use super::encoding::Encoding;
-use super::media::{Layout, Media};
+use super::intake::{Batches, Intake};
+use super::invalid::{OnInvalid, Tally};
+use super::media::{Layout, Media, without_mark};
 use super::memory::Memory;
 use super::parameters::Parameters;
-use super::{plain, v2, v3};
+use super::{envelope, plain, v2, v3};
 use crate::format::batch::Codec;
 use crate::ingest::Format;
 use crate::rest::error::RestError;
@@ -24,18 +27,21 @@ pub struct Head {
     pub parameters: Parameters,
 }
 
-/// A received body, with its topic and the request's memory.
+/// A received body, with its topics and the request's memory.
 pub struct Conversion {
     pub head: Head,
     pub body: Vec<u8>,
     pub to: Destination,
+    pub dead_letters_to: Option<Destination>,
     pub memory: Memory,
 }
 
 /// The batches of a body, and the format of its response.
 pub struct Converted {
-    pub batches: Vec<Batch>,
+    pub batches: Batches,
     pub form: Form,
+    /// The invalid records, if the request tolerates them.
+    pub invalid: Option<Tally>,
 }
 
 impl Conversion {
@@ -53,14 +59,18 @@ impl Conversion {
 
     /// Frees batches that are not going to be sent.
     pub fn discard(&mut self, converted: Converted) {
-        for batch in converted.batches {
+        for batch in converted.batches.valid.into_iter().chain(converted.batches.dead_letters) {
             self.memory.free(batch.bytes);
         }
     }
 
     fn is_light(&self) -> bool {
         let Head { media, encoding, parameters } = &self.head;
-        let may_expand = encoding.is_some() || media.may_expand() || parameters.enlarge_records();
+        // A row grows by the names of its columns, and a dead letter by its cause.
+        let may_expand = encoding.is_some()
+            || media.is_table()
+            || parameters.enlarge_records()
+            || self.dead_letters_to.is_some();
         self.body.len() <= INLINE_BYTES_MAX && !may_expand && self.to.codec() == Codec::None
     }
 
@@ -69,29 +79,48 @@ impl Conversion {
             let decoded = encoding.decode(&self.body, bytes_max, &mut self.memory)?;
             self.memory.free(std::mem::replace(&mut self.body, decoded));
         }
+        self.head.media.refuse_compressed(&self.body)?;
+        let charset = std::mem::take(&mut self.head.media.charset);
+        if let Some(decoded) = charset.decode(&self.body, &mut self.memory)? {
+            self.memory.free(std::mem::replace(&mut self.body, decoded));
+        }
         Ok(())
     }
 
     fn convert(&mut self) -> Result<Converted, RestError> {
-        let (body, parameters) = (self.body.as_slice(), &self.head.parameters);
-        let layout = self.head.media.layout(body)?;
-        let mut batcher = Batcher::new(&self.to, &mut self.memory, body.len());
-        let form = match layout {
-            Layout::Plain(format) => {
-                plain::parse(body, parameters.options(format)?, parameters, &mut batcher)?;
-                Form::Plain
-            }
-            Layout::Tabs => {
-                let mut options = parameters.options(Format::Csv)?;
-                options.separator = options.separator.or(Some(b'\t'));
-                plain::parse(body, options, parameters, &mut batcher)?;
-                Form::Plain
-            }
-            Layout::V2 { embedded, may_be_empty } => {
-                Form::V2(v2::parse(body, embedded, may_be_empty, parameters, &mut batcher)?)
-            }
-            Layout::V3 => Form::V3(v3::parse(body, &mut batcher)?),
+        let Conversion { head, body, to, dead_letters_to, memory } = self;
+        let mut intake = Intake {
+            memory,
+            batcher: Batcher::new(to, body.len()),
+            dead_letters: dead_letters_to.as_ref().map(|it| DeadLetters::new(it, &to.name)),
+            invalid: (head.parameters.on_invalid != OnInvalid::Refuse).then(Tally::default),
         };
-        Ok(Converted { batches: batcher.finish()?, form })
+        let form = parse(head, body, &mut intake)?;
+        let invalid = intake.invalid.take();
+        Ok(Converted { batches: intake.finish()?, form, invalid })
+    }
+}
+
+fn parse(head: &Head, body: &[u8], intake: &mut Intake<'_>) -> Result<Form, RestError> {
+    let (Head { media, parameters, .. }, text) = (head, without_mark(body));
+    match media.layout(body)? {
+        Layout::Plain(format) => {
+            let options = parameters.options(format, media.has_header)?;
+            plain::parse(body, options, parameters, intake).map(Form::Plain)
+        }
+        Layout::Tabs => {
+            let mut options = parameters.options(Format::Csv, media.has_header)?;
+            options.declares_tsv = true;
+            plain::parse(body, options, parameters, intake).map(Form::Plain)
+        }
+        // rsyslog at times sends an empty array, so only v2 needs a record.
+        Layout::V1(sender) => {
+            v2::parse(text, sender.embedded(text)?, parameters, intake).map(Form::V2)
+        }
+        Layout::V2(embedded) => match v2::parse(text, embedded, parameters, intake)? {
+            records if records.is_empty() => Err(envelope::no_records()),
+            records => Ok(Form::V2(records)),
+        },
+        Layout::V3 => v3::parse(body, intake).map(Form::V3),
     }
 }

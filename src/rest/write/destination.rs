@@ -9,7 +9,7 @@ use bytes::Bytes;
 use crate::broker::state::write_rules::{TopicRules, WriteRules};
 use crate::client::{Acks, Client, ClientError, Target, partition_of_key};
 use crate::format::batch::Codec;
-use crate::format::names::TopicName;
+use crate::format::names::{CLUSTER_METADATA, TopicName};
 use crate::log::{LogConfig, TimestampType};
 use crate::rest::caller::Caller;
 use crate::rest::error::RestError;
@@ -48,17 +48,23 @@ pub struct Destination {
 impl Destination {
     /// Looks up the topic without creating it.
     pub async fn find(caller: &Caller, name: &TopicName) -> Result<Destination, RestError> {
+        if name.is_internal() || name.as_str() == CLUSTER_METADATA {
+            let message = format!("topic {name} is internal: only the broker writes to it");
+            return Err(RestError::bad_request(message));
+        }
         let requests = &REQUESTS[partition_of_key(name.as_str().as_bytes(), REQUESTS.len())];
         Destination::ask(caller, name, requests.fetch_add(1, Ordering::Relaxed)).await
     }
 
-    /// Looks up the topic again until it exists. The shards learn of a new topic at different
-    /// times.
-    pub async fn find_created(&self, caller: &Caller) -> Result<Destination, RestError> {
+    /// Looks up a new topic until it exists, because the shards learn of it at different times.
+    /// Returns whether its settings differ from those for which the batches were built.
+    pub async fn await_creation(&mut self, caller: &Caller) -> Result<bool, RestError> {
         loop {
             let found = Destination::ask(caller, &self.name, self.request).await?;
             if !found.is_new {
-                return Ok(found);
+                let differs = self.partitions != found.partitions || self.config != found.config;
+                *self = found;
+                return Ok(differs);
             }
             tokio::time::sleep(CREATION_PAUSE).await;
         }
@@ -132,9 +138,11 @@ impl Destination {
         }
     }
 
-    /// Whether batches that were built for this destination are valid for `other`.
-    pub fn is_like(&self, other: &Destination) -> bool {
-        self.partitions == other.partitions && self.config == other.config
+    /// The size of a batch that is certain to stay within `limit` once it is compressed.
+    pub fn before_compression(&self, limit: usize) -> usize {
+        // Compression enlarges random bytes, by a sixth at worst.
+        let margin = if self.codec() == Codec::None { 0 } else { limit / 6 + 64 };
+        limit.saturating_sub(margin)
     }
 
     /// The codec that the topic's `compression.type` demands.

@@ -53,15 +53,12 @@ impl Embedded {
             Embedded::Base64 => text().and_then(|it| BASE64.decode_vec(it.as_bytes(), buffer).ok()),
             Embedded::Text => text().map(|it| buffer.extend_from_slice(it.as_bytes())),
         };
-        match (decoded, self) {
-            (Some(()), _) => Ok(Some(buffer.as_slice())),
-            (None, Embedded::Base64) => Err(RestError::bad_request(format!(
-                "line {line}: {what} is not a string of base64, which the binary type needs"
-            ))),
-            (None, _) => {
-                Err(RestError::bad_request(format!("line {line}: {what} is not a string")))
-            }
-        }
+        let wanted = match (decoded, self) {
+            (Some(()), _) => return Ok(Some(buffer.as_slice())),
+            (None, Embedded::Base64) => "a string of base64, which the binary type needs",
+            (None, _) => "a string",
+        };
+        Err(RestError::bad_request(format!("{what} is not {wanted}")).at(line))
     }
 }
 
@@ -81,15 +78,15 @@ pub fn object<'a, T: Deserialize<'a>>(
     example: &str,
 ) -> Result<T, RestError> {
     if !json.trim_ascii_start().starts_with(b"{") {
-        return Err(RestError::bad_request(format!(
-            "line {line}: expected an object such as {example}"
-        )));
+        return Err(
+            RestError::bad_request(format!("expected an object such as {example}")).at(line)
+        );
     }
     serde_json::from_slice(json).map_err(|error| {
         let line = line + u64_of(error.line().saturating_sub(1));
         let text = error.to_string();
         let cause = text.rsplit_once(" at line ").map_or(text.as_str(), |it| it.0);
-        RestError::bad_request(format!("line {line}: {cause}"))
+        RestError::bad_request(cause).at(line)
     })
 }
 

@@ -4,14 +4,16 @@ use axum::http::HeaderMap;
 use axum::http::header::{CONTENT_TYPE, USER_AGENT};
 use serde::de::IgnoredAny;
 
+use super::charset::Charset;
 use super::embedded::Embedded;
 use super::encoding::Encoding;
+use super::envelope::{self, V1Sender};
 use crate::ingest::Format;
 use crate::rest::error::RestError;
 use crate::security::quoted;
 
 const FORMATS: &str = "ndjson, json, lines, csv, tsv or binary";
-pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// The way in which a body holds its records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -21,7 +23,9 @@ pub enum Layout {
     /// CSV with tabs.
     Tabs,
     /// The `records` of Confluent's v2 or v1.
-    V2 { embedded: Embedded, may_be_empty: bool },
+    V2(Embedded),
+    /// The `records` of `application/vnd.kafka.v1+json`, which leaves their encoding open.
+    V1(V1Sender),
     /// The record objects of Confluent's v3.
     V3,
 }
@@ -30,13 +34,18 @@ pub enum Layout {
 #[derive(Clone, Debug)]
 pub struct Media {
     declared: Declared,
-    /// The declared charset, if it agrees with UTF-8 only for ASCII.
-    charset: Option<String>,
+    pub charset: Charset,
+    /// The parameter `header` of a table's media type (RFC 4180, section 3).
+    pub has_header: Option<bool>,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Declared {
     Layout(Layout),
+    /// A JSON media type, under which clients also send Confluent's v2 bodies by mistake.
+    Json,
+    /// `application/vnd.ms-excel`, which browsers on Windows declare for a `.csv` file.
+    Excel,
     Nothing,
     /// `application/x-www-form-urlencoded`, which curl and others send by default for any body.
     Form {
@@ -47,7 +56,7 @@ enum Declared {
 impl Media {
     /// Reads the media type of a request to `/topics`. The parameter `format` overrides the header.
     pub fn of(headers: &HeaderMap, format: Option<&str>) -> Result<Media, RestError> {
-        let (essence, charset) = content_type(headers);
+        let (essence, parameters) = content_type(headers);
         let declared = match (format, essence.as_str()) {
             (Some(format), _) => Declared::Layout(by_name(format)?),
             (None, "" | "*/*") => Declared::Nothing,
@@ -57,14 +66,21 @@ impl Media {
                     is_curl: agent.is_none_or(|it| it.as_bytes().starts_with(b"curl")),
                 }
             }
-            (None, essence) => Declared::Layout(by_type(essence)?),
+            (None, "application/vnd.ms-excel") => Declared::Excel,
+            (None, "application/vnd.kafka.v1+json") => {
+                Declared::Layout(Layout::V1(V1Sender::of(headers)))
+            }
+            (None, essence) => match by_type(essence)? {
+                Layout::Plain(Format::Json) => Declared::Json,
+                layout => Declared::Layout(layout),
+            },
         };
-        Media::with_charset(declared, charset)
+        Media::with_parameters(declared, &parameters)
     }
 
     /// Reads the media type of a request to `/v3`, which accepts only JSON.
     pub fn of_v3(headers: &HeaderMap) -> Result<Media, RestError> {
-        let (essence, charset) = content_type(headers);
+        let (essence, parameters) = content_type(headers);
         let is_json = matches!(by_type(&essence), Ok(Layout::Plain(Format::Json | Format::Ndjson)));
         if !is_json && !matches!(essence.as_str(), "" | "application/x-www-form-urlencoded") {
             return Err(RestError::unsupported(format!(
@@ -72,47 +88,69 @@ impl Media {
                 quoted(&essence)
             )));
         }
-        Media::with_charset(Declared::Layout(Layout::V3), charset)
+        Media::with_parameters(Declared::Layout(Layout::V3), &parameters)
     }
 
-    fn with_charset(declared: Declared, charset: Option<String>) -> Result<Media, RestError> {
-        let is_binary = matches!(declared, Declared::Layout(Layout::Plain(Format::Binary)));
-        let charset = charset.filter(|it| {
-            !is_binary && !matches!(it.as_str(), "" | "utf-8" | "utf8" | "us-ascii" | "ascii")
-        });
-        match charset.as_deref() {
-            // Java's HTTP clients name it by default.
-            None | Some("iso-8859-1" | "latin1" | "windows-1252") => {
-                Ok(Media { declared, charset })
+    fn with_parameters(declared: Declared, parameters: &str) -> Result<Media, RestError> {
+        let parameter = |name: &str| {
+            let mut pairs = parameters.split(';').filter_map(|it| it.split_once('='));
+            pairs.find(|it| it.0.trim() == name).map(|it| it.1.trim().trim_matches('"'))
+        };
+        let mut media = Media { declared, charset: Charset::Utf8, has_header: None };
+        if let Some(name) = parameter("charset").filter(|_| !media.is_binary()) {
+            media.charset = Charset::named(name)?;
+        }
+        media.has_header = match parameter("header").filter(|_| media.is_table()) {
+            None => None,
+            Some("present") => Some(true),
+            Some("absent") => Some(false),
+            Some(other) => {
+                return Err(RestError::unsupported(format!(
+                    "header in Content-Type is present or absent, not {}",
+                    quoted(other)
+                )));
             }
-            Some(charset) => Err(wrong_charset(charset)),
-        }
+        };
+        Ok(media)
     }
 
-    /// Whether a record may be much larger than its part of the body, as a CSV row is once it has
-    /// the column names.
-    pub fn may_expand(&self) -> bool {
-        matches!(self.declared, Declared::Layout(Layout::Plain(Format::Csv) | Layout::Tabs))
+    /// Whether the body is CSV or TSV.
+    pub fn is_table(&self) -> bool {
+        matches!(
+            self.declared,
+            Declared::Layout(Layout::Plain(Format::Csv) | Layout::Tabs) | Declared::Excel
+        )
     }
 
-    /// Determines the layout of a decompressed body.
-    pub fn layout(&self, body: &[u8]) -> Result<Layout, RestError> {
-        if let Declared::Layout(layout @ Layout::Plain(Format::Binary)) = self.declared {
-            return Ok(layout);
-        }
-        if let Some(name) = Encoding::recognize(body).map(Encoding::name) {
-            return Err(RestError::bad_request(format!(
+    fn is_binary(&self) -> bool {
+        matches!(self.declared, Declared::Layout(Layout::Plain(Format::Binary)))
+    }
+
+    /// Refuses a body that should be text but is still compressed.
+    pub fn refuse_compressed(&self, body: &[u8]) -> Result<(), RestError> {
+        match Encoding::recognize(body).filter(|_| !self.is_binary()).map(Encoding::name) {
+            Some(name) => Err(RestError::bad_request(format!(
                 "line 1: the body is compressed with {name}; say so by Content-Encoding: {name}, \
                  or store it as one value by ?format=binary"
-            )));
+            ))),
+            None => Ok(()),
         }
-        if let Some(charset) = self.charset.as_deref().filter(|_| !body.is_ascii()) {
-            return Err(wrong_charset(charset));
-        }
+    }
+
+    /// Determines the layout of a decoded body.
+    pub fn layout(&self, body: &[u8]) -> Result<Layout, RestError> {
+        let text = without_mark(body).trim_ascii_start();
+        let json = || envelope::refuse_as_json(text).map(|()| Layout::Plain(Format::Json));
         match self.declared {
             Declared::Layout(layout) => Ok(layout),
+            Declared::Json => json(),
+            Declared::Excel if text.starts_with(b"<") => Err(RestError::unsupported(
+                "the body is a spreadsheet in HTML or XML; save it as CSV, or add ?format=csv if \
+                 it is CSV already",
+            )),
+            Declared::Excel => Ok(Layout::Plain(Format::Csv)),
             _ if body.is_empty() => Ok(Layout::Plain(Format::Lines)),
-            _ if looks_like_json(body) => Ok(Layout::Plain(Format::Json)),
+            _ if looks_like_json(text) => json(),
             Declared::Nothing if is_text(body) => Ok(Layout::Plain(Format::Lines)),
             Declared::Nothing => Err(RestError::unsupported(format!(
                 "the body has no Content-Type and is not text; set one, or add ?format= with \
@@ -129,14 +167,17 @@ impl Media {
     }
 }
 
-/// Splits `Content-Type` into the media type and the charset, both in lower case.
-fn content_type(headers: &HeaderMap) -> (String, Option<String>) {
+/// Removes the byte order mark of UTF-8.
+pub fn without_mark(body: &[u8]) -> &[u8] {
+    body.strip_prefix(BYTE_ORDER_MARK).unwrap_or(body)
+}
+
+/// Splits `Content-Type` into the media type and its parameters, both in lower case.
+fn content_type(headers: &HeaderMap) -> (String, String) {
     let value = headers.get(CONTENT_TYPE).map_or(&[][..], |it| it.as_bytes());
     let text = String::from_utf8_lossy(value).to_ascii_lowercase();
-    let mut parts = text.split(';');
-    let essence = parts.next().unwrap_or_default().trim().to_owned();
-    let charset = parts.filter_map(|it| it.split_once('=')).find(|it| it.0.trim() == "charset");
-    (essence, charset.map(|(_, name)| name.trim().trim_matches('"').to_owned()))
+    let (essence, parameters) = text.split_once(';').unwrap_or((&text, ""));
+    (essence.trim().to_owned(), parameters.to_owned())
 }
 
 fn by_name(format: &str) -> Result<Layout, RestError> {
@@ -169,7 +210,7 @@ fn by_type(essence: &str) -> Result<Layout, RestError> {
         ("application" | "text", "json") => Layout::Plain(Format::Json),
         ("application", other) if other.ends_with("+json") => Layout::Plain(Format::Json),
         ("text", "plain" | "log") => Layout::Plain(Format::Lines),
-        ("application" | "text", "csv") => Layout::Plain(Format::Csv),
+        ("application" | "text", "csv" | "comma-separated-values") => Layout::Plain(Format::Csv),
         ("text", "tab-separated-values" | "tsv") => Layout::Tabs,
         ("application", "octet-stream") => Layout::Plain(Format::Binary),
         _ => {
@@ -177,7 +218,13 @@ fn by_type(essence: &str) -> Result<Layout, RestError> {
                 ("multipart", _) => "send the file itself, with curl by --data-binary @FILE",
                 (_, "msgpack" | "vnd.msgpack") => "send JSON, with Fluent Bit by Format json_lines",
                 (_, "gzip" | "zstd") => "name the compression in Content-Encoding",
-                _ => "add ?format=binary to store the body as one value",
+                (_, other) if other.contains("spreadsheet") || other.contains("excel") => {
+                    "save the spreadsheet as CSV, and add ?format=csv"
+                }
+                _ => {
+                    "add ?format=binary to store the body as one value, or name its format, as in \
+                     ?format=csv"
+                }
             };
             return Err(RestError::unsupported(format!(
                 "Content-Type {} is not supported: {remedy}. The types are application/x-ndjson, \
@@ -190,12 +237,10 @@ fn by_type(essence: &str) -> Result<Layout, RestError> {
 
 /// Returns the layout for a Confluent media type. `kind` is the part after `application/vnd.kafka`.
 fn by_confluent_type(kind: &str) -> Result<Layout, RestError> {
-    let (embedded, may_be_empty) = match kind {
-        // rsyslog sends JSON values under this type, and at times none.
-        ".v1+json" => (Embedded::Json, true),
-        ".json.v2+json" | ".json.v1+json" | ".json+json" => (Embedded::Json, false),
+    let embedded = match kind {
+        ".json.v2+json" | ".json.v1+json" | ".json+json" => Embedded::Json,
         ".binary.v2+json" | ".binary.v1+json" | ".binary+json" | ".v2+json" | "+json" => {
-            (Embedded::Base64, false)
+            Embedded::Base64
         }
         _ => {
             return Err(RestError::unsupported(format!(
@@ -206,18 +251,12 @@ fn by_confluent_type(kind: &str) -> Result<Layout, RestError> {
             )));
         }
     };
-    Ok(Layout::V2 { embedded, may_be_empty })
-}
-
-fn wrong_charset(charset: &str) -> RestError {
-    let charset = quoted(charset);
-    RestError::unsupported(format!("the charset {charset} is not supported; send UTF-8"))
+    Ok(Layout::V2(embedded))
 }
 
 /// Whether a body seems to be JSON. A leading bracket is not enough, since log lines have one too:
 /// `[2026-01-01 12:00] started`.
 fn looks_like_json(body: &[u8]) -> bool {
-    let body = body.strip_prefix(BYTE_ORDER_MARK).unwrap_or(body).trim_ascii_start();
     match body {
         [b'{', ..] => true,
         [b'[', rest @ ..] => {

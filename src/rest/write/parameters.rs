@@ -1,7 +1,8 @@
 //! The path and query parameters of a write, which apply to all its records.
 
 use super::batches::Header;
-use crate::ingest::{self, Format, Options};
+use super::invalid::{self, OnInvalid};
+use crate::ingest::{self, CSV_OPTIONS, Format, HeaderRow, Options};
 use crate::rest::error::RestError;
 use crate::rest::query::Query;
 use crate::security::quoted;
@@ -16,7 +17,6 @@ const KNOWN: &[&str] = &[
     "time_field",
     "timestamp_field",
     "time_format",
-    "separator",
     "partition",
 ];
 
@@ -24,23 +24,24 @@ const KNOWN: &[&str] = &[
 const FIELD_BYTES_MAX: usize = 256;
 
 /// The parameters of a write. A record's own key, timestamp or partition takes precedence.
-#[derive(Default)]
 pub struct Parameters {
     pub format: Option<String>,
     pub partition: Option<i32>,
     pub timestamp: Option<Timestamp>,
+    pub on_invalid: OnInvalid,
     key: Option<String>,
-    key_field: Option<String>,
-    time_field: Option<String>,
-    time_format: Option<String>,
-    separator: Option<u8>,
+    /// The options for the parser, apart from the format.
+    options: Options,
+    /// The name of a given parameter that applies to CSV only.
+    csv_option: Option<&'static str>,
     headers: Vec<(String, String)>,
 }
 
 impl Parameters {
     /// Parses the query string. `in_path` is the partition that the path names.
     pub fn parse(raw: Option<&str>, in_path: Option<i32>) -> Result<Parameters, RestError> {
-        let query = Query::parse_repeating(raw, KNOWN, &["header"])?;
+        let known = [KNOWN, CSV_OPTIONS, invalid::PARAMETERS].concat();
+        let query = Query::parse_repeating(raw, &known, &["header"])?;
         at_most_one(&query, &["key", "key_field"])?;
         at_most_one(&query, &["time", "timestamp", "time_field", "timestamp_field"])?;
         for name in ["key_field", "time_field", "timestamp_field", "time_format"] {
@@ -60,18 +61,29 @@ impl Parameters {
         if time_format.is_some() && time.is_none() && time_field.is_none() {
             return Err(RestError::bad_request("time_format needs time_field or time"));
         }
-        let separator = query.get("separator").map(ingest::separator).transpose();
+        let mut options =
+            Options { key_field: text("key_field"), time_field, ..Options::new(Format::Lines) };
+        for name in CSV_OPTIONS.iter().chain(&["time_format"]) {
+            if let Some(value) = query.get(name) {
+                options.set(name, value).map_err(RestError::bad_request)?;
+            }
+        }
         Ok(Parameters {
             format: text("format"),
             partition: in_path.or(in_query),
             timestamp: time.map(|it| timestamp(it, time_format)).transpose()?,
             key: text("key"),
-            key_field: text("key_field"),
-            time_field,
-            time_format: text("time_format"),
-            separator: separator.map_err(RestError::bad_request)?,
+            on_invalid: OnInvalid::of(&query)?,
+            options,
+            csv_option: CSV_OPTIONS.iter().copied().find(|it| query.get(it).is_some()),
             headers: query.all("header").map(header).collect::<Result<_, _>>()?,
         })
+    }
+
+    /// Parses the query string of a v3 write, whose records carry everything else themselves.
+    pub fn parse_v3(raw: Option<&str>) -> Result<Parameters, RestError> {
+        Query::parse(raw, invalid::PARAMETERS)?;
+        Parameters::parse(raw, None)
     }
 
     pub fn key(&self) -> Option<&[u8]> {
@@ -87,27 +99,30 @@ impl Parameters {
         self.key.is_some() || !self.headers.is_empty()
     }
 
-    /// Returns the options for the parser of a plain body.
-    pub fn options(&self, format: Format) -> Result<Options, RestError> {
-        if self.separator.is_some() && format != Format::Csv {
-            return Err(RestError::bad_request("separator applies to CSV only; add format=csv"));
+    /// Returns the options for the parser of a plain body. `has_header` comes from the media type.
+    pub fn options(&self, format: Format, has_header: Option<bool>) -> Result<Options, RestError> {
+        if let Some(name) = self.csv_option.filter(|_| format != Format::Csv) {
+            return Err(RestError::bad_request(format!(
+                "{name} applies to CSV only; add format=csv"
+            )));
         }
-        let mut options = Options::new(format);
-        options.key_field.clone_from(&self.key_field);
-        options.time_field.clone_from(&self.time_field);
-        options.time_format.clone_from(&self.time_format);
-        options.separator = self.separator;
-        Ok(options)
+        let declared_row = (has_header == Some(false)).then_some(HeaderRow::None);
+        Ok(Options {
+            format,
+            header_row: self.options.header_row.or(declared_row),
+            declares_header: has_header == Some(true),
+            ..self.options.clone()
+        })
     }
 
     /// Fails for parameters that only the parser of a plain body obeys.
     pub fn refuse_fields(&self) -> Result<(), RestError> {
-        if self.key_field.is_none() && self.time_field.is_none() && self.separator.is_none() {
-            return Ok(());
-        }
-        Err(RestError::bad_request(
-            "key_field, time_field and separator do not apply to the types of Confluent's proxy",
-        ))
+        let key_field = self.options.key_field.as_ref().map(|_| "key_field");
+        let time_field = self.options.time_field.as_ref().map(|_| "time_field");
+        let Some(name) = key_field.or(time_field).or(self.csv_option) else { return Ok(()) };
+        Err(RestError::bad_request(format!(
+            "{name} does not apply to the types of Confluent's proxy"
+        )))
     }
 }
 
@@ -137,6 +152,9 @@ fn timestamp(text: &str, format: Option<&str>) -> Result<Timestamp, RestError> {
 fn header(text: &str) -> Result<(String, String), RestError> {
     match text.split_once([':', '=']) {
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
-        _ => Err(RestError::bad_request(format!("header is NAME:VALUE, not {}", quoted(text)))),
+        _ => Err(RestError::bad_request(format!(
+            "header is NAME:VALUE, not {}; the header line of CSV is set by header_row",
+            quoted(text)
+        ))),
     }
 }

@@ -1,79 +1,66 @@
 //! Parses plain bodies: NDJSON, lines, JSON, CSV or one binary value.
 
-use super::batches::{Batcher, Record};
+use super::batches::Record;
+use super::intake::Intake;
+use super::invalid::INVALID_RECORDS_MAX;
 use super::parameters::Parameters;
-use crate::ingest::{self, Cause, Format, Options, ParseError, Parsed};
+use crate::ingest::{Format, HeaderRow, Options, Parsed};
 use crate::rest::error::RestError;
 
 const JOINED: &str = "curl -d removes line breaks, so send a file with --data-binary";
+/// The size in a batch of a record whose value is one byte.
+const RECORD_BYTES_MIN: usize = 8;
 
-/// Adds the records of a plain body to the batcher.
+/// Adds the records of a plain body to the intake. For CSV, returns how the body was read.
 pub fn parse(
     body: &[u8],
     mut options: Options,
     parameters: &Parameters,
-    batcher: &mut Batcher<'_>,
-) -> Result<(), RestError> {
-    options.record_bytes_max = batcher.to.batch_bytes_max;
+    intake: &mut Intake<'_>,
+) -> Result<Option<String>, RestError> {
+    let format = options.format;
+    options.record_bytes_max = intake.batcher.to.batch_bytes_max;
     let is_one_line = !body.is_empty() && memchr::memchr2(b'\n', b'\r', body).is_none();
-    if is_one_line && options.format == Format::Csv {
-        return Err(RestError::bad_request(format!("line 1: no row follows the header; {JOINED}")));
+    if matches!(format, Format::Lines | Format::Ndjson) {
+        check_line_count(body, intake)?;
+    }
+    let is_all_data = match options.header_row {
+        Some(row) => row == HeaderRow::None,
+        None => options.columns.is_some() && !options.declares_header,
+    };
+    // Binary files may lack line breaks too, and the parser names their kind.
+    if is_one_line && format == Format::Csv && !is_all_data && !body.contains(&0) {
+        return Err(RestError::bad_request(format!(
+            "line 1: no row follows the header; add header_row=none if the line is data; {JOINED}"
+        )));
     }
     let headers = parameters.headers();
-    let added = each_record(body, &options, 0, batcher, |batcher, parsed| {
-        let record = Record {
+    let add = |intake: &mut Intake<'_>, parsed: Parsed<'_>| {
+        intake.push(&Record {
             line: parsed.line,
             partition: parameters.partition,
             timestamp: parsed.timestamp.or(parameters.timestamp),
             key: parsed.key.or(parameters.key()),
             value: Some(parsed.value),
             headers: &headers,
-        };
-        batcher.push(&record).map(drop)
-    });
-    added.map_err(|mut error| {
-        if is_one_line && options.format == Format::Ndjson && body.windows(2).any(|it| it == b"}{")
-        {
+        })
+    };
+    let reading = intake.read(body, options, 0, add, |_, _| Ok(())).map_err(|mut error| {
+        if is_one_line && format == Format::Ndjson && body.windows(2).any(|it| it == b"}{") {
             error.message += &format!("; {JOINED}");
         }
         error
-    })
+    })?;
+    Ok((format == Format::Csv).then(|| reading.to_string()))
 }
 
-/// Calls `each` for the records in a part of a body. `lines_before` is the number of line breaks
-/// before the part.
-pub fn each_record(
-    part: &[u8],
-    options: &Options,
-    lines_before: u64,
-    batcher: &mut Batcher<'_>,
-    mut each: impl FnMut(&mut Batcher<'_>, Parsed<'_>) -> Result<(), RestError>,
-) -> Result<(), RestError> {
-    let outcome = ingest::parse(part, options, |parsed| {
-        let line = lines_before + parsed.line;
-        each(batcher, Parsed { line, ..parsed }).map_err(Failure::Record)
-    });
-    outcome.map_err(|failure| match failure {
-        Failure::Record(error) => error,
-        Failure::Parse(ParseError { line, cause }) => {
-            let line = lines_before + line;
-            match cause {
-                Cause::TooLarge(_) => {
-                    RestError::too_large(format!("line {line}: {}", batcher.to.too_large()))
-                }
-                cause => RestError::bad_request(format!("line {line}: {cause}")),
-            }
-        }
-    })
-}
-
-enum Failure {
-    Parse(ParseError),
-    Record(RestError),
-}
-
-impl From<ParseError> for Failure {
-    fn from(error: ParseError) -> Failure {
-        Failure::Parse(error)
+/// Refuses a body with more lines than the memory budget can hold as records, before any is parsed.
+fn check_line_count(body: &[u8], intake: &Intake<'_>) -> Result<(), RestError> {
+    let check = |lines: usize| intake.memory.check(lines * RECORD_BYTES_MIN);
+    // In UTF-16, the byte of a newline also occurs inside other characters.
+    if check(body.len() / 2).is_ok() || matches!(body, [0xfe | 0xff, ..]) {
+        return Ok(());
     }
+    let lines = body.windows(2).filter(|it| it[0] == b'\n' && it[1].is_ascii_graphic()).count();
+    check(lines.saturating_sub(intake.invalid.as_ref().map_or(0, |_| INVALID_RECORDS_MAX)))
 }

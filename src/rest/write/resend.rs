@@ -31,9 +31,9 @@ pub async fn store(
     topic: &TopicName,
     producer: &mut Producer,
     batches: Vec<Batch>,
-    memory: Memory,
+    memory: Arc<Memory>,
 ) -> Result<Vec<Stored>, RestError> {
-    let (count, memory) = (batches.len(), Arc::new(memory));
+    let count = batches.len();
     let mut queues = BTreeMap::<i32, Queue>::new();
     for (place, mut batch) in batches.into_iter().enumerate() {
         producer.stamp(topic, batch.partition, &mut batch.bytes);

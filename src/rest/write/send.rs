@@ -94,10 +94,10 @@ pub async fn store(
     client: &Client,
     topic: &str,
     batches: Vec<Batch>,
-    memory: Memory,
+    memory: Arc<Memory>,
     mut deadline: Instant,
 ) -> Result<Vec<Stored>, RestError> {
-    let (count, memory) = (batches.len(), Arc::new(memory));
+    let count = batches.len();
     let (mut unsent, mut sent) = (batches.into_iter(), VecDeque::new());
     let mut stored: Vec<Stored> = Vec::with_capacity(count);
     while stored.len() < count {

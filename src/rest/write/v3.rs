@@ -1,14 +1,15 @@
 //! Parses Confluent's v3 bodies, which are a sequence of record objects.
 //!
 //! Confluent's proxy responds to each record as it arrives, and puts errors inside a 200. This port
-//! waits for the end of the body, and then stores or refuses it as a whole.
+//! waits for the end of the body, and puts errors inside a 200 only if the request asks for that.
 
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
-use super::batches::{Batcher, Header, Record};
+use super::batches::{Header, Record};
 use super::embedded::{self, Embedded, Text};
-use super::plain::each_record;
+use super::intake::Intake;
 use crate::ingest::{self, Parsed};
 use crate::rest::error::RestError;
 use crate::security::quoted;
@@ -57,19 +58,28 @@ struct Data<'a> {
     kind: Option<Text<'a>>,
     #[serde(borrow)]
     data: Option<&'a RawValue>,
+    // Generated clients send the fields for a schema registry as null.
+    subject: Option<IgnoredAny>,
+    subject_name_strategy: Option<IgnoredAny>,
+    schema_id: Option<IgnoredAny>,
+    schema_version: Option<IgnoredAny>,
+    schema: Option<IgnoredAny>,
 }
 
 /// A header's name and value.
 type OwnedHeader = (String, Option<Vec<u8>>);
 
-/// Adds the records of a v3 body to the batcher, and returns a summary of each.
-pub fn parse(body: &[u8], batcher: &mut Batcher<'_>) -> Result<Vec<Summary>, RestError> {
+/// Adds the records of a v3 body to the intake. Returns each record's summary, or `None` for an
+/// invalid record.
+pub fn parse(body: &[u8], intake: &mut Intake<'_>) -> Result<Vec<Option<Summary>>, RestError> {
     let (mut summaries, mut key, mut value) = (Vec::new(), Vec::new(), Vec::new());
-    let options = embedded::options(batcher.to);
-    each_record(body, &options, 0, batcher, |batcher, parsed| {
-        let summary = add(&parsed, &mut key, &mut value, batcher)?;
-        batcher.memory.push(&mut summaries, summary)
-    })?;
+    intake.read(
+        body,
+        embedded::options(intake.batcher.to),
+        0,
+        |intake, parsed| add(&parsed, &mut key, &mut value, intake),
+        |memory, summary| memory.push(&mut summaries, summary),
+    )?;
     if summaries.is_empty() {
         return Err(RestError::bad_request(format!(
             "line 1: the body has no record such as {EXAMPLE}"
@@ -91,19 +101,19 @@ fn add(
     parsed: &Parsed<'_>,
     key_buffer: &mut Vec<u8>,
     value_buffer: &mut Vec<u8>,
-    batcher: &mut Batcher<'_>,
+    intake: &mut Intake<'_>,
 ) -> Result<Summary, RestError> {
     let line = parsed.line;
     let element: Element<'_> = embedded::object(parsed.value, line, EXAMPLE)?;
     let header_bytes = element.headers.map_or(0, |it| it.get().len());
-    batcher.memory.charge_scratch(2 * parsed.value.len() + HEADER_GROWTH_MAX * header_bytes)?;
+    intake.memory.charge_scratch(2 * parsed.value.len() + HEADER_GROWTH_MAX * header_bytes)?;
     let owned = element.headers.map(|it| headers(it, line)).transpose()?.unwrap_or_default();
     let headers: Vec<Header<'_>> =
         owned.iter().map(|(name, value)| (name.as_bytes(), value.as_deref())).collect();
     let key = data(element.key, key_buffer, line, "the key")?;
     let value = data(element.value, value_buffer, line, "the value")?;
     let timestamp = element.timestamp.map(|it| time(it, line)).transpose()?;
-    let partition = batcher.push(&Record {
+    let partition = intake.push(&Record {
         line,
         partition: element.partition_id,
         timestamp,
@@ -113,7 +123,7 @@ fn add(
     })?;
     Ok(Summary {
         partition,
-        timestamp: timestamp.unwrap_or(batcher.now()),
+        timestamp: timestamp.unwrap_or(intake.batcher.now()),
         key: key.map(|(kind, bytes)| (kind, bytes.len())),
         value: value.map(|(kind, bytes)| (kind, bytes.len())),
     })
@@ -127,18 +137,20 @@ fn data<'b>(
 ) -> Result<Option<(Embedded, &'b [u8])>, RestError> {
     let Some(json) = json else { return Ok(None) };
     let example = r#"{"type":"JSON","data":...}"#;
-    let Data { kind, data } = embedded::object(json.get().as_bytes(), line, example)?;
+    let invalid = |why: &str| RestError::bad_request(format!("{what} {why}")).at(line);
+    let Data { kind, data, subject, subject_name_strategy, schema_id, schema_version, schema } =
+        embedded::object(json.get().as_bytes(), line, example)?;
+    if subject.or(subject_name_strategy).or(schema_id).or(schema_version).or(schema).is_some() {
+        return Err(invalid("names a schema or a subject, but there is no schema registry"));
+    }
     let name = kind.as_ref().map_or("", |it| &*it.0);
     let kinds = [Embedded::Json, Embedded::Base64, Embedded::Text];
     match kinds.into_iter().find(|it| type_name(*it).eq_ignore_ascii_case(name)) {
         Some(kind) => Ok(kind.decode(data, buffer, line, what)?.map(|bytes| (kind, bytes))),
         None if kind.is_none() && data.is_none() => Ok(None),
-        None if kind.is_none() => Err(RestError::bad_request(format!(
-            "line {line}: {what} has no type; write it as {example}"
-        ))),
-        None => Err(RestError::bad_request(format!(
-            "line {line}: {what} has the type {}; without a schema registry the types are JSON, \
-             BINARY and STRING",
+        None if kind.is_none() => Err(invalid(&format!("has no type; write it as {example}"))),
+        None => Err(invalid(&format!(
+            "has the type {}; without a schema registry the types are JSON, BINARY and STRING",
             quoted(name)
         ))),
     }
@@ -147,7 +159,7 @@ fn data<'b>(
 fn headers(json: &RawValue, line: u64) -> Result<Vec<OwnedHeader>, RestError> {
     let example = r#"{"name":"...","value":"BASE64"}"#;
     let listed: Vec<&RawValue> = serde_json::from_str(json.get()).map_err(|_| {
-        RestError::bad_request(format!("line {line}: headers is not an array of {example}"))
+        RestError::bad_request(format!("headers is not an array of {example}")).at(line)
     })?;
     let header = |json: &RawValue| -> Result<OwnedHeader, RestError> {
         let NamedValue { name, value } = embedded::object(json.get().as_bytes(), line, example)?;
@@ -162,5 +174,5 @@ fn headers(json: &RawValue, line: u64) -> Result<Vec<OwnedHeader>, RestError> {
 fn time(json: &RawValue, line: u64) -> Result<Timestamp, RestError> {
     let text = serde_json::from_str::<Text<'_>>(json.get());
     let time = ingest::event_time(text.as_ref().map_or(json.get(), |it| &*it.0));
-    time.map_err(|cause| RestError::bad_request(format!("line {line}: timestamp: {cause}")))
+    time.map_err(|cause| RestError::bad_request(format!("timestamp: {cause}")).at(line))
 }

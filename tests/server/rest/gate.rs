@@ -75,6 +75,27 @@ fn the_index_answers_and_other_requests_get_errors_in_json() {
 }
 
 #[test]
+fn a_request_that_breaks_the_rules_of_http_stores_nothing() {
+    let (_broker, port) = start(&[]);
+    for (version, status) in [("1.1", 400), ("1.0", 200)] {
+        let mut http = Http::open(port);
+        http.send(format!("GET /topics HTTP/{version}\r\n\r\n").as_bytes());
+        assert_eq!(http.head().status, status, "HTTP/{version} without Host");
+    }
+    let (host, coding) = (("Host", "localhost"), "Transfer-Encoding");
+    for (headers, status) in [
+        ([host, host], 400),
+        ([host, ("Content-Range", "bytes 5-15/16")], 400),
+        ([host, (coding, "compress, chunked")], 501),
+        ([(coding, "gzip"), (coding, "chunked")], 501),
+    ] {
+        let answer = call(port, "PUT", "/topics/t", &headers, b"1\r\na\r\n0\r\n\r\n");
+        assert_eq!(answer.status, status, "{headers:?}");
+    }
+    assert_eq!(get(port, "/topics").text(), "[]\n");
+}
+
+#[test]
 fn a_port_in_use_stops_the_start_before_the_directory_is_touched() {
     let other = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = other.local_addr().expect("bound").to_string();

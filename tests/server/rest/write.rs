@@ -3,6 +3,7 @@
 mod confluent;
 mod failures;
 mod fuzz;
+mod invalid;
 mod limits;
 mod shippers;
 
@@ -181,6 +182,15 @@ fn each_type_of_body_becomes_its_records() {
         ("", "text/tab-separated-values", "a\tb\n1\tx,y\n", &row),
         ("?separator=;", "text/csv", "a;b\n1;x,y\n", &row),
         ("", BINARY, "one\ntwo\0", &["one\ntwo\0"]),
+        ("", "application/vnd.ms-excel", "a,b\n1,\"x,y\"\n", &row),
+        ("?columns=a,b", "text/csv", "1,\"x,y\"", &row),
+        ("?columns=a,b", "text/csv; header=present", "c,d\n1,\"x,y\"", &row),
+        ("?header_row=2&quoting=single", "text/csv; header=absent", "Stock\na,b\n1,'x,y'", &row),
+        ("", "text/csv; Header=\"Absent\"", "a,b", &[r#"{"column_1":"a","column_2":"b"}"#]),
+        ("", "text/plain; charset=UTF-16LE", "a\0\n\0b\0", &["a", "b"]),
+        ("", "application/json; charset=utf-16be", "\0[\0{\0}\0]", &["{}"]),
+        ("", JSON, r#"{"records":[{"id":1}]}"#, &[r#"{"records":[{"id":1}]}"#]),
+        ("?format=json", JSON, r#"{"records":[{"value":1}]}"#, &[r#"{"records":[{"value":1}]}"#]),
         ("", BINARY, "", &[""]),
         ("?format=lines", FORM, "one\ntwo", &["one", "two"]),
         ("/?format=lines", FORM, "slash", &["slash"]),
@@ -196,6 +206,12 @@ fn each_type_of_body_becomes_its_records() {
     let headers = [("Content-Type", TEXT)];
     let stored = server.stored_by(|it| rest::call(it.port, "PUT", "/topics/t", &headers, b"put"));
     assert_eq!(stored, ["put"]);
+    for body in [b"\xff\xfe\xe9\0", b"\xfe\xff\0\xe9"] {
+        let stored = server.stored_by(|it| it.post("/topics/t", "text/plain;charset=utf-16", body));
+        assert_eq!(stored, ["\u{e9}"]);
+    }
+    let answer = server.post("/topics/t", "text/csv", "a;b\n1;2\n").json();
+    assert!(answer["read_as"].as_str().is_some_and(|it| it.contains("semicolon")), "{answer}");
 }
 
 #[test]
@@ -214,6 +230,11 @@ fn a_body_that_could_be_misread_is_refused_with_the_remedy() {
         ("", TEXT, &gzip(b"one"), 400, "Content-Encoding: gzip"),
         ("", NDJSON, b"{}\n{}\n{\"a\":}\n", 400, "line 3: invalid JSON"),
         ("?key_field=id", NDJSON, b"{\"id\":1}\n{\"di\":2}", 400, "line 2: no field"),
+        ("", "text/plain; charset=utf-16le", b"a\0\n\0b", 400, "line 2: "),
+        ("", JSON, br#"{"records":[{"value":1}]}"#, 415, "?format=json"),
+        ("", "application/vnd.ms-excel", b"<html>\n<table>\n", 415, "save it as CSV"),
+        ("", "text/csv; header=no", b"a\n1\n", 415, "present or absent"),
+        ("?quoting=none", TEXT, b"x", 400, "quoting applies to CSV"),
         ("?format=xml", TEXT, b"x", 400, "ndjson"),
         ("?keyfield=id", TEXT, b"x", 400, "keyfield"),
         ("?key=a&key_field=b", TEXT, b"x", 400, "not both"),
@@ -412,6 +433,10 @@ fn the_right_to_write_is_enough_and_without_it_nothing_is_told() {
 
     let large = format!("small\n{}", "x".repeat(300));
     assert_refused(&server.post("/topics/mine", TEXT, &large), 413, &["line 2", "200 bytes"]);
+    for (topic, word) in [("read", "lacks the right Write"), ("new", "may not create")] {
+        let answer = server.post(&format!("/topics/mine?dead_letter_topic={topic}"), TEXT, "x");
+        assert_refused(&answer, 403, &["dead_letter_topic", word]);
+    }
     assert_ok(&server.post("/topics/mine", TEXT, "small"));
     assert_eq!(server.kafka.end("mine", 0), 1);
     for topic in ["read", "secret", "absent"] {

@@ -81,6 +81,12 @@ def every_route_reaches_partitions_at_other_brokers(cluster):
     caller = Caller(node)
     assert caller.ask(f"/topics/{new}", "7")[0] == 200
     assert caller.read(new) == [7]
+    dead = lib.topic_name("dead")
+    cluster.topics.append(dead)
+    for body in ('{"k":1}\n8', "9"):
+        assert caller.ask(f"/topics/{new}?key_field=k&dead_letter_topic={dead}", body)[0] == 200
+    assert set(caller.read(dead)) == {8, 9}
+    assert '{"k":1}' in caller.ask(f"/topics/{new}/records?format=raw")[1]
     # More than one fetch takes, at each leader.
     lines = [f"{it:01000}" for it in range(3000)]
     for partition in range(4):

@@ -52,6 +52,30 @@ fn v2_stores_json_as_confluents_proxy_writes_it_and_binary_as_it_was() {
 }
 
 #[test]
+fn v1_is_base64_from_confluents_clients_and_json_from_rsyslog() {
+    const V1: &str = "application/vnd.kafka.v1+json";
+    let mut server = Server::start(&[]);
+    server.kafka.create("t", 1, &[]);
+    let (node, rsyslog, curl) = (("Accept", V1), ("Accept", "*/*"), ("User-Agent", "curl/8"));
+    let send = |server: &Server, sender: (&str, &str), json: &str| {
+        let body = format!(r#"{{"records":[{{"value":{json}}}]}}"#);
+        server.send("/topics/t", &[("Content-Type", V1), sender], body.as_bytes())
+    };
+    for (sender, json, expected) in [
+        (node, r#""aGVsbG8=""#, "hello"),
+        (node, r#""YWL/""#, "ab\u{fffd}"),
+        (node, r#"{"a":1}"#, r#"{"a":1}"#),
+        (curl, r#""YWJj""#, "abc"),
+        (rsyslog, r#""done""#, r#""done""#),
+        (rsyslog, r#""link up""#, r#""link up""#),
+    ] {
+        assert_eq!(server.stored_by(|it| send(it, sender, json)), [expected]);
+    }
+    assert_refused(&send(&server, node, r#""link up""#), 400, &["base64"]);
+    assert_refused(&send(&server, curl, r#""done""#), 415, &[V2_JSON, V2_BINARY]);
+}
+
+#[test]
 fn a_bad_record_of_v2_or_v3_keeps_the_whole_body_out() {
     let mut server = Server::start(&[]);
     server.kafka.create("t", 1, &[]);
@@ -76,6 +100,7 @@ fn a_bad_record_of_v2_or_v3_keeps_the_whole_body_out() {
     assert_refused(&server.post("/topics/t", avro, "{}"), 415, &["schema registry"]);
     let v3 = [
         (r#"{"value":{"type":"AVRO","data":1}}"#, "schema registry"),
+        (r#"{"value":{"schema_id":7,"data":1}}"#, "schema registry"),
         (r#"{"value":{"data":1}}"#, "no type"),
         (r#"{"value":{"type":"STRING","data":1}}"#, "not a string"),
         (r#"{"value":"bare"}"#, "object"),
@@ -101,7 +126,11 @@ fn v3_answers_each_record_with_an_object() {
         "key": { "type": "BINARY", "data": "AP8=" },
         "value": { "type": "JSON", "data": { "a": "b" } },
     });
-    let second = json!({ "partition_id": 1, "value": { "type": "STRING", "data": "text" } });
+    let text = json!({
+        "type": "STRING", "data": "text", "subject": null, "subject_name_strategy": null,
+        "schema_id": null, "schema_version": null, "schema": null,
+    });
+    let second = json!({ "partition_id": 1, "key": null, "value": text });
     let answer = server.post(V3, JSON, format!("{first}{second}"));
     assert_ok(&answer);
     let objects = serde_json::Deserializer::from_slice(&answer.body).into_iter::<Value>();
@@ -114,6 +143,8 @@ fn v3_answers_each_record_with_an_object() {
     });
     assert_eq!((objects.len(), &objects[0]), (2, &expected));
     assert_eq!(objects[1]["offset"], 1);
+    let clusters = rest::get(server.port, "/v3/clusters").json();
+    assert_eq!(clusters["data"][0]["cluster_id"], cluster.as_str());
     assert_eq!(server.values("t", 1), [r#"{"a":"b"}"#, "text"]);
     let stored = server.records("t", 1).remove(0);
     assert_eq!((stored.key, stored.timestamp), (Some(vec![0, 0xff]), 1_612_552_482_000));

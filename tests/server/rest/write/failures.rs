@@ -1,6 +1,6 @@
 //! A disk that is full, fails or hangs: the answer is 503, and 200 only for what is stored.
 
-use super::{Server, TEXT, V2_JSON, assert_ok, assert_refused};
+use super::{NDJSON, Server, TEXT, V2_JSON, assert_ok, assert_refused};
 use crate::support::faulty_disk::FaultyDisk;
 use crate::support::mount::Mount;
 use crate::support::process::Launch;
@@ -40,4 +40,17 @@ fn one_partition_that_fails_or_hangs_makes_the_request_503() {
         assert_ok(&server.post("/topics/t/partitions/0", TEXT, "others go on"));
         drop(fault);
     }
+}
+
+#[test]
+fn a_failing_dead_letter_topic_keeps_the_valid_records_for_the_retry() {
+    let Some(mut disk) = FaultyDisk::mount() else { return };
+    let mut server = Server::of(disk.launch("uring", "data").journal(false));
+    let path = "/topics/t?dead_letter_topic=dead";
+    assert_ok(&server.post(path, NDJSON, "1\nbad"));
+    let fault = disk.fail("EIO sync dead-0 0");
+    assert_refused(&server.post(path, NDJSON, "2\nbad"), 503, &["dead_letter_topic"]);
+    assert_ok(&server.post(path, NDJSON, "3"));
+    assert_eq!(server.values("t", 0), ["1", "3"]);
+    drop(fault);
 }

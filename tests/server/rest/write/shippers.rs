@@ -78,9 +78,12 @@ fn vectors_health_check_passes_if_a_write_would() {
     let head = |server: &Server, path: &str| rest::call(server.port, "HEAD", path, &[], b"").status;
     let creating = Server::start(&[]);
     assert_eq!(head(&creating, "/topics/new?key_field=id"), 200);
+    let of_partition = |it| head(&creating, &format!("/topics/new/partitions/{it}?key_field=id"));
+    assert_eq!([0, 1].map(of_partition), [200, 404]);
     assert_eq!(creating.topics(), json!([]));
     let mut strict = Server::start(&["auto.create.topics.enable=false"]);
     strict.kafka.create("t", 1, &[]);
+    assert_eq!(head(&strict, "/topics/t/partitions/0?key_field=id"), 200);
     assert_eq!(
         ["/topics", "/topics/t", "/topics/new"].map(|it| head(&strict, it)),
         [200, 200, 404]

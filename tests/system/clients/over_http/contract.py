@@ -37,6 +37,9 @@ ENCODERS = {
 COMPANIONS = {
     "time_format": {"time_field": "time"},
     "separator": {"Content-Type": "text/csv"},
+    "header_row": {"Content-Type": "text/csv"},
+    "columns": {"Content-Type": "text/csv"},
+    "quoting": {"Content-Type": "text/csv"},
     "follow": {"limit": 1},
     "timeout": {"Accept": V2_JSON, **STATELESS},
     "max_bytes": {"Accept": V2_JSON, **STATELESS},
@@ -200,10 +203,13 @@ def try_refusals(contract, operation):
         contract.expect(404, operation, {"{partition}": 99})
     if operation.bodies:
         contract.expect(400, operation, {"body": "{"})
+        contract.expect(200, operation, {"body": "{]", "dead_letter_topic": "rejected"})
         contract.expect(413, operation, {"body": " " * (BODY_BYTES_MAX + 1)})
         contract.expect(415, operation, {"Content-Type": "image/png", "body": "a"})
     if V2_JSON in operation.bodies:
         contract.expect(422, operation, {"Content-Type": V2_JSON, "body": {"records": []}})
+        mixed = {"Content-Type": V2_JSON, "body": {"records": [{"value": 1}, 2]}}
+        contract.expect(200, operation, mixed | {"skip_invalid": True})
     if 400 in operation.responses and operation.method != "HEAD":
         message = json.loads(contract.expect(400, operation, {"unknown": 1}).body)["message"]
         taken = set(message.partition("this route takes ")[2].split(", ")) - {"none"}
@@ -229,7 +235,7 @@ def try_reads(contract, operation):
 
 def try_open_port(contract):
     server = contract.server
-    for topic in ("events", "bytes"):
+    for topic in ("events", "bytes", "rejected"):
         server.create(topic)
     call(server, "POST", "/topics/events?format=ndjson&key=1&header=a:b", b'{"n":1}\n{"n":2}\n')
     call(server, "POST", "/topics/bytes?format=binary", b"\xff\x00")

@@ -10,7 +10,7 @@ ATTEMPTS = """(async (topic) => {
     await post({method: "PUT"}).then(note("put"), ignore);
     await post({body: '"written"', headers: {"Content-Type": "application/json"}})
         .then(note("json"), ignore);
-    await post({mode: "no-cors"}).catch(ignore);
+    await post({mode: "no-cors"}).then(note("no-cors"), ignore);
     await fetch(topic + "/records").then(note("fetch"), ignore);
     await new Promise((done) => {
         const events = new EventSource(topic + "/records?from=earliest&follow=true");
@@ -52,7 +52,8 @@ def check_a_page_of_another_origin(world):
 
 def check_a_page_of_an_allowed_origin(world):
     found = attempt(world, world.allowed_origin, "allowed")
-    world.report.equal("an allowed origin", found, (["post", "put", "json", "fetch", "events"], 5))
+    ways = ["post", "put", "json", "no-cors", "fetch", "events"]
+    world.report.equal("an allowed origin", found, (ways, 5))
 
 
 def check_the_script_of_the_manual(world):

@@ -5,6 +5,7 @@ line has to arrive. curl notes each 200, whose records have to be at the offsets
 """
 
 import contextlib
+import datetime
 import gzip
 import itertools
 import json
@@ -30,7 +31,7 @@ BODIES = (
 )
 SYSLOG_SOURCE = """@version: current
 options {{ time-reopen(1); }};
-source s_src {{ file("{lines}" flags(no-parse) follow-freq(0.1)); }};
+source s_src {{ file("{lines}" flags({flags}) follow-freq(0.1)); }};
 """
 TELEGRAF_INPUT = """[agent]
   flush_interval = "100ms"
@@ -42,10 +43,10 @@ TELEGRAF_INPUT = """[agent]
 """
 
 
-def syslog_ng(folder, configuration):
+def syslog_ng(folder, configuration, flags="no-parse"):
     """The copy that scripts/dev/client-deps has unpacked, reading `folder`/lines."""
     root, file = CACHE / "syslog-ng", folder / "syslog-ng.conf"
-    file.write_text(SYSLOG_SOURCE.format(lines=folder / "lines") + configuration)
+    file.write_text(SYSLOG_SOURCE.format(lines=folder / "lines", flags=flags) + configuration)
     modules = next(root.glob("usr/lib/**/libhttp.so")).parent
     libraries = ":".join({str(it.parent) for it in root.rglob("lib*.so.*")})
     command = [root / "usr/sbin/syslog-ng", "--foreground", "--stderr", "--no-caps"]
@@ -187,6 +188,23 @@ def check_syslog_ng_with_tls_and_a_password(world):
     shipper.feed()
     with syslog_ng(shipper.folder, configuration.replace("/syslog?", f"/{shipper.topic}?")):
         shipper.verify(world.report, server)
+
+
+def check_syslog_ng_with_a_clock_that_is_ahead(world):
+    server, now = world.server, datetime.datetime.now(datetime.UTC)
+    shipper, dead = syslog_shipper(world, "clocks"), "clocks-rejected"
+    shipper.line = f"<13>{now:%FT%TZ} web-1 app: line %d\n"
+    for topic in (shipper.topic, dead):
+        server.create(topic)
+    ahead = now + datetime.timedelta(hours=2)
+    (shipper.folder / "lines").write_text(f"<13>{ahead:%FT%TZ} switch-1 app: port up\n")
+    shipper.feed(50)
+    (configuration,) = examples("conf", server.address)
+    configuration = configuration.replace("/syslog?", "/clocks?").replace("=rejected", f"={dead}")
+    with syslog_ng(shipper.folder, configuration, flags=""):
+        shipper.verify(world.report, server)
+    letters = {json.loads(it.value)["message"] for it in server.stored(dead).values()}
+    world.report.equal("the dead letters", letters, {"port up"})
 
 
 def check_kills(world):

@@ -1,0 +1,116 @@
+//! Runs the parser over a body, and routes each record: a valid one into the topic's batches, and
+//! an invalid one according to the request's policy.
+
+use super::batches::{Batch, Batcher, Record};
+use super::dead_letters::DeadLetters;
+use super::destination::Destination;
+use super::invalid::Tally;
+use super::memory::Memory;
+use crate::ingest::{self, Cause, Options, ParseError, Parsed};
+use crate::rest::error::RestError;
+
+/// Collects the records of one request.
+pub struct Intake<'a> {
+    pub memory: &'a mut Memory,
+    pub batcher: Batcher<'a>,
+    pub dead_letters: Option<DeadLetters<'a>>,
+    /// The invalid records so far. With `None`, the first invalid record refuses the request.
+    pub invalid: Option<Tally>,
+}
+
+/// The batches of a request.
+pub struct Batches {
+    pub valid: Vec<Batch>,
+    pub dead_letters: Vec<Batch>,
+}
+
+enum Failure {
+    /// The parser cannot tell where the next record begins.
+    Parse(ParseError),
+    Refusal(RestError),
+}
+
+impl From<ParseError> for Failure {
+    fn from(error: ParseError) -> Failure {
+        Failure::Parse(error)
+    }
+}
+
+impl Intake<'_> {
+    /// Adds a valid record, and returns its partition.
+    pub fn push(&mut self, record: &Record<'_>) -> Result<i32, RestError> {
+        self.batcher.push(record, self.memory)
+    }
+
+    /// Calls `add` for the records in a part of a body, and then `note` with the outcome, which is
+    /// `None` for an invalid record. `lines_before` is the number of line breaks before the part.
+    pub fn read<T>(
+        &mut self,
+        part: &[u8],
+        mut options: Options,
+        lines_before: u64,
+        mut add: impl FnMut(&mut Self, Parsed<'_>) -> Result<T, RestError>,
+        mut note: impl FnMut(&mut Memory, Option<T>) -> Result<(), RestError>,
+    ) -> Result<ingest::Reading, RestError> {
+        // A record that is too large for its topic may still fit into the dead-letter topic. A
+        // record that the parser cuts then fills the whole room, and so is marked as truncated.
+        let room = self.dead_letters.as_ref().map_or(0, DeadLetters::room_bytes);
+        options.record_bytes_max = options.record_bytes_max.max(room);
+        let (to, mut number) = (self.batcher.to, 0);
+        let outcome = ingest::parse_each(part, &options, |record| {
+            number += 1;
+            let (added, original) = match record {
+                Ok(parsed) => {
+                    let added = add(self, Parsed { line: lines_before + parsed.line, ..parsed });
+                    (added, parsed.value)
+                }
+                Err(it) => (Err(refusal(&it.cause, to).at(lines_before + it.line)), it.bytes),
+            };
+            let added = match added {
+                Ok(added) => Ok(Some(added)),
+                Err(error) => self.reject(number, original, error).map(|()| None),
+            };
+            added.and_then(|it| note(self.memory, it)).map_err(Failure::Refusal)
+        });
+        outcome.map_err(|failure| match failure {
+            Failure::Refusal(error) => error,
+            Failure::Parse(it) => refusal(&it.cause, to).at(lines_before + it.line),
+        })
+    }
+
+    /// Closes the open batches.
+    pub fn finish(self) -> Result<Batches, RestError> {
+        let valid = self.batcher.finish(self.memory)?;
+        let dead_letters = self.dead_letters.map(|it| it.finish(self.memory)).transpose()?;
+        Ok(Batches { valid, dead_letters: dead_letters.unwrap_or_default() })
+    }
+
+    /// Applies the policy to the record with this number. An error without a line, such as a lack
+    /// of memory, is not the record's fault, and fails the request under any policy.
+    fn reject(
+        &mut self,
+        number: u64,
+        original: &[u8],
+        mut error: RestError,
+    ) -> Result<(), RestError> {
+        let Some((line, cause)) = error.line_and_cause() else { return Err(error) };
+        let Some(tally) = &mut self.invalid else {
+            if line < number {
+                error.message += &format!(" (record {number})");
+            }
+            return Err(error);
+        };
+        tally.add(number, line, cause)?;
+        match &mut self.dead_letters {
+            Some(dead_letters) => dead_letters.push(original, line, cause, self.memory),
+            None => Ok(()),
+        }
+    }
+}
+
+fn refusal(cause: &Cause, to: &Destination) -> RestError {
+    match cause {
+        Cause::TooLarge(_) => RestError::too_large(to.too_large()),
+        cause => RestError::bad_request(cause.to_string()),
+    }
+}

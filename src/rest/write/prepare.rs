@@ -1,0 +1,104 @@
+//! The part of a write that stores nothing: it checks the topics, receives and converts the body,
+//! and creates missing topics.
+
+use axum::body::Body;
+use tokio::time::{Instant, timeout_at};
+
+use super::convert::{Conversion, Converted, Head};
+use super::destination::{Destination, no_partition};
+use super::invalid::OnInvalid;
+use super::memory::Memory;
+use super::send::{self, BROKER_WAIT_MAX};
+use super::{body, dead_letters};
+use crate::client::Client;
+use crate::format::names::TopicName;
+use crate::rest::caller::Caller;
+use crate::rest::error::RestError;
+use crate::rest::gateway::Gateway;
+
+/// A write that is ready to be sent: its batches are built and its topics exist.
+pub struct Prepared {
+    pub conversion: Conversion,
+    pub converted: Converted,
+    /// The caller's Kafka client, which knows the topics' leaders.
+    pub client: Client,
+    pub cluster_id: String,
+    /// The deadline for the first acknowledgement.
+    pub deadline: Instant,
+}
+
+struct Opened {
+    client: Client,
+    cluster_id: String,
+    /// Whether somebody else has created one of the topics first, with other settings.
+    has_changed: bool,
+}
+
+pub async fn prepare(
+    gateway: &Gateway,
+    caller: &Caller,
+    topic: &TopicName,
+    head: Head,
+    body: Body,
+) -> Result<Prepared, RestError> {
+    let conversion = receive(gateway, caller, topic, head, body).await?;
+    // Before a topic is created, so that a bad body leaves none behind.
+    let (mut conversion, mut converted) = conversion.run(gateway).await?;
+
+    let mut deadline = Instant::now() + BROKER_WAIT_MAX;
+    let opened = timeout_at(deadline, open(caller, &mut conversion)).await;
+    let Opened { client, cluster_id, has_changed } = opened.map_err(|_| send::timed_out())??;
+    if has_changed {
+        conversion.discard(converted);
+        (conversion, converted) = conversion.run(gateway).await?;
+        deadline = Instant::now() + BROKER_WAIT_MAX;
+    }
+    Ok(Prepared { conversion, converted, client, cluster_id, deadline })
+}
+
+/// Reads the body, unless the request can be refused from its URL and headers alone.
+async fn receive(
+    gateway: &Gateway,
+    caller: &Caller,
+    topic: &TopicName,
+    head: Head,
+    body: Body,
+) -> Result<Conversion, RestError> {
+    caller.check_reach()?;
+    body::check_length(&body, &gateway.limits)?;
+    let finding = async {
+        let to = Destination::find(caller, topic).await?;
+        let OnInvalid::DeadLetter(name) = &head.parameters.on_invalid else {
+            return Ok((to, None));
+        };
+        dead_letters::find(caller, name, topic).await.map(|it| (to, Some(it)))
+    };
+    let found = timeout_at(Instant::now() + BROKER_WAIT_MAX, finding).await;
+    let (to, dead_letters_to) = found.map_err(|_| send::timed_out())??;
+    if let Some(partition) = head.parameters.partition.filter(|it| !to.has(*it)) {
+        return Err(no_partition(to.lacks(partition)));
+    }
+    let mut memory = Memory::new(gateway.reserve_for_writing());
+    let body = body::receive(body, &gateway.limits, &mut memory).await?;
+    Ok(Conversion { head, body, to, dead_letters_to, memory })
+}
+
+/// Creates the missing topics. The dead-letter topic is created even if every record is valid, so
+/// that a missing right shows at a shipper's first request and not weeks later.
+async fn open(caller: &Caller, conversion: &mut Conversion) -> Result<Opened, RestError> {
+    let Conversion { to, dead_letters_to, .. } = conversion;
+    let new_dead_letters_to = dead_letters_to.as_mut().filter(|it| it.is_new);
+    let creates = to.is_new || new_dead_letters_to.is_some();
+    let client = if creates { caller.creating_client().await? } else { caller.client().await? };
+    let (is_in_cluster, mut has_changed) = (caller.shared.to_brokers.is_some(), false);
+    if let Some(new) = new_dead_letters_to {
+        new.open(&client, is_in_cluster).await.map_err(dead_letters::in_context)?;
+        has_changed = new.await_creation(caller).await.map_err(dead_letters::in_context)?;
+        dead_letters::check(new, &to.name)?;
+    }
+    let cluster_id = to.open(&client, is_in_cluster).await?;
+    if to.is_new {
+        has_changed |= to.await_creation(caller).await?;
+    }
+    Ok(Opened { client, cluster_id, has_changed })
+}

@@ -39,14 +39,15 @@ pub(super) const CLUSTER: &[Setting] = &[
         JOIN,
         Kind::List,
         None,
-        "Controllers to join, as HOST:PORT. Overrides all other settings that name controllers.",
+        "Makes the broker join a cluster. Lists the cluster's controllers, as HOST:PORT. Overrides \
+         all other settings that name controllers.",
     ),
     of(
         ROLES,
         Kind::List,
         None,
-        "Set to `broker` to join the controllers named in `controller.quorum.bootstrap.servers` \
-         or `controller.quorum.voters`.",
+        "Set to `broker` to join the cluster whose controllers are named in \
+         `controller.quorum.bootstrap.servers` or `controller.quorum.voters`.",
     ),
     of(BOOTSTRAP, Kind::List, None, "Controller addresses, as HOST:PORT."),
     of(

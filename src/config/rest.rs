@@ -66,8 +66,8 @@ pub(super) const REST: &[Setting] = &[
         IN_FLIGHT,
         Kind::Long(1, 1 << 40),
         Some("201326592"),
-        "Total memory for REST requests. The default is at least three times \
-         `uringlog.rest.decoded.bytes.max`. A memory budget can lower the default.",
+        "Total memory for REST requests. A memory budget can lower the default. However, the \
+         default is never less than three times `uringlog.rest.decoded.bytes.max`.",
     ),
     of(
         CONNECTIONS,
@@ -79,8 +79,8 @@ pub(super) const REST: &[Setting] = &[
         FOLLOWERS,
         Kind::INT_NOT_NEGATIVE,
         Some("512"),
-        "Maximum number of REST requests that follow a topic. A memory budget can lower the \
-         default.",
+        "Maximum number of REST requests that stream new records with `follow=true`. A memory \
+         budget can lower the default.",
     ),
     of(
         RECEIVE,

@@ -448,8 +448,9 @@ const BROKER: &[Setting] = &[
         "uringlog.sync.interval.ms",
         Kind::Long(0, 86_400_000),
         Some("2000"),
-        "Delay between an append and its background sync. If this is not set, a busy shard may \
-         delay small syncs for 8 seconds. `0` disables background syncs.",
+        "Delay between an append and its background sync. Unless you set this explicitly, a busy \
+         shard may wait 8 seconds to sync a partition with less than 256 KiB of new data. `0` \
+         disables background syncs.",
     ),
     of(
         "uringlog.sync.bytes",
@@ -462,7 +463,8 @@ const BROKER: &[Setting] = &[
         "uringlog.sync.per.second",
         Kind::Long(1, 1_000_000),
         Some("200"),
-        "Maximum rate of small background syncs on a busy shard.",
+        "Maximum number of background syncs per second on a busy shard. Applies to indexes, and to \
+         partitions with less than 256 KiB of new data.",
     ),
     of(
         "uringlog.unsynced.bytes.max",
@@ -475,8 +477,8 @@ const BROKER: &[Setting] = &[
         "uringlog.reserve.bytes",
         Kind::LONG_NOT_NEGATIVE,
         Some("16777216"),
-        "Disk space reserved for deletions, shutdown and recovery on a full disk. The broker adds \
-         up to 128 MiB for the commit journals. `0` disables the reserve.",
+        "Disk space reserved for deletions, shutdown and recovery on a full disk. The broker also \
+         reserves at most 128 MiB for replaying the commit journals. `0` disables the reserve.",
     ),
     of(
         "uringlog.cache.bytes.max",
@@ -567,14 +569,14 @@ const BROKER: &[Setting] = &[
         "uringlog.plain.syncs",
         Kind::OneOf(&["inline", "pool"]),
         Some("inline"),
-        "Selects whether the plain-file engine syncs on the shard's thread or on a thread pool. \
-         Defaults to `pool` if the broker falls back from io_uring.",
+        "If io_uring is not in use, selects whether syncs run on the shard's thread or on a thread \
+         pool. Defaults to `pool` if the broker falls back from io_uring.",
     ),
     of(
         "uringlog.plain.writes",
         Kind::OneOf(&["buffered", "direct"]),
         Some("buffered"),
-        "Selects buffered or direct I/O for the plain-file engine. Defaults to `direct` if the \
+        "If io_uring is not in use, selects buffered or direct I/O. Defaults to `direct` if the \
          broker falls back from io_uring.",
     ),
     of(

@@ -81,3 +81,20 @@ impl Tally {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tally_lists_the_first_causes_and_ends_at_the_limit() {
+        let mut tally = Tally::default();
+        for line in (1..).take(INVALID_RECORDS_MAX) {
+            tally.add(line, line, "bad").expect("it is within the limit");
+        }
+        assert!(tally.listed.iter().map(|it| it.line).eq(1..=10));
+        let error = tally.add(0, 7, "worse").expect_err("it is beyond the limit");
+        assert_eq!(error.status.as_u16(), 413);
+        assert!(error.message.ends_with("1048576 invalid records, such as line 7: worse"));
+    }
+}

@@ -173,6 +173,14 @@ fn headers(json: &RawValue, line: u64) -> Result<Vec<OwnedHeader>, RestError> {
 
 fn time(json: &RawValue, line: u64) -> Result<Timestamp, RestError> {
     let text = serde_json::from_str::<Text<'_>>(json.get());
-    let time = ingest::event_time(text.as_ref().map_or(json.get(), |it| &*it.0));
-    time.map_err(|cause| RestError::bad_request(format!("timestamp: {cause}")).at(line))
+    let text = text.as_ref().map_or(json.get(), |it| &*it.0);
+    // The parser's message would advise `time_format`, which this route lacks.
+    ingest::event_time(text).map_err(|_| {
+        let cause = format!(
+            "the timestamp {} is invalid, ambiguous or before 1970; write it like \
+             2026-11-30T14:00:00Z",
+            quoted(text)
+        );
+        RestError::bad_request(cause).at(line)
+    })
 }

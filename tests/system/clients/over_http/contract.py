@@ -38,7 +38,7 @@ COMPANIONS = {
     "time_format": {"time_field": "time"},
     "separator": {"Content-Type": "text/csv"},
     "header_row": {"Content-Type": "text/csv"},
-    "columns": {"Content-Type": "text/csv"},
+    "columns": {"Content-Type": "text/csv", "header_row": 1},
     "quoting": {"Content-Type": "text/csv"},
     "follow": {"limit": 1},
     "timeout": {"Accept": V2_JSON, **STATELESS},

@@ -81,7 +81,7 @@ pub fn utc(ms: i64) -> String {
 
 /// A date, perhaps a time, perhaps a zone; UTC without one.
 fn calendar(text: &str) -> Option<i64> {
-    let (date, time) = match text.split_once(['T', ' ']) {
+    let (date, time) = match text.split_once(['T', 't', ' ']) {
         Some((date, time)) => (date, time),
         None => (text, "00:00"),
     };
@@ -123,11 +123,10 @@ fn clock_ms(clock: &str) -> Option<i64> {
         }
         _ => numbers(whole, ':', [2, 2, 2])?,
     };
-    let milli = match fraction.len() {
-        1..=9 => digits(&format!("{fraction:0<3}")[..3])?,
-        _ => return None,
-    };
-    digits(fraction)?;
+    if fraction.is_empty() || !fraction.bytes().all(|it| it.is_ascii_digit()) {
+        return None;
+    }
+    let milli = digits(&format!("{fraction:0<3.3}"))?;
     let is_valid = hour < 24 && minute < 60 && second < 60;
     is_valid.then_some(hour * HOUR_MS + minute * MINUTE_MS + second * SECOND_MS + milli)
 }
@@ -176,6 +175,7 @@ mod tests {
             ("1970-01-01", 0),
             ("2000-02-29", 951_782_400_000),
             ("2023-11-14T22:13:20.123Z", 1_700_000_000_123),
+            ("2023-11-14t22:13:20.123456789012345678901z", 1_700_000_000_123),
             ("2023-11-14 22:13:20.123", 1_700_000_000_123),
             ("2023-11-14T22:13:20.1", 1_700_000_000_100),
             ("2023-11-14T23:13+01:00", 1_699_999_980_000),
@@ -201,6 +201,7 @@ mod tests {
             "2023-11-14T22:60",
             "2023-11-14T2:00",
             "2023-11-14T22:13:20.",
+            "2023-11-14T22:13:20.éé",
             "2023-11-14T22:13+1:00",
             "2023-11-14T22:13+99:00",
             "15",

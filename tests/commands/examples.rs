@@ -41,6 +41,11 @@ fn the_command_line_prints_what_it_shows() {
 }
 
 #[test]
+fn the_page_on_files_prints_what_it_shows() {
+    check("docs/input-files.md", 1);
+}
+
+#[test]
 fn the_offline_tools_print_what_they_show() {
     check("docs/data-directory.md", 4);
 }

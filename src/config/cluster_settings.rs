@@ -39,8 +39,8 @@ pub(super) const CLUSTER: &[Setting] = &[
         JOIN,
         Kind::List,
         None,
-        "Makes the broker join a cluster. Lists the cluster's controllers, as HOST:PORT. Overrides \
-         all other settings that name controllers.",
+        "Controllers of the cluster to join, as HOST:PORT. This list overrides all other settings \
+         that name controllers.",
     ),
     of(
         ROLES,

@@ -66,8 +66,8 @@ pub(super) const REST: &[Setting] = &[
         IN_FLIGHT,
         Kind::Long(1, 1 << 40),
         Some("201326592"),
-        "Total memory for REST requests. A memory budget can lower the default. However, the \
-         default is never less than three times `uringlog.rest.decoded.bytes.max`.",
+        "Total memory for REST requests. The default depends on the memory budget, and is at least \
+         three times `uringlog.rest.decoded.bytes.max`.",
     ),
     of(
         CONNECTIONS,

@@ -60,8 +60,8 @@ pub(super) const SECURITY: &[Setting] = &[
     ),
     secret(
         "sasl.jaas.config",
-        "Users and passwords for PLAIN. Must be set as \
-         `listener.name.NAME.plain.sasl.jaas.config`.",
+        "PLAIN users, OAUTHBEARER options, or the broker's own login in a cluster. Set it as \
+         `listener.name.NAME.MECHANISM.sasl.jaas.config`.",
     ),
     of(
         "sasl.server.max.receive.size",

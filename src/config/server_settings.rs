@@ -43,7 +43,12 @@ const fn joined<const COUNT: usize>() -> [Setting; COUNT] {
 
 const BROKER: &[Setting] = &[
     of("node.id", Kind::INT_NOT_NEGATIVE, Some("1"), "The broker's id. Required in a cluster."),
-    of("log.dirs", Kind::List, None, "The data directory. Only one directory is supported."),
+    of(
+        "log.dirs",
+        Kind::List,
+        None,
+        "The data directory; only one is supported. If unset, the broker uses `./data`.",
+    ),
     of("log.dir", Kind::Text, None, "The data directory, if `log.dirs` is not set."),
     of(
         "num.partitions",
@@ -448,9 +453,9 @@ const BROKER: &[Setting] = &[
         "uringlog.sync.interval.ms",
         Kind::Long(0, 86_400_000),
         Some("2000"),
-        "Delay between an append and its background sync. Unless you set this explicitly, a busy \
-         shard may wait 8 seconds to sync a partition with less than 256 KiB of new data. `0` \
-         disables background syncs.",
+        "Delay between an append and its background sync. `0` disables background syncs. If this \
+         is not set, the delay can grow to 8 seconds under load for partitions with less than 256 \
+         KiB of new data.",
     ),
     of(
         "uringlog.sync.bytes",
@@ -463,8 +468,8 @@ const BROKER: &[Setting] = &[
         "uringlog.sync.per.second",
         Kind::Long(1, 1_000_000),
         Some("200"),
-        "Maximum number of background syncs per second on a busy shard. Applies to indexes, and to \
-         partitions with less than 256 KiB of new data.",
+        "Maximum rate at which a busy shard makes small background syncs. A sync is small if it \
+         covers an index or less than 256 KiB of records.",
     ),
     of(
         "uringlog.unsynced.bytes.max",
@@ -523,8 +528,8 @@ const BROKER: &[Setting] = &[
         "uringlog.frames.bytes.max",
         Kind::LONG_POSITIVE,
         Some("134217728"),
-        "Memory for requests, per shard. Must be at least `socket.request.max.bytes`. A memory \
-         budget can lower the default.",
+        "Memory for requests, per shard. A memory budget can lower the default. The default grows \
+         to fit `socket.request.max.bytes`, and an explicit value must be at least that large.",
     ),
     of(
         "uringlog.decompressed.bytes.max",
@@ -543,7 +548,8 @@ const BROKER: &[Setting] = &[
         "uringlog.connection.follow.enable",
         Kind::Boolean,
         Some("true"),
-        "Moves each connection to the shard whose partitions it uses most.",
+        "Moves a connection to another shard if nearly all its requests are for that shard's \
+         partitions.",
     ),
     of(
         "uringlog.ring.entries",

@@ -71,7 +71,7 @@ pub async fn find(
 ) -> Result<Destination, RestError> {
     if name.collides_with(source) {
         return Err(RestError::bad_request(format!(
-            "dead_letter_topic must differ from the topic {source}; use a name such as {source}-dead"
+            "dead_letter_topic must differ from {source}; use a name such as {source}-dead"
         )));
     }
     let to = Destination::find(caller, name).await.map_err(in_context)?;

@@ -214,7 +214,7 @@ impl Divider {
         match &self.ends {
             Ends::Nothing | Ends::Newline | Ends::AnyLineEnd => true,
             Ends::Row(rows) => rows.can_skip(spans_lines),
-            Ends::Value(values) => !spans_lines || values.is_delimited(),
+            Ends::Value(values) => values.can_skip(spans_lines),
         }
     }
 

@@ -36,6 +36,32 @@ pub(super) struct Values {
     depth: usize,
     /// Whether the latest value ended with all its brackets and strings closed.
     is_balanced: bool,
+    overrun: Overrun,
+}
+
+/// Detects that a missing bracket or a stray quote has made a value run into the next values.
+#[derive(Default)]
+struct Overrun {
+    /// The last byte outside strings that is not white space. A string counts as its quote.
+    previous: Option<u8>,
+    /// Whether a string was followed by text, so that strings and structure may be swapped.
+    has_stray_quote: bool,
+    is_found: bool,
+}
+
+impl Overrun {
+    fn outside_string(&mut self, byte: u8) {
+        if !byte.is_ascii_whitespace()
+            && let Some(previous) = self.previous.replace(byte)
+        {
+            self.has_stray_quote |= previous == b'"' && !matches!(byte, b',' | b':' | b']' | b'}');
+            self.is_found |= byte == b'{' && !matches!(previous, b',' | b':' | b'[');
+        }
+    }
+
+    fn inside_string(&mut self, text: &[u8]) {
+        self.is_found |= self.has_stray_quote && text.contains(&b'{');
+    }
 }
 
 impl Values {
@@ -58,15 +84,17 @@ impl Values {
             (place, first) => {
                 self.place = if place == Place::Top { place } else { Place::AfterElement };
                 self.inside = if is_delimiter(first) { Inside::Brackets } else { Inside::Scalar };
+                self.overrun = Overrun::default();
                 return Ok(self.scan_value(text));
             }
         };
         Ok(Scan::Between(1))
     }
 
-    /// Whether the end of the latest value is certain, whatever faults the value has inside.
-    pub(super) fn is_delimited(&self) -> bool {
-        self.inside == Inside::Nothing && self.is_balanced
+    /// Whether the latest value can be left out without losing the values after it.
+    pub(super) fn can_skip(&self, spans_lines: bool) -> bool {
+        let is_delimited = self.inside == Inside::Nothing && self.is_balanced;
+        !self.overrun.is_found && (is_delimited || !spans_lines)
     }
 
     /// Fails if the input has ended inside the top-level array.
@@ -78,8 +106,12 @@ impl Values {
         let mut at = 0;
         while at < text.len() {
             if self.inside == Inside::String {
-                let Some(plain) = memchr3(b'"', b'\\', b'\n', &text[at..]) else { break };
+                let plain = memchr3(b'"', b'\\', b'\n', &text[at..]);
+                self.overrun.inside_string(&text[at..plain.map_or(text.len(), |it| at + it)]);
+                let Some(plain) = plain else { break };
                 at += plain;
+            } else if self.inside == Inside::Brackets {
+                self.overrun.outside_string(text[at]);
             }
             match (self.inside, text[at]) {
                 (Inside::Scalar, byte) if is_delimiter(byte) => return self.end(at),

@@ -216,6 +216,24 @@ fn one_odd_record_spoils_no_other() {
 }
 
 #[test]
+fn a_bad_json_value_is_not_skipped_with_the_good_ones_after_it() {
+    for (body, expected) in [
+        (r#"{"a":0}{"a":NaN,"b":[{},{}]}{"a":2}"#, Some(2)),
+        (r#"[{"a":0},{"m":"say "hi" now"},{"a":2}]"#, Some(2)),
+        (r#"{"a":0}{"a":1}{"a":"#, Some(2)),
+        (r#"{"a":0}{"a":1{"a":2}{"a":3}"#, None),
+        (r#"[{"m":"5" disk"},{"a":2},{"m":"5" disk"}]"#, None),
+    ] {
+        let (options, mut good) = (Options::new(Format::Json), 0);
+        let parsed = ingest::parse_each::<ParseError>(body.as_bytes(), &options, |it| {
+            good += usize::from(it.is_ok());
+            Ok(())
+        });
+        assert_eq!(parsed.ok().map(|_| good), expected, "{body}");
+    }
+}
+
+#[test]
 fn the_other_records_show_the_unit_of_a_time() {
     let last = |times: &str| {
         let body: String = times.split(' ').map(|it| format!("{{\"t\":{it}}}\n")).collect();

@@ -22,7 +22,11 @@ use crate::inspect::{dump, explain, flat, repair, verify};
 const FAILURE: u8 = 1;
 
 pub(super) fn run(mut line: CommandLine, version: Version, log_levels: LogLevels) -> ExitCode {
-    let applied = line.command.connection().map(|server| profile::apply(server, line.origins));
+    let checks_own_server = matches!(line.command, Command::Health(_))
+        && line.origins.profile.is_none()
+        && health::has_own_server();
+    let server = line.command.connection().filter(|_| !checks_own_server);
+    let applied = server.map(|server| profile::apply(server, line.origins));
     let note = match applied.transpose() {
         Ok(note) => note.flatten(),
         Err(why) => return exit(Err(why)),

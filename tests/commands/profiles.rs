@@ -56,7 +56,8 @@ fn credentials_go_only_where_they_are_meant_to() {
         ("URINGLOG_PROFILE=p URINGLOG_BOOTSTRAP=OTHER topic list", "profile p was not used"),
         ("URINGLOG_PROFILE= topic list -b OWN", "SASL"),
         ("URINGLOG_SASL_PASSWORD=wrong topic list", "used profile p"),
-        ("topic list --command-config /dev/null", "but not its TLS and SASL"),
+        ("topic list --profile p --command-config /dev/null", "but not its TLS and SASL"),
+        ("URINGLOG_LISTENERS=PLAINTEXT://127.0.0.1:1 health", "127.0.0.1:1"),
         ("topic list --profile P", "did you mean p?"),
         ("profile create p -b OWN", "--force"),
         ("profile create q -b OWN --tls-ca absent.pem", "/absent.pem"),
@@ -64,6 +65,7 @@ fn credentials_go_only_where_they_are_meant_to() {
         let error = say(line).failed();
         assert!(error.contains(part), "{line}: {error}");
     }
+    assert!(!say("topic list --command-config absent").failed().contains("used profile"));
     assert!(say("profile delete p").fine().contains("no default profile"));
     assert_eq!(say("profile list --json").fine(), "[]\n");
 }

@@ -10,6 +10,7 @@ use futures_util::future::select_ok;
 use kafka_protocol::messages::MetadataRequest;
 use serde_json::json;
 
+pub(super) use self::target::has_own_server;
 use self::target::{Lock, Target};
 use super::args;
 use super::command::CommandError;

@@ -45,6 +45,16 @@ impl Target {
     }
 }
 
+/// Whether the environment configures a server, which is then checked instead of the default
+/// profile's.
+pub(in crate::cli) fn has_own_server() -> bool {
+    let sources = args::serve::sources_of_environment();
+    let addresses =
+        |it: ServerConfig| Vec::from_iter(it.listeners.into_iter().map(|it| it.address));
+    sources.file.is_some()
+        || addresses(ServerConfig::review(&sources).config) != addresses(ServerConfig::defaults())
+}
+
 fn lock_of(config: &ServerConfig, listener: &ListenerConfig) -> Lock {
     let has_sasl = listener.protocol.has_sasl;
     if !listener.protocol.has_tls {

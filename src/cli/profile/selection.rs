@@ -17,6 +17,10 @@ pub(in crate::cli) fn apply(
 ) -> Result<Option<String>, String> {
     let typed = Some(ValueSource::CommandLine);
     let is_typed = origins.profile == typed;
+    // The file's credentials may be another cluster's, so they don't go to the profile's address.
+    if server.command_config.is_some() && !is_typed {
+        return Ok(None);
+    }
     let keeps_address = if is_typed { origins.bootstrap == typed } else { origins.has_address() };
     let is_optional = keeps_address && !is_typed;
     let read = |name: String| Store::find()?.read(&name).map(|profile| (name, profile));

@@ -25,12 +25,17 @@ const ENTRY_BYTES_MAX: usize = 88;
 /// An upper bound for an entry of a v3 response, without the cluster id and the topic name.
 const V3_ENTRY_BYTES_MAX: usize = 320;
 /// An upper bound for the JSON around the entries, with the longest topic name.
-const FRAME_BYTES_MAX: usize = 320 + EXPIRED.len();
+const FRAME_BYTES_MAX: usize = 320 + EXPIRED.len() + V2_AS_JSON.len();
 
 /// The warning for records beyond retention. Without it, a user who loads old events would find
 /// them gone and not know why.
-const EXPIRED: &str = "some records are older than the topic's retention.ms and may be deleted \
-                       within minutes; to keep them, set retention.ms=-1 on the topic";
+pub const EXPIRED: &str = "some records are older than the topic's retention.ms and may be deleted \
+                           within minutes; to keep them, set retention.ms=-1 on the topic";
+
+/// The warning for a body in Confluent's v2 form that was sent as plain JSON.
+pub const V2_AS_JSON: &str = "the whole body was stored as one record; to store each element of \
+                              records, send Content-Type application/vnd.kafka.json.v2+json, or \
+                              add ?format=json to silence this warning";
 
 /// The format of the response, with the data that it needs about each record. In the lists, `None`
 /// stands for an invalid record.
@@ -50,8 +55,8 @@ pub struct Answer {
     pub cluster_id: String,
     /// Whether the number of entries is limited, because the client is Fluent Bit.
     pub is_short: bool,
-    /// Whether some records are older than the topic's retention.
-    pub has_expired: bool,
+    /// A warning for a plain response. It needs no JSON escapes.
+    pub warning: Option<&'static str>,
     /// The invalid records, if the request tolerates them.
     pub invalid: Option<Tally>,
     pub dead_letter_topic: Option<TopicName>,
@@ -117,8 +122,8 @@ impl Answer {
         }
         write!(out, "]{}", self.reading())?;
         self.tally(out)?;
-        if self.has_expired {
-            write!(out, r#","warning":"{EXPIRED}""#)?;
+        if let Some(warning) = self.warning {
+            write!(out, r#","warning":"{warning}""#)?;
         }
         writeln!(out, "}}")
     }

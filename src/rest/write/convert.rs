@@ -1,6 +1,6 @@
 //! Converts a received body into batches. This is the CPU-heavy part of a write.
 
-use super::answer::Form;
+use super::answer::{Form, V2_AS_JSON};
 use super::batches::Batcher;
 use super::dead_letters::DeadLetters;
 use super::destination::Destination;
@@ -42,6 +42,7 @@ pub struct Converted {
     pub form: Form,
     /// The invalid records, if the request tolerates them.
     pub invalid: Option<Tally>,
+    pub warning: Option<&'static str>,
 }
 
 impl Conversion {
@@ -97,7 +98,11 @@ impl Conversion {
         };
         let form = parse(head, body, &mut intake)?;
         let invalid = intake.invalid.take();
-        Ok(Converted { batches: intake.finish()?, form, invalid })
+        let is_mistaken = head.parameters.format.is_none()
+            && matches!(head.media.layout(body)?, Layout::Plain(Format::Json))
+            && envelope::is_v2(without_mark(body));
+        let warning = is_mistaken.then_some(V2_AS_JSON);
+        Ok(Converted { batches: intake.finish()?, form, invalid, warning })
     }
 }
 

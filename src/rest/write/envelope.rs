@@ -62,12 +62,12 @@ impl V1Sender {
     /// Decides how the keys and values of this sender's body are encoded.
     pub fn embedded(self, body: &[u8]) -> Result<Embedded, RestError> {
         let array = records(body).ok().or_else(|| bare_records(body));
-        let Survey { fields, strings, base64, evident, .. } = Survey::of(array.unwrap_or_default());
+        let Survey { fields, base64, evident, .. } = Survey::of(array.unwrap_or_default());
         match self {
-            V1Sender::Confluent if fields == 0 || fields < 2 * strings => Ok(Embedded::Base64),
+            V1Sender::Confluent if fields < 2 * base64 => Ok(Embedded::Base64),
             _ if fields == 0 || base64 < fields => Ok(Embedded::Json),
-            _ if 0 < evident => Ok(Embedded::Base64),
             V1Sender::LikeRsyslog => Ok(Embedded::Json),
+            _ if 0 < evident => Ok(Embedded::Base64),
             V1Sender::Confluent | V1Sender::Unknown => Err(RestError::unsupported(format!(
                 "the values may be JSON strings or base64, and application/vnd.kafka.v1+json is \
                  in use for both; send {TYPES}"
@@ -95,16 +95,9 @@ pub fn bare_records(body: &[u8]) -> Option<&[u8]> {
     (rest.starts_with(b"[") && rest.ends_with(b"]")).then_some(rest)
 }
 
-/// Refuses a v2 body that was sent as plain JSON, because it would be stored as a single record.
-pub fn refuse_as_json(body: &[u8]) -> Result<(), RestError> {
-    let Some(survey) = bare_records(body).map(Survey::of) else { return Ok(()) };
-    if survey.values == 0 || survey.has_other_json {
-        return Ok(());
-    }
-    Err(RestError::unsupported(format!(
-        "the body may be one JSON value or the records of Confluent's v2; add ?format=json to \
-         store it as one record, or send {TYPES}"
-    )))
+/// Whether the body has exactly the form of Confluent's v2.
+pub fn is_v2(body: &[u8]) -> bool {
+    bare_records(body).map(Survey::of).is_some_and(|it| 0 < it.values && !it.has_other_json)
 }
 
 pub fn no_records() -> RestError {
@@ -112,7 +105,7 @@ pub fn no_records() -> RestError {
     RestError::new(StatusCode::UNPROCESSABLE_ENTITY, 422, message)
 }
 
-/// Counts the kinds of keys and values in an array of records, up to its first other element.
+/// Counts the kinds of keys and values in an array of records.
 #[derive(Default)]
 struct Survey {
     /// Whether the text is anything but one array of well-formed records.
@@ -120,7 +113,6 @@ struct Survey {
     values: usize,
     /// The keys and values that are not null.
     fields: usize,
-    strings: usize,
     base64: usize,
     /// The strings of base64 that are no ordinary words: they have padding, or decode to text.
     evident: usize,
@@ -131,17 +123,17 @@ impl Survey {
         let mut survey = Survey::default();
         let mut json = serde_json::Deserializer::from_slice(array);
         let outcome = json.deserialize_seq(&mut survey).and_then(|()| json.end());
-        Survey { has_other_json: outcome.is_err(), ..survey }
+        Survey { has_other_json: survey.has_other_json || outcome.is_err(), ..survey }
     }
 
     fn count(&mut self, field: &RawValue) {
         self.fields += 1;
         let Ok(Text(text)) = serde_json::from_str(field.get()) else { return };
-        self.strings += 1;
         let sample = &text.as_bytes()[..text.len().min(SAMPLE_BYTES_MAX)];
         let Ok(decoded) = STANDARD.decode(sample) else { return };
         self.base64 += 1;
-        let is_text = !decoded.is_empty() && std::str::from_utf8(&decoded).is_ok();
+        let is_text = std::str::from_utf8(&decoded)
+            .is_ok_and(|it| !it.is_empty() && !it.trim_ascii_end().contains(char::is_control));
         self.evident += usize::from(is_text || text.ends_with('='));
     }
 }
@@ -156,7 +148,10 @@ impl<'a> Visitor<'a> for &mut Survey {
     fn visit_seq<A: SeqAccess<'a>>(self, mut array: A) -> Result<(), A::Error> {
         while let Some(json) = array.next_element::<&'a RawValue>()? {
             let element = embedded::object::<Element<'_>>(json.get().as_bytes(), 1, EXAMPLE);
-            let element = element.map_err(serde::de::Error::custom)?;
+            let Ok(element) = element else {
+                self.has_other_json = true;
+                continue;
+            };
             self.values += usize::from(element.value.is_some());
             [element.key, element.value].into_iter().flatten().for_each(|it| self.count(it));
         }

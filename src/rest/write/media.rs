@@ -7,7 +7,7 @@ use serde::de::IgnoredAny;
 use super::charset::Charset;
 use super::embedded::Embedded;
 use super::encoding::Encoding;
-use super::envelope::{self, V1Sender};
+use super::envelope::V1Sender;
 use crate::ingest::Format;
 use crate::rest::error::RestError;
 use crate::security::quoted;
@@ -42,8 +42,6 @@ pub struct Media {
 #[derive(Clone, Copy, Debug)]
 enum Declared {
     Layout(Layout),
-    /// A JSON media type, under which clients also send Confluent's v2 bodies by mistake.
-    Json,
     /// `application/vnd.ms-excel`, which browsers on Windows declare for a `.csv` file.
     Excel,
     Nothing,
@@ -70,10 +68,7 @@ impl Media {
             (None, "application/vnd.kafka.v1+json") => {
                 Declared::Layout(Layout::V1(V1Sender::of(headers)))
             }
-            (None, essence) => match by_type(essence)? {
-                Layout::Plain(Format::Json) => Declared::Json,
-                layout => Declared::Layout(layout),
-            },
+            (None, essence) => Declared::Layout(by_type(essence)?),
         };
         Media::with_parameters(declared, &parameters)
     }
@@ -140,17 +135,15 @@ impl Media {
     /// Determines the layout of a decoded body.
     pub fn layout(&self, body: &[u8]) -> Result<Layout, RestError> {
         let text = without_mark(body).trim_ascii_start();
-        let json = || envelope::refuse_as_json(text).map(|()| Layout::Plain(Format::Json));
         match self.declared {
             Declared::Layout(layout) => Ok(layout),
-            Declared::Json => json(),
             Declared::Excel if text.starts_with(b"<") => Err(RestError::unsupported(
                 "the body is a spreadsheet in HTML or XML; save it as CSV, or add ?format=csv if \
                  it is CSV already",
             )),
             Declared::Excel => Ok(Layout::Plain(Format::Csv)),
             _ if body.is_empty() => Ok(Layout::Plain(Format::Lines)),
-            _ if looks_like_json(text) => json(),
+            _ if looks_like_json(text) => Ok(Layout::Plain(Format::Json)),
             Declared::Nothing if is_text(body) => Ok(Layout::Plain(Format::Lines)),
             Declared::Nothing => Err(RestError::unsupported(format!(
                 "the body has no Content-Type and is not text; set one, or add ?format= with \

@@ -126,16 +126,17 @@ async fn write(
     let Prepared { conversion, converted, client, cluster_id, deadline } =
         gateway.before_storing(preparing).await?;
     let Conversion { body, mut memory, to, dead_letters_to, .. } = conversion;
-    let Converted { batches, form, invalid } = converted;
+    let Converted { batches, form, invalid, warning } = converted;
     memory.free(body);
     let now = crate::shard::now();
     let invalid_count = invalid.as_ref().map_or(0, |it| u64_of(it.count));
+    let has_expired = batches.valid.iter().any(|it| to.has_expired(it.max_timestamp, now));
     let answer = Answer {
         form,
         topic: topic.to_string(),
         cluster_id,
         is_short,
-        has_expired: batches.valid.iter().any(|it| to.has_expired(it.max_timestamp, now)),
+        warning: has_expired.then_some(answer::EXPIRED).or(warning),
         invalid,
         dead_letter_topic: dead_letters_to.map(|it| it.name),
     };

@@ -231,7 +231,6 @@ fn a_body_that_could_be_misread_is_refused_with_the_remedy() {
         ("", NDJSON, b"{}\n{}\n{\"a\":}\n", 400, "line 3: invalid JSON"),
         ("?key_field=id", NDJSON, b"{\"id\":1}\n{\"di\":2}", 400, "line 2: no field"),
         ("", "text/plain; charset=utf-16le", b"a\0\n\0b", 400, "line 2: "),
-        ("", JSON, br#"{"records":[{"value":1}]}"#, 415, "?format=json"),
         ("", "application/vnd.ms-excel", b"<html>\n<table>\n", 415, "save it as CSV"),
         ("", "text/csv; header=no", b"a\n1\n", 415, "present or absent"),
         ("?quoting=none", TEXT, b"x", 400, "quoting applies to CSV"),

@@ -66,13 +66,26 @@ fn v1_is_base64_from_confluents_clients_and_json_from_rsyslog() {
         (node, r#""YWL/""#, "ab\u{fffd}"),
         (node, r#"{"a":1}"#, r#"{"a":1}"#),
         (curl, r#""YWJj""#, "abc"),
+        (node, r#""link up""#, r#""link up""#),
+        (rsyslog, r#""WARN""#, r#""WARN""#),
         (rsyslog, r#""done""#, r#""done""#),
         (rsyslog, r#""link up""#, r#""link up""#),
     ] {
         assert_eq!(server.stored_by(|it| send(it, sender, json)), [expected]);
     }
-    assert_refused(&send(&server, node, r#""link up""#), 400, &["base64"]);
     assert_refused(&send(&server, curl, r#""done""#), 415, &[V2_JSON, V2_BINARY]);
+    let (path, headers) = ("/topics/t?skip_invalid=true", [("Content-Type", V1), curl]);
+    let body = br#"{"records":[{"message":1},{"value":"aGVsbG8="}]}"#;
+    assert_eq!(server.stored_by(|it| it.send(path, &headers, body)), ["hello"]);
+}
+
+#[test]
+fn a_v2_body_that_is_sent_as_plain_json_gets_a_warning() {
+    let server = Server::start(&[]);
+    for (path, warns) in [("/topics/t", true), ("/topics/t?format=json", false)] {
+        let answer = server.post(path, JSON, r#"{"records":[{"value":1}]}"#);
+        assert_eq!((answer.status, answer.text().contains(V2_JSON)), (200, warns));
+    }
 }
 
 #[test]

@@ -453,9 +453,9 @@ const BROKER: &[Setting] = &[
         "uringlog.sync.interval.ms",
         Kind::Long(0, 86_400_000),
         Some("2000"),
-        "Delay between an append and its background sync. `0` disables background syncs. If this \
-         is not set, the delay can grow to 8 seconds under load for partitions with less than 256 \
-         KiB of new data.",
+        "Delay between an append and its background sync. `0` disables background syncs. By \
+         default, a busy shard may wait up to 8 seconds to sync a partition with little new data. \
+         Setting a value turns off this longer wait.",
     ),
     of(
         "uringlog.sync.bytes",
@@ -468,8 +468,8 @@ const BROKER: &[Setting] = &[
         "uringlog.sync.per.second",
         Kind::Long(1, 1_000_000),
         Some("200"),
-        "Maximum rate at which a busy shard makes small background syncs. A sync is small if it \
-         covers an index or less than 256 KiB of records.",
+        "Maximum number of small background syncs per second on a busy shard. The limit applies to \
+         index files, and to partitions with less than 256 KiB of unsynced records.",
     ),
     of(
         "uringlog.unsynced.bytes.max",
@@ -528,8 +528,8 @@ const BROKER: &[Setting] = &[
         "uringlog.frames.bytes.max",
         Kind::LONG_POSITIVE,
         Some("134217728"),
-        "Memory for requests, per shard. A memory budget can lower the default. The default grows \
-         to fit `socket.request.max.bytes`, and an explicit value must be at least that large.",
+        "Memory for requests, per shard. It must be at least `socket.request.max.bytes`, and the \
+         default is raised to that size if necessary. A memory budget can lower the default.",
     ),
     of(
         "uringlog.decompressed.bytes.max",
@@ -576,14 +576,16 @@ const BROKER: &[Setting] = &[
         Kind::OneOf(&["inline", "pool"]),
         Some("inline"),
         "If io_uring is not in use, selects whether syncs run on the shard's thread or on a thread \
-         pool. Defaults to `pool` if the broker falls back from io_uring.",
+         pool. The default is `inline` if you pass `--engine plain-file`, and `pool` if the broker \
+         falls back from io_uring automatically.",
     ),
     of(
         "uringlog.plain.writes",
         Kind::OneOf(&["buffered", "direct"]),
         Some("buffered"),
-        "If io_uring is not in use, selects buffered or direct I/O. Defaults to `direct` if the \
-         broker falls back from io_uring.",
+        "If io_uring is not in use, selects buffered or direct I/O. The default is `buffered` if \
+         you pass `--engine plain-file`, and `direct` if the broker falls back from io_uring \
+         automatically.",
     ),
     of(
         "uringlog.pipes.max",

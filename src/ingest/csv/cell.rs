@@ -9,7 +9,11 @@ const MONTHS: &str = "jan feb mar apr may jun jul aug sep oct nov dec";
 /// Words that are frequent as column names and rare as values.
 const NAMES: &str = "id key name date time timestamp ts datetime year month day type value count \
     amount price total qty quantity item product sku description title text message status \
-    category email city country region code number age score label note comment min max";
+    category email city country region code number age score label note comment min max host role \
+    level model username url tags column field kind from";
+/// Words that stand in for a number or a date, but may be ordinary values in a column of text.
+const SUBSTITUTES: &str = "n.a. n.d. tbd tba error timeout pending absent offline failed nat <na> \
+    (none) (null) (blank) #div/0! #value! #ref!";
 const UNITS: &str =
     "% kg g mm cm km ms sec °c °f hpa kwh m/s km/h pcs eur usd $ € int float string";
 
@@ -66,6 +70,23 @@ pub(super) fn is_usual_name(cell: &str) -> bool {
 /// Whether the cell is a unit or a type, as the second row of a header has them.
 pub(super) fn is_unit(cell: &str) -> bool {
     is_among(cell, UNITS) || matches!(cell.as_bytes(), [b'[', _, .., b']'] | [b'(', _, .., b')'])
+}
+
+pub(super) fn is_substitute(cell: &str) -> bool {
+    is_among(cell, SUBSTITUTES)
+}
+
+/// Whether the cell is a null as programs write it.
+pub(super) fn is_null(cell: &str) -> bool {
+    matches!(cell, "" | "NULL" | r"\N" | "NA" | "N/A" | "NaN")
+}
+
+/// Whether the line is the footer of a database shell, such as `(2 rows)`.
+pub(super) fn is_row_count(line: &str) -> bool {
+    line.strip_prefix('(').and_then(|it| it.split_once(' ')).is_some_and(|(count, rest)| {
+        count.parse::<u64>().is_ok()
+            && matches!(rest, "row)" | "rows)" | "row affected)" | "rows affected)")
+    })
 }
 
 pub(super) fn is_total(cell: &str) -> bool {

@@ -4,7 +4,7 @@ use super::cell::{self, Kind};
 use super::sample::Row;
 
 /// The columns that are compared.
-const COLUMNS_COMPARED_MAX: usize = 64;
+pub(super) const COLUMNS_COMPARED_MAX: usize = 64;
 /// The rows that a row is compared with.
 const ROWS_COMPARED_MAX: usize = 32;
 
@@ -19,7 +19,10 @@ pub(super) struct Evidence<'a> {
     pub names: usize,
     /// Cells that resemble the values below them.
     pub values: Vec<&'a str>,
-    /// The columns after the first in which most rows have something other than a number.
+    /// Signs of data that count only if the signs of names are outnumbered: a word that recurs in
+    /// its column, and the row's first cell for each null above values.
+    weak_values: Vec<&'a str>,
+    /// The columns after the first in which every record has something other than a number.
     pub descriptive: Vec<usize>,
 }
 
@@ -38,9 +41,15 @@ impl<'a> Evidence<'a> {
                 evidence.names += 1;
             }
             let usual = usual_kind(&column);
+            if at > 0 && cell::is_null(cell) && usual.is_some_and(Kind::is_value) {
+                evidence.weak_values.push(row.cell(0));
+            }
+            let mut records =
+                below.iter().filter(|it| it.used > 1).take_while(|it| !cell::is_total(it.cell(0)));
             if at > 0
                 && 2 * column.len() > below.len()
                 && usual.is_some_and(|it| it != Kind::Number)
+                && records.all(|it| !it.cell(at).is_empty())
             {
                 evidence.descriptive.push(at);
             }
@@ -48,6 +57,10 @@ impl<'a> Evidence<'a> {
         }
         if !has_years_below && evidence.are_numbers_names(row, &below) {
             evidence.values.clear();
+        }
+        if evidence.values.len() + evidence.weak_values.len() > evidence.contrasts + evidence.names
+        {
+            evidence.values.append(&mut evidence.weak_values);
         }
         evidence
     }
@@ -82,12 +95,13 @@ impl<'a> Evidence<'a> {
             // Identifiers vary so much that one of them may happen to have few digits.
             Some(Kind::Identifier | Kind::Code)
                 if is_mostly(column, |it| it.len() == cell.len()) && !is_name => {}
+            Some(usual) if usual.is_value() && cell::is_substitute(cell) => {}
             Some(usual) if usual.is_value() => {
                 self.contrasts += 1;
                 self.labels += usize::from(is_name || cell::is_unit(cell));
             }
             _ if is_name => self.names += usize::from(!is_mostly(column, cell::is_usual_name)),
-            _ if column.contains(&cell) => self.values.push(cell),
+            _ if column.contains(&cell) => self.weak_values.push(cell),
             _ if kind.is_value() && column.iter().any(|it| Kind::of(it) == kind) => {
                 self.values.push(cell)
             }
@@ -97,7 +111,8 @@ impl<'a> Evidence<'a> {
 
     /// Whether the numbers in the row are years or a scale, which name the columns of a wide table.
     fn are_numbers_names(&self, row: &Row<'_>, below: &[&Row<'_>]) -> bool {
-        let numbers: Option<Vec<usize>> = self.values.iter().map(|it| it.parse().ok()).collect();
+        let numbers: Option<Vec<usize>> =
+            self.values.iter().map(|it| it.trim_end_matches('%').parse().ok()).collect();
         let Some(numbers) = numbers else { return false };
         let has_name = self.contrasts + self.names > 0;
         let rises = numbers.is_sorted_by(|one, next| one < next);
@@ -110,7 +125,7 @@ impl<'a> Evidence<'a> {
         let is_numbered = names.enumerate().all(|(at, it)| it.parse() == Ok(at));
         let counts_rows = (1..).zip(below).all(|(at, it)| it.cell(0).parse::<usize>() == Ok(at));
         (is_numbered && (has_name || (row.used > 2 && !counts_rows)))
-            || (has_name && rises && numbers.len() > 2)
+            || (has_name && rises && (numbers.len() > 2 || numbers == [1, 2]))
     }
 }
 

@@ -4,7 +4,7 @@
 //! they can't be the header and a later row clearly is. Every case in between is refused.
 
 use super::cell::{self, Kind};
-use super::evidence::Evidence;
+use super::evidence::{COLUMNS_COMPARED_MAX, Evidence};
 use super::is_headerless;
 use super::sample::{Row, Table};
 use crate::ingest::error::excerpt;
@@ -63,12 +63,11 @@ pub(super) fn infer(
     let start = find(table, options)?;
     let (row, below) = (&rows[start], &rows[start + 1..]);
     let evidence = Evidence::of(row, below);
-    if !options.declares_header && !has_fields(row, options) {
-        let is_alone = rows.len() == 1 && end == SampleEnd::Input && !options.has_fields();
-        let lone = (is_alone && row.used > 1 && !has_column_words(row)).then(|| row.cell(0));
-        if let Some(cell) = evidence.data().or(lone) {
-            return Err(names_or_data(row, cell, options));
-        }
+    if !options.declares_header
+        && !has_fields(row, options)
+        && let Some(cell) = evidence.data()
+    {
+        return Err(names_or_data(row, cell, options));
     }
     let doubt = second_header(&rows[start..], options)?;
     Ok(Header {
@@ -136,6 +135,10 @@ fn is_caption(row: &Row<'_>, below: &[Row<'_>], options: &Options) -> bool {
     let precedes_header =
         || has_fields(next, options) || (is_words(next) && Evidence::of(next, rest).is_header());
     if row.is_comment() {
+        // Many programs mark their header as a comment, as in `#name,score`.
+        if row.used > 1 && has_only_usual_names(row) {
+            return false;
+        }
         let is_prose = row.cell(0).contains(' ') || row.cell(0).len() <= 2;
         return (is_prose && (next.is_comment() || is_words(next))) || precedes_header();
     }
@@ -145,7 +148,7 @@ fn is_caption(row: &Row<'_>, below: &[Row<'_>], options: &Options) -> bool {
     let has_values =
         |at: usize| 2 * below.iter().filter(|it| !it.cell(at).is_empty()).count() >= below.len();
     let is_unnamed = |at: &usize| row.cell(*at).is_empty() && has_values(*at);
-    match (1..row.cells.len()).filter(is_unnamed).take(2).count() {
+    match (1..row.cells.len().min(COLUMNS_COMPARED_MAX)).filter(is_unnamed).take(2).count() {
         0 => {
             row.filled() == 1
                 && (row.cells.len() > 2 || row.cell(0).is_empty())
@@ -161,13 +164,12 @@ fn is_label(row: &Row<'_>) -> bool {
     row.cell(0).ends_with(':') && row.used > 1 && !row.cell(1).ends_with(':')
 }
 
-fn is_words(row: &Row<'_>) -> bool {
-    !row.cells.iter().any(|cell| Kind::of(cell).is_value())
+fn has_only_usual_names(row: &Row<'_>) -> bool {
+    row.cells.iter().all(|it| cell::is_usual_name(it.trim_start_matches('#')))
 }
 
-/// Whether a row without rows below it reads as the header of an empty table.
-fn has_column_words(row: &Row<'_>) -> bool {
-    row.cells.iter().any(|it| cell::is_usual_name(it) || it.contains('_') || it.len() == 1)
+fn is_words(row: &Row<'_>) -> bool {
+    !row.cells.iter().any(|cell| Kind::of(cell).is_value())
 }
 
 /// Whether the row has a field that the user has named.
@@ -197,13 +199,21 @@ fn second_header(rows: &[Row<'_>], options: &Options) -> Result<Option<ParseErro
             continue;
         }
         let found = Evidence::of(row, &rows[at + 1..]);
-        let has_labels = found.labels > 0 || (found.names > 1 && found.names == row.filled());
+        let has_names = found.names > 1 && found.names == row.filled();
+        let has_labels = found.labels > 0 || (has_names && !has_only_usual_names(header));
         let is_set_apart = at == 1 && (has_groups || follows_gap || header.cell(0).is_empty());
         let is_doubtful = found.is_header()
             && (has_labels || found.contrasts > 1 || (is_set_apart && found.contrasts > 0));
+        // A line such as `Account;123;EUR` may stand apart from a table that has no other gaps.
+        let is_below_title = at == 1
+            && follows_gap
+            && !is_words(header)
+            && rows.get(2).is_some_and(|next| next.line == row.line + 1);
         let is_confirmed = has_fields(header, options);
         if !is_confirmed
-            && (has_fields(row, options) || (is_doubtful && (has_groups || follows_gap)))
+            && (has_fields(row, options)
+                || is_below_title
+                || (is_doubtful && (has_groups || follows_gap)))
         {
             return Err(two_headers(header, row, options));
         }

@@ -90,7 +90,8 @@ impl Rows {
         let cells = &self.splitter.cells;
         let is_empty =
             text.trim().is_empty() || (cells.len() > 1 && cells.as_slice().trim().is_empty());
-        if is_empty || self.repeats_header(line) {
+        let is_footer = self.header.len() > 1 && cells.len() == 1 && cell::is_row_count(text);
+        if is_empty || is_footer || self.repeats_header(line) {
             return Ok(None);
         }
         self.check(text, line, options)?;

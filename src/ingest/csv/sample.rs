@@ -124,9 +124,10 @@ impl<'a> Row<'a> {
         header.used <= self.cells.len() && self.used <= header.cells.len()
     }
 
-    /// A lone `#` before other cells is the name of a column of row numbers.
+    /// A lone `#` before other cells is the name of a column, as is `# of items`.
     pub(super) fn is_comment(&self) -> bool {
-        let is_name = self.cell(0) == "#" && self.used > 1;
+        let is_quantity = ["# of ", "% of "].iter().any(|start| self.text.starts_with(start));
+        let is_name = is_quantity || (self.cell(0) == "#" && self.used > 1);
         !is_name && ["#", "//", "-- ", "% "].iter().any(|mark| self.text.starts_with(mark))
     }
 }

@@ -2,7 +2,8 @@
 
 use std::cmp::Reverse;
 
-use super::cell::Kind;
+use super::cell::{self, Kind};
+use super::evidence::Evidence;
 use super::sample::{Row, Sample, Table};
 use super::{NO_SEPARATOR, SEPARATORS, quoting};
 use crate::ingest::options::separator_name;
@@ -94,12 +95,23 @@ fn is_credible(table: &Table<'_>, options: &Options) -> bool {
     match (&options.columns, options.header_row) {
         (_, Some(HeaderRow::Line(_))) => is_in_first,
         (Some(names), _) if names.len() == 1 => false,
+        (None, None) if is_column_of_lists(table) => false,
         _ => {
             let rest = table.rows.iter().skip_while(|row| row.cells.len() != table.width);
             let divided = rest.clone().filter(|row| is_divided(row)).count();
             table.width > 1 && (is_in_first || (divided > 1 && 3 * divided >= 2 * rest.count()))
         }
     }
+}
+
+/// Whether a name such as `tags` or `url` stands directly above values with semicolons or pipes.
+fn is_column_of_lists(table: &Table<'_>) -> bool {
+    let [first, next, rest @ ..] = table.rows.as_slice() else { return false };
+    matches!(table.dialect.separator, b';' | b'|')
+        && first.text.bytes().all(|it| it.is_ascii_lowercase() || it == b'_')
+        && cell::is_usual_name(first.text)
+        && next.line == first.line + 1
+        && !Evidence::of(next, rest).is_header()
 }
 
 fn rank(table: &Table<'_>) -> Rank {

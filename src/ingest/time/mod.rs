@@ -164,7 +164,7 @@ fn powershell(text: &str) -> Option<i64> {
     Decimal::parse(text.strip_prefix("/Date(")?.strip_suffix(")/")?)?.ms(Unit::Milliseconds)
 }
 
-/// Names both orders of day and month, in layouts that have the text's own year and clock.
+/// Names the possible orders of day and month, in layouts that have the text's own year and clock.
 fn ambiguous_date(text: &str, spelling: Spelling) -> Cause {
     let (date, clock) = text.split_once(' ').unwrap_or((text, ""));
     let (mark, comma) =
@@ -176,11 +176,16 @@ fn ambiguous_date(text: &str, spelling: Spelling) -> Cause {
     let rest = format!("{mark}{}{comma}{clock}", if is_short { "%y" } else { "%Y" });
     let [day, month] = [format!("%d{mark}%m{rest}"), format!("%m{mark}%d{rest}")]
         .map(|it| spelling.option("time_format", it));
-    Cause::ambiguous(
-        &format!("the time {:?}", excerpt(text)),
-        format!("the day comes first ({day})"),
-        format!("the month comes first ({month})"),
-    )
+    let [day, month] =
+        [format!("the day comes first ({day})"), format!("the month comes first ({month})")];
+    let subject = format!("the time {:?}", excerpt(text));
+    let mut are_days = date.split(mark).map(|it| matches!(it.parse(), Ok(13..=31_u8)));
+    let order = match (are_days.next(), are_days.next()) {
+        (Some(true), Some(false)) => day,
+        (Some(false), Some(true)) => month,
+        _ => return Cause::ambiguous(&subject, day, month),
+    };
+    Cause::Ambiguous(format!("{subject} needs a layout in which {order}"))
 }
 
 /// Whether it begins like 03/04/2026 or 3-4-26.

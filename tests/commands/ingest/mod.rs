@@ -221,6 +221,8 @@ fn the_usual_spellings_of_a_time_agree() {
 fn doubtful_times_are_refused_with_the_cause() {
     for (texts, cause) in [
         ("03/04/2026|25/12/2026 10:00|3-4-26", "the day comes first"),
+        ("25/12/2026", "needs a layout in which the day comes first"),
+        ("12/25/2026", "needs a layout in which the month comes first"),
         ("2026|99999999999999999999", "doesn't show a unit"),
         ("1.79605E+12|1,79605E+12|1.8E+09|1.71034e+09|1.710339e9", "is rounded"),
         ("1969-12-31T23:59:59Z|-5|1970-01-01T00:30+01:00", "before 1970"),

@@ -240,6 +240,10 @@ impl Divider {
             let (ParseError { line, cause }, bytes) = (error, &bytes[..bytes.len().min(bytes_max)]);
             return each(Err(Rejected { line, cause, bytes }));
         }
+        if matches!(&self.ends, Ends::Value(values) if values.is_top_level()) && spans_lines(bytes)
+        {
+            return Err(json::overrun(bytes, line, self.options.spelling).unwrap_or(error).into());
+        }
         Err(error.into())
     }
 

@@ -7,17 +7,14 @@ use memchr::memchr2_iter;
 use serde::de::{Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-use super::{Cause, Format, ParseError};
+use super::{Cause, Format, ParseError, Spelling};
 use crate::units::u64_of;
 
 /// Levels of arrays and objects in one value. Many consumers' parsers recurse.
 pub const JSON_DEPTH_MAX: usize = 100;
 
 /// Fails for JSON that is nested deeper than [`JSON_DEPTH_MAX`]. Nothing else is checked.
-///
-/// # Errors
-/// [`Cause::TooDeep`].
-pub fn check_depth(json: &[u8]) -> Result<(), ParseError> {
+fn check_depth(json: &[u8]) -> Result<(), ParseError> {
     if json.len() <= JSON_DEPTH_MAX || memchr2_iter(b'{', b'[', json).nth(JSON_DEPTH_MAX).is_none()
     {
         return Ok(());
@@ -38,6 +35,18 @@ pub fn check_depth(json: &[u8]) -> Result<(), ParseError> {
         }
     }
     Ok(())
+}
+
+/// The syntax error of a top-level value that has run into the next lines. It overrides any fault
+/// in the encoding of those lines.
+pub(super) fn overrun(bytes: &[u8], line: u64, spelling: Spelling) -> Option<ParseError> {
+    let mut error = validate(&String::from_utf8_lossy(bytes), line, Format::Json).err()?;
+    if let Cause::Json(why) = &mut error.cause {
+        let name = if matches!(spelling, Spelling::Flag) { "input_format" } else { "format" };
+        let option = spelling.option(name, "ndjson");
+        *why = format!("{why}; if each line is a record, {option} checks the lines separately");
+    }
+    Some(error)
 }
 
 /// Fails unless the text, which begins on `line`, is one JSON value.

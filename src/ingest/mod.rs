@@ -33,7 +33,7 @@ mod time;
 
 pub use self::csv::CSV_COLUMNS_MAX;
 pub use self::error::{Cause, ParseError};
-pub use self::json::{JSON_DEPTH_MAX, check_depth};
+pub use self::json::JSON_DEPTH_MAX;
 pub use self::options::{
     CSV_OPTIONS, HeaderRow, Options, Quoting, Spelling, columns, header_row, quoting, separator,
     time_format,

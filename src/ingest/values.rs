@@ -97,9 +97,13 @@ impl Values {
         !self.overrun.is_found && (is_delimited || !spans_lines)
     }
 
+    pub(super) fn is_top_level(&self) -> bool {
+        self.place == Place::Top
+    }
+
     /// Fails if the input has ended inside the top-level array.
     pub(super) fn finish(&self) -> Result<(), Cause> {
-        if self.place == Place::Top { Ok(()) } else { Err(wrong("the array is not closed")) }
+        if self.is_top_level() { Ok(()) } else { Err(wrong("the array is not closed")) }
     }
 
     fn scan_value(&mut self, text: &[u8]) -> Scan {

@@ -201,6 +201,7 @@ fn a_dry_run_shows_records_without_a_broker() {
 fn the_reading_and_likely_mistakes_are_told() {
     for (options, input, code, told) in [
         ("--csv", "a;b\n1;2", 0, "as CSV, separator semicolon, quoting double, header on line 1"),
+        ("--csv", "a;b\n1;2\n3", 1, "--skip-invalid skips the record"),
         ("--csv", "1;2\n3;4", 1, "--header-row none"),
         ("", "[\n{}\n]\n", 0, "--input-format json"),
         ("hello", "", 1, "echo hello | uringlog produce t"),

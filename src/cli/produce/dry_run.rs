@@ -104,7 +104,8 @@ impl Preview<'_> {
 
     fn refuse(&mut self, line: u64, why: &dyn std::fmt::Display) -> Result<(), CommandError> {
         self.skipped += 1;
-        refuse(self.options, self.input, line, why)
+        let hint = if self.options.skip_invalid { "" } else { "; --skip-invalid skips the record" };
+        refuse(self.options, self.input, line, &format!("{why}{hint}"))
     }
 
     fn show(

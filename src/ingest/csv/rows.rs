@@ -242,13 +242,14 @@ impl Rows {
             NO_SEPARATOR => String::new(),
             separator => format!(" (separated by {:?})", char::from(separator)),
         };
-        let [row, character] = [("header_row", "LINE"), ("separator", "CHARACTER")]
-            .map(|(name, value)| options.spelling.option(name, value));
-        let wanted = format!(
-            "{source} has {}{separator}: {}; if these columns are wrong, give {row} or {character}",
-            columns.count(),
-            columns.listed
-        );
+        let row = options.header_row.is_none().then_some(("header_row", "LINE"));
+        let character = options.separator.is_none().then_some(("separator", "CHARACTER"));
+        let open = row.into_iter().chain(character);
+        let open = Vec::from_iter(open.map(|(name, value)| options.spelling.option(name, value)));
+        let mut wanted = format!("{source} has {}{separator}: {}", columns.count(), columns.listed);
+        if !open.is_empty() {
+            wanted = format!("{wanted}; if these columns are wrong, give {}", open.join(" or "));
+        }
         Cause::Ragged { found: self.splitter.cells.len(), wanted }
     }
 }

@@ -168,6 +168,8 @@ fn options_override_the_sample() {
     assert_eq!(read("columns=a,b", "a,b\n1,2"), "{a:1,b:2}");
     assert!(read("columns=x,y", "a,b\n1,2").starts_with("line 1: the header is ambiguous"));
     assert!(read("columns=x,y", "1,2,3").contains("the list of columns has 2"));
+    assert!(read("header_row=1", "a,b\n1").ends_with("give separator=CHARACTER"));
+    assert!(read("header_row=1&separator=,", "a,b\n1").ends_with(": a, b"));
     for query in ["header_row=2", "header_row=9"] {
         assert!(read(query, "a,b\n\n1,2").contains("the header row is empty or beyond"));
     }
@@ -309,6 +311,7 @@ fn messages_name_the_cause() {
         (Format::Ndjson, &b"{\"x\": NaN}"[..], "no NaN"),
         (Format::Json, b"[{\n\"x\": -Infinity}]", "no NaN or Infinity"),
         (Format::Ndjson, b"{'x': 1}", "double quotes"),
+        (Format::Json, b"{\"h\":2,\n{\"h\":3}\n\xff\n", "format=ndjson"),
         (Format::Csv, b"\xd0\xcf\x11\xe0\xa1\xb1", "Excel"),
     ] {
         let found = in_pieces(body, &Options::new(format), 1);

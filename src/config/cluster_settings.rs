@@ -46,7 +46,7 @@ pub(super) const CLUSTER: &[Setting] = &[
         ROLES,
         Kind::List,
         None,
-        "Set to `broker` to join the cluster whose controllers are named in \
+        "Set to `broker` to join a cluster. List the controllers in \
          `controller.quorum.bootstrap.servers` or `controller.quorum.voters`.",
     ),
     of(BOOTSTRAP, Kind::List, None, "Controller addresses, as HOST:PORT."),
@@ -62,15 +62,14 @@ pub(super) const CLUSTER: &[Setting] = &[
         INTER_BROKER_LISTENER,
         Kind::Text,
         None,
-        "Listener for traffic between brokers. Defaults to PLAINTEXT if there are several \
-         listeners.",
+        "Listener for traffic between brokers. If there are several listeners, the default is the \
+         one named PLAINTEXT.",
     ),
     of(
         INTER_BROKER_PROTOCOL,
         Kind::Text,
         None,
-        "Security protocol between brokers. Selects the listener that is named after the \
-         protocol.",
+        "Security protocol between brokers. For example, `SSL` selects the listener named SSL.",
     ),
     of(
         INTER_BROKER_MECHANISM,
@@ -116,15 +115,15 @@ pub(super) const CLUSTER: &[Setting] = &[
         TRUNCATED_BYTES_MAX,
         Kind::LONG_NOT_NEGATIVE,
         Some("10737418240"),
-        "Disk space for saving committed records that a follower must truncate. If the records do \
-         not fit, the replica stays offline.",
+        "Before a follower truncates committed records, it saves a copy. This setting limits the \
+         total size of the copies. If a copy does not fit, the replica stays offline.",
     ),
     of(
         CORDONED,
         Kind::List,
         None,
         "If not empty, the controllers stop placing new replicas on this broker. Kafka 4.4 \
-         controllers also reject manual placement.",
+         controllers also reject manual assignments to this broker.",
     ),
     positive(
         "broker.heartbeat.interval.ms",
@@ -237,8 +236,8 @@ pub(super) const CLUSTER: &[Setting] = &[
     positive(
         "min.insync.replicas",
         "1",
-        "Default minimum number of in-sync replicas. The cluster-wide value overrides this \
-         setting when eligible leader replicas (KIP-966) are enabled.",
+        "Default minimum number of in-sync replicas. If the cluster uses eligible leader replicas \
+         (KIP-966), the cluster-wide value applies instead.",
     ),
     of(
         "offsets.topic.replication.factor",

@@ -211,19 +211,19 @@ pub const COORDINATORS: &[Setting] = &[
         "transaction.partition.verification.enable",
         Kind::Boolean,
         Some("true"),
-        "Verifies that writes from older transactional clients belong to an open transaction. \
-         This prevents hanging transactions.",
+        "Prevents hanging transactions by checking that each transactional batch from an older \
+         client belongs to an open transaction.",
     ),
     of(
         "add.partitions.to.txn.retry.backoff.max.ms",
         Kind::INT_NOT_NEGATIVE,
         Some("100"),
-        "How long a transaction's first write waits for the previous transaction to finish.",
+        "How long a Produce request may wait for the producer's previous transaction to finish.",
     ),
     of(
         "add.partitions.to.txn.retry.backoff.ms",
         Kind::INT_POSITIVE,
         Some("20"),
-        "Retry interval while a write waits for the previous transaction to finish.",
+        "Interval between checks of whether a producer's previous transaction has finished.",
     ),
 ];

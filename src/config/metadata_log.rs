@@ -46,16 +46,15 @@ pub const METADATA_LOG: &[Setting] = &[
         RETENTION_BYTES,
         Kind::LONG,
         None,
-        "Amount of old metadata to keep after a snapshot. `-1` means no limit. Defaults to 100 \
-         MiB if `metadata.max.retention.ms` is set. If neither is set, old metadata is deleted at \
-         once.",
+        "Amount of old metadata to keep after a snapshot. `-1` means no limit. By default, none is \
+         kept. Setting `metadata.max.retention.ms` changes the default to 100 MiB.",
     ),
     of(
         RETENTION_MS,
         Kind::LONG,
         None,
-        "How long to keep old metadata after a snapshot. `-1` means no limit. Defaults to 7 days \
-         if `metadata.max.retention.bytes` is set.",
+        "How long to keep old metadata after a snapshot. `-1` means no limit. By default, none is \
+         kept. Setting `metadata.max.retention.bytes` changes the default to 7 days.",
     ),
 ];
 

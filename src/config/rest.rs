@@ -32,8 +32,8 @@ pub(super) const REST: &[Setting] = &[
         LISTENER,
         Kind::Text,
         None,
-        "Listener whose security settings and limits apply to the REST port. Defaults to the \
-         strictest listener.",
+        "Listener whose security settings and limits apply to the REST port. By default, the \
+         broker prefers a listener that requires authentication, then one with TLS.",
     ),
     of(
         HOSTS,

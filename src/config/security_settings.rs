@@ -20,7 +20,7 @@ pub(super) const SECURITY: &[Setting] = &[
         "PEM, PKCS12 or JKS file with the broker's private key and certificates.",
     ),
     secret("ssl.keystore.password", "Password of the key store."),
-    text("ssl.key.location", "PEM file with the private key, if the key is stored separately."),
+    text("ssl.key.location", "PEM file with the private key, if the key is not in the key store."),
     secret("ssl.key.password", "Password of the private key."),
     secret("ssl.keystore.key", "The private key as PEM text."),
     secret("ssl.keystore.certificate.chain", "The broker's certificates as PEM text."),
@@ -114,7 +114,10 @@ pub(super) const SECURITY: &[Setting] = &[
         Some("10000"),
         "Timeout for a TLS handshake or a SASL login.",
     ),
-    text("uringlog.first.user", "Name of a SCRAM user to create at startup, if missing."),
+    text(
+        "uringlog.first.user",
+        "Name of a SCRAM user. If the user does not exist, the broker creates it at startup.",
+    ),
     secret("uringlog.first.password", "Password for `uringlog.first.user`."),
     text("uringlog.first.password.file", "File containing the password for `uringlog.first.user`."),
     of(

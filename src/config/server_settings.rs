@@ -240,8 +240,7 @@ const BROKER: &[Setting] = &[
         "log.flush.scheduler.interval.ms",
         Kind::LONG_NOT_NEGATIVE,
         NEVER,
-        "Time after which records are synced in page-cache mode, if `log.flush.interval.ms` is \
-         not set.",
+        "Default for a topic's `flush.ms`, if `log.flush.interval.ms` is not set.",
     ),
     of(
         "log.flush.offset.checkpoint.interval.ms",
@@ -368,7 +367,7 @@ const BROKER: &[Setting] = &[
         "log.cleaner.max.compaction.lag.ms",
         Kind::LONG_POSITIVE,
         NEVER,
-        "Record age at which compaction runs even if most of the log is already compacted.",
+        "Forces compaction when an uncompacted record reaches this age.",
     ),
     of(
         "log.cleaner.min.cleanable.ratio",
@@ -395,7 +394,7 @@ const BROKER: &[Setting] = &[
         "uringlog.metrics.public",
         Kind::Boolean,
         Some("false"),
-        "Gives remote hosts full access to the monitoring port if no token is set.",
+        "If the monitoring port has no token, `true` gives remote hosts full access.",
     ),
     of(
         "uringlog.metrics.series.max",
@@ -413,14 +412,15 @@ const BROKER: &[Setting] = &[
         "uringlog.engine",
         Kind::OneOf(&["auto", "uring", "plain-file"]),
         Some("auto"),
-        "Selects io_uring or ordinary system calls for file I/O. `auto` prefers io_uring.",
+        "The engine for file I/O. `uring` uses io_uring, and `plain-file` uses ordinary system \
+         calls. `auto` prefers io_uring.",
     ),
     of(
         "journal.enable",
         Kind::OneOf(&["auto", "true", "false"]),
         Some("auto"),
-        "Enables the commit journal, which makes small appends to many partitions durable in one \
-         write. `auto` decides by timing the disk at startup.",
+        "Enables the commit journal, which lets many partitions share one sync. With `auto`, a \
+         disk speed test at startup decides.",
     ),
     of(
         "journal.bytes",
@@ -432,8 +432,8 @@ const BROKER: &[Setting] = &[
         "journal.plan.bytes.max",
         Kind::Long(4096, 1 << 20),
         Some("131072"),
-        "Largest append that uses the commit journal. Larger appends are synced in their segment \
-         files, to avoid writing them twice.",
+        "Maximum size of an append in the commit journal. A larger append is written only to its \
+         segment file, and synced there.",
     ),
     of(
         "uringlog.memory.bytes.max",
@@ -453,9 +453,8 @@ const BROKER: &[Setting] = &[
         "uringlog.sync.interval.ms",
         Kind::Long(0, 86_400_000),
         Some("2000"),
-        "Delay between an append and its background sync. `0` disables background syncs. By \
-         default, a busy shard may wait up to 8 seconds to sync a partition with little new data. \
-         Setting a value turns off this longer wait.",
+        "Delay between an append and its background sync. `0` disables background syncs. If you \
+         set no value, the delay can grow to 8 seconds under load.",
     ),
     of(
         "uringlog.sync.bytes",
@@ -468,8 +467,8 @@ const BROKER: &[Setting] = &[
         "uringlog.sync.per.second",
         Kind::Long(1, 1_000_000),
         Some("200"),
-        "Maximum number of small background syncs per second on a busy shard. The limit applies to \
-         index files, and to partitions with less than 256 KiB of unsynced records.",
+        "Maximum rate of background syncs on a busy shard. A sync of at least 256 KiB of records \
+         is exempt.",
     ),
     of(
         "uringlog.unsynced.bytes.max",
@@ -482,8 +481,8 @@ const BROKER: &[Setting] = &[
         "uringlog.reserve.bytes",
         Kind::LONG_NOT_NEGATIVE,
         Some("16777216"),
-        "Disk space reserved for deletions, shutdown and recovery on a full disk. The broker also \
-         reserves at most 128 MiB for replaying the commit journals. `0` disables the reserve.",
+        "Space reserved so that deletion, shutdown and recovery work on a full disk. The commit \
+         journals add up to 128 MiB to the reserve. `0` reserves nothing.",
     ),
     of(
         "uringlog.cache.bytes.max",
@@ -502,14 +501,14 @@ const BROKER: &[Setting] = &[
         "uringlog.scrub.interval.ms",
         Kind::Long(1, i64::MAX),
         Some("86400000"),
-        "Minimum interval between the starts of two scrubber passes.",
+        "The scrubber starts a new pass at most once in this interval.",
     ),
     of(
         "uringlog.metadata.loss.pause.ms",
         Kind::LONG_NOT_NEGATIVE,
         Some("86400000"),
-        "How long retention, compaction and metadata snapshots are suspended after metadata is \
-         lost. `0` ends the suspension.",
+        "If metadata is lost, the broker pauses retention, compaction and metadata snapshots for \
+         this long. `0` ends the pause.",
     ),
     of(
         "uringlog.splice.bytes.min",
@@ -528,8 +527,8 @@ const BROKER: &[Setting] = &[
         "uringlog.frames.bytes.max",
         Kind::LONG_POSITIVE,
         Some("134217728"),
-        "Memory for requests, per shard. It must be at least `socket.request.max.bytes`, and the \
-         default is raised to that size if necessary. A memory budget can lower the default.",
+        "Memory for requests, per shard. Must be at least `socket.request.max.bytes`. The default \
+         adapts to this minimum and to the memory budget.",
     ),
     of(
         "uringlog.decompressed.bytes.max",
@@ -548,8 +547,8 @@ const BROKER: &[Setting] = &[
         "uringlog.connection.follow.enable",
         Kind::Boolean,
         Some("true"),
-        "Moves a connection to another shard if nearly all its requests are for that shard's \
-         partitions.",
+        "If one shard serves nearly all of a connection's requests, the connection moves to that \
+         shard.",
     ),
     of(
         "uringlog.ring.entries",
@@ -567,7 +566,7 @@ const BROKER: &[Setting] = &[
         "uringlog.ring.writes",
         Kind::OneOf(&["auto", "inline", "chains"]),
         Some("auto"),
-        "Method for writes that need no sync. `inline` uses system calls, which can block the \
+        "How to write data that needs no sync. `inline` uses system calls, which can block the \
          shard. `chains` uses io_uring. `auto` selects `inline` on ext4, XFS and similar file \
          systems.",
     ),
@@ -575,17 +574,15 @@ const BROKER: &[Setting] = &[
         "uringlog.plain.syncs",
         Kind::OneOf(&["inline", "pool"]),
         Some("inline"),
-        "If io_uring is not in use, selects whether syncs run on the shard's thread or on a thread \
-         pool. The default is `inline` if you pass `--engine plain-file`, and `pool` if the broker \
-         falls back from io_uring automatically.",
+        "Where the plain-file engine runs a sync: on the shard's thread (`inline`) or in a thread \
+         pool. If `--engine auto` selects this engine, the default changes to `pool`.",
     ),
     of(
         "uringlog.plain.writes",
         Kind::OneOf(&["buffered", "direct"]),
         Some("buffered"),
-        "If io_uring is not in use, selects buffered or direct I/O. The default is `buffered` if \
-         you pass `--engine plain-file`, and `direct` if the broker falls back from io_uring \
-         automatically.",
+        "Whether the plain-file engine uses buffered or direct I/O. If `--engine auto` selects \
+         this engine, the default changes to `direct`.",
     ),
     of(
         "uringlog.pipes.max",

@@ -105,7 +105,7 @@ pub const TOPIC: &[TopicSetting] = &[
         "max.compaction.lag.ms",
         Kind::LONG_POSITIVE,
         &[syn("log.cleaner.max.compaction.lag.ms")],
-        "Record age at which compaction runs even if most of the log is already compacted.",
+        "Forces compaction when an uncompacted record reaches this age.",
     ),
     topic(
         "min.compaction.lag.ms",

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::os::unix::net::UnixStream as Pipe;
+use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -87,8 +88,10 @@ pub fn advice(error: &CommandError) -> Option<String> {
         CommandError::Advised { advice, .. } => return Some(advice.clone()),
         _ => return None,
     };
+    let for_profile = super::suggestion::profile_file().and_then(|it| profile_advice(error, it));
     match error {
         _ if error.is_no_token() => None,
+        _ if for_profile.is_some() => for_profile,
         _ if error.is_other_protocol() => Some(
             "--bootstrap wants the broker's Kafka port: that of serve --listen, usually 9092; \
              for TLS add --command-config"
@@ -121,6 +124,31 @@ pub fn advice(error: &CommandError) -> Option<String> {
             found.map(|(_, text)| (*text).to_owned())
         }
     }
+}
+
+/// Says how to correct the profile in `file`, if its login or TLS settings may cause the error.
+fn profile_advice(error: &ClientError, file: &Path) -> Option<String> {
+    const LOGIN: &str = "--user NAME for a login (sasl.username, sasl.password, sasl.mechanism)";
+    const TLS: &str = "--tls-ca FILE for TLS with the CA in a PEM file (ssl.ca.location)";
+    const PORT: &str = "is it a Kafka broker's port? If it needs TLS, ";
+    let (condition, options): (_, &[&str]) = match error {
+        _ if error.is_other_protocol() => (PORT, &[TLS]),
+        ClientError::Wire { .. } => (PORT, &[TLS]),
+        ClientError::Connect { source, .. } if source.kind() == io::ErrorKind::InvalidData => {
+            ("", &[TLS])
+        }
+        ClientError::Lost { .. } => (
+            "unless the broker has stopped, the port may need TLS or SASL; ",
+            &[LOGIN, TLS, "--tls-cert FILE --tls-key FILE for a client certificate"],
+        ),
+        _ if error.code() == Some(ErrorCode::SaslAuthenticationFailed) => ("", &[LOGIN]),
+        _ => return None,
+    };
+    Some(format!(
+        "{condition}edit {}, or repeat your `uringlog profile create` with --force and:\n    {}",
+        file.display(),
+        options.join("\n    ")
+    ))
 }
 
 /// The error, with this advice if it has this code: one code has several causes, and only the

@@ -25,12 +25,16 @@ pub(super) fn run(mut line: CommandLine, version: Version, log_levels: LogLevels
     let checks_own_server = matches!(line.command, Command::Health(_))
         && line.origins.profile.is_none()
         && health::has_own_server();
-    let server = line.command.connection().filter(|_| !checks_own_server);
+    let is_offline = matches!(&line.command, Command::Produce(it) if it.structure.dry_run);
+    let server = line.command.connection().filter(|_| !checks_own_server && !is_offline);
     let applied = server.map(|server| profile::apply(server, line.origins));
     let note = match applied.transpose() {
         Ok(note) => note.flatten(),
         Err(why) => return exit(Err(why)),
     };
+    if let Some(server) = line.command.connection() {
+        super::suggestion::remember(server, line.origins);
+    }
     let status = run_command(line.command, version, log_levels);
     if let Some(note) = note.filter(|_| status == ExitCode::from(FAILURE)) {
         output::say(&format!("  note: {note}"));

@@ -31,7 +31,7 @@ pub(super) async fn advised<T>(
         Some(ErrorCode::GroupIdNotFound) => ("group", group_hint(client, name).await),
         _ => return Err(error.into()),
     };
-    let advice = format!("there is no {kind} {name}{hint} (uringlog {kind} list shows all)");
+    let advice = format!("there is no {kind} {name}{hint} (`uringlog {kind} list` shows all)");
     Err(CommandError::Advised { error, advice })
 }
 

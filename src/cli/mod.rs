@@ -74,6 +74,8 @@ pub mod top;
 
 mod misspelt;
 
+mod suggestion;
+
 mod propagation;
 
 mod version;

@@ -481,7 +481,7 @@ pub(super) async fn find_or_create(client: &Client, name: &str) -> Result<Topic,
     let hint = misspelt::topic_hint(client, name).await;
     let topic = look_up(&creating, name).await.map_err(|error| {
         let advice = format!(
-            "the broker did not create it{hint} (uringlog topic create {name} does, or says why)"
+            "the broker did not create it{hint} (`uringlog topic create {name}` does, or says why)"
         );
         command::advise(error.into(), ErrorCode::UnknownTopicOrPartition, advice)
     })?;

@@ -50,6 +50,7 @@ fn credentials_go_only_where_they_are_meant_to() {
     ] {
         assert!(!say(line).fine().contains("s3cret"), "{line}");
     }
+    say("profile create bare -b OWN").fine();
     for (line, part) in [
         ("topic list -b OTHER", "profile p was not used"),
         ("topic list -b OWN,OTHER", "profile p was not used"),
@@ -58,6 +59,9 @@ fn credentials_go_only_where_they_are_meant_to() {
         ("URINGLOG_SASL_PASSWORD=wrong topic list", "used profile p"),
         ("topic list --profile p --command-config /dev/null", "but not its TLS and SASL"),
         ("URINGLOG_LISTENERS=PLAINTEXT://127.0.0.1:1 health", "127.0.0.1:1"),
+        ("URINGLOG_SASL_PASSWORD=wrong topic list", "--force and:\n    --user NAME"),
+        ("topic list --profile bare", "--tls-ca FILE"),
+        ("topic list --profile absent", "XDG_CONFIG_HOME"),
         ("topic list --profile P", "did you mean p?"),
         ("profile create p -b OWN", "--force"),
         ("profile create q -b OWN --tls-ca absent.pem", "/absent.pem"),
@@ -66,8 +70,38 @@ fn credentials_go_only_where_they_are_meant_to() {
         assert!(error.contains(part), "{line}: {error}");
     }
     assert!(!say("topic list --command-config absent").failed().contains("used profile"));
+    say("profile delete bare").fine();
     assert!(say("profile delete p").fine().contains("no default profile"));
     assert_eq!(say("profile list --json").fine(), "[]\n");
+}
+
+#[test]
+fn suggested_commands_repeat_the_typed_connection() {
+    let (server, directory) = (Serving::start(), tempfile::tempdir().expect("a directory"));
+    let (home, own) = (directory.path(), |text: &str| text.replace("OWN", &server.address));
+    fs::write(home.join("a;b"), "").expect("written");
+    fs::write(home.join("old.csv"), "id,time\n1,2001-01-01T00:00:00Z\n").expect("written");
+    run(home, &own("profile create p -b OWN")).fine();
+    for (line, part) in [
+        ("produce t old.csv --time-field time --profile p", "retention.ms=-1 --profile p\n"),
+        ("topic describe u -b OWN --profile=", "`uringlog topic list -b OWN --profile ''`"),
+        ("group describe u -b OWN --command-config a;b", "list -b OWN --command-config 'a;b'`"),
+        ("URINGLOG_PROFILE=p topic describe u", "`uringlog topic list`"),
+    ] {
+        let error = run(home, &own(line)).err;
+        assert!(error.contains(&own(part)), "{line}: {error}");
+    }
+}
+
+#[test]
+fn a_dry_run_of_produce_uses_no_profile() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let home = directory.path();
+    fs::write(home.join("a.csv"), "id,name\n1,ada\n").expect("written");
+    run(home, "produce t a.csv --input-format csv --dry-run --profile absent").fine();
+    run(home, "profile create p -b localhost:1 --use").fine();
+    let error = run(home, "produce t absent.csv --input-format csv --dry-run").failed();
+    assert!(!error.contains("profile"), "{error}");
 }
 
 #[test]
@@ -89,6 +123,8 @@ fn the_file_is_private_and_can_be_linked_and_edited() {
         ("bootstrap.servers = 'a'\nsasl.password = s3cret", "p.toml:2: "),
         ("\nsecurity.protocl = 'SSL'", "did you mean security.protocol?"),
         ("\nsecurity.protocol = 'TLS'", "p.toml:2: set security.protocol"),
+        ("user = 'ada'", "sasl.username"),
+        ("password = 's3cret'", "sasl.password"),
         ("", "add a line bootstrap.servers"),
     ] {
         fs::write(&target, text).expect("written");

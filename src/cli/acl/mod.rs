@@ -41,7 +41,7 @@ pub async fn run(action: &args::Acl, out: &mut impl Write) -> Result<(), Command
             // Whoever takes a right away must not believe it gone when it isn't.
             if acls.is_empty() && !if_exists {
                 let why = "no ACL has exactly this resource, pattern, principal, host and \
-                           operation; see uringlog acl list, or use --if-exists";
+                           operation; see `uringlog acl list`, or use --if-exists";
                 return Err(CommandError::Usage(why.to_owned()));
             }
             (change, acls, "removed")

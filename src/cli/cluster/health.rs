@@ -12,6 +12,7 @@ use super::within;
 use crate::cli::args::admin::ClusterHealth;
 use crate::cli::command::CommandError;
 use crate::cli::output::{self, plural};
+use crate::cli::suggestion::with_connection;
 use crate::client::{Client, ClientError, Resource};
 use crate::monitor::quorum::Quorum;
 use crate::monitor::verdict::{ClusterState, Health};
@@ -34,7 +35,9 @@ pub async fn run(options: &ClusterHealth, out: &mut impl Write) -> Result<ExitCo
     let outcome = wait(options).await;
     let text = match (&outcome, options.server.json) {
         (Ok(report), true) => format!("{:#}\n", report.json),
-        (Ok(report), false) => report.lines.iter().map(|it| output::printable(it) + "\n").collect(),
+        (Ok(report), false) => {
+            report.lines.iter().map(|it| output::printable(&with_connection(it)) + "\n").collect()
+        }
         (Err(error), true) => {
             format!("{:#}\n", json!({"health": "unknown", "error": error.to_string()}))
         }

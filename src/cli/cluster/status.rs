@@ -10,6 +10,7 @@ use super::look::Look;
 use crate::cli::args::Bootstrap;
 use crate::cli::command::CommandError;
 use crate::cli::output::{self, Cell, Output, Table, Tone, left, right};
+use crate::cli::suggestion::with_connection;
 use crate::monitor::placement::{self, Condition, Placement, Replica, TROUBLES};
 use crate::monitor::quorum::Controller;
 use crate::monitor::verdict::ClusterState;
@@ -57,7 +58,9 @@ pub async fn run(
         text += &format!("({more} more; --all shows them)\n");
     }
     for lines in [reasons(&listed), problems, state.warnings()] {
-        let lines = String::from_iter(lines.iter().map(|it| output::printable(it) + "\n"));
+        let lines = String::from_iter(
+            lines.iter().map(|it| output::printable(&with_connection(it)) + "\n"),
+        );
         text += &if lines.is_empty() { lines } else { format!("\n{lines}") };
     }
     output::print(out, &text)

@@ -53,7 +53,7 @@ fn check_exclusions(survey: &Survey) -> Result<(), CommandError> {
         if let Some(id) = target.iter().find(|it| survey.brokers[it].role == Role::Excluded) {
             return Err(CommandError::Usage(format!(
                 "no broker can take the replica of {topic}-{index} from broker {id}; start or \
-                 uncordon one, or keep fewer replicas with `uringlog cluster reassign --replicas`"
+                 uncordon one, or keep fewer replicas with: uringlog cluster reassign --replicas N"
             )));
         }
     }

@@ -21,6 +21,7 @@ use super::args::clients::Deletion;
 use super::command::CommandError;
 use super::output::{self, Cell, Output, Table, Tone, left, right};
 use super::{args, misspelt};
+use crate::cli::suggestion::with_connection;
 use crate::client::{
     Broker, Client, ClientError, GroupDescription, GroupListing, GroupMember, TopicPartition,
 };
@@ -250,7 +251,10 @@ async fn describe<W: Write>(
         std::mem::take(&mut lines).iter().for_each(|it| output::say(&output::printable(it)));
     }
     lines.extend(lag::warnings(&groups));
-    output::print(out, &String::from_iter(lines.iter().map(|it| output::printable(it) + "\n")))
+    output::print(
+        out,
+        &String::from_iter(lines.iter().map(|it| output::printable(&with_connection(it)) + "\n")),
+    )
 }
 
 fn heading(group: &GroupDescription) -> String {

@@ -13,6 +13,7 @@ use crate::cli::{misspelt, time, topic};
 use crate::client::{
     Asker, Client, Committed, FoundOffset, GroupDescription, TopicPartition, timestamp,
 };
+use crate::coordinator::group::beyond_end::shell_word;
 use crate::sorting::DynSort;
 
 /// Where to.
@@ -96,7 +97,9 @@ fn check_idle(group: &GroupDescription) -> Result<(), CommandError> {
     };
     Err(CommandError::Usage(format!(
         "group {id:?} is {state}: it has {members} and would go on from where it is; stop them \
-         first (uringlog group members {id} shows them)"
+         first (`uringlog group members {}{}` shows them)",
+        if id.starts_with('-') { "-- " } else { "" },
+        shell_word(id)
     )))
 }
 

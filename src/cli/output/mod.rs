@@ -115,8 +115,9 @@ pub fn print(out: &mut impl Write, text: &str) -> Result<(), CommandError> {
 
 /// Says something on standard error; that nobody listens is no failure.
 pub fn say(text: &str) {
+    let lines = text.split('\n').map(super::suggestion::with_connection);
     // In one write, so that no other thread's or stream's line lands inside.
-    let lines: String = text.split('\n').map(|line| printable(line) + "\n").collect();
+    let lines: String = lines.map(|line| printable(&line) + "\n").collect();
     let _ = io::stderr().write_all(lines.as_bytes());
 }
 

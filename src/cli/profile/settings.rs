@@ -31,7 +31,7 @@ pub(super) type Settings = BTreeMap<String, String>;
 /// A named connection.
 #[derive(Clone, PartialEq)]
 pub(in crate::cli) struct Profile {
-    pub(super) path: PathBuf,
+    pub path: PathBuf,
     /// Always has a valid [`ADDRESS`].
     pub(super) settings: Settings,
 }
@@ -140,6 +140,9 @@ fn has_placeholders(settings: &Settings) -> bool {
 fn checked(name: &str, value: &str) -> Result<String, String> {
     match name {
         ADDRESS => parse_bootstrap(value),
+        "user" | "username" | "password" => {
+            Err(format!("{name:?} is not a setting; a login uses {USER} and {PASSWORD}"))
+        }
         _ if !is_known(name) => Err(format!(
             "{name:?} is not one of {}, ssl.* and sasl.*{}",
             NAMES.join(", "),

@@ -82,7 +82,10 @@ impl Store {
         }
         let hint = misspelt::hint(name, self.names()?.iter().map(String::as_str));
         let place = self.0.display();
-        Err(format!("there is no profile {name} in {place}{hint} (see uringlog profile list)"))
+        Err(format!(
+            "there is no profile {name} in {place}{hint} (see uringlog profile list); \
+             XDG_CONFIG_HOME must be the same as when the profile was created"
+        ))
     }
 }
 

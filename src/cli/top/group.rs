@@ -5,6 +5,7 @@ use serde_json::Value;
 use super::view::{self, Field, LINES_AROUND_TABLE, list, text};
 use crate::cli::group::cause;
 use crate::cli::output::{Cell, Output, Tone, left, plural, printable, right};
+use crate::cli::suggestion::with_connection;
 
 const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
@@ -13,7 +14,7 @@ pub fn lines(group: &Value, output: Output, height: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     let remark = group["remark"].as_str().map(str::to_owned);
     let said = head(group).into_iter().chain(cause::lines(&group["findings"])).chain(remark);
-    lines.extend(said.flat_map(|line| wrapped(&printable(&line), output.width)));
+    lines.extend(said.flat_map(|line| wrapped(&printable(&with_connection(&line)), output.width)));
     let age: Field<'_> =
         (right("LAST-COMMIT").optional(1), "last_commit_age_ms", &|it, _| ago(it).into());
     let cause: Field<'_> = (left("CAUSE"), "cause_label", &|it, _| view::cause(it));

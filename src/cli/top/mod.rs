@@ -26,6 +26,7 @@ use super::args::top::{Sort, Top};
 use super::command::{CommandError, Interrupt};
 use super::command_config;
 use super::output::{self, Output};
+use crate::cli::suggestion::with_connection;
 use crate::monitor::lock::Token;
 use crate::monitor::status::ROWS_MAX;
 
@@ -95,7 +96,7 @@ fn lines(status: &Value, query: &Query, output: Output, height: usize) -> Vec<St
     let Some(name) = &query.group else { return view::lines(status, output, height) };
     let mut lines = view::top(status, output, false);
     match &status["group"] {
-        Value::Null => lines.push(output::printable(&absent(name))),
+        Value::Null => lines.push(output::printable(&with_connection(&absent(name)))),
         found => lines.extend(group::lines(found, output, height.saturating_sub(lines.len()))),
     }
     lines

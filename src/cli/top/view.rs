@@ -4,6 +4,7 @@ use console::Style;
 use serde_json::Value;
 
 use crate::cli::output::{Cell, Column, Output, Table, Tone, left, plural, printable, right};
+use crate::cli::suggestion::with_connection;
 use crate::inspect::explain::time::span;
 use crate::units::u64_of;
 
@@ -25,7 +26,8 @@ pub fn top(status: &Value, output: Output, has_lagging: bool) -> Vec<String> {
     let warnings = list(&status["warnings"]).iter().map(|it| (it, Style::new().yellow()));
     let note = status.get("note").map(|it| (it, Style::new().dim()));
     for (line, style) in own.chain(warnings).chain(lagging).chain(note) {
-        lines.push(style.force_styling(output.colour).apply_to(printable(text(line))).to_string());
+        let line = printable(&with_connection(text(line)));
+        lines.push(style.force_styling(output.colour).apply_to(line).to_string());
     }
     lines
 }

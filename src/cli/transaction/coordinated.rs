@@ -58,7 +58,7 @@ pub async fn find(client: &Client, id: &str) -> Result<TransactionDescription, C
     Err(CommandError::Advised {
         error: ClientError::Refused { what, code, message: String::new() },
         advice: format!(
-            "there is no such transactional id{hint} (uringlog transaction list --all shows all)"
+            "there is no such transactional id{hint} (`uringlog transaction list --all` shows all)"
         ),
     })
 }

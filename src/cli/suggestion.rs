@@ -1,0 +1,92 @@
+//! Makes the commands that a message suggests connect as the running command did.
+//!
+//! The options are added when a line is printed, because many sentences also appear in JSON or come
+//! from a broker. A message puts its command in backticks, or at the end of a clause after a colon.
+
+use std::path::{Path, PathBuf};
+use std::sync::{LazyLock, OnceLock};
+
+use clap::parser::ValueSource;
+use regex::{Captures, Regex};
+
+use super::args::Bootstrap;
+use super::args::connection::Origins;
+use crate::coordinator::group::beyond_end::shell_word;
+
+/// A process runs one command, so it has one connection.
+static CONNECTION: OnceLock<Connection> = OnceLock::new();
+
+static COMMAND: LazyLock<Regex> = LazyLock::new(|| {
+    let names = "acl|cluster|config|consume|group|offsets|produce|quota|topic|transaction|user";
+    let word = r"(?:[^ '`;()\\]|\\'|'[^']*')+";
+    let command = format!("uringlog (?:{names})(?: {word})*?");
+    Regex::new(&format!(r"(^ *|[:|] |`)({command})((?: -- {word})?(?:[`;)]| \(|$))"))
+        .expect("the pattern is constant")
+});
+
+/// The subcommands of `cluster` and `config` that have no connection options.
+const OFFLINE: [&str; 6] = ["accept", "check", "found", "image", "leave", "seed"];
+
+struct Connection {
+    /// The typed options, each with a space before it. A pasted command inherits the variables.
+    options: String,
+    profile_file: Option<PathBuf>,
+}
+
+/// Records the connection of the running command, after its profile has been applied.
+pub(super) fn remember(server: &Bootstrap, origins: Origins) {
+    let file = server.command_config.as_ref().map(|it| it.to_string_lossy());
+    let mut options = String::new();
+    for (name, origin, value) in [
+        ("-b", origins.bootstrap, Some(server.bootstrap.as_str())),
+        ("--profile", origins.profile, server.profile.as_deref()),
+        ("--command-config", origins.command_config, file.as_deref()),
+    ] {
+        if let (Some(ValueSource::CommandLine), Some(value)) = (origin, value) {
+            let joint = if value.starts_with('-') { '=' } else { ' ' };
+            options += &format!(" {name}{joint}{}", shell_word(value));
+        }
+    }
+    let profile_file = server.loaded.as_ref().filter(|_| file.is_none()).map(|it| it.path.clone());
+    CONNECTION.get_or_init(|| Connection { options, profile_file });
+}
+
+/// The file of the profile that supplies the running command's TLS and SASL settings.
+pub(super) fn profile_file() -> Option<&'static Path> {
+    CONNECTION.get()?.profile_file.as_deref()
+}
+
+/// Adds the typed connection options to each client command that the line suggests.
+pub(super) fn with_connection(line: &str) -> String {
+    match CONNECTION.get().filter(|_| line.contains("uringlog ")) {
+        Some(connection) => with_options(line, &connection.options),
+        None => line.to_owned(),
+    }
+}
+
+fn with_options(line: &str, options: &str) -> String {
+    let add = |it: &Captures<'_>| match Vec::from_iter(it[2].split(' '))[..] {
+        [_, "cluster" | "config", name, ..] if OFFLINE.contains(&name) => it[0].to_owned(),
+        _ => format!("{}{}{options}{}", &it[1], &it[2], &it[3]),
+    };
+    COMMAND.replace_all(line, add).into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn options_go_where_the_command_accepts_them() {
+        for line in [
+            "`uringlog cluster@` and `uringlog group list@` show all",
+            "keep them: uringlog config set topic/t retention.ms=-1@; more",
+            "echo a | uringlog produce t@",
+            "  uringlog transaction abort@ -- '-a b'",
+            r"run: uringlog group reset 'a -- `;'\''b' --execute@",
+            "run `uringlog cluster accept` or: uringlog profile list",
+        ] {
+            assert_eq!(with_options(&line.replace('@', ""), "@"), line);
+        }
+    }
+}

@@ -71,7 +71,7 @@ fn causes(runs: &[Run]) -> Option<String> {
     claim(&large, RING, Level, DIRECT)?;
     large.ratio(PLAIN, KAFKA).filter(|it| 0.9 < it.of.median)?;
     Some(format!(
-        "Against default Kafka, **the design** of one native thread that groups its writes saves \
+        "Compared with default Kafka, **the design** (grouped writes on one native thread) saves \
          {} of the CPU for small batches, and **direct I/O** saves up to {} for 1 MB batches.",
         less(&small, URINGLOG, KAFKA)?,
         less(&large, URINGLOG, KAFKA)?,

@@ -89,11 +89,6 @@ pub(super) fn is_row_count(line: &str) -> bool {
     })
 }
 
-pub(super) fn is_total(cell: &str) -> bool {
-    let label = cell.trim().trim_end_matches(':');
-    is_among(label, "total totals subtotal sum") || label.eq_ignore_ascii_case("grand total")
-}
-
 pub(super) fn is_year(cell: &str) -> bool {
     matches!(cell.parse(), Ok(1800..=2100_u16))
 }

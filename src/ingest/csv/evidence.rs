@@ -22,8 +22,6 @@ pub(super) struct Evidence<'a> {
     /// Signs of data that count only if the signs of names are outnumbered: a word that recurs in
     /// its column, and the row's first cell for each null above values.
     weak_values: Vec<&'a str>,
-    /// The columns after the first in which every record has something other than a number.
-    pub descriptive: Vec<usize>,
 }
 
 impl<'a> Evidence<'a> {
@@ -43,15 +41,6 @@ impl<'a> Evidence<'a> {
             let usual = usual_kind(&column);
             if at > 0 && cell::is_null(cell) && usual.is_some_and(Kind::is_value) {
                 evidence.weak_values.push(row.cell(0));
-            }
-            let mut records =
-                below.iter().filter(|it| it.used > 1).take_while(|it| !cell::is_total(it.cell(0)));
-            if at > 0
-                && 2 * column.len() > below.len()
-                && usual.is_some_and(|it| it != Kind::Number)
-                && records.all(|it| !it.cell(at).is_empty())
-            {
-                evidence.descriptive.push(at);
             }
             evidence.add(cell, &column, usual);
         }

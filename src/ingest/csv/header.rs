@@ -23,8 +23,6 @@ pub(super) struct Header {
     pub names: Option<Box<[String]>>,
     /// Whether the names differ in kind from the values.
     pub is_distinct: bool,
-    /// The columns after the first that hold text or dates. A row of totals leaves them empty.
-    pub descriptive: Vec<usize>,
     /// A row that may have names instead of data. Only this row is refused.
     pub doubt: Option<ParseError>,
 }
@@ -70,13 +68,7 @@ pub(super) fn infer(
         return Err(names_or_data(row, cell, options));
     }
     let doubt = second_header(&rows[start..], options)?;
-    Ok(Header {
-        line: row.line,
-        names: None,
-        is_distinct: evidence.contrasts > 0,
-        descriptive: evidence.descriptive,
-        doubt,
-    })
+    Ok(Header { line: row.line, names: None, is_distinct: evidence.contrasts > 0, doubt })
 }
 
 fn without_header(table: &Table<'_>, options: &Options) -> Header {

@@ -195,11 +195,6 @@ impl Rows {
             let data = format!("it is data ({})", option(self.layout.header.line));
             return Err(Cause::ambiguous("the header", header, data));
         }
-        if self.is_totals() {
-            let totals = "it has the totals of the table (remove it)".to_owned();
-            let data = format!("it is data ({})", option(self.layout.header.line));
-            return Err(Cause::ambiguous("the row", totals, data));
-        }
         self.layout.certainty.check(text, &self.splitter, options.spelling)?;
         match &self.columns {
             Some(columns) if !columns.fit(&self.splitter.cells) => {
@@ -207,13 +202,6 @@ impl Rows {
             }
             _ => Ok(()),
         }
-    }
-
-    fn is_totals(&self) -> bool {
-        let (cells, descriptive) = (&self.splitter.cells, &self.layout.header.descriptive);
-        !descriptive.is_empty()
-            && descriptive.iter().all(|at| cells.get(*at) == Some(""))
-            && cells.get(0).is_some_and(cell::is_total)
     }
 
     /// Whether most cells are names of the header, as in a joined file with reordered columns.

@@ -75,7 +75,7 @@ fn ordinary_tables_need_no_option() {
         ("id,tags\n1,a;b;c\n2,d;e;f", "{id:1,tags:a;b;c}{id:2,tags:d;e;f}"),
         ("a,b\n1,'tis\n2,dogs'", "{a:1,b:'tis}{a:2,b:dogs'}"),
         ("a,b\n\"C:\\\",1", "{a:C:/,b:1}"),
-        ("sex,n\nmale,1\nTotal,1", "{sex:male,n:1}{sex:Total,n:1}"),
+        ("a,b,n\nx,y,1\nz,w,2\nTotal,,3", "{a:x,b:y,n:1}{a:z,b:w,n:2}{a:Total,b:,n:3}"),
         ("sha256\n67b8c2f8", "{sha256:67b8c2f8}"),
         ("n\n1\nn\n2", "{n:1}{n:2}"),
     ]);
@@ -144,7 +144,6 @@ fn a_refusal_names_an_option_that_reads_the_file() {
         ("part,mass\n,kg\na,3", "header_row=1", "{part:,mass:kg}{part:a"),
         ("id,size\na,1\nb,2\nsize,id\n3,c", "header_row=1", "{id:a,size:1}"),
         ("a,b\n-,--\nx,1", "header_row=2", "{-:x,--:1}"),
-        ("a,b,n\nx,y,1\nz,w,2\nTotal,,3", "header_row=1", "{a:x"),
         ("a,b;c\nx,y;z", "separator=comma", "{a:x,b;c:y;z}"),
         ("a b\nx 1", "separator=space", "{a:x,b:1}"),
         ("a\tb\n1\t\"x\n2\t12\"", "quoting=none", "{a:1,b:`x}{a:2,b:12`}"),

@@ -230,8 +230,8 @@ pub(super) const CLUSTER: &[Setting] = &[
         "default.replication.factor",
         FACTOR,
         Some("1"),
-        "Replication factor of automatically created topics. If this is not set, the controllers' \
-         value applies.",
+        "Replication factor of automatically created topics. You can also set it on the \
+         controllers instead of the brokers.",
     ),
     positive(
         "min.insync.replicas",

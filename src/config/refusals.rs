@@ -53,7 +53,7 @@ const RULES: &[Rule] = &[
          or remove it and begin with an empty directory",
     ),
     unless("zookeeper.metadata.migration.enable", &["false"], "finish the migration with Kafka"),
-    unless("delete.topic.enable", &["true"], "topics can always be deleted; remove it if they may"),
+    unless("delete.topic.enable", &["true"], "topics can always be deleted; remove this setting"),
     unless("remote.log.storage.system.enable", &["false"], TIERED),
     unless("confluent.tier.enable", &["false"], TIERED),
     unless("confluent.tier.feature", &["false"], TIERED),

@@ -467,8 +467,8 @@ const BROKER: &[Setting] = &[
         "uringlog.sync.per.second",
         Kind::Long(1, 1_000_000),
         Some("200"),
-        "Maximum rate of background syncs on a busy shard. A sync of at least 256 KiB of records \
-         is exempt.",
+        "Maximum number of small background syncs per second and shard. Syncs of 256 KiB or more \
+         are not limited, and neither is an idle shard.",
     ),
     of(
         "uringlog.unsynced.bytes.max",
@@ -481,8 +481,8 @@ const BROKER: &[Setting] = &[
         "uringlog.reserve.bytes",
         Kind::LONG_NOT_NEGATIVE,
         Some("16777216"),
-        "Space reserved so that deletion, shutdown and recovery work on a full disk. The commit \
-         journals add up to 128 MiB to the reserve. `0` reserves nothing.",
+        "Space reserved so that deletion, shutdown and recovery work on a full disk. The broker \
+         reserves at most 128 MiB more for the commit journals. `0` reserves nothing.",
     ),
     of(
         "uringlog.cache.bytes.max",
@@ -527,8 +527,9 @@ const BROKER: &[Setting] = &[
         "uringlog.frames.bytes.max",
         Kind::LONG_POSITIVE,
         Some("134217728"),
-        "Memory for requests, per shard. Must be at least `socket.request.max.bytes`. The default \
-         adapts to this minimum and to the memory budget.",
+        "Memory for requests, per shard. If you set it, it must be at least \
+         `socket.request.max.bytes`. Otherwise the broker adjusts it to the request size and the \
+         memory budget.",
     ),
     of(
         "uringlog.decompressed.bytes.max",

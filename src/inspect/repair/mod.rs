@@ -198,7 +198,7 @@ pub fn run(options: &RepairOptions, out: &mut dyn Write) -> Result<Outcome, Repa
     let path = beside.join(REPORT_FILE);
     let failed = |error| RepairError::Io { what: "write", path: path.clone(), error };
     std::fs::write(&path, &report).map_err(failed)?;
-    writeln!(out, "the same stands in {}", path.display())?;
+    writeln!(out, "this report is saved in {}", path.display())?;
     drop(lock);
     Ok(Outcome { lossy: outcome.lossy + usize::from(replayed.is_lossy()), ..outcome })
 }

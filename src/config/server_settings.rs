@@ -467,8 +467,8 @@ const BROKER: &[Setting] = &[
         "uringlog.sync.per.second",
         Kind::Long(1, 1_000_000),
         Some("200"),
-        "Maximum number of small background syncs per second and shard. Syncs of 256 KiB or more \
-         are not limited, and neither is an idle shard.",
+        "Maximum number of small background syncs per second and shard. The limit applies only \
+         under load, and only to syncs of less than 256 KiB.",
     ),
     of(
         "uringlog.unsynced.bytes.max",
@@ -528,8 +528,7 @@ const BROKER: &[Setting] = &[
         Kind::LONG_POSITIVE,
         Some("134217728"),
         "Memory for requests, per shard. If you set it, it must be at least \
-         `socket.request.max.bytes`. Otherwise the broker adjusts it to the request size and the \
-         memory budget.",
+         `socket.request.max.bytes`. The default is adjusted automatically.",
     ),
     of(
         "uringlog.decompressed.bytes.max",

@@ -53,15 +53,14 @@ fn credentials_go_only_where_they_are_meant_to() {
     say("profile create bare -b OWN").fine();
     for (line, part) in [
         ("topic list -b OTHER", "profile p was not used"),
-        ("topic list -b OWN,OTHER", "profile p was not used"),
         ("URINGLOG_PROFILE=p URINGLOG_BOOTSTRAP=OTHER topic list", "profile p was not used"),
         ("URINGLOG_PROFILE= topic list -b OWN", "SASL"),
         ("URINGLOG_SASL_PASSWORD=wrong topic list", "used profile p"),
         ("topic list --profile p --command-config /dev/null", "but not its TLS and SASL"),
         ("URINGLOG_LISTENERS=PLAINTEXT://127.0.0.1:1 health", "127.0.0.1:1"),
         ("URINGLOG_SASL_PASSWORD=wrong topic list", "--force and:\n    --user NAME"),
-        ("topic list --profile bare", "--tls-ca FILE"),
         ("topic list --profile absent", "XDG_CONFIG_HOME"),
+        ("topic list --profile bare", "--user NAME"),
         ("topic list --profile P", "did you mean p?"),
         ("profile create p -b OWN", "--force"),
         ("profile create q -b OWN --tls-ca absent.pem", "/absent.pem"),

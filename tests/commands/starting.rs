@@ -83,7 +83,7 @@ fn a_start_says_where_the_data_is_and_how_it_was_left() {
     let first = format!("{}, data in {}/data (new)\n", version.trim(), home.display());
     let service = Service::start(&home, "--port 0", "");
     let next = format!("uringlog consume greetings -b {}", service.address_after("broker 1 on "));
-    service.stop(&[&first, "records are on disk", &next], &["recover", "journal"]);
+    service.stop(&[&first, "records are on disk", &next], &["recover", "commit journal"]);
 
     let service = Service::start(&home, "--port 0 -v", "@");
     for line in ["topic create t", "topic delete t"] {

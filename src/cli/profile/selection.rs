@@ -69,3 +69,14 @@ fn is_subset(given: &str, saved: &str) -> bool {
     let is_saved = |address: &str| saved.split(',').any(|it| it.eq_ignore_ascii_case(address));
     parse_bootstrap(given).is_ok_and(|given| given.split(',').all(is_saved))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_unsaved_address_is_enough_to_withhold_the_credentials() {
+        let given = ["B", "b:9092,a:1", "a:1,c:1", "a:2"];
+        assert_eq!(given.map(|it| is_subset(it, "a:1,b:9092")), [true, true, false, false]);
+    }
+}

@@ -46,15 +46,16 @@ pub const METADATA_LOG: &[Setting] = &[
         RETENTION_BYTES,
         Kind::LONG,
         None,
-        "Amount of old metadata to keep after a snapshot. `-1` means no limit. By default, none is \
-         kept. Setting `metadata.max.retention.ms` changes the default to 100 MiB.",
+        "Amount of old metadata to keep after a snapshot. `-1` means no limit. If you set only \
+         `metadata.max.retention.ms`, this setting defaults to 100 MiB.",
     ),
     of(
         RETENTION_MS,
         Kind::LONG,
         None,
-        "How long to keep old metadata after a snapshot. `-1` means no limit. By default, none is \
-         kept. Setting `metadata.max.retention.bytes` changes the default to 7 days.",
+        "How long to keep old metadata after a snapshot. `-1` means no limit. If you set only \
+         `metadata.max.retention.bytes`, this setting defaults to 7 days. If you set neither, old \
+         metadata is deleted at once.",
     ),
 ];
 

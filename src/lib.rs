@@ -72,6 +72,9 @@ pub mod wire;
 pub mod security;
 
 #[cfg(feature = "server")]
+pub mod bucket;
+
+#[cfg(feature = "server")]
 pub mod client;
 
 pub mod shard;

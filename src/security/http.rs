@@ -1,7 +1,8 @@
 //! Asking an OAuth provider: one blocking request at a time, rarely. ureq speaks HTTP; here are the
-//! limits, and the rules for redirects.
+//! limits, and the rules for redirects. The client for buckets shares the connector.
 
 mod connector;
+mod early_answer;
 
 use std::io;
 use std::path::PathBuf;
@@ -10,7 +11,9 @@ use std::time::{Duration, Instant};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use rustls::ClientConfig;
+use ureq::config::ConfigBuilder;
 use ureq::http::{Response, Uri, header};
+use ureq::typestate::AgentScope;
 use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{Connector, TcpConnector};
 use ureq::{Agent, Body};
@@ -128,7 +131,9 @@ fn ask(
     let started = Instant::now();
     let has_certificate = tls.is_some_and(|it| it.client_auth_cert_resolver.has_certs());
     for _ in 0..=REDIRECTS_MAX {
-        let answer = send(&agent(tls, WAIT_MAX.saturating_sub(started.elapsed())), &uri, post)?;
+        let wait = WAIT_MAX.saturating_sub(started.elapsed());
+        let agent = agent_with(Agent::config_builder().timeout_global(Some(wait)), tls.cloned());
+        let answer = send(&agent, &uri, post)?;
         let location = answer.headers().get(header::LOCATION).and_then(|it| it.to_str().ok());
         let (Some(location), 301..=303 | 307 | 308) = (location, answer.status().as_u16()) else {
             return read(answer);
@@ -139,16 +144,19 @@ fn ask(
     Err(Failure::lasting(format!("it redirects more than {REDIRECTS_MAX} times")))
 }
 
-/// Like Java, it takes no proxy from the environment.
-fn agent(tls: Option<&Arc<ClientConfig>>, wait: Duration) -> Agent {
-    let config = Agent::config_builder()
+/// An agent over our TLS that leaves redirects and error statuses to its caller. Like Java, it
+/// takes no proxy from the environment.
+pub(crate) fn agent_with(
+    config: ConfigBuilder<AgentScope>,
+    tls: Option<Arc<ClientConfig>>,
+) -> Agent {
+    let config = config
         .proxy(None)
         .max_redirects(0)
         .http_status_as_error(false)
-        .timeout_global(Some(wait))
         .user_agent("uringlog")
         .build();
-    let connector = ().chain(TcpConnector::default()).chain(TlsConnector(tls.cloned()));
+    let connector = ().chain(TcpConnector::default()).chain(TlsConnector(tls));
     Agent::with_parts(config, connector, DefaultResolver::default())
 }
 

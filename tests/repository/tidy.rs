@@ -26,6 +26,7 @@ const LAYERS: &[&str] = &[
     "ring",
     "wire",
     "security",
+    "bucket",
     "client",
     "shard",
     "net",

@@ -11,10 +11,12 @@ use ureq::unversioned::transport::{
     Buffers, ConnectionDetails, Connector, LazyBuffers, NextTimeout, Transport, TransportAdapter,
 };
 
+use super::early_answer::EarlyAnswer;
+
 /// A TLS record's largest payload.
 const BUFFER_BYTES: usize = 16 << 10;
 
-/// Without a configuration it leaves the connection as it is.
+/// Without a configuration it leaves the connection unencrypted.
 #[derive(Debug)]
 pub struct TlsConnector(pub Option<Arc<ClientConfig>>);
 
@@ -26,7 +28,8 @@ impl<Tcp: Transport> Connector<Tcp> for TlsConnector {
         details: &ConnectionDetails<'_>,
         tcp: Option<Tcp>,
     ) -> Result<Option<Self::Out>, Error> {
-        let tcp: Box<dyn Transport> = Box::new(tcp.ok_or(Error::ConnectionFailed)?);
+        let tcp: Box<dyn Transport> =
+            Box::new(EarlyAnswer::new(tcp.ok_or(Error::ConnectionFailed)?));
         let Some(config) = self.0.clone() else { return Ok(Some(tcp)) };
         let host = details.uri.host().unwrap_or_default().trim_matches(['[', ']']);
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
@@ -67,9 +70,10 @@ impl Transport for Encrypted {
         Ok(bytes != 0)
     }
 
-    /// No connection is used twice.
     fn is_open(&mut self) -> bool {
-        false
+        // The peer's `close_notify` may have been read already, together with the last answer.
+        let socket = self.stream.sock.get_mut();
+        self.stream.conn.wants_read() && socket.buffers().input().is_empty() && socket.is_open()
     }
 
     fn is_tls(&self) -> bool {

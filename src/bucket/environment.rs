@@ -1,0 +1,97 @@
+//! Finds a setting as the AWS tools do: in a variable, or else in the chosen profile.
+
+use std::collections::HashMap;
+use std::path::PathBuf;
+
+use super::profile::{Section, read_sections, unquoted};
+
+/// The variables of a process. They hold secrets, so there is no `Debug`.
+pub struct Environment(pub HashMap<String, String>);
+
+/// The variables together with the profile that they choose.
+pub struct Settings<'a> {
+    pub environment: &'a Environment,
+    /// The profile's values from both files; those of the credentials file win.
+    pub profile: Section,
+    pub profile_name: &'a str,
+    /// The file that holds the profile's keys, or else should hold them.
+    pub keys_file: PathBuf,
+}
+
+/// A value, and the name under which the user set it.
+pub struct Setting<'a> {
+    pub name: String,
+    pub value: &'a str,
+}
+
+impl Environment {
+    pub fn of_process() -> Environment {
+        let text = |it: std::ffi::OsString| it.to_string_lossy().into_owned();
+        let all = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
+        let home = std::env::home_dir().map(|it| ("HOME".to_owned(), text(it.into())));
+        Environment(all.filter(|(name, _)| name.starts_with("AWS_")).chain(home).collect())
+    }
+
+    /// An empty variable counts as unset. Docker's `--env-file` leaves quotes in a value.
+    pub fn variable(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(|it| unquoted(it)).filter(|it| !it.is_empty())
+    }
+
+    /// Expands a leading `~/`.
+    pub fn path(&self, text: &str) -> PathBuf {
+        match (text.strip_prefix("~/"), self.variable("HOME")) {
+            (Some(rest), Some(home)) => PathBuf::from(home).join(rest),
+            _ => text.into(),
+        }
+    }
+
+    /// Reads the two shared files as they are now.
+    pub fn settings(&self) -> Result<Settings<'_>, String> {
+        let file = |variable, default| self.path(self.variable(variable).unwrap_or(default));
+        let config_file = file("AWS_CONFIG_FILE", "~/.aws/config");
+        let credentials_file = file("AWS_SHARED_CREDENTIALS_FILE", "~/.aws/credentials");
+        let chosen = self.variable("AWS_PROFILE").or(self.variable("AWS_DEFAULT_PROFILE"));
+        let profile_name = chosen.unwrap_or("default");
+        let mut config = read_sections(&config_file)?;
+        let credentials = read_sections(&credentials_file)?.remove(profile_name);
+        if profile_name != "default" && credentials.is_none() && !config.contains_key(profile_name)
+        {
+            return Err(format!(
+                "the profile {profile_name:?} is neither in {} nor in {}; add it, or change \
+                 AWS_PROFILE",
+                credentials_file.display(),
+                config_file.display()
+            ));
+        }
+        let mut profile = config.remove(profile_name).unwrap_or_default();
+        let credentials = credentials.unwrap_or_default();
+        let has_keys = |section: &Section| section.contains_key("aws_access_key_id");
+        if has_keys(&credentials) {
+            // The token of one key must not be sent with another key.
+            profile.retain(|name, _| !name.starts_with("aws_"));
+        }
+        let keys_file = if has_keys(&profile) { &config_file } else { &credentials_file }.clone();
+        profile.extend(credentials);
+        if let Some(name) = profile.get("services") {
+            let services = config.remove(&format!("services {name}")).ok_or_else(|| {
+                format!("{} has no section [services {name}]; add it", config_file.display())
+            })?;
+            profile.extend(services);
+        }
+        Ok(Settings { environment: self, profile, profile_name, keys_file })
+    }
+}
+
+impl Settings<'_> {
+    /// The first of `names` that is set. A name in capitals is a variable's.
+    pub fn first(&self, names: &[&str]) -> Option<Setting<'_>> {
+        names.iter().find_map(|&name| {
+            if name.starts_with("AWS_") {
+                let value = self.environment.variable(name)?;
+                return Some(Setting { name: name.to_owned(), value });
+            }
+            let value = self.profile.get(name)?;
+            Some(Setting { name: format!("{name} in the profile {:?}", self.profile_name), value })
+        })
+    }
+}

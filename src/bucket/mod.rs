@@ -1,0 +1,167 @@
+//! A blocking client for S3 and the stores that speak its API, configured as the AWS tools are.
+//!
+//! rusty-s3 signs a request in its URL, so no request's URL may reach a message or a log.
+//!
+//! This module is not a stable interface.
+
+mod location;
+
+mod profile;
+
+mod environment;
+
+mod endpoint;
+
+mod xml;
+
+mod retry;
+
+mod transport;
+
+mod refusal;
+
+mod web_identity;
+
+mod credentials;
+
+mod client;
+
+mod listing;
+
+use std::fmt;
+
+use client::{Action, Client};
+use environment::Environment;
+use listing::{Listing, Page};
+use retry::Failure;
+
+pub use listing::Object;
+pub use location::Location;
+
+/// One line with the location, the cause and the remedy. It holds no key, token or signed URL.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct BucketError(String);
+
+/// The objects under one [`Location`]. Keys are relative to its prefix. Each request is repeated
+/// after a transient failure, and threads share the connections.
+pub struct Bucket {
+    location: Location,
+    client: Client,
+}
+
+impl Bucket {
+    /// Reads the environment and the AWS files, and sends nothing.
+    ///
+    /// # Errors
+    /// A setting is malformed or unsupported, or there are no credentials.
+    pub fn open(location: &Location) -> Result<Bucket, BucketError> {
+        Bucket::open_in(location, Environment::of_process())
+    }
+
+    /// The bucket and the prefix.
+    pub fn location(&self) -> &Location {
+        &self.location
+    }
+
+    /// The endpoint, the addressing style and the region, with the store's corrections so far.
+    pub fn endpoint(&self) -> String {
+        self.client.endpoint().to_string()
+    }
+
+    /// Names the variable or the file that the credentials come from.
+    pub fn credentials_source(&self) -> &str {
+        self.client.credentials_source()
+    }
+
+    /// Creates or replaces an object. The store checks the bytes against their MD5.
+    ///
+    /// # Errors
+    /// The store did not confirm the upload. The object may exist all the same.
+    pub fn put(&self, key: &str, bytes: &[u8]) -> Result<(), BucketError> {
+        let action = Action::Put { bytes, md5: &client::content_md5(bytes) };
+        let sent = self.client.send(&self.full_key(key)?, action, &|_| Ok(()));
+        sent.map_err(|why| self.error(key, &why))
+    }
+
+    /// An object's bytes, or `None` if the store says that the key does not exist. A longer object
+    /// is cut to `bytes_max + 1` bytes.
+    ///
+    /// # Errors
+    /// The store refused, or no attempt got a complete answer.
+    pub fn get(&self, key: &str, bytes_max: u64) -> Result<Option<Vec<u8>>, BucketError> {
+        let sent = self.client.send(&self.full_key(key)?, Action::Get { bytes_max }, &Ok);
+        sent.map_err(|why| self.error(key, &why))
+    }
+
+    /// All objects whose keys start with `prefix`, sorted by key and without folder markers.
+    ///
+    /// # Errors
+    /// The listing could not be read to its end.
+    pub fn list(&self, prefix: &str) -> Result<Vec<Object>, BucketError> {
+        self.list_at_least(prefix, usize::MAX).map_err(|why| self.error(prefix, &why))
+    }
+
+    /// The key of any object under the location that is no folder marker.
+    ///
+    /// # Errors
+    /// The listing could not be read.
+    pub fn first_key(&self) -> Result<Option<String>, BucketError> {
+        let objects = self.list_at_least("", 1).map_err(|why| self.error("", &why))?;
+        Ok(objects.into_iter().next().map(|it| it.key))
+    }
+
+    /// Deletes an object, if it exists.
+    ///
+    /// # Errors
+    /// The store did not confirm the deletion.
+    pub fn delete(&self, key: &str) -> Result<(), BucketError> {
+        let sent = self.client.send(&self.full_key(key)?, Action::Delete, &|_| Ok(()));
+        sent.map_err(|why| self.error(key, &why))
+    }
+
+    fn open_in(location: &Location, environment: Environment) -> Result<Bucket, BucketError> {
+        let client = Client::new(location.bucket(), environment);
+        let client = client.map_err(|why| BucketError(one_line(&format!("{location}: {why}"))))?;
+        Ok(Bucket { location: location.clone(), client })
+    }
+
+    fn list_at_least(&self, prefix: &str, count: usize) -> Result<Vec<Object>, String> {
+        let root = self.location.root();
+        let prefix = format!("{root}{prefix}");
+        let parse = |body: Option<Vec<u8>>| -> Result<Page, Failure> {
+            Page::parse(&body.unwrap_or_default(), &prefix, root.len())
+        };
+        let (mut listing, mut token) = (Listing::default(), None);
+        loop {
+            let action = Action::List { prefix: &prefix, token: token.as_deref() };
+            token = listing.add(self.client.send("", action, &parse)?)?;
+            if token.is_none() || count <= listing.count() {
+                return Ok(listing.into_objects());
+            }
+        }
+    }
+
+    /// A URL resolves `.` and `..`, so a request for such a key would reach another object.
+    fn full_key(&self, key: &str) -> Result<String, BucketError> {
+        if key.is_empty() || key.split('/').any(|it| matches!(it, "." | "..")) {
+            return Err(self.error(key, "no URL can name this key; remove it with another tool"));
+        }
+        Ok(format!("{}{key}", self.location.root()))
+    }
+
+    fn error(&self, key: &str, why: &str) -> BucketError {
+        let slash = if key.is_empty() { "" } else { "/" };
+        BucketError(one_line(&format!("{}{slash}{key}: {why}", self.location)))
+    }
+}
+
+impl fmt::Debug for Bucket {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Bucket").field("location", &self.location).finish_non_exhaustive()
+    }
+}
+
+fn one_line(text: &str) -> String {
+    text.replace(char::is_control, "\u{fffd}")
+}

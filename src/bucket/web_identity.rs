@@ -1,0 +1,114 @@
+//! Exchanges a token file for temporary keys, with STS's `AssumeRoleWithWebIdentity`.
+
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
+
+use jiff::Timestamp;
+use rusty_s3::Credentials;
+use ureq::http::Method;
+use url::Url;
+
+use super::endpoint::{origin, sts_url};
+use super::environment::Settings;
+use super::profile::read_text;
+use super::refusal::Refusal;
+use super::retry::{Failure, Retries};
+use super::transport::{Answer, ERROR_BYTES_MAX, Outgoing, Transport};
+use super::xml;
+
+/// A role, and the means to assume it.
+pub struct WebIdentity {
+    token_file: PathBuf,
+    role: String,
+    session_name: String,
+    url: Url,
+    transport: Transport,
+    retries: Retries,
+}
+
+/// Temporary keys. The times are the wall clock's, which also advances while a host is suspended.
+pub struct Session {
+    pub keys: Credentials,
+    renew_at: SystemTime,
+    expires_at: SystemTime,
+}
+
+impl WebIdentity {
+    pub fn new(settings: &Settings<'_>, token_file: PathBuf) -> Result<WebIdentity, String> {
+        let role = settings.first(&["AWS_ROLE_ARN", "role_arn"]);
+        let role = role.ok_or("the web identity has no role; set AWS_ROLE_ARN")?.value.to_owned();
+        let session_name = settings.first(&["AWS_ROLE_SESSION_NAME", "role_session_name"]);
+        let url = sts_url(settings)?;
+        Ok(WebIdentity {
+            token_file,
+            role,
+            session_name: session_name.map_or("uringlog", |it| it.value).to_owned(),
+            transport: Transport::new(settings, &url, "AWS_ENDPOINT_URL_STS")?,
+            retries: Retries::read(settings)?,
+            url,
+        })
+    }
+
+    /// Returns the session, or a new one after half of its lifetime. While STS fails, a valid
+    /// session stays in use, and the next try comes after half of the time that is left.
+    pub fn renewed(&self, session: Option<Session>, now: SystemTime) -> Result<Session, String> {
+        match session {
+            Some(session) if now < session.renew_at => Ok(session),
+            Some(Session { keys, expires_at, .. }) if now < expires_at => {
+                Ok(self.assume_role(now).unwrap_or_else(|_| Session::new(keys, now, expires_at)))
+            }
+            _ => self.retries.run(&mut |_| self.assume_role(now)),
+        }
+    }
+
+    /// The file is read each time, because Kubernetes replaces the token before it expires.
+    fn assume_role(&self, now: SystemTime) -> Result<Session, Failure> {
+        let token = read_text(&self.token_file).map_err(|why| {
+            Failure::permanent(format!("{why}; check AWS_WEB_IDENTITY_TOKEN_FILE"))
+        })?;
+        let form = form_urlencoded::Serializer::new(String::new())
+            .append_pair("Action", "AssumeRoleWithWebIdentity")
+            .append_pair("Version", "2011-06-15")
+            .append_pair("RoleArn", &self.role)
+            .append_pair("RoleSessionName", &self.session_name)
+            .append_pair("WebIdentityToken", token.trim())
+            .finish();
+        let answer = self.transport.exchange(&Outgoing {
+            method: Method::POST,
+            url: &self.url,
+            header: Some(("content-type", "application/x-www-form-urlencoded")),
+            body: Some(form.as_bytes()),
+            answer_bytes_max: ERROR_BYTES_MAX,
+            is_timeout_final: false,
+        })?;
+        Session::read(&answer, now).ok_or_else(|| {
+            let refusal = Refusal::read(&answer);
+            let why = format!(
+                "{} gave no keys for the web identity ({}); check the token in {}, AWS_ROLE_ARN, \
+                 the role's trust policy and AWS_ENDPOINT_URL_STS",
+                origin(&self.url),
+                refusal.detail(&[token.trim()]),
+                self.token_file.display()
+            );
+            Failure { kind: refusal.kind(), why }
+        })
+    }
+}
+
+impl Session {
+    fn new(keys: Credentials, now: SystemTime, expires_at: SystemTime) -> Session {
+        let left = expires_at.duration_since(now).unwrap_or_default();
+        Session { keys, renew_at: now + left / 2, expires_at }
+    }
+
+    /// The lifetime is measured on the server's clock, because ours may be wrong.
+    fn read(answer: &Answer, now: SystemTime) -> Option<Session> {
+        let document = xml::parse(&answer.body).filter(|_| answer.status == 200)?;
+        let field = |name| xml::text(document.root(), name).map(str::trim);
+        let (id, secret) = (field("AccessKeyId")?, field("SecretAccessKey")?);
+        let keys = Credentials::new_with_token(id, secret, field("SessionToken")?);
+        let expiry: Timestamp = field("Expiration")?.parse().ok()?;
+        let seconds = expiry.as_second() - answer.date().unwrap_or_else(Timestamp::now).as_second();
+        Some(Session::new(keys, now, now + Duration::from_secs(seconds.try_into().unwrap_or(0))))
+    }
+}

@@ -1,0 +1,49 @@
+//! Lets ureq read an answer that came before the request was complete.
+//!
+//! A server that refuses an upload may answer and close the connection at once. The next write then
+//! fails, and ureq would report a broken pipe although the reason waits in the socket.
+
+use std::io::ErrorKind::{BrokenPipe, ConnectionReset};
+
+use ureq::Error;
+use ureq::unversioned::transport::{Buffers, NextTimeout, Transport};
+
+/// Discards the output once the peer has closed. If the peer sent no answer, the next read fails.
+#[derive(Debug)]
+pub struct EarlyAnswer<Tcp> {
+    tcp: Tcp,
+    is_closed: bool,
+}
+
+impl<Tcp> EarlyAnswer<Tcp> {
+    pub fn new(tcp: Tcp) -> Self {
+        EarlyAnswer { tcp, is_closed: false }
+    }
+}
+
+impl<Tcp: Transport> Transport for EarlyAnswer<Tcp> {
+    fn buffers(&mut self) -> &mut dyn Buffers {
+        self.tcp.buffers()
+    }
+
+    fn transmit_output(&mut self, bytes: usize, timeout: NextTimeout) -> Result<(), Error> {
+        if self.is_closed {
+            return Ok(());
+        }
+        match self.tcp.transmit_output(bytes, timeout) {
+            Err(Error::Io(error)) if matches!(error.kind(), BrokenPipe | ConnectionReset) => {
+                self.is_closed = true;
+                Ok(())
+            }
+            outcome => outcome,
+        }
+    }
+
+    fn await_input(&mut self, timeout: NextTimeout) -> Result<bool, Error> {
+        self.tcp.await_input(timeout)
+    }
+
+    fn is_open(&mut self) -> bool {
+        !self.is_closed && self.tcp.is_open()
+    }
+}

@@ -132,8 +132,15 @@ fn exit(outcome: Result<(), impl std::fmt::Display>) -> ExitCode {
 }
 
 fn run_doctor(doctor: &args::Doctor) -> ExitCode {
-    match doctor::run(&doctor.dir, &mut io::stdout().lock()) {
-        Ok(engine) => ExitCode::from(engine.exit_status()),
+    // clap would repeat a refused URL, which may hold keys.
+    let bucket = match doctor.remote.as_deref().map(crate::bucket::Location::of) {
+        None => None,
+        Some(Ok(Some(location))) => Some(location),
+        Some(Ok(None)) => return exit(Err("write --remote as s3://BUCKET/PREFIX".to_owned())),
+        Some(Err(error)) => return exit(Err(error.to_string())),
+    };
+    match doctor::run(&doctor.dir, bucket.as_ref(), &mut io::stdout().lock()) {
+        Ok(status) => ExitCode::from(status),
         // Whoever read the output has seen enough.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
         Err(error) => exit(Err(format!("cannot write the report: {error}"))),

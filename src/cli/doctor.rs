@@ -4,6 +4,7 @@
 //! layer and put into words as [`RingFindings`]. The report and the verdict are functions of both.
 
 mod findings;
+mod remote;
 mod verdict;
 
 use std::fmt::Write as _;
@@ -12,6 +13,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use crate::bucket::Location;
 use crate::cli::args::serve::sources_of_environment;
 use crate::config::ServerConfig;
 use crate::ring::probe::{Punting, probe, punting};
@@ -25,9 +27,12 @@ use crate::shard::{JournalMode, NoJournal};
 use crate::sorting::DynSort;
 
 pub use findings::{RingFeature, RingFindings};
+pub use remote::Remote;
 
 /// Exit status when the uring engine can run.
 pub const EXIT_RING: u8 = 0;
+/// Exit status when the bucket of `--remote` is not usable.
+pub const EXIT_BUCKET: u8 = 1;
 /// Exit status when `auto` would fall back to plain files.
 pub const EXIT_FALLBACK: u8 = 3;
 
@@ -110,16 +115,17 @@ impl AutoEngine {
     }
 }
 
-/// Examines host and directory, writes the report, and says which engine `auto` takes.
+/// Examines host, directory and bucket, writes the report, and returns the exit status.
 ///
 /// # Errors
 /// When the report can't be written.
-pub fn run(directory: &Path, out: &mut impl Write) -> io::Result<AutoEngine> {
+pub fn run(directory: &Path, bucket: Option<&Location>, out: &mut impl Write) -> io::Result<u8> {
     let storage = examine_storage(directory);
     let writes = punting(&storage.directory).map_err(|error| error.to_string());
     let findings = RingFindings::of(&probe(), writes);
-    out.write_all(report(&examine_host(), &storage, &findings).as_bytes())?;
-    Ok(auto_engine(&findings))
+    let remote = bucket.map(remote::examine).unwrap_or_default();
+    out.write_all(report(&examine_host(), &storage, &findings, &remote).as_bytes())?;
+    Ok(if remote.failure.is_some() { EXIT_BUCKET } else { auto_engine(&findings).exit_status() })
 }
 
 /// Which engine `auto` takes.
@@ -179,8 +185,8 @@ pub fn examine_storage(asked: &Path) -> Storage {
 }
 
 /// The report: the verdict and the warnings, and then one line for each finding.
-pub fn report(host: &Host, storage: &Storage, findings: &RingFindings) -> String {
-    let mut out = Lines(verdict::text(host, storage, &auto_engine(findings)) + "\n");
+pub fn report(host: &Host, storage: &Storage, findings: &RingFindings, remote: &Remote) -> String {
+    let mut out = Lines(verdict::text(host, storage, &auto_engine(findings), remote) + "\n");
     report_host(&mut out, host);
     report_ring(&mut out, findings);
     report_storage(&mut out, storage);
@@ -203,7 +209,7 @@ pub fn report(host: &Host, storage: &Storage, findings: &RingFindings) -> String
             out.line("engine auto", &format!("plain-file: {why}"));
         }
     }
-    out.0
+    out.0 + &remote.lines
 }
 
 fn buffered_writes(found: &Result<Punting, String>) -> String {
@@ -477,7 +483,7 @@ buffered writes   handed to kernel workers on this file system
 write method      inline: appends without a sync go by system call, all others by io_uring
 engine auto       uring: everything that it needs works
 ";
-        assert_eq!(report(&host(), &storage(), &findings), expected);
+        assert_eq!(report(&host(), &storage(), &findings, &Remote::default()), expected);
     }
 
     #[test]
@@ -504,7 +510,8 @@ engine auto       uring: everything that it needs works
             io_uring_disabled: Some(2),
             ..host()
         };
-        let text = verdict::text(&low, &storage(), &AutoEngine::PlainFile("refused".to_owned()));
+        let engine = AutoEngine::PlainFile("refused".to_owned());
+        let text = verdict::text(&low, &storage(), &engine, &Remote::default());
         assert!(text.contains("with the plain-file engine; 5 warnings\n"), "{text}");
         for advice in ["LimitMEMLOCK=", "LimitNOFILE=", "fs.pipe-max-size=", "_disabled=0"] {
             assert!(text.contains(advice), "{advice}: {text}");

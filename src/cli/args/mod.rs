@@ -196,7 +196,8 @@ pub enum Command {
     /// Check whether this host and its file system suit a server.
     ///
     /// The exit status is 0 if the io_uring engine can run, and 3 if a server would fall back to
-    /// the plain-file engine. Warnings do not change the exit status.
+    /// the plain-file engine. It is 1 if the bucket of --remote is not usable. Warnings do not
+    /// change the exit status.
     Doctor(Doctor),
     /// Print segment and index files, as kafka-dump-log does.
     Dump(Dump),
@@ -248,6 +249,9 @@ pub struct Doctor {
     /// Data directory to check.
     #[arg(long, value_name = "DIR", default_value = DIRECTORY_DEFAULT)]
     pub dir: PathBuf,
+    /// Also try a bucket, s3://BUCKET/PREFIX: put, get, list and delete a small object.
+    #[arg(long, alias = "bucket", value_name = "URL")]
+    pub remote: Option<PathBuf>,
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! The opening of the report: whether a server can run, and each warning with its remedy.
 
-use super::{AutoEngine, Host, PIPE_BYTES_WANTED, Storage, size};
+use super::{AutoEngine, Host, PIPE_BYTES_WANTED, Remote, Storage, size};
 use crate::inspect::words::plural;
 use crate::server::mounts::Mount;
 
@@ -12,10 +12,11 @@ const MEMLOCK_BYTES_WANTED: u64 = 8 << 20;
 const FREE_BYTES_WANTED: u64 = 1 << 30;
 
 /// The verdict's line, and two lines for each warning. Risks to the data come first.
-pub(super) fn text(host: &Host, storage: &Storage, engine: &AutoEngine) -> String {
+pub(super) fn text(host: &Host, storage: &Storage, engine: &AutoEngine, remote: &Remote) -> String {
     let obstacle = obstacle(storage);
     let verdict = match (&obstacle, engine) {
         (Some(_), _) => "uringlog cannot store data in this directory",
+        (None, _) if remote.failure.is_some() => "uringlog cannot use this bucket",
         (None, AutoEngine::Ring) => "uringlog can run here with the io_uring engine",
         (None, AutoEngine::PlainFile(_)) => "uringlog can run here with the plain-file engine",
     };
@@ -24,7 +25,8 @@ pub(super) fn text(host: &Host, storage: &Storage, engine: &AutoEngine) -> Strin
         0 => "no warnings".to_owned(),
         count => plural(count, "warning"),
     };
-    format!("verdict: {verdict}; {count}\n{}", warnings.concat())
+    let error = remote.failure.as_ref().map(|why| format!("error: {why}\n")).unwrap_or_default();
+    format!("verdict: {verdict}; {count}\n{error}{}", warnings.concat())
 }
 
 fn warning(problem: &str, remedy: &str) -> String {

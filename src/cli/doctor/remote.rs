@@ -1,0 +1,56 @@
+//! `doctor --remote`: tries each request that a backup needs, on an object of its own.
+
+use std::error::Error;
+
+use super::Lines;
+use crate::bucket::{Bucket, Location};
+use crate::units::u64_of;
+
+const PROBES: &str = "uringlog-backup/probes/";
+
+/// The outcome of trying a bucket.
+#[derive(Clone, Default, Debug)]
+pub struct Remote {
+    /// The report's lines about the bucket.
+    pub(super) lines: String,
+    /// The cause and the remedy, if the bucket is not usable.
+    pub(super) failure: Option<String>,
+}
+
+pub(super) fn examine(location: &Location) -> Remote {
+    let mut out = Lines(String::new());
+    out.line("bucket", &location.to_string());
+    let tried = Bucket::open(location).map_err(Box::from).and_then(|bucket| {
+        let tried = probe(&bucket);
+        out.line("  endpoint", &bucket.endpoint());
+        out.line("  credentials", &format!("from {}", bucket.credentials_source()));
+        tried
+    });
+    out.line("  probe", if tried.is_ok() { "put, get, list and delete work" } else { "FAILED" });
+    Remote { lines: out.0, failure: tried.err().map(|it| it.to_string()) }
+}
+
+fn probe(bucket: &Bucket) -> Result<(), Box<dyn Error>> {
+    let key = format!("{PROBES}{}", uuid::Uuid::new_v4().simple());
+    bucket.put(&key, key.as_bytes())?;
+    let read = read_back(bucket, &key);
+    let deleted = bucket.delete(&key);
+    read?;
+    Ok(deleted?)
+}
+
+fn read_back(bucket: &Bucket, key: &str) -> Result<(), Box<dyn Error>> {
+    let verb = if bucket.get(key, u64_of(key.len()))?.as_deref() != Some(key.as_bytes()) {
+        "return"
+    } else if !bucket.list(PROBES)?.iter().any(|it| it.key == key) {
+        "list"
+    } else {
+        return Ok(());
+    };
+    let why = format!(
+        "{}: the store did not {verb} the object that it had just accepted; use a store with \
+         read-after-write consistency, without a caching proxy",
+        bucket.location()
+    );
+    Err(why.into())
+}

@@ -125,16 +125,16 @@ mod tests {
             ("s3://", "names no bucket"),
             ("s3:///prefix", "is empty"),
             ("gs://logs", "gs:// is not supported"),
-            ("https://id:SECRET@host/logs", "AWS_ENDPOINT_URL"),
+            ("https://id:HIDDEN@host/logs", "AWS_ENDPOINT_URL"),
             ("s3://host:9000/logs", "valid bucket name"),
-            ("s3://id:SECRET/x@logs", "takes no keys"),
-            ("s3://logs/a?key=SECRET", "takes no keys"),
+            ("s3://id:HIDDEN/x@logs", "takes no keys"),
+            ("s3://logs/a?key=HIDDEN", "takes no keys"),
             ("s3://logs/a/../b", ". or .."),
             ("s3://logs/a\nb", "control character"),
             (&format!("s3://logs/{}", "a".repeat(513)), "more than 512 bytes"),
         ] {
             let why = Location::of(Path::new(text)).expect_err(text).to_string();
-            assert!(why.contains(expected) && !why.contains("SECRET"), "{why}");
+            assert!(why.contains(expected) && !why.contains("HIDDEN"), "{why}");
         }
     }
 }

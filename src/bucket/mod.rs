@@ -28,6 +28,9 @@ mod client;
 
 mod listing;
 
+#[cfg(test)]
+mod tests;
+
 use std::fmt;
 
 use client::{Action, Client};

@@ -121,6 +121,10 @@ impl Refusal {
                 "says that the bucket does not exist",
                 &format!("create it, or check its name and {variable}"),
             ),
+            ("NoSuchKey", _) => say(
+                "takes the bucket for an object",
+                &format!("remove the bucket's name from {variable}"),
+            ),
             ("InvalidBucketName", _) => {
                 say("rejects the bucket name", "use 3 to 63 small letters, digits and hyphens")
             }

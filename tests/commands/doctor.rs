@@ -84,3 +84,23 @@ fn a_directory_that_cannot_be_written_is_still_reported() {
     assert!(line(&report, "commit journal").starts_with("not used: it can't be tried"), "{report}");
     assert!(line(&report, "buffered writes").starts_with("not tried"), "{report}");
 }
+
+#[test]
+fn an_unusable_bucket_fails_the_verdict() {
+    let kept = tempfile::tempdir().expect("a temporary directory");
+    let store = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let endpoint = format!("http://{}", store.local_addr().expect("it is bound"));
+    std::thread::spawn(move || store.incoming().for_each(drop));
+    let mut command = Command::new(BINARY);
+    command.args(["doctor", "--bucket", "s3://logs/a/", "--dir"]).arg(kept.path());
+    command.env_clear().env("HOME", kept.path()).env("AWS_ENDPOINT_URL", &endpoint);
+    command.envs([("AWS_ACCESS_KEY_ID", "HIDDEN"), ("AWS_SECRET_ACCESS_KEY", "HIDDEN")]);
+    let output = command.env("AWS_MAX_ATTEMPTS", "1").output().expect("the program starts");
+    let report = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(output.status.code(), Some(1), "{report}");
+    assert!(line(&report, "verdict:").starts_with("uringlog cannot use this bucket"), "{report}");
+    assert!(line(&report, "error: s3://logs/a/uringlog-backup/probes/").contains("was cut"));
+    assert_eq!(line(&report, "  endpoint"), format!("{endpoint}, path style, region us-east-1"));
+    assert!(line(&report, "  credentials").starts_with("from AWS_ACCESS_KEY_ID"), "{report}");
+    assert!(!report.contains("HIDDEN"), "{report}");
+}

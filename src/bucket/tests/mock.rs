@@ -1,0 +1,104 @@
+//! An HTTP server that gives prepared answers in order, and records the requests.
+
+use std::collections::VecDeque;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpListener;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use rustls::{ServerConfig, ServerConnection, StreamOwned};
+
+use super::{Bucket, KEYS, open};
+
+/// With this header, the mock answers and closes without reading the request's body.
+pub const CLOSE: &str = "connection: close\r\n";
+
+pub struct Mock {
+    pub url: String,
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Default)]
+pub struct State {
+    answers: VecDeque<String>,
+    pub requests: Vec<String>,
+    pub connections: usize,
+}
+
+pub fn answer(status: u16, headers: &str, body: &str) -> String {
+    format!("HTTP/1.1 {status} X\r\n{headers}content-length: {}\r\n\r\n{body}", body.len())
+}
+
+pub fn ok(body: &str) -> String {
+    answer(200, "", body)
+}
+
+pub fn error(status: u16, headers: &str, code: &str, message: &str) -> String {
+    let fields = format!("<Code>{code}</Code><Message>{message}</Message>");
+    answer(status, headers, &format!(" \n<?xml version=\"1.0\"?><Error>{fields}</Error>"))
+}
+
+impl Mock {
+    pub fn start(tls: Option<Arc<ServerConfig>>) -> Mock {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let scheme = if tls.is_some() { "https" } else { "http" };
+        let url = format!("{scheme}://{}", listener.local_addr().expect("it is bound"));
+        let mock = Mock { url, state: Arc::default() };
+        let state = mock.state.clone();
+        std::thread::spawn(move || {
+            for socket in listener.incoming().flatten() {
+                socket.set_nodelay(true).expect("a TCP socket");
+                let (state, tls) = (state.clone(), tls.clone());
+                std::thread::spawn(move || match tls.map(ServerConnection::new) {
+                    Some(session) => serve(StreamOwned::new(session.ok()?, socket), &state),
+                    None => serve(socket, &state),
+                });
+            }
+        });
+        mock
+    }
+
+    /// Sets the next answers, and forgets the requests so far. An empty answer is a hang.
+    pub fn script(&self, answers: &[String]) {
+        *self.state() = State { answers: answers.to_vec().into(), ..State::default() };
+    }
+
+    /// A client with two attempts, unless `variables` say otherwise.
+    pub fn bucket(&self, variables: &[(&str, &str)]) -> Bucket {
+        let own = [("AWS_ENDPOINT_URL", self.url.as_str()), ("AWS_MAX_ATTEMPTS", "2")];
+        open("s3://logs/a b+é", &[&KEYS[..], &own, variables].concat()).expect("valid settings")
+    }
+
+    pub fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("no thread panicked")
+    }
+
+    /// Checks the number of requests, and a part of each.
+    #[track_caller]
+    pub fn check_requests(&self, parts: &[&str]) {
+        let requests = &self.state().requests;
+        assert_eq!(requests.len(), parts.len(), "{requests:?}");
+        for (request, part) in requests.iter().zip(parts) {
+            assert!(request.contains(part), "{part}: {request}");
+        }
+    }
+}
+
+fn serve(stream: impl Read + Write, state: &Mutex<State>) -> Option<()> {
+    state.lock().ok()?.connections += 1;
+    let mut stream = BufReader::new(stream);
+    loop {
+        let mut request = String::new();
+        while !request.ends_with("\r\n\r\n") {
+            stream.read_line(&mut request).ok().filter(|bytes| *bytes != 0)?;
+        }
+        let answer = state.lock().ok()?.answers.pop_front().unwrap_or_else(|| CLOSE.to_owned());
+        let length = request.lines().find_map(|it| it.strip_prefix("content-length: "));
+        let length = length.filter(|_| !answer.contains(CLOSE)).and_then(|it| it.parse().ok());
+        stream.by_ref().take(length.unwrap_or(0)).read_to_string(&mut request).ok()?;
+        state.lock().ok()?.requests.push(request);
+        stream.get_mut().write_all(answer.as_bytes()).ok()?;
+        if answer.contains(CLOSE) {
+            return None;
+        }
+    }
+}

@@ -9,6 +9,7 @@ use std::ops::Range;
 
 use super::manifest::{Manifest, Piece};
 use super::overlap::Overlap;
+use super::source::Partition;
 use crate::broker::metadata::image::Image;
 use crate::broker::metadata::registration::{Registration, Role};
 use crate::format::id;
@@ -26,6 +27,9 @@ pub enum Regression {
          else; if the arguments were swapped, the data directory comes first"
     )]
     Served(String),
+    /// The newest backup in a bucket cannot be compared with the source.
+    #[error("the file list of backup {0} is damaged, so its records are unknown")]
+    Unreadable(u64),
     /// The source was formatted anew, or is another server's.
     #[error(
         "the source is another data directory: its directory.id is {source_id}, and the backup's \
@@ -94,6 +98,8 @@ pub struct Log {
     pub pieces: Vec<Piece>,
     /// The lines of its `lost.jsonl`.
     pub losses: Vec<Loss>,
+    /// The offsets of damaged batches that a backup in a bucket leaves to its restore.
+    pub unrepaired: Vec<u64>,
 }
 
 /// The run's findings about a partition of the source, beside its [`Log`].
@@ -118,6 +124,13 @@ pub struct Comparison<'a> {
     /// The backup that the source was restored from, unless `previous` was taken after that
     /// restore.
     pub restored_from: Option<&'a Manifest>,
+}
+
+impl Observed {
+    pub fn of(partition: &Partition, is_member: bool) -> Observed {
+        let stored_end = if is_member { partition.stored_end.0 } else { 0 };
+        Observed { stored_end, is_compacted: partition.is_compacted, ..Observed::default() }
+    }
 }
 
 impl Inventory {
@@ -302,8 +315,11 @@ fn new_hole(before: &Log, now: &Log, observed: &Observed) -> Option<Range<u64>> 
     let offsets = |it: &Loss| Some(it.from?.0..it.to?.0);
     let repaired = now.losses.iter().skip(observed.reported_losses);
     let repaired = repaired.filter(|it| it.kind == LossKind::Quarantined).filter_map(offsets);
+    let repaired = repaired.chain(now.unrepaired.iter().map(|it| *it..it + 1));
     // Compaction leaves gaps too. A log keeps its first dirty offset when its policy changes.
-    let is_whole = !observed.is_compacted && now.losses.len() == observed.reported_losses;
+    let is_whole = !observed.is_compacted
+        && now.losses.len() == observed.reported_losses
+        && now.unrepaired.is_empty();
     let gaps = now.pieces.windows(2).filter(|pair| is_whole && pair[0].next < pair[1].base);
     let gaps = gaps.map(|pair| pair[0].next..pair[1].base);
     let meet = |one: &Range<u64>, other: Range<u64>| one.start < other.end && other.start < one.end;

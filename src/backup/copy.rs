@@ -2,15 +2,15 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
 use rustix::fs::ioctl_ficlone;
 
 use super::error::{BackupError, failed};
 use super::manifest::Piece;
-use super::pool::{Pool, Stored};
-use super::reuse::Plan;
+use super::pool::Pool;
+use super::reuse::{Plan, Stored};
 use super::source::{Partition, Reader, Segment};
 use super::{Job, files};
 use crate::format::batch::HEADER_BYTES;
@@ -35,8 +35,8 @@ pub struct Copied {
 }
 
 /// Checks the batches of a piece as its bytes arrive.
-struct Check {
-    piece: Piece,
+pub struct Check {
+    pub piece: Piece,
     /// Where the next batch begins.
     at: u64,
     /// What has arrived from there on.
@@ -45,7 +45,24 @@ struct Check {
     fault: Option<String>,
 }
 
-pub fn partition(job: &Job<'_>, pool: &Pool, plan: Plan) -> Result<Copied, BackupError> {
+/// Copies a partition's new pieces into the work folder.
+pub fn to_pool(job: &Job<'_>, pool: &Pool, plan: Plan) -> Result<Copied, BackupError> {
+    partition(job, plan, |partition, segment, check| {
+        let file = u128::from_be_bytes(TopicId::random().0);
+        write_piece(job, partition, segment, check, &pool.path_of(file))?;
+        if check.fault.is_none() {
+            pool.add(partition, file, &check.piece)?;
+        }
+        Ok(pool.path_of(file))
+    })
+}
+
+/// Calls `store` for each new piece. It reads the piece through the check, and returns its path.
+pub fn partition(
+    job: &Job<'_>,
+    plan: Plan,
+    mut store: impl FnMut(&Partition, &Segment, &mut Check) -> Result<PathBuf, BackupError>,
+) -> Result<Copied, BackupError> {
     let Plan { mut partition, kept } = plan;
     let (mut pieces, mut damaged) = (Vec::<Stored>::new(), Vec::new());
     for (segment, kept) in std::mem::take(&mut partition.segments).into_iter().zip(kept) {
@@ -57,17 +74,12 @@ pub fn partition(job: &Job<'_>, pool: &Pool, plan: Plan) -> Result<Copied, Backu
         if start.is_some_and(|(from, _)| from == segment.bytes) {
             continue;
         }
-        let file = u128::from_be_bytes(TopicId::random().0);
-        let (path, topic_id) = (pool.path_of(file), partition.topic_id_text());
         let (from, base) = start.unwrap_or((0, segment.base.0));
         let mut check = Check::new(&segment, from, base);
-        write_piece(job, &partition, &segment, &mut check, &path)?;
-        let stored = Stored { piece: check.piece, topic_id, path, is_previous: false };
-        match check.fault {
-            None => pool.add(partition.name(), file, &stored)?,
-            Some(_) => damaged.push(stored.piece.base),
-        }
-        pieces.push(stored);
+        let (path, topic_id) =
+            (store(&partition, &segment, &mut check)?, partition.topic_id_text());
+        damaged.extend(check.fault.map(|_| base));
+        pieces.push(Stored { piece: check.piece, topic_id, path, is_previous: false });
     }
     let end = pieces.last().map_or(0, |it| it.piece.next);
     if damaged.is_empty() && end < partition.reached.0 {
@@ -102,12 +114,8 @@ fn write_piece(
         job.shared_disk.get().map_or(UNSYNCED_BYTES_MAX, |_| SHARED_UNSYNCED_BYTES_MAX);
     while let Some(reader) = reader.as_ref().filter(|_| at < segment.bytes) {
         buffer.resize(usize_of(job.meter.read_bytes().min(segment.bytes - at)), 0);
-        reader.read(at, &mut buffer)?;
+        check.read(job, partition, reader, at, &mut buffer)?;
         at += u64_of(buffer.len());
-        if check.fault.is_none() {
-            check.take(segment, &buffer).map_err(failed("check", &reader.pinned.path))?;
-            report(job, partition, reader, check)?;
-        }
         if !is_filled {
             target.write_all(&buffer).map_err(failed("write", path))?;
         }
@@ -143,7 +151,7 @@ fn create(
     };
     let Some(reader) = whole.filter(is_resting) else { return Ok((files::create(path)?, false)) };
     let original = &reader.pinned.path;
-    if original.starts_with(job.destination.scratch()) && fs::hard_link(original, path).is_ok() {
+    if original.starts_with(job.scratch()) && fs::hard_link(original, path).is_ok() {
         return Ok((File::open(path).map_err(failed("read", path))?, true));
     }
     let target = files::create(path)?;
@@ -191,6 +199,23 @@ impl Check {
             modified_ns: 0,
         };
         Check { piece, at: from, pending: Vec::new(), fault: None }
+    }
+
+    /// Fills `buffer` with the piece's next bytes, which begin at position `at`, and checks them.
+    pub fn read(
+        &mut self,
+        job: &Job<'_>,
+        partition: &Partition,
+        reader: &Reader<'_>,
+        at: u64,
+        buffer: &mut [u8],
+    ) -> Result<(), BackupError> {
+        reader.read(at, buffer)?;
+        if self.fault.is_some() {
+            return Ok(());
+        }
+        self.take(reader.segment, buffer).map_err(failed("check", &reader.pinned.path))?;
+        report(job, partition, reader, self)
     }
 
     /// Fails only for lack of memory: a damaged length may claim the rest of the segment.

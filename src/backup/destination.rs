@@ -18,6 +18,7 @@ use rustix::io::Errno;
 
 use super::comparison::{self, Regression};
 use super::error::{BackupError, failed};
+use super::job::{SCRATCH_NAME, STAGE_NAME};
 use super::manifest::{self, Manifest};
 use super::source::ROOT_NAMES;
 use super::{files, served};
@@ -35,7 +36,7 @@ const ASIDE_NAME: &str = "previous";
 pub struct Destination {
     /// Without links.
     pub path: PathBuf,
-    work: PathBuf,
+    pub work: PathBuf,
     _work_lock: File,
     /// The previous backup's lock. The new one shares its files, so no server may write them.
     lock: Option<DirectoryLock>,
@@ -145,11 +146,11 @@ impl Destination {
     }
 
     pub fn scratch(&self) -> PathBuf {
-        self.work.join("scratch")
+        self.work.join(SCRATCH_NAME)
     }
 
     pub fn stage(&self) -> PathBuf {
-        self.work.join("next")
+        self.work.join(STAGE_NAME)
     }
 
     /// Removes what an earlier attempt has left, but for its pieces.
@@ -270,7 +271,7 @@ fn is_mount_point(path: &Path) -> bool {
 }
 
 /// `None` if another backup has it.
-fn lock_folder(path: &Path) -> io::Result<Option<File>> {
+pub fn lock_folder(path: &Path) -> io::Result<Option<File>> {
     let is_new = match DirBuilder::new().mode(0o700).create(path) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => false,
         made => made.map(|()| true)?,
@@ -294,7 +295,7 @@ fn lock_folder(path: &Path) -> io::Result<Option<File>> {
 
 /// What root has written with the checkpoints gets the source's owner, so that the server's user
 /// can restore it. Nobody else may give files away.
-fn give_away(stage: &Path, original: &Metadata) -> Result<(), BackupError> {
+pub fn give_away(stage: &Path, original: &Metadata) -> Result<(), BackupError> {
     for name in files::names(stage)?.iter().filter(|it| !ROOT_NAMES.contains(&it.as_str())) {
         let path = stage.join(name);
         let path = if path.is_dir() { path.join(COPY_NAME) } else { path };

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::comparison::Regression;
 use crate::broker::files::directory::DirectoryError;
+use crate::bucket::{BucketError, Location};
 use crate::log::OpenError;
 use crate::server::RecoverError;
 
@@ -48,7 +49,7 @@ pub enum BackupError {
     Nested(PathBuf, PathBuf),
     /// The destination has somebody's files.
     #[error(
-        "{} is not empty and is no backup, so it is left alone: name a new or empty directory",
+        "{} is not empty and is no backup, so it is left alone: name a new or empty destination",
         .0.display()
     )]
     Foreign(PathBuf),
@@ -58,7 +59,7 @@ pub enum BackupError {
     /// The previous backup may have records that the source lacks.
     #[error(
         "{path} is left as it is, because it may have records that the source lacks:{}\n\
-         To keep both, back up to another directory. To get the backup's records, run `uringlog \
+         To keep both, back up somewhere else. To get the backup's records, run `uringlog \
          restore {path} NEW_DIR`. One run with --accept-loss replaces the backup, and loses for \
          good what only it has", listed(.1), path = .0.display()
     )]
@@ -66,7 +67,7 @@ pub enum BackupError {
     /// The destination is another cluster's backup.
     #[error(
         "{path} is a backup of cluster {found}, not of {own}, and may be the only copy of its \
-         records: name another directory. If that cluster's data directory was lost, run \
+         records: name another destination. If that cluster's data directory was lost, run \
          `uringlog restore {path} NEW_DIR`", path = path.display()
     )]
     OtherCluster {
@@ -81,7 +82,7 @@ pub enum BackupError {
     #[error("{} is a backup of broker {id}: give each broker its own", .0.display(), id = .1)]
     OtherBroker(PathBuf, i32),
     /// Its manifest has a later version.
-    #[error("a newer uringlog wrote {}: use that one, or another directory", .0.display())]
+    #[error("a newer uringlog wrote {}: use that one, or another destination", .0.display())]
     Newer(PathBuf),
     /// The destination can't be exchanged.
     #[error(
@@ -146,6 +147,44 @@ pub enum BackupError {
     /// The indexes of a copied partition can't be made.
     #[error("cannot finish the copy of {0}: {1}")]
     Indexes(String, OpenError),
+    /// The arguments may be swapped.
+    #[error(
+        "the data directory cannot be in a bucket: write `uringlog backup DIR s3://BUCKET/PREFIX` \
+         or `uringlog restore s3://BUCKET/PREFIX DIR`"
+    )]
+    RemoteDirectory,
+    /// An option does not fit a directory.
+    #[error("{0} applies only to backups in a bucket (s3://BUCKET/PREFIX); leave it out")]
+    OnlyForBuckets(&'static str),
+    /// The temporary files of a backup to a bucket have no place.
+    #[error(
+        "cannot write temporary files in {}: {}; name another directory with --work-dir",
+        .0.display(), .1
+    )]
+    NoTemporaryFiles(PathBuf, io::Error),
+    /// A run on another host, or with another work folder, holds the bucket's lock.
+    #[error(
+        "another backup to {0} is running: wait for it. If it was killed, its lock expires in {1} s"
+    )]
+    Locked(Location, i64),
+    /// Another run may have deleted objects meanwhile.
+    #[error(
+        "the lock in {0} could not be renewed in time: run the command again, which reuses the \
+         uploaded data"
+    )]
+    LockExpired(Location),
+    /// The store has lost or changed an object that it acknowledged.
+    #[error(
+        "{0} is missing or changed right after its upload: check the store and the bucket's \
+         lifecycle rules, then run the command again with --recheck"
+    )]
+    NotStored(String),
+    /// No restore could read the file list.
+    #[error("the backup's file list would exceed {0} bytes: back up to a directory instead")]
+    TooManyFiles(u64),
+    /// A request to the store has failed.
+    #[error(transparent)]
+    Bucket(#[from] BucketError),
     /// A file at the root of the copy.
     #[error(transparent)]
     Directory(#[from] DirectoryError),

@@ -13,6 +13,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use super::comparison::Observed;
 use super::copy::Copied;
+use super::destination::Destination;
 use super::error::{BackupError, failed};
 use super::manifest::{self, Entry, Piece};
 use super::source::Partition;
@@ -65,9 +66,20 @@ pub struct Closed {
     pub report: Option<PartitionReport>,
 }
 
-pub fn assemble(job: &Job<'_>, mut copied: Copied) -> Result<Assembled, BackupError> {
+impl Assembled {
+    /// A folder whose segments were downloaded, and which has no indexes yet.
+    pub fn downloaded(copied: Copied, path: PathBuf) -> Assembled {
+        Assembled { copied, path, is_complete: false }
+    }
+}
+
+pub fn assemble(
+    job: &Job<'_>,
+    destination: &Destination,
+    mut copied: Copied,
+) -> Result<Assembled, BackupError> {
     let (partition, name) = (&copied.partition, copied.partition.name());
-    let (path, before) = (job.destination.stage().join(&name), job.destination.path.join(&name));
+    let (path, before) = (job.stage().join(&name), destination.path.join(&name));
     fs::create_dir(&path).map_err(failed("make", &path))?;
     for (number, stored) in copied.pieces.iter().enumerate() {
         // A repair may append the markers that it has restored.
@@ -75,7 +87,7 @@ pub fn assemble(job: &Job<'_>, mut copied: Copied) -> Result<Assembled, BackupEr
         let place = if is_written { files::copy } else { files::link };
         place(&stored.path, &path.join(stored.piece.name(FileKind::Log)))?;
     }
-    let previous = job.destination.previous.as_ref().and_then(|it| it.partitions.get(&name));
+    let previous = destination.previous.as_ref().and_then(|it| it.partitions.get(&name));
     let previous = previous.filter(|it| {
         let may_reuse = copied.damaged.is_empty() && !job.options.rechecks;
         may_reuse && it.others.is_some() && it.others == manifest::stamp_of_others(&before)
@@ -106,7 +118,7 @@ pub fn assemble(job: &Job<'_>, mut copied: Copied) -> Result<Assembled, BackupEr
 pub fn of_metadata(job: &Job<'_>, name: &str, snapshot: &[u8]) -> Result<(), BackupError> {
     let (root, own) = (&job.options.directory, format!("{CLUSTER_METADATA}-0"));
     let access = root.join(&own).metadata().or_else(|_| root.metadata());
-    let (access, path) = (access.map_err(failed("read", root))?, job.destination.stage().join(own));
+    let (access, path) = (access.map_err(failed("read", root))?, job.stage().join(own));
     fs::create_dir(&path).map_err(failed("make", &path))?;
     let topic_id = partition_metadata::print(CLUSTER_METADATA_ID);
     for (name, bytes) in [(name, snapshot), (partition_metadata::FILE_NAME, topic_id.as_bytes())] {
@@ -170,12 +182,8 @@ pub fn close(job: &Job<'_>, assembled: Assembled) -> Result<Closed, BackupError>
     let name = partition.name();
     let mut range = (partition.log_start, Offset(pieces.last().map_or(0, |it| it.piece.next)));
     let source_end = partition.source_end.unwrap_or(Offset::MAX).min(range.1);
-    let observed = Observed {
-        stored_end: if job.is_member { partition.stored_end.0 } else { 0 },
-        is_compacted: partition.is_compacted,
-        reported_losses: inventory::losses_in(&path).len(),
-        ..Observed::default()
-    };
+    let reported_losses = inventory::losses_in(&path).len();
+    let observed = Observed { reported_losses, ..Observed::of(&partition, job.is_member) };
     if !is_complete {
         let report = recover(&partition, &path, !damaged.is_empty());
         let report = report.map_err(|error| BackupError::Indexes(name.clone(), error))?;

@@ -10,11 +10,12 @@ use super::comparison::{self, Comparison, Inventory, Log, Observed, Regression};
 use super::error::BackupError;
 use super::manifest::{Entry, Manifest};
 use super::overlap::{self, Overlap};
-use super::{Job, files};
+use super::{Job, THREADS, files};
 use crate::broker::files::directory::topic_id_in;
 use crate::broker::files::member;
 use crate::broker::metadata::image::Image;
 use crate::config::is_secret;
+use crate::disk::parallel;
 use crate::format::id;
 use crate::format::loss_report::Loss;
 use crate::format::names::{DirectoryState, PartitionDirectory};
@@ -29,32 +30,53 @@ pub struct Staged {
     pub observed: BTreeMap<String, Observed>,
     /// See [`Comparison::checkpointed`].
     pub checkpointed: BTreeSet<String>,
+    /// See [`Log::unrepaired`].
+    pub unrepaired: BTreeMap<String, Vec<u64>>,
 }
 
-/// Compares the new backup with the previous one, if there is one, and warns of dropped topics.
-pub fn regressions(job: &Job<'_>, staged: Staged) -> Result<Vec<Regression>, BackupError> {
-    let Staged { manifest, mut observed, checkpointed } = staged;
-    let (destination, node) = (job.destination, job.identity.node_id);
-    if !destination.has_backup() {
-        return Ok(Vec::new());
+/// The previous backup.
+#[derive(Clone, Copy)]
+pub struct Previous<'a> {
+    /// A directory with its metadata log and its loss reports.
+    pub root: &'a Path,
+    /// `None` if it is damaged.
+    pub manifest: Option<&'a Manifest>,
+    /// Compares a partition's batches before an offset with those of the new backup.
+    pub overlap: &'a (dyn Fn(&str, u64) -> Result<Overlap, BackupError> + Sync),
+}
+
+impl Staged {
+    pub fn new(manifest: Manifest, observed: BTreeMap<String, Observed>) -> Staged {
+        Staged { manifest, observed, checkpointed: BTreeSet::new(), unrepaired: BTreeMap::new() }
     }
-    let (before, stage) = (&destination.path, destination.stage());
-    let previous = read(before, destination.previous.as_ref(), node)?;
-    let next = read(&stage, Some(&manifest), node)?;
-    for (name, observed) in &mut observed {
-        let (Some(old), Some(new)) = (previous.logs.get(name), next.logs.get(name)) else {
-            continue;
-        };
-        observed.overlap = match has_last_piece(old, new) {
-            true => Overlap::Continues,
-            false => overlap::compare(&before.join(name), &stage.join(name), old.source_end),
-        };
+}
+
+/// Compares the new backup with the previous one, and warns of dropped topics.
+pub fn regressions(
+    job: &Job<'_>,
+    before: Previous<'_>,
+    staged: Staged,
+) -> Result<Vec<Regression>, BackupError> {
+    let Staged { manifest, mut observed, checkpointed, mut unrepaired } = staged;
+    let previous = read(before.root, before.manifest, job.identity.node_id)?;
+    let mut next = read(&job.stage(), Some(&manifest), job.identity.node_id)?;
+    for (name, log) in &mut next.logs {
+        log.unrepaired = unrepaired.remove(name).unwrap_or_default();
     }
+    let (old_logs, new_logs) = (&previous.logs, &next.logs);
+    parallel::try_map(observed.iter_mut(), THREADS, |(name, observed)| {
+        observed.overlap = match old_logs.get(name).zip(new_logs.get(name)) {
+            Some((old, new)) if has_last_piece(old, new) => Overlap::Continues,
+            Some((old, _)) => (before.overlap)(name, old.source_end)?,
+            None => Overlap::Unknown,
+        };
+        Ok::<(), BackupError>(())
+    })?;
     // A manifest of an earlier release does not say whether it was taken after the restore.
-    let lineage = destination.previous.as_ref().and_then(|it| it.source);
+    let lineage = before.manifest.and_then(|it| it.source);
     let is_earlier =
         |it: &&Manifest| lineage.is_some_and(|own| own.restored_ms != Some(it.time_ms));
-    let restored_from = job.restored_from.filter(is_earlier);
+    let restored_from = job.restored_from.as_ref().filter(is_earlier);
     let (previous, next, observed, checkpointed) = (&previous, &next, &observed, &checkpointed);
     let comparison = Comparison { previous, next, observed, checkpointed, restored_from };
     for topic in comparison.dropped_topics() {
@@ -125,6 +147,7 @@ fn listed_log(folder: &Path, entry: &Entry) -> Log {
         source_end: entry.source_end.unwrap_or(entry.log_end),
         pieces: entry.pieces.clone(),
         losses: losses_in(folder),
+        unrepaired: Vec::new(),
     }
 }
 
@@ -139,7 +162,7 @@ fn unlisted_logs(root: &Path) -> Result<BTreeMap<String, Log>, BackupError> {
         let end = overlap::end_of(&folder)?;
         let topic_id = topic_id_in(&folder).map(|it| id::encode(it.0));
         let losses = losses_in(&folder);
-        Some((name, Log { topic_id, end, source_end: end, pieces: Vec::new(), losses }))
+        Some((name, Log { topic_id, end, source_end: end, losses, ..Log::default() }))
     };
     Ok(names.into_iter().filter_map(log).collect())
 }

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Flock, FlockType, fcntl_getlk};
 
 use super::error::{BackupError, failed};
-use super::pool::Pool;
+use super::reuse::Known;
 use super::source::{self, Partition, ROOT_NAMES, Segment, SmallFile, Source, SourceState};
 use super::{Job, files};
 use crate::broker::backup::protocol::{self, Message, OPENED, OPENING, PartitionPoint};
@@ -74,7 +74,7 @@ fn connect_to(root: &Path, process: i32) -> io::Result<UnixStream> {
     Ok(socket)
 }
 
-pub fn open(job: &Job<'_>, pool: &Pool, mut socket: &UnixStream) -> Result<Source, BackupError> {
+pub fn open(job: &Job<'_>, known: &Known, mut socket: &UnixStream) -> Result<Source, BackupError> {
     let (root, mut input) = (&job.options.directory, BufReader::new(socket));
     let (mut points, mut metadata) = (Vec::new(), None);
     loop {
@@ -107,7 +107,7 @@ pub fn open(job: &Job<'_>, pool: &Pool, mut socket: &UnixStream) -> Result<Sourc
         partitions.extend(partition(job, &point, unwritten)?);
         tell();
     }
-    source::pin(&mut partitions, pool, tell)?;
+    source::pin(&mut partitions, known, tell)?;
     socket.write_all(&[OPENED]).map_err(|it| interrupted(root, &it))?;
     while !matches!(receive(&mut input, root)?, Message::Released) {}
     let root_files = SmallFile::read_all(root, &ROOT_NAMES)?;

@@ -19,7 +19,7 @@ use crate::units::{Offset, Timestamp};
 pub const FILE_NAME: &str = root_files::BACKUP_MANIFEST;
 const VERSION: u64 = 1;
 
-#[derive(Serialize, Deserialize, Debug)]
+#[derive(Serialize, Deserialize, Clone, Debug)]
 pub struct Manifest {
     version: u64,
     pub cluster_id: String,
@@ -43,7 +43,7 @@ pub struct Lineage {
 }
 
 /// One partition.
-#[derive(Serialize, Deserialize, Debug)]
+#[derive(Serialize, Deserialize, Clone, Debug)]
 pub struct Entry {
     pub topic_id: Option<String>,
     pub log_start: u64,

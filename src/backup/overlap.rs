@@ -9,6 +9,7 @@ use std::path::Path;
 
 use super::{files, source};
 use crate::format::batch::{BatchHeader, HEADER_BYTES};
+use crate::units::u64_of;
 
 /// How a log relates to an earlier copy of it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -24,10 +25,19 @@ pub enum Overlap {
 
 /// Compares the folder `later` with the folder `earlier`, whose records count up to `end`.
 pub fn compare(earlier: &Path, later: &Path, end: u64) -> Overlap {
+    compare_by(|it| last_batch_before(earlier, it), |it| last_batch_before(later, it), end)
+}
+
+/// Compares two logs, given for each a function that finds its last batch before an offset.
+pub fn compare_by(
+    earlier: impl FnOnce(u64) -> Option<BatchHeader>,
+    later: impl FnOnce(u64) -> Option<BatchHeader>,
+    end: u64,
+) -> Overlap {
     // Compaction only removes batches, so the earlier copy has each one that the later still has.
-    let Some(batch) = last_batch_before(later, end) else { return Overlap::Unknown };
+    let Some(batch) = later(end) else { return Overlap::Unknown };
     let base = batch.base().unwrap_or_default().0;
-    let original = last_batch_before(earlier, base + 1).filter(|it| base < next_offset(it));
+    let original = earlier(base + 1).filter(|it| base < next_offset(it));
     match original {
         Some(original) if !is_same_batch(&original, &batch) => Overlap::DiffersAt(base),
         Some(_) if end <= next_offset(&batch) => Overlap::Continues,
@@ -59,18 +69,26 @@ fn last_batch_before(folder: &Path, end: u64) -> Option<BatchHeader> {
     let segments = source::logs(folder, &files::names(folder).ok()?);
     let mut newest_first = segments.iter().rev().filter(|(base, _)| base.0 < end);
     newest_first.find_map(|(_, path)| {
-        headers(path).take_while(|it| it.base().is_some_and(|base| base.0 < end)).last()
+        let mut reader = BufReader::new(File::open(path).ok()?);
+        last_header(end, |skipped, header| {
+            reader.seek_relative(i64::try_from(skipped).ok()?).ok()?;
+            reader.read_exact(header).ok()
+        })
     })
 }
 
-/// Ends at the first bytes that are no header of message format 2.
-fn headers(segment: &Path) -> impl Iterator<Item = BatchHeader> {
-    let mut reader = File::open(segment).ok().map(BufReader::new);
-    std::iter::from_fn(move || {
-        let (reader, mut bytes) = (reader.as_mut()?, [0; HEADER_BYTES]);
-        reader.read_exact(&mut bytes).ok()?;
+/// The last header before `end` in one segment. `read` skips some bytes and fills its buffer with
+/// the next ones. The search ends at the first bytes that are no header of message format 2.
+pub fn last_header(
+    end: u64,
+    mut read: impl FnMut(u64, &mut [u8]) -> Option<()>,
+) -> Option<BatchHeader> {
+    let (mut rest, mut bytes) = (0, [0; HEADER_BYTES]);
+    let headers = std::iter::from_fn(|| {
+        read(rest, &mut bytes)?;
         let header = BatchHeader::decode(&bytes).ok()?;
-        let rest = i64::try_from(header.size.0).ok()? - i64::try_from(HEADER_BYTES).ok()?;
-        reader.seek_relative(rest).ok().map(|()| header)
-    })
+        rest = header.size.0.checked_sub(u64_of(HEADER_BYTES))?;
+        Some(header)
+    });
+    headers.take_while(|it| it.base().is_some_and(|base| base.0 < end)).last()
 }

@@ -1,15 +1,17 @@
 //! Decides how much of each segment an earlier run has copied already.
 
+use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
 
 use super::Job;
 use super::error::{BackupError, failed};
-use super::manifest::Piece;
-use super::pool::{Pool, Stored};
+use super::manifest::{Manifest, Piece};
 use super::source::{Partition, Reader, Segment};
 use crate::format::batch::HEADER_BYTES;
-use crate::units::{u64_of, usize_of};
+use crate::format::names::FileKind;
+use crate::units::{Offset, u64_of, usize_of};
 
 /// A piece up to this size is copied again with what follows it, and doesn't stay a segment.
 const SMALL_BYTES_MAX: u64 = 64 << 10;
@@ -17,18 +19,72 @@ const SMALL_BYTES_MAX: u64 = 64 << 10;
 /// From so many pieces of one segment on, each is joined with what follows if that is as large.
 const PIECES_MAX: usize = 16;
 
+/// A piece, and the file that has it.
+#[derive(Clone, Debug)]
+pub struct Stored {
+    pub piece: Piece,
+    pub topic_id: Option<String>,
+    pub path: PathBuf,
+    /// Whether that lies in the previous backup, with its indexes.
+    pub is_previous: bool,
+}
+
+/// The pieces of earlier runs, by partition and the source's segment; the longest first.
+pub struct Known(HashMap<String, BTreeMap<u64, Vec<Stored>>>);
+
+/// Tells whether a stored piece is still as it was written.
+type IsSound<'a> = &'a dyn Fn(&Stored) -> Result<bool, BackupError>;
+
 pub struct Plan {
     pub partition: Partition,
     /// For each segment the pieces that it begins with.
     pub kept: Vec<Vec<Stored>>,
 }
 
-pub fn plan(job: &Job<'_>, pool: &Pool, mut partition: Partition) -> Result<Plan, BackupError> {
+impl Known {
+    /// The pieces of the previous backup, with paths below `root`.
+    pub fn of(previous: Option<&Manifest>, root: &Path) -> Known {
+        let mut known = Known(HashMap::new());
+        for (name, entry) in previous.iter().flat_map(|it| &it.partitions) {
+            for piece in &entry.pieces {
+                let path = root.join(name).join(piece.name(FileKind::Log));
+                let (piece, topic_id) = (piece.clone(), entry.topic_id.clone());
+                known.insert(name, Stored { piece, topic_id, path, is_previous: true });
+            }
+        }
+        known
+    }
+
+    /// The pieces that were copied from a segment of this name at some time.
+    fn of_segment(&self, folder: &str, base: Offset) -> &[Stored] {
+        self.0.get(folder).and_then(|it| it.get(&base.0)).map(Vec::as_slice).unwrap_or_default()
+    }
+
+    /// Whether this very file seems to be copied up to this length.
+    pub fn has_end(&self, folder: &str, base: Offset, bytes: u64, origin: (u64, u64)) -> bool {
+        let mut pieces = self.of_segment(folder, base).iter().map(|it| &it.piece);
+        pieces.any(|it| it.origin == origin && it.from.checked_add(it.bytes) == Some(bytes))
+    }
+
+    pub fn insert(&mut self, folder: &str, stored: Stored) {
+        let of_folder = self.0.entry(folder.to_owned()).or_default();
+        let of_segment = of_folder.entry(stored.piece.segment).or_default();
+        let at = of_segment.partition_point(|it| stored.piece.bytes <= it.piece.bytes);
+        of_segment.insert(at, stored);
+    }
+}
+
+pub fn plan(
+    job: &Job<'_>,
+    known: &Known,
+    mut partition: Partition,
+    is_sound: IsSound<'_>,
+) -> Result<Plan, BackupError> {
     let (name, topic_id, mut all) = (partition.name(), partition.topic_id_text(), Vec::new());
     for segment in &mut partition.segments {
-        let known = pool.of_segment(&name, segment.base).iter();
+        let known = known.of_segment(&name, segment.base).iter();
         let known = Vec::from_iter(known.filter(|it| it.topic_id == topic_id));
-        let mut kept = prefix(job, segment, &known)?;
+        let mut kept = prefix(job, segment, &known, is_sound)?;
         let mut new = segment.bytes - kept.iter().map(|it| it.piece.bytes).sum::<u64>();
         if new == 0 {
             segment.file.iter_mut().for_each(|it| it.close());
@@ -45,13 +101,22 @@ pub fn plan(job: &Job<'_>, pool: &Pool, mut partition: Partition) -> Result<Plan
 }
 
 /// The pieces that follow each other from the segment's first byte on.
-fn prefix(job: &Job<'_>, segment: &Segment, known: &[&Stored]) -> Result<Vec<Stored>, BackupError> {
+fn prefix(
+    job: &Job<'_>,
+    segment: &Segment,
+    known: &[&Stored],
+    is_sound: IsSound<'_>,
+) -> Result<Vec<Stored>, BackupError> {
     if known.is_empty() {
         return Ok(Vec::new());
     }
     let Some(reader) = segment.reader()? else {
-        let is_empty = |it: &&&Stored| it.piece.bytes == 0 && it.piece.is_untouched(&it.path);
-        return Ok(Vec::from_iter(known.iter().find(is_empty).map(|it| Stored::clone(it))));
+        for stored in known.iter().filter(|it| it.piece.bytes == 0) {
+            if is_sound(stored)? {
+                return Ok(vec![Stored::clone(stored)]);
+            }
+        }
+        return Ok(Vec::new());
     };
     let (mut kept, mut from, mut base) = (Vec::new(), 0, segment.base.0);
     'pieces: loop {
@@ -60,7 +125,7 @@ fn prefix(job: &Job<'_>, segment: &Segment, known: &[&Stored]) -> Result<Vec<Sto
             let piece = &stored.piece;
             let fits = (1..=segment.bytes - from).contains(&piece.bytes)
                 && (base..=segment.limit.0).contains(&piece.next);
-            if fits && is_sound(job, stored) && is_in_source(job, &reader, piece)? {
+            if fits && is_sound(stored)? && is_in_source(job, &reader, piece)? {
                 (from, base) = (from + piece.bytes, piece.next);
                 let piece = Piece { origin: reader.pinned.origin(), ..piece.clone() };
                 kept.push(Stored { piece, ..Stored::clone(stored) });
@@ -72,7 +137,7 @@ fn prefix(job: &Job<'_>, segment: &Segment, known: &[&Stored]) -> Result<Vec<Sto
 }
 
 /// Whether the piece's own file is as it was written.
-fn is_sound(job: &Job<'_>, Stored { piece, path, .. }: &Stored) -> bool {
+pub fn is_file_sound(job: &Job<'_>, Stored { piece, path, .. }: &Stored) -> bool {
     let is_untouched = piece.is_untouched(path);
     if !(is_untouched && job.options.rechecks) {
         return is_untouched;

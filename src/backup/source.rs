@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use super::error::{BackupError, failed};
 use super::files;
-use super::pool::Pool;
+use super::reuse::Known;
 use crate::broker::files::checkpoints::PartitionKey;
 use crate::broker::files::founding;
 use crate::format::checkpoint::EPOCHS_NAME;
@@ -109,9 +109,9 @@ pub struct Pinned {
 
 /// A file that is read at once.
 pub struct SmallFile {
-    name: String,
-    metadata: Metadata,
-    bytes: Vec<u8>,
+    pub name: String,
+    pub metadata: Metadata,
+    pub bytes: Vec<u8>,
 }
 
 /// Reads a segment, from its file and its unwritten bytes.
@@ -291,7 +291,7 @@ pub fn logs(folder: &Path, names: &[String]) -> Vec<(Offset, PathBuf)> {
 /// Calls `tell` after each.
 pub fn pin(
     partitions: &mut [Partition],
-    pool: &Pool,
+    known: &Known,
     mut tell: impl FnMut(),
 ) -> Result<(), BackupError> {
     let (mut new, mut old) = (Vec::new(), Vec::new());
@@ -300,7 +300,7 @@ pub fn pin(
         new.extend(partition.extras.iter_mut());
         for Segment { base, bytes, file, .. } in &mut partition.segments {
             let Some(file) = file.as_mut().filter(|_| 0 < *bytes) else { continue };
-            let is_copied = pool.has_end(&name, *base, *bytes, file.origin());
+            let is_copied = known.has_end(&name, *base, *bytes, file.origin());
             if is_copied { &mut old } else { &mut new }.push(file);
         }
     }

@@ -14,7 +14,7 @@ use rustix::fs::{SeekFrom, ioctl_ficlone, seek};
 use rustix::io::Errno;
 
 use super::error::{BackupError, failed};
-use super::pool::Pool;
+use super::reuse::Known;
 use super::source::{self, Partition, ROOT_NAMES, SmallFile, Source, SourceState};
 use super::{Job, THREADS, files, live};
 use crate::broker::files::checkpoints::{Checkpoints, PartitionKey};
@@ -51,11 +51,11 @@ const STATE_NAMES: [&str; 9] = [
 /// Name, inode, length and time of change of each file.
 type Listing = Vec<(PathBuf, Option<(u64, u64, i64, i64)>)>;
 
-pub fn open(job: &Job<'_>, pool: &Pool) -> Result<Source, BackupError> {
+pub fn open(job: &Job<'_>, known: &Known) -> Result<Source, BackupError> {
     let root = &job.options.directory;
     let before = listing(root)?;
     let opened = read(job).and_then(|mut source| {
-        source::pin(&mut source.partitions, pool, || {})?;
+        source::pin(&mut source.partitions, known, || {})?;
         Ok(source)
     });
     // From here on a server only appends to the open files, or takes their names.
@@ -67,7 +67,7 @@ pub fn open(job: &Job<'_>, pool: &Pool) -> Result<Source, BackupError> {
 
 fn read(job: &Job<'_>) -> Result<Source, BackupError> {
     let time = now();
-    let (root, scratch) = (job.options.directory.as_path(), job.destination.scratch());
+    let (root, scratch) = (job.options.directory.as_path(), job.scratch());
     let state = SmallFile::read_all(root, &[&ROOT_NAMES[..], &STATE_NAMES[..]].concat())?;
     state.iter().try_for_each(|it| it.write_to(&scratch))?;
     let open = || DataDirectory::open(&scratch, job.identity.node_id, None, now());
@@ -228,7 +228,7 @@ fn recovered_partition(
     killed: &Checkpoints,
     recovered: &Checkpoints,
 ) -> Result<Option<Partition>, BackupError> {
-    let (folder, scratch) = (folder_in(&job.options.directory, &key), job.destination.scratch());
+    let (folder, scratch) = (folder_in(&job.options.directory, &key), job.scratch());
     let names = files::names(&folder).unwrap_or_default();
     let first = first_to_recover(&key, &names, killed);
     // A folder of another topic has made way for a new one.
@@ -257,7 +257,7 @@ fn recover_copy(
     keys: Vec<PartitionKey>,
     checkpoints: &Checkpoints,
 ) -> Result<HashMap<PartitionKey, Offset>, BackupError> {
-    let (root, scratch) = (&job.options.directory, job.destination.scratch());
+    let (root, scratch) = (&job.options.directory, job.scratch());
     if !keys.iter().any(|(topic, _)| topic.as_str() == CLUSTER_METADATA) {
         return Err(BackupError::NoMetadata(root.clone()));
     }

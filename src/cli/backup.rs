@@ -7,7 +7,7 @@ use std::time::Instant;
 use serde_json::json;
 
 use super::{args, output};
-use crate::backup::restore::{self, RestoreError, RestoreOptions, Restored};
+use crate::backup::restore::{self, Listed, RestoreError, RestoreOptions, Restored};
 use crate::backup::{self, BackupError, BackupOptions};
 use crate::config::{Access, Retention};
 use crate::inspect::words::plural;
@@ -25,6 +25,8 @@ pub fn run(options: &args::Backup, out: &mut impl Write) -> Result<(), BackupErr
     let summary = backup::run(&BackupOptions {
         directory: options.dir.clone(),
         destination: options.dest.clone(),
+        keep: options.keep,
+        work_parent: options.work_dir.clone(),
         bytes_per_second: options.rate.and_then(NonZeroU64::new),
         rechecks: options.recheck,
         allows_damage: options.allow_damage,
@@ -36,6 +38,7 @@ pub fn run(options: &args::Backup, out: &mut impl Write) -> Result<(), BackupErr
     let text = if options.json {
         let json = json!({
             "destination": options.dest.to_string_lossy(),
+            "backup": summary.number,
             "source": summary.state.name(),
             "cluster_broker": summary.member.map(|it| it.0),
             "time_ms": summary.time.0,
@@ -49,12 +52,14 @@ pub fn run(options: &args::Backup, out: &mut impl Write) -> Result<(), BackupErr
         });
         format!("{json:#}")
     } else {
+        let number = summary.number.map(|it| format!(" {it}")).unwrap_or_default();
         let cloned = match summary.cloned_bytes {
             0 => String::new(),
             count => format!(" ({} as reflinks)", bytes(count)),
         };
         format!(
-            "{}: backup of a {} server, {}, {}: {} copied{cloned}, {} reused, in {seconds:.1} s{}",
+            "{}: backup{number} of a {} server, {}, {}: {} copied{cloned}, {} reused, in \
+             {seconds:.1} s{}",
             options.dest.display(),
             summary.state.name(),
             plural(summary.partitions, "partition"),
@@ -73,10 +78,15 @@ pub fn run(options: &args::Backup, out: &mut impl Write) -> Result<(), BackupErr
 /// # Errors
 /// [`RestoreError`].
 pub fn restore(options: &args::Restore, out: &mut impl Write) -> Result<(), RestoreError> {
+    let Some(directory) = options.dir.as_ref().filter(|_| !options.list) else {
+        print(out, &listing(&restore::backups(&options.backup)?, options.json));
+        return Ok(());
+    };
     let began = Instant::now();
     let restored = restore::run(&RestoreOptions {
         backup: options.backup.clone(),
-        directory: options.dir.clone(),
+        number: options.number,
+        directory: directory.clone(),
         allows_damage: options.allow_damage,
         shows_progress: !options.quiet,
     })?;
@@ -84,7 +94,8 @@ pub fn restore(options: &args::Restore, out: &mut impl Write) -> Result<(), Rest
     let seconds = began.elapsed().as_secs_f64();
     let text = if options.json {
         let json = json!({
-            "directory": options.dir.to_string_lossy(),
+            "directory": directory.to_string_lossy(),
+            "backup": restored.number,
             "time_ms": restored.time.map(|it| it.0),
             "partitions": restored.partitions,
             "bytes": restored.bytes,
@@ -97,7 +108,7 @@ pub fn restore(options: &args::Restore, out: &mut impl Write) -> Result<(), Rest
     } else {
         format!(
             "{}: restored {}, {}{}, in {seconds:.1} s{}",
-            options.dir.display(),
+            directory.display(),
             plural(restored.partitions, "partition"),
             bytes(restored.bytes),
             restored.time.map(|it| format!(", as of {}", utc(it.0))).unwrap_or_default(),
@@ -106,6 +117,28 @@ pub fn restore(options: &args::Restore, out: &mut impl Write) -> Result<(), Rest
     };
     print(out, &text);
     Ok(())
+}
+
+fn listing(backups: &[Listed], is_json: bool) -> String {
+    let object = |it: &Listed| {
+        json!({
+            "backup": it.number,
+            "time_ms": it.time.map(|time| time.0),
+            "partitions": it.partitions,
+            "bytes": it.bytes,
+        })
+    };
+    let line = |it: &Listed| match it.time {
+        Some(time) => {
+            let partitions = plural(it.partitions, "partition");
+            format!("backup {}: {}, {partitions}, {}", it.number, utc(time.0), bytes(it.bytes))
+        }
+        None => format!("backup {}: its file list is damaged", it.number),
+    };
+    match is_json {
+        true => format!("{:#}", json!(Vec::from_iter(backups.iter().map(object)))),
+        false => Vec::from_iter(backups.iter().map(line)).join("\n"),
+    }
 }
 
 /// The work is done by now, so a summary that can't be written does not change the exit status.

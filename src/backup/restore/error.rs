@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use crate::backup::error::{BackupError, listed};
+use crate::bucket::Location;
 use crate::inspect::verify::VerifyError;
 
 /// Why a restore ends early. The backup is as it was.
@@ -52,6 +53,27 @@ pub enum RestoreError {
          missing records are then lacking", .0.display(), listed(.1)
     )]
     Damaged(PathBuf, Vec<String>),
+    /// No file list lies under the prefix.
+    #[error("{0} has no backup: give the same bucket and prefix as to `uringlog backup`")]
+    EmptyPrefix(Location),
+    /// The bucket has other backups than the chosen one.
+    #[error("{0} has no backup {1}: --list shows its backups")]
+    NoSuchBackup(Location, u64),
+    /// The chosen backup's file list cannot be read.
+    #[error("{0} is damaged: find another backup with --list, and choose it with --backup")]
+    DamagedList(String),
+    /// An object of the backup is missing or changed.
+    #[error(
+        "the backup is damaged, and nothing was restored: {0}. Choose another backup with --list \
+         and --backup, or add --allow-damage to restore this one without the damaged records"
+    )]
+    DamagedObject(String),
+    /// A backup has run meanwhile.
+    #[error(
+        "a newer backup has replaced backup {0} during the restore: pause the backups or raise \
+         their --keep, and run the command again"
+    )]
+    Replaced(u64),
     /// The backup can't be checked at all.
     #[error(transparent)]
     Verify(#[from] VerifyError),

@@ -8,6 +8,8 @@ mod error;
 
 mod target;
 
+mod remote;
+
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read};
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -24,6 +26,7 @@ use super::{THREADS, comparison, destination, files, inventory, served};
 use crate::broker::files::directory::topic_id_in;
 use crate::broker::files::settings_record::{self, SettingsRecord};
 use crate::broker::files::{founding, member};
+use crate::bucket::Location;
 use crate::disk::lock::LOCK_FILE;
 use crate::disk::parallel;
 use crate::format::names::{DirectoryState, FileKind, PartitionDirectory};
@@ -32,6 +35,7 @@ use crate::inspect::verify::{self, VerifyOptions};
 use crate::ring::affinity;
 use crate::units::{Timestamp, u64_of, usize_of};
 pub use error::RestoreError;
+pub use remote::{Listed, backups};
 use target::Target;
 
 /// Files at the root that are not copied as they are.
@@ -46,8 +50,10 @@ const NOT_COPIED: [&str; 5] = [
 /// The options of `uringlog restore`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RestoreOptions {
-    /// The backup.
+    /// The backup: a directory, or `s3://BUCKET/PREFIX`.
     pub backup: PathBuf,
+    /// Which backup of a bucket; by default the newest.
+    pub number: Option<u64>,
     /// The new data directory.
     pub directory: PathBuf,
     /// Whether damage in the backup is only a warning.
@@ -59,6 +65,8 @@ pub struct RestoreOptions {
 /// A finished restore.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Restored {
+    /// The number of the backup in its bucket.
+    pub number: Option<u64>,
     /// The instant that the backup shows; `None` if its manifest is damaged.
     pub time: Option<Timestamp>,
     /// Whether the backup is that of a cluster's broker.
@@ -94,6 +102,18 @@ struct Job<'a> {
 /// # Errors
 /// [`RestoreError`]; what was copied is removed again.
 pub fn run(options: &RestoreOptions) -> Result<Restored, RestoreError> {
+    let location = |path| Location::of(path).map_err(BackupError::from);
+    match (location(&options.backup)?, location(&options.directory)?) {
+        (_, Some(_)) => Err(BackupError::RemoteDirectory.into()),
+        (Some(location), None) => remote::run(options, &location),
+        (None, None) if options.number.is_some() => {
+            Err(BackupError::OnlyForBuckets("--backup").into())
+        }
+        (None, None) => from_directory(options),
+    }
+}
+
+fn from_directory(options: &RestoreOptions) -> Result<Restored, RestoreError> {
     let root = &options.backup;
     let _unchanging = lock_shared(root)?;
     let manifest = Manifest::read(root)?;
@@ -102,7 +122,7 @@ pub fn run(options: &RestoreOptions) -> Result<Restored, RestoreError> {
     if sign.is_some() && (!has(clean_shutdown::FILE_NAME) || has(journal_count::FILE_NAME)) {
         return Err(RestoreError::Crashed(root.clone()));
     }
-    let (listing, target) = (list(root)?, Target::check(&options.directory, root)?);
+    let (listing, target) = (list(root)?, Target::check(&options.directory, Some(root))?);
     let meter = Meter::new("restore", None, options.shows_progress);
     let job = Job { options, manifest: manifest.as_ref().filter(|_| sign.is_none()), meter };
     job.meter.say("verifying the backup");
@@ -112,7 +132,7 @@ pub fn run(options: &RestoreOptions) -> Result<Restored, RestoreError> {
     damage.extend(manifest.is_none().then(|| format!("{} is damaged", manifest::FILE_NAME)));
     job.refuse(&damage)?;
     let settings = SettingsRecord::of_backup(found.clone().ok().flatten());
-    let unfinished = target.begin()?;
+    let unfinished = target.begin(root.metadata().map_err(failed("read", root))?.mode())?;
     damage.extend(job.copy(&listing, unfinished.path())?);
     job.refuse(&damage)?;
     // A server that has run on the backup has changed the settings. Lost ones keep their checksum,
@@ -121,12 +141,13 @@ pub fn run(options: &RestoreOptions) -> Result<Restored, RestoreError> {
     if let Some(manifest) = manifest.filter(|_| sign.is_some() && found.is_ok()) {
         unfinished.renew_manifest(manifest, &settings)?;
     }
-    unfinished.finish(&settings)?;
+    unfinished.finish(root, &settings)?;
     let mut warnings = [damage, listing.left_out].concat();
     warnings.extend(sign.map(|it| {
         format!("a server has run on the backup ({it}); what it has written is restored too")
     }));
     Ok(Restored {
+        number: None,
         time,
         is_member: member::is_member(root),
         partitions: listing.folders.len(),

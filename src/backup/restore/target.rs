@@ -20,17 +20,21 @@ use crate::format::names::PartitionDirectory;
 use crate::format::properties::{self, UNFINISHED_RESTORE};
 use crate::format::root_files::{self, LOST_AND_FOUND};
 
+/// The folder in the directory into which a backup is downloaded.
+pub const WORK_NAME: &str = "uringlog-restore.tmp";
+
 /// A directory that is absent, empty, or left by an interrupted restore.
 pub struct Target<'a> {
     /// Without links.
     path: PathBuf,
-    backup: &'a Path,
+    /// `None` for a backup in a bucket.
+    backup: Option<&'a Path>,
 }
 
 /// The directory while it is filled. Dropping it removes what was copied.
 pub struct Unfinished<'a> {
     target: Target<'a>,
-    /// The backup's owner and mode.
+    /// The owner and mode that new files follow.
     access: Metadata,
     was_absent: bool,
     is_finished: bool,
@@ -39,19 +43,25 @@ pub struct Unfinished<'a> {
 
 impl<'a> Target<'a> {
     /// Refuses a directory that holds anything. Changes nothing.
-    pub fn check(path: &Path, backup: &'a Path) -> Result<Target<'a>, RestoreError> {
+    pub fn check(path: &Path, backup: Option<&'a Path>) -> Result<Target<'a>, RestoreError> {
         let resolved = std::path::absolute(path).and_then(|it| destination::resolve(&it));
         let target = Target { path: resolved.map_err(failed("find", path))?, backup };
-        if target.path.starts_with(backup.canonicalize().map_err(failed("find", backup))?) {
+        if let Some(backup) = backup
+            && target.path.starts_with(backup.canonicalize().map_err(failed("find", backup))?)
+        {
             return Err(RestoreError::Nested(target.path));
         }
         target.leftovers().map(|_| target)
     }
 
-    /// Locks the directory, and makes it one that no server starts on.
-    pub fn begin(self) -> Result<Unfinished<'a>, RestoreError> {
+    /// Locks the directory, and makes it one that no server starts on. It gets no permission
+    /// that `mode_max` lacks.
+    pub fn begin(self, mode_max: u32) -> Result<Unfinished<'a>, RestoreError> {
         let (path, was_absent) = (self.path.clone(), !self.path.exists());
-        let access = self.backup.metadata().map_err(failed("read", self.backup))?;
+        // A bucket's backup may come from a host with other user ids, so the place decides.
+        let model =
+            self.backup.or_else(|| path.ancestors().find(|it| it.exists())).unwrap_or(&path);
+        let access = model.metadata().map_err(failed("read", model))?;
         files::make_folders(&path, &access).map_err(failed("make", &path))?;
         let _lock = DirectoryLock::acquire(&path).map_err(|error| match error {
             LockError::Held { directory, .. } => RestoreError::Busy(directory),
@@ -67,7 +77,7 @@ impl<'a> Target<'a> {
         written.map_err(failed("write", &placeholder))?;
         let folder = File::open(&path).map_err(failed("read", &path))?;
         let mode = folder.metadata().map_err(failed("read", &path))?.mode();
-        files::set_access(&folder, &unfinished.access, (mode & unfinished.access.mode()) | 0o700);
+        files::set_access(&folder, &unfinished.access, (mode & mode_max) | 0o700);
         folder.sync_all().map_err(failed("sync", &path))?;
         Ok(unfinished)
     }
@@ -85,7 +95,8 @@ impl<'a> Target<'a> {
             is_interrupted
                 && (root_files::is_own(name)
                     || PartitionDirectory::parse(name).is_ok()
-                    || self.backup.join(name).is_file())
+                    || *name == WORK_NAME
+                    || self.backup.is_some_and(|it| it.join(name).is_file()))
         };
         if let Some(name) = names.iter().find(|it| !is_copied(it)) {
             return Err(RestoreError::NotEmpty {
@@ -126,12 +137,15 @@ impl Unfinished<'_> {
     }
 
     /// Puts the backup's `meta.properties` in the place of the placeholder, durably.
-    pub fn finish(mut self, settings: &SettingsRecord) -> Result<(), BackupError> {
+    pub fn finish(mut self, backup: &Path, settings: &SettingsRecord) -> Result<(), BackupError> {
         let (path, name) = (self.target.path.clone(), properties::FILE_NAME);
         let temporary = path.join(format!("{name}.tmp"));
         // The backup may have such a file of its own.
         let _ = fs::remove_file(&temporary);
-        files::copy(&self.target.backup.join(name), &temporary)?;
+        files::copy(&backup.join(name), &temporary)?;
+        if self.target.backup.is_none() {
+            files::remove_folder(&path.join(WORK_NAME))?;
+        }
         // This syncs the directory, and with it the names of all that was copied.
         settings.write(&path)?;
         settings_record::NAMES.iter().for_each(|it| files::share(&path.join(it), &self.access));

@@ -1,5 +1,6 @@
 //! The arguments of `uringlog backup` and `uringlog restore`.
 
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -12,9 +13,16 @@ pub struct Backup {
     /// Data directory of a server that runs, was stopped or was killed.
     #[arg(value_name = "DIR")]
     pub dir: PathBuf,
-    /// The backup: a new or empty directory, or an earlier backup of the same cluster.
+    /// A directory or s3://BUCKET/PREFIX. It must be new, empty, or an earlier backup of DIR.
     #[arg(value_name = "DEST")]
     pub dest: PathBuf,
+    /// Keep the last N backups in the bucket [default: as in the previous run; at first 1].
+    #[arg(long, value_name = "N", alias = "keep-last", value_parser = parse_keep)]
+    pub keep: Option<NonZeroUsize>,
+    /// The directory for the temporary files of a backup to a bucket [default: TMPDIR, /tmp or
+    /// the parent of DIR].
+    #[arg(long, value_name = "PATH")]
+    pub work_dir: Option<PathBuf>,
     /// Read at most so many bytes a second: 500000, 50MB, 1.5GiB; 0 is no limit.
     #[arg(
         long,
@@ -41,15 +49,25 @@ pub struct Backup {
     pub json: bool,
 }
 
+fn parse_keep(text: &str) -> Result<NonZeroUsize, &'static str> {
+    text.parse().map_err(|_| "write a number of backups, at least 1")
+}
+
 /// `uringlog restore`.
 #[derive(Clone, PartialEq, Debug, Args)]
 pub struct Restore {
-    /// A directory that `uringlog backup` has made. It is only read.
+    /// The directory or s3://BUCKET/PREFIX that `uringlog backup` wrote to. It is only read.
     #[arg(value_name = "BACKUP")]
     pub backup: PathBuf,
-    /// The new data directory: absent or empty.
-    #[arg(value_name = "DIR")]
-    pub dir: PathBuf,
+    /// The new data directory, which must be absent or empty.
+    #[arg(value_name = "DIR", required_unless_present = "list")]
+    pub dir: Option<PathBuf>,
+    /// List the backups in the bucket, and restore nothing.
+    #[arg(long, conflicts_with = "number")]
+    pub list: bool,
+    /// Restore this backup of the bucket, as numbered by --list [default: the newest].
+    #[arg(long = "backup", value_name = "NUMBER")]
+    pub number: Option<u64>,
     /// Copy a backup that fails its checks, and name the damage in warnings.
     #[arg(long)]
     pub allow_damage: bool,

@@ -1,0 +1,87 @@
+//! A backup to a directory.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::Mutex;
+
+use super::destination::Destination;
+use super::error::BackupError;
+use super::inventory::{self, Previous, Staged};
+use super::job::{Job, Setup};
+use super::pool::Pool;
+use super::source::{Source, SourceState};
+use super::{BackupOptions, Summary, THREADS, accept, copy, folder, overlap, reuse};
+use crate::broker::files::directory::DataDirectory;
+use crate::broker::files::member;
+use crate::disk::parallel;
+use crate::format::properties::MetaProperties;
+
+pub fn run(options: &BackupOptions, identity: &MetaProperties) -> Result<Summary, BackupError> {
+    let mut destination = Destination::lock(&options.destination, &options.directory)?;
+    let outcome =
+        destination.inspect(identity).and_then(|()| replace(options, identity, &destination));
+    destination.clean_up(outcome.as_ref().is_err_and(BackupError::is_worth_resuming));
+    outcome
+}
+
+fn replace(
+    options: &BackupOptions,
+    identity: &MetaProperties,
+    destination: &Destination,
+) -> Result<Summary, BackupError> {
+    if member::is_member(&options.directory) {
+        destination.refuse_other_broker(identity.node_id)?;
+    }
+    let accepted = accept(options, &destination.path, destination.regressions(identity))?;
+    let (work, has_backup) = (&destination.work, destination.has_backup());
+    let setup = Setup { options, identity, work, has_backup };
+    let (mut summary, _locked) = setup.attempt(|job| stage(job, destination))?;
+    destination.switch(&options.directory)?;
+    summary.warnings.extend(accepted);
+    summary.warnings.extend(destination.made_parent.as_ref().map(|it| {
+        let made = it.display();
+        format!("{made} did not exist and was made; is the path right, and its disk mounted?")
+    }));
+    Ok(summary)
+}
+
+/// Puts the new backup together in the work folder, and compares it with the previous one.
+fn stage(
+    job: &Job<'_>,
+    destination: &Destination,
+) -> Result<(Summary, DataDirectory), BackupError> {
+    destination.clear()?;
+    let pool = Pool::load(destination)?;
+    let Source { state, time, partitions, root_files, metadata, checkpointed } =
+        job.open_source(&pool.known)?;
+    let settings = job.settings();
+    partitions.iter().try_for_each(|it| destination.refuse_inside(&it.folder))?;
+    let device = |path: &Path| path.metadata().ok().map(|it| it.dev());
+    if state == SourceState::Running && device(&job.options.directory) == device(&job.stage()) {
+        job.shared_disk.get_or_init(Mutex::default);
+    }
+    let plans = parallel::try_map(partitions.into_iter(), THREADS, |it| {
+        reuse::plan(job, &pool.known, it, &|stored| Ok(reuse::is_file_sound(job, stored)))
+    })?;
+    pool.prune(plans.iter().flat_map(|it| &it.kept).flatten())?;
+    let summary = job.announce(state, time, &plans);
+    let folders = parallel::try_map(plans.into_iter(), THREADS, |it| {
+        folder::assemble(job, destination, copy::to_pool(job, &pool, it)?)
+    })?;
+    // Only now: the repair of a damaged partition reads the transaction coordinator's log.
+    let closed = parallel::try_map(folders.into_iter(), THREADS, |it| folder::close(job, it))?;
+    let partitions = closed.len() + usize::from(metadata.is_some());
+    metadata.iter().try_for_each(|(name, bytes)| folder::of_metadata(job, name, bytes))?;
+    job.write_settings(&settings)?;
+    let (locked, staged) = job.finish_root(&root_files, closed, job.manifest(time, &settings))?;
+    job.warn_of_secrets();
+    if destination.has_backup() {
+        let (root, manifest) = (&destination.path, destination.previous.as_ref());
+        let overlap =
+            &|name: &str, end| Ok(overlap::compare(&root.join(name), &job.stage().join(name), end));
+        let staged = Staged { checkpointed, ..staged };
+        let found = inventory::regressions(job, Previous { root, manifest, overlap }, staged)?;
+        accept(job.options, root, found)?.into_iter().for_each(|it| job.warn(it));
+    }
+    Ok((Summary { partitions, cloned_bytes: job.meter.cloned(), ..summary }, locked))
+}

@@ -1,0 +1,100 @@
+//! The lock that keeps two runs apart, since each deletes the parts that no list names.
+//!
+//! A run writes an object of its own and then lists all such objects, so of two runs at least one
+//! sees the other. That needs no conditional write, which some stores ignore. Ages are measured by
+//! the store's clock.
+
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::thread;
+use std::time::{Duration, SystemTime};
+
+use super::repository::Repository;
+use crate::backup::error::BackupError;
+
+const LOCKS: &str = "uringlog-backup/locks/";
+
+const RENEW_EVERY: Duration = Duration::from_secs(30);
+/// The time after a renewal for which the holder relies on its lock.
+const VALID_FOR: Duration = Duration::from_secs(180);
+/// The age from which others ignore a lock. The margin is for requests that are still in flight.
+const EXPIRES_AFTER_MS: i64 = 300_000;
+
+pub struct Lease<'a> {
+    repository: &'a Repository,
+    key: String,
+    /// When the last renewal began. Unlike an `Instant`, this ages while the host is suspended.
+    renewed: Mutex<SystemTime>,
+}
+
+/// Runs `work` with the lock held. No other living process may use the name `holder`.
+pub fn hold<T>(
+    repository: &Repository,
+    holder: &str,
+    work: impl FnOnce(&Lease<'_>) -> Result<T, BackupError>,
+) -> Result<T, BackupError> {
+    let (key, renewed) = (format!("{LOCKS}{holder}"), Mutex::new(SystemTime::now()));
+    let lease = &Lease { repository, key, renewed };
+    lease.renew()?;
+    let outcome = lease.refuse_others().and_then(|()| {
+        thread::scope(|scope| {
+            let (_running, ended) = mpsc::channel::<()>();
+            scope.spawn(move || {
+                while ended.recv_timeout(RENEW_EVERY) == Err(RecvTimeoutError::Timeout) {
+                    // Repeated failures show in `check`.
+                    let _ = lease.renew();
+                }
+            });
+            work(lease)
+        })
+    });
+    // A lock that stays behind expires.
+    let _ = repository.bucket.delete(&lease.key);
+    outcome
+}
+
+impl Lease<'_> {
+    /// Fails if another run may have held the lock at any time since this run took it.
+    pub fn check(&self) -> Result<(), BackupError> {
+        match self.renewed().elapsed().unwrap_or_default() < VALID_FOR {
+            true => Ok(()),
+            false => Err(BackupError::LockExpired(self.repository.bucket.location().clone())),
+        }
+    }
+
+    /// Deletes an object, provided that the lock is still valid.
+    pub fn delete(&self, key: &str) -> Result<(), BackupError> {
+        self.check()?;
+        Ok(self.repository.bucket.delete(key)?)
+    }
+
+    fn renew(&self) -> Result<(), BackupError> {
+        let began = SystemTime::now();
+        self.check()?;
+        let text = format!("held by uringlog backup, process {}\n", std::process::id());
+        self.repository.bucket.put(&self.key, text.as_bytes())?;
+        self.check()?;
+        *self.renewed() = began;
+        Ok(())
+    }
+
+    fn refuse_others(&self) -> Result<(), BackupError> {
+        let bucket = &self.repository.bucket;
+        let locks = bucket.list(LOCKS)?;
+        let own = locks.iter().find(|it| it.key == self.key);
+        let own = own.ok_or_else(|| BackupError::NotStored(self.repository.url(&self.key)))?;
+        for other in locks.iter().filter(|it| it.key != self.key && !it.key.ends_with('/')) {
+            let left_ms = EXPIRES_AFTER_MS - (own.modified_ms - other.modified_ms);
+            if 0 < left_ms {
+                return Err(BackupError::Locked(bucket.location().clone(), left_ms / 1000 + 1));
+            }
+            // An expired lock does no harm if it stays.
+            let _ = bucket.delete(&other.key);
+        }
+        Ok(())
+    }
+
+    fn renewed(&self) -> MutexGuard<'_, SystemTime> {
+        self.renewed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,280 @@
+//! The file list of a backup in a bucket: JSON in one zstd frame, which has a checksum.
+
+use std::collections::BTreeMap;
+use std::fs::Metadata;
+use std::io::{Read, Write};
+use std::num::NonZeroUsize;
+use std::os::unix::fs::MetadataExt;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use serde::{Deserialize, Serialize};
+use twox_hash::XxHash3_64;
+
+use crate::backup::error::BackupError;
+use crate::backup::files;
+use crate::backup::manifest::{Manifest, Piece};
+use crate::broker::files::settings_record::SettingsRecord;
+use crate::format::names::PartitionDirectory;
+use crate::format::properties::{self, MetaProperties};
+use crate::units::u64_of;
+
+pub const VERSION: u64 = 1;
+
+/// The size of a list as JSON. A terabyte of segments of 1 GiB takes about 3 MB.
+pub const LIST_BYTES_MAX: u64 = 256 << 20;
+
+/// The size of each part of a file but the last. It belongs to the format.
+pub const PART_BYTES: u64 = 8 << 20;
+
+/// The prefix of the parts' keys.
+pub const DATA: &str = "uringlog-backup/data/";
+
+/// The name under which the data directory itself is listed.
+pub const ROOT: &str = "";
+
+#[derive(Serialize, Deserialize)]
+pub struct FileList {
+    pub version: u64,
+    /// How many backups its run has kept.
+    pub keep: NonZeroUsize,
+    pub manifest: Manifest,
+    pub settings: SettingsRecord,
+    /// The partitions' folders and [`ROOT`], by name.
+    pub folders: BTreeMap<String, Folder>,
+}
+
+/// A folder's files, and the state that the restore needs to index and close its log.
+#[derive(Serialize, Deserialize, Default)]
+pub struct Folder {
+    pub mode: u32,
+    pub files: BTreeMap<String, File>,
+    /// See `Partition::reached`.
+    pub reached: u64,
+    pub first_dirty: Option<u64>,
+    /// The segments that were damaged in the source. The manifest lists the others.
+    pub damaged: Vec<Piece>,
+}
+
+#[derive(Serialize, Deserialize, Clone)]
+pub struct File {
+    pub mode: u32,
+    pub modified_ns: u64,
+    pub content: Content,
+}
+
+#[derive(Serialize, Deserialize, Clone)]
+#[serde(rename_all = "snake_case")]
+pub enum Content {
+    /// The bytes of a small file, in base64.
+    Inline(String),
+    /// The file's size, and the XXH3 hash of each of its parts.
+    Parts { bytes: u64, hashes: Vec<u64> },
+}
+
+/// An object that holds a part of a file. Its key depends on its bytes, so backups share objects,
+/// and no upload changes an earlier backup.
+pub struct Part {
+    pub key: String,
+    /// Its position in the file.
+    pub at: u64,
+    pub bytes: u64,
+    pub hash: u64,
+}
+
+#[derive(PartialEq, Eq, Debug)]
+pub enum ListError {
+    Damaged,
+    Newer,
+}
+
+impl FileList {
+    pub fn decode(object: &[u8]) -> Result<FileList, ListError> {
+        #[derive(Deserialize)]
+        struct Head {
+            version: u64,
+        }
+        let mut json = Vec::new();
+        let decoder = zstd::Decoder::new(object).map_err(|_| ListError::Damaged)?;
+        decoder.take(LIST_BYTES_MAX + 1).read_to_end(&mut json).map_err(|_| ListError::Damaged)?;
+        if serde_json::from_slice(&json).is_ok_and(|it: Head| VERSION < it.version) {
+            return Err(ListError::Newer);
+        }
+        serde_json::from_slice(&json).ok().filter(FileList::is_valid).ok_or(ListError::Damaged)
+    }
+
+    pub fn encode(&self) -> Result<Vec<u8>, BackupError> {
+        let json = serde_json::to_vec(self).expect("its keys are strings");
+        if LIST_BYTES_MAX < u64_of(json.len()) {
+            return Err(BackupError::TooManyFiles(LIST_BYTES_MAX));
+        }
+        let encoded = zstd::Encoder::new(Vec::new(), 0).and_then(|mut encoder| {
+            encoder.include_checksum(true)?;
+            encoder.write_all(&json)?;
+            encoder.finish()
+        });
+        Ok(encoded.expect("memory takes any bytes"))
+    }
+
+    /// The source's `meta.properties`. A decoded list always has it.
+    pub fn identity(&self) -> Option<MetaProperties> {
+        properties::parse(&self.file(ROOT, properties::FILE_NAME)?.inline()?).ok()
+    }
+
+    pub fn file(&self, folder: &str, name: &str) -> Option<&File> {
+        self.folders.get(folder)?.files.get(name)
+    }
+
+    /// Each file with the name of its folder and its own name.
+    pub fn files(&self) -> impl Iterator<Item = (&str, &str, &File)> {
+        self.folders.iter().flat_map(|(folder, it)| {
+            it.files.iter().map(move |(name, file)| (folder.as_str(), name.as_str(), file))
+        })
+    }
+
+    pub fn parts(&self) -> impl Iterator<Item = Part> {
+        self.files().flat_map(|(folder, name, file)| file.parts(folder, name))
+    }
+
+    pub fn partitions(&self) -> usize {
+        self.folders.keys().filter(|it| *it != ROOT).count()
+    }
+
+    /// The size of all objects that the list names.
+    pub fn bytes(&self) -> u64 {
+        self.parts().map(|it| it.bytes).sum()
+    }
+
+    /// Names become paths, so none may lead out of its folder.
+    fn is_valid(&self) -> bool {
+        let is_partition = |it: &str| is_name(it) && PartitionDirectory::parse(it).is_ok();
+        self.folders.keys().all(|it| it == ROOT || is_partition(it))
+            && self.manifest.partitions.keys().all(|it| it != ROOT && self.folders.contains_key(it))
+            && self.files().all(|(_, name, file)| is_name(name) && file.is_valid())
+            && self.identity().is_some()
+    }
+}
+
+impl File {
+    pub fn new(original: &Metadata, content: Content) -> File {
+        let modified_ns = files::nanoseconds(original.modified());
+        File { mode: original.mode() & 0o666, modified_ns, content }
+    }
+
+    /// The bytes of a file that the list itself holds.
+    pub fn inline(&self) -> Option<Vec<u8>> {
+        match &self.content {
+            Content::Inline(text) => BASE64_STANDARD.decode(text).ok(),
+            Content::Parts { .. } => None,
+        }
+    }
+
+    pub fn parts(&self, folder: &str, name: &str) -> Vec<Part> {
+        let Content::Parts { bytes, hashes } = &self.content else { return Vec::new() };
+        let part = |(index, hash): (u64, &u64)| {
+            let (key, at) = (key_of(folder, name, index, *hash), index * PART_BYTES);
+            Part { key, at, bytes: (bytes - at).min(PART_BYTES), hash: *hash }
+        };
+        (0..).zip(hashes).map(part).collect()
+    }
+
+    fn is_valid(&self) -> bool {
+        match &self.content {
+            Content::Inline(_) => self.inline().is_some(),
+            Content::Parts { bytes, hashes } => bytes.div_ceil(PART_BYTES) == u64_of(hashes.len()),
+        }
+    }
+}
+
+impl Content {
+    pub fn inline(bytes: &[u8]) -> Content {
+        Content::Inline(BASE64_STANDARD.encode(bytes))
+    }
+}
+
+pub fn hash_of(bytes: &[u8]) -> u64 {
+    XxHash3_64::oneshot(bytes)
+}
+
+pub fn key_of(folder: &str, name: &str, index: u64, hash: u64) -> String {
+    let slash = if folder == ROOT { "" } else { "/" };
+    format!("{DATA}{folder}{slash}{name}.{index}-{hash:016x}")
+}
+
+/// Whether [`key_of`] may have made this key. Other objects are never deleted.
+pub fn is_part(key: &str) -> bool {
+    let Some(path) = key.strip_prefix(DATA) else { return false };
+    let ending = path.rsplit_once('.').and_then(|it| it.1.split_once('-'));
+    path.matches('/').count() <= 1
+        && ending.is_some_and(|(index, hash)| {
+            index.parse::<u64>().is_ok()
+                && hash.len() == 16
+                && u64::from_str_radix(hash, 16).is_ok()
+        })
+}
+
+fn is_name(name: &str) -> bool {
+    !["", ".", ".."].contains(&name) && !name.contains(['/', '\0'])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backup::manifest::Lineage;
+    use crate::units::Timestamp;
+
+    fn list_with(folder: &str, name: &str, bytes: u64) -> FileList {
+        let one = |name: &str, content| Folder {
+            files: [(name.to_owned(), File { mode: 0o600, modified_ns: 0, content })].into(),
+            ..Folder::default()
+        };
+        let identity = Content::inline(b"version=1\ncluster.id=c\nnode.id=1\n");
+        let lineage = Lineage { has_directory_id: false, restored_ms: None };
+        FileList {
+            version: VERSION,
+            keep: NonZeroUsize::MIN,
+            manifest: Manifest::new("c", Timestamp(0), lineage),
+            settings: SettingsRecord::of_backup(None),
+            folders: BTreeMap::from([
+                (ROOT.to_owned(), one(properties::FILE_NAME, identity)),
+                (folder.to_owned(), one(name, Content::Parts { bytes, hashes: vec![10, 11] })),
+            ]),
+        }
+    }
+
+    fn decoded(list: &FileList) -> Result<Vec<(String, u64)>, ListError> {
+        let list = FileList::decode(&list.encode().expect("it is small"))?;
+        Ok(list.parts().map(|it| (it.key, it.bytes)).collect())
+    }
+
+    #[test]
+    fn a_list_names_the_parts_of_its_files() {
+        let key = |ending| format!("uringlog-backup/data/t-0/a.log.{ending}");
+        let parts = [(key("0-000000000000000a"), PART_BYTES), (key("1-000000000000000b"), 5)];
+        assert_eq!(decoded(&list_with("t-0", "a.log", PART_BYTES + 5)), Ok(parts.to_vec()));
+        assert!(is_part(&parts[0].0) && !is_part(&key("old")));
+    }
+
+    #[test]
+    fn a_list_with_a_wrong_name_size_or_version_is_refused() {
+        let two = 2 * PART_BYTES;
+        for (folder, name, bytes) in
+            [("../t-0", "a", two), ("t-0", "../a", two), ("t-0", "..", two), ("t-0", "a", 5)]
+        {
+            assert_eq!(decoded(&list_with(folder, name, bytes)), Err(ListError::Damaged));
+        }
+        let newer = FileList { version: VERSION + 1, ..list_with("t-0", "a", two) };
+        assert_eq!(decoded(&newer), Err(ListError::Newer));
+    }
+
+    #[test]
+    fn no_cut_or_flipped_bit_gives_another_list() {
+        let object = list_with("t-0", "a", 2 * PART_BYTES).encode().expect("it is small");
+        for at in 0..object.len() {
+            assert!(FileList::decode(&object[..at]).is_err(), "cut at {at}");
+            let mut changed = object.clone();
+            changed[at] ^= 1;
+            let again = FileList::decode(&changed).ok().and_then(|it| it.encode().ok());
+            assert!(again.is_none_or(|it| it == object), "flipped at {at}");
+        }
+    }
+}

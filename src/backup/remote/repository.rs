@@ -1,0 +1,108 @@
+//! The lists and parts of the backups under one prefix.
+
+use std::collections::HashMap;
+use std::path::PathBuf;
+
+use super::list::{self, DATA, FileList, LIST_BYTES_MAX, ListError, Part};
+use crate::backup::error::BackupError;
+use crate::bucket::{Bucket, Location};
+use crate::sorting::DynSort;
+use crate::units::{u64_of, usize_of};
+
+const TOP: &str = "uringlog-backup/";
+const LISTS: &str = "uringlog-backup/lists/";
+const LIST_SUFFIX: &str = ".json.zst";
+
+pub struct Repository {
+    pub bucket: Bucket,
+}
+
+/// A downloaded part.
+pub struct Fetched {
+    /// As many bytes as the part should have. Missing ones are zeros.
+    pub bytes: Vec<u8>,
+    /// A sentence on how the object differs from the part, if it does.
+    pub damage: Option<String>,
+}
+
+impl Repository {
+    pub fn open(location: &Location) -> Result<Repository, BackupError> {
+        Ok(Repository { bucket: Bucket::open(location)? })
+    }
+
+    /// The location, for the errors that name a destination.
+    pub fn path(&self) -> PathBuf {
+        self.bucket.location().to_string().into()
+    }
+
+    pub fn url(&self, key: &str) -> String {
+        format!("{}/{key}", self.bucket.location())
+    }
+
+    /// Whether the prefix has objects, and none of them comes from a backup.
+    pub fn is_foreign(&self) -> Result<bool, BackupError> {
+        Ok(self.numbers()?.is_empty()
+            && self.bucket.first_key()?.is_some()
+            && self.bucket.list(TOP)?.is_empty())
+    }
+
+    /// The numbers of the backups, oldest first.
+    pub fn numbers(&self) -> Result<Vec<u64>, BackupError> {
+        let number = |key: &str| {
+            let number = key.strip_prefix(LISTS)?.strip_suffix(LIST_SUFFIX)?.parse().ok();
+            number.filter(|it| list_key(*it) == key)
+        };
+        let objects = self.bucket.list(LISTS)?;
+        let mut numbers = Vec::from_iter(objects.iter().filter_map(|it| number(&it.key)));
+        numbers.dyn_sort();
+        numbers.dedup();
+        Ok(numbers)
+    }
+
+    /// `None` if the list is damaged or gone.
+    pub fn read_list(&self, number: u64) -> Result<Option<FileList>, BackupError> {
+        let key = list_key(number);
+        match self.bucket.get(&key, LIST_BYTES_MAX)?.map(|it| FileList::decode(&it)) {
+            Some(Ok(list)) => Ok(Some(list)),
+            Some(Err(ListError::Newer)) => Err(BackupError::Newer(self.url(&key).into())),
+            Some(Err(ListError::Damaged)) | None => Ok(None),
+        }
+    }
+
+    /// Stores a list, which completes its backup, and reads it back.
+    pub fn write_list(&self, number: u64, list: &FileList) -> Result<(), BackupError> {
+        let (key, object) = (list_key(number), list.encode()?);
+        self.bucket.put(&key, &object)?;
+        match self.bucket.get(&key, LIST_BYTES_MAX)? == Some(object) {
+            true => Ok(()),
+            false => Err(BackupError::NotStored(self.url(&key))),
+        }
+    }
+
+    /// The size of each stored part, by its key.
+    pub fn parts(&self) -> Result<HashMap<String, u64>, BackupError> {
+        let parts = self.bucket.list(DATA)?.into_iter().filter(|it| list::is_part(&it.key));
+        Ok(parts.map(|it| (it.key, it.bytes)).collect())
+    }
+
+    pub fn fetch(&self, part: &Part) -> Result<Fetched, BackupError> {
+        let object = self.bucket.get(&part.key, part.bytes)?;
+        let fault = match &object {
+            None => Some("is missing".to_owned()),
+            Some(it) if u64_of(it.len()) < part.bytes => {
+                Some(format!("has {} of {} bytes", it.len(), part.bytes))
+            }
+            Some(it) if list::hash_of(it) != part.hash => {
+                Some("has another checksum than it was written with".to_owned())
+            }
+            Some(_) => None,
+        };
+        let mut bytes = object.unwrap_or_default();
+        bytes.resize(usize_of(part.bytes), 0);
+        Ok(Fetched { bytes, damage: fault.map(|it| format!("{} {it}", self.url(&part.key))) })
+    }
+}
+
+pub fn list_key(number: u64) -> String {
+    format!("{LISTS}{number:010}{LIST_SUFFIX}")
+}

@@ -1,0 +1,196 @@
+//! Restores a backup from a bucket, which is only read.
+//!
+//! The files are downloaded into a work folder inside the new directory. There they get their
+//! indexes and checkpoints, as in a backup to a directory, and then they move up.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, Metadata};
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, UNIX_EPOCH};
+
+use super::target::{Target, WORK_NAME};
+use super::{NOT_COPIED, RestoreError, RestoreOptions, Restored};
+use crate::backup::copy::Copied;
+use crate::backup::error::{BackupError, failed};
+use crate::backup::folder::{self, Assembled};
+use crate::backup::job::{SCRATCH_NAME, STAGE_NAME, Setup};
+use crate::backup::meter::Meter;
+use crate::backup::remote::download;
+use crate::backup::remote::list::{FileList, ROOT};
+use crate::backup::remote::repository::{Repository, list_key};
+use crate::backup::reuse::Stored;
+use crate::backup::source::{Partition, SmallFile};
+use crate::backup::{BackupOptions, THREADS, destination, files};
+use crate::broker::files::member;
+use crate::bucket::Location;
+use crate::disk::parallel;
+use crate::format::id;
+use crate::format::names::{FileKind, PartitionDirectory};
+use crate::units::{Offset, Timestamp, TopicId};
+
+/// One of the backups in a bucket.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Listed {
+    /// The number that selects it.
+    pub number: u64,
+    /// The instant that it shows; `None` if its file list is damaged.
+    pub time: Option<Timestamp>,
+    /// Those of internal topics and the metadata log included.
+    pub partitions: usize,
+    /// The size of its objects, including those that other backups share.
+    pub bytes: u64,
+}
+
+/// The downloaded files that have a damaged part, each with a sentence on one such part.
+type Damage = BTreeMap<PathBuf, String>;
+
+/// Lists the backups in a bucket, oldest first.
+///
+/// # Errors
+/// [`RestoreError`], also if there is no backup.
+pub fn backups(url: &Path) -> Result<Vec<Listed>, RestoreError> {
+    let location = Location::of(url).map_err(BackupError::from)?;
+    let repository = Repository::open(&location.ok_or(BackupError::OnlyForBuckets("--list"))?)?;
+    parallel::try_map(numbers(&repository)?.into_iter(), THREADS, |number| {
+        let list = repository.read_list(number)?;
+        let time = list.as_ref().map(|it| Timestamp(it.manifest.time_ms));
+        let (partitions, bytes) = list.map_or((0, 0), |it| (it.partitions(), it.bytes()));
+        Ok(Listed { number, time, partitions, bytes })
+    })
+}
+
+pub fn run(options: &RestoreOptions, location: &Location) -> Result<Restored, RestoreError> {
+    let target = Target::check(&options.directory, None)?;
+    let repository = Repository::open(location)?;
+    let (number, list) = choose(&repository, options.number)?;
+    let unfinished = target.begin(list.folders[ROOT].mode)?;
+    let (root, work) = (unfinished.path(), unfinished.path().join(WORK_NAME));
+    let (stage, access) = (work.join(STAGE_NAME), root.metadata().map_err(failed("read", root))?);
+    let meter = Meter::new("restore", None, options.shows_progress);
+    meter.say(&format!("downloading backup {number}"));
+    meter.expect(list.bytes());
+    let damage = Mutex::new(Damage::new());
+    download::files(
+        &repository,
+        &list,
+        &stage,
+        |_, _| true,
+        |path, _, fetched| {
+            meter.count(&fetched.bytes);
+            let Some(text) = fetched.damage else { return Ok(()) };
+            if !repository.numbers()?.contains(&number) {
+                return Err(RestoreError::Replaced(number));
+            }
+            if !options.allows_damage {
+                return Err(RestoreError::DamagedObject(text));
+            }
+            damage.lock().unwrap_or_else(PoisonError::into_inner).insert(path.to_owned(), text);
+            Ok(())
+        },
+    )?;
+    let damage = damage.into_inner().unwrap_or_else(PoisonError::into_inner);
+    meter.say("building the indexes");
+    set_attributes(&list, &stage, &access)?;
+    let repairs = close_logs(&list, &work, &damage)?;
+    destination::give_away(&stage, &access)?;
+    for name in files::names(&stage)?.iter().filter(|it| !NOT_COPIED.contains(&it.as_str())) {
+        fs::rename(stage.join(name), root.join(name)).map_err(failed("write to", root))?;
+    }
+    unfinished.finish(&stage, &list.settings)?;
+    Ok(Restored {
+        number: Some(number),
+        time: Some(Timestamp(list.manifest.time_ms)),
+        is_member: list.file(ROOT, member::FILE_NAME).is_some(),
+        partitions: list.partitions(),
+        bytes: list.bytes(),
+        settings: list.settings,
+        warnings: damage.into_values().chain(repairs).collect(),
+    })
+}
+
+fn numbers(repository: &Repository) -> Result<Vec<u64>, RestoreError> {
+    let numbers = Some(repository.numbers()?).filter(|it| !it.is_empty());
+    numbers.ok_or_else(|| RestoreError::EmptyPrefix(repository.bucket.location().clone()))
+}
+
+/// A damaged newest backup is never passed over, because an older one lacks records.
+fn choose(repository: &Repository, wanted: Option<u64>) -> Result<(u64, FileList), RestoreError> {
+    let numbers = numbers(repository)?;
+    let number = wanted.or(numbers.last().copied()).expect("there is a backup");
+    if !numbers.contains(&number) {
+        return Err(RestoreError::NoSuchBackup(repository.bucket.location().clone(), number));
+    }
+    let damaged = || RestoreError::DamagedList(repository.url(&list_key(number)));
+    Ok((number, repository.read_list(number)?.ok_or_else(damaged)?))
+}
+
+/// Gives the files and folders their recorded modes and times, and the owner of `access`, durably.
+fn set_attributes(list: &FileList, stage: &Path, access: &Metadata) -> Result<(), BackupError> {
+    let of_files = list.files().map(|(folder, name, it)| {
+        (stage.join(folder).join(name), it.mode | 0o600, Some(it.modified_ns))
+    });
+    let of_folders =
+        list.folders.iter().map(|(name, it)| (stage.join(name), it.mode | 0o700, None));
+    let set = |(path, mode, time): (PathBuf, u32, Option<u64>)| {
+        let done = File::open(&path).and_then(|file| {
+            files::set_access(&file, access, mode);
+            time.map_or(Ok(()), |it| file.set_modified(UNIX_EPOCH + Duration::from_nanos(it)))?;
+            file.sync_all()
+        });
+        done.map_err(failed("write", &path))
+    };
+    let all = Vec::from_iter(of_files.chain(of_folders));
+    parallel::try_map(all.into_iter(), THREADS, set).map(drop)
+}
+
+/// Makes the downloaded files a cleanly stopped directory. Returns a line for each repair.
+fn close_logs(list: &FileList, work: &Path, damage: &Damage) -> Result<Vec<String>, BackupError> {
+    // The steps of a backup take the root's files from their source, for which this folder stands.
+    let (stage, source) = (work.join(STAGE_NAME), work.join(SCRATCH_NAME));
+    let mut names = Vec::from_iter(list.folders[ROOT].files.keys().map(String::as_str));
+    fs::create_dir(&source).map_err(failed("make", &source))?;
+    for name in &names {
+        fs::rename(stage.join(name), source.join(name)).map_err(failed("write to", &source))?;
+    }
+    names.retain(|it| *it != member::FILE_NAME);
+    let root_files = SmallFile::read_all(&source, &names)?;
+    // The operator has allowed any damage that is left, at the backup or at this restore.
+    let options = &BackupOptions { directory: source, allows_damage: true, ..Default::default() };
+    let identity = &list.identity().expect("a decoded list has an identity");
+    let job = Setup { options, identity, work, has_backup: false }.job();
+    let closed = parallel::try_map(list.manifest.partitions.keys(), THREADS, |name| {
+        folder::close(&job, assembled(list, &stage, name, damage)?)
+    })?;
+    job.finish_root(&root_files, closed, list.manifest.clone())?;
+    Ok(job.into_warnings())
+}
+
+fn assembled(
+    list: &FileList,
+    stage: &Path,
+    name: &str,
+    damage: &Damage,
+) -> Result<Assembled, BackupError> {
+    let (entry, folder) = (&list.manifest.partitions[name], &list.folders[name]);
+    let named = PartitionDirectory::parse(name).expect("a decoded list has only partitions");
+    let reached = Offset(folder.reached.max(entry.log_end));
+    let partition = Partition {
+        topic_id: entry.topic_id.as_deref().and_then(|it| id::decode(it).ok()).map(TopicId),
+        log_start: Offset(entry.log_start),
+        source_end: entry.source_end.map(Offset),
+        first_dirty: folder.first_dirty.map(Offset),
+        ..Partition::empty((named.topic, named.partition), stage, reached)?
+    };
+    let (mut pieces, mut damaged) = (BTreeMap::new(), Vec::new());
+    for piece in entry.pieces.iter().chain(&folder.damaged).cloned() {
+        let path = stage.join(name).join(piece.name(FileKind::Log));
+        if folder.damaged.contains(&piece) || damage.contains_key(&path) {
+            damaged.push(piece.base);
+        }
+        let topic_id = entry.topic_id.clone();
+        pieces.insert(piece.base, Stored { piece, topic_id, path, is_previous: false });
+    }
+    let copied = Copied { partition, pieces: pieces.into_values().collect(), damaged };
+    Ok(Assembled::downloaded(copied, stage.join(name)))
+}

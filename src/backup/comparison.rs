@@ -28,8 +28,8 @@ pub enum Regression {
     )]
     Served(String),
     /// The newest backup in a bucket cannot be compared with the source.
-    #[error("the file list of backup {0} is damaged, so its records are unknown")]
-    Unreadable(u64),
+    #[error("the file list {0} is damaged, so its records are unknown")]
+    Unreadable(String),
     /// The source was formatted anew, or is another server's.
     #[error(
         "the source is another data directory: its directory.id is {source_id}, and the backup's \

@@ -175,10 +175,16 @@ pub enum BackupError {
     LockExpired(Location),
     /// The store has lost or changed an object that it acknowledged.
     #[error(
-        "{0} is missing or changed right after its upload: check the store and the bucket's \
+        "{0} was uploaded, but is now missing or changed: check the store and the bucket's \
          lifecycle rules, then run the command again with --recheck"
     )]
     NotStored(String),
+    /// The newest backup in a bucket cannot be compared with the source.
+    #[error(
+        "the file list {0} is damaged, so the newest backup cannot be restored or compared with \
+         the source: if the source is intact, run the command once with --accept-loss"
+    )]
+    DamagedList(String),
     /// No restore could read the file list.
     #[error("the backup's file list would exceed {0} bytes: back up to a directory instead")]
     TooManyFiles(u64),

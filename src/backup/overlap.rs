@@ -3,6 +3,7 @@
 //! An old copy of a data directory gives out the same offsets again, so its ends alone say nothing
 //! once it has run. Logs only grow, so one batch that both have vouches for those before it.
 
+use std::convert::Infallible;
 use std::fs::File;
 use std::io::{BufReader, Read};
 use std::path::Path;
@@ -25,24 +26,25 @@ pub enum Overlap {
 
 /// Compares the folder `later` with the folder `earlier`, whose records count up to `end`.
 pub fn compare(earlier: &Path, later: &Path, end: u64) -> Overlap {
-    compare_by(|it| last_batch_before(earlier, it), |it| last_batch_before(later, it), end)
+    let last = |folder, end| Ok::<_, Infallible>(last_batch_before(folder, end));
+    let Ok(overlap) = compare_by(|it| last(earlier, it), |it| last(later, it), end);
+    overlap
 }
 
 /// Compares two logs, given for each a function that finds its last batch before an offset.
-pub fn compare_by(
-    earlier: impl FnOnce(u64) -> Option<BatchHeader>,
-    later: impl FnOnce(u64) -> Option<BatchHeader>,
+pub fn compare_by<E>(
+    earlier: impl FnOnce(u64) -> Result<Option<BatchHeader>, E>,
+    later: impl FnOnce(u64) -> Result<Option<BatchHeader>, E>,
     end: u64,
-) -> Overlap {
+) -> Result<Overlap, E> {
     // Compaction only removes batches, so the earlier copy has each one that the later still has.
-    let Some(batch) = later(end) else { return Overlap::Unknown };
+    let Some(batch) = later(end)? else { return Ok(Overlap::Unknown) };
     let base = batch.base().unwrap_or_default().0;
-    let original = earlier(base + 1).filter(|it| base < next_offset(it));
-    match original {
+    Ok(match earlier(base + 1)?.filter(|it| base < next_offset(it)) {
         Some(original) if !is_same_batch(&original, &batch) => Overlap::DiffersAt(base),
         Some(_) if end <= next_offset(&batch) => Overlap::Continues,
         Some(_) | None => Overlap::Unknown,
-    }
+    })
 }
 
 /// The offset after a folder's last batch; `None` if it has none that can be read.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::path::Path;
 
-use super::download;
+use super::download::{self, OnDamage};
 use super::list::{FileList, Part, ROOT, VERSION};
 use super::repository::{Fetched, Repository};
 use super::upload::Upload;
@@ -15,7 +15,7 @@ use crate::backup::error::BackupError;
 use crate::backup::inventory::{self, Previous, Staged};
 use crate::backup::reuse::{self, Known, Stored};
 use crate::backup::source::{SmallFile, Source};
-use crate::backup::{Job, Summary, THREADS, accept, files, folder};
+use crate::backup::{Job, Summary, THREADS, accept, files, folder, overlap};
 use crate::broker::files::member;
 use crate::disk::parallel;
 use crate::format::{loss_report, partition_metadata};
@@ -35,9 +35,8 @@ impl Attempt<'_> {
         let Attempt { job, repository, stock, previous, keep, .. } = *self;
         self.work.clear()?;
         if let Some(previous) = previous {
-            self.download_metadata(previous, &self.work.previous(), &|part, damage| {
-                self.note_damage(part, &damage);
-                Ok(())
+            self.download_metadata(previous, &self.work.previous(), &|it, why| {
+                self.replace(it, why)
             })?;
         }
         let known = Known::of(previous.map(|it| &it.manifest), Path::new(""));
@@ -51,7 +50,9 @@ impl Attempt<'_> {
         })?;
         let mut summary = job.announce(state, time, &plans);
         let (manifest, folders) = (job.manifest(time, &settings), BTreeMap::new());
-        let mut list = FileList { version: VERSION, keep, manifest, settings, folders };
+        let allows_damage = job.options.allows_damage || job.options.accepts_loss;
+        let mut list =
+            FileList { version: VERSION, keep, allows_damage, manifest, settings, folders };
         uploader::with(&repository.bucket, stock, job.options.rechecks, |uploader| {
             let mut upload = Upload { job, uploader, previous, list: &mut list };
             for plan in plans {
@@ -60,9 +61,7 @@ impl Attempt<'_> {
             metadata.iter().try_for_each(|(name, bytes)| add_snapshot(&mut upload, name, bytes))?;
             upload.folder(ROOT, &job.options.directory, &root_files)
         })?;
-        self.download_metadata(&list, &job.stage(), &|part, _| {
-            Err(BackupError::NotStored(repository.url(&part.key)))
-        })?;
+        self.download_metadata(&list, &job.stage(), &|it, _| self.refuse(it))?;
         job.warn_of_secrets();
         let staged = Staged { checkpointed, ..Staged::new(list.manifest.clone(), observed) };
         self.compare(&list, staged)?;
@@ -79,7 +78,13 @@ impl Attempt<'_> {
         let before = Previous {
             root: &self.work.previous(),
             manifest: Some(&previous.manifest),
-            overlap: &|name, end| download::overlap(self.repository, [previous, list], name, end),
+            overlap: &|name, end| {
+                let last = |list, end, on_damage: OnDamage<'_>| {
+                    download::last_batch_before(self.repository, (list, name), end, on_damage)
+                };
+                let earlier = |end| last(previous, end, &|it, why| self.replace(it, why));
+                overlap::compare_by(earlier, |end| last(list, end, &|it, _| self.refuse(it)), end)
+            },
         };
         let found = inventory::regressions(job, before, staged)?;
         let accepted = accept(job.options, &self.repository.path(), found)?;
@@ -92,7 +97,7 @@ impl Attempt<'_> {
         &self,
         list: &FileList,
         root: &Path,
-        on_damage: &(dyn Fn(&Part, String) -> Result<(), BackupError> + Sync),
+        on_damage: OnDamage<'_>,
     ) -> Result<(), BackupError> {
         let metadata = comparison::metadata_name();
         let is_wanted = |folder: &str, name: &str| {
@@ -116,7 +121,7 @@ impl Attempt<'_> {
                 let Fetched { bytes, damage } = self.repository.fetch(&part)?;
                 self.job.meter.expect(part.bytes);
                 self.job.meter.count(&bytes);
-                damage.iter().for_each(|it| self.note_damage(&part, it));
+                damage.map_or(Ok(()), |it| self.replace(&part, it))?;
             }
             if !self.stock.has(&part) {
                 return Ok(false);
@@ -125,9 +130,16 @@ impl Attempt<'_> {
         Ok(true)
     }
 
-    fn note_damage(&self, part: &Part, damage: &str) {
+    /// Handles a damaged part of the previous backup, which is then not reused.
+    fn replace(&self, part: &Part, damage: String) -> Result<(), BackupError> {
         self.stock.note_damage(part);
-        self.job.warn(format!("{damage}; the new backup has its data from the source"));
+        self.job.warn(damage + "; the new backup has its data from the source");
+        Ok(())
+    }
+
+    /// Handles a damaged part of the new backup.
+    fn refuse(&self, part: &Part) -> Result<(), BackupError> {
+        Err(BackupError::NotStored(self.repository.url(&part.key)))
     }
 }
 

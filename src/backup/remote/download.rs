@@ -9,11 +9,13 @@ use std::path::{Path, PathBuf};
 use super::list::{FileList, PART_BYTES, Part};
 use super::repository::{Fetched, Repository};
 use crate::backup::error::{BackupError, failed};
-use crate::backup::overlap::{self, Overlap};
-use crate::backup::{THREADS, files, source};
+use crate::backup::{THREADS, files, overlap, source};
 use crate::disk::parallel;
 use crate::format::batch::BatchHeader;
 use crate::units::{u64_of, usize_of};
+
+/// Handles a damaged part, given a sentence on the damage.
+pub type OnDamage<'a> = &'a (dyn Fn(&Part, String) -> Result<(), BackupError> + Sync);
 
 /// Writes the files that `is_wanted` selects by folder and name below `root`, without a sync. Calls
 /// `each` for every part, with the path of its file.
@@ -41,30 +43,32 @@ pub fn files<E: From<BackupError> + Send>(
     parallel::try_map(parts.iter(), THREADS, write).map(drop)
 }
 
-/// Compares a partition of two backups before offset `end`, as `overlap::compare` does.
-pub fn overlap(
+/// Finds the header of a partition's last batch before offset `end`. `on_damage` decides whether a
+/// damaged part is an error, or only ends the search in its segment.
+pub fn last_batch_before(
     repository: &Repository,
-    [earlier, later]: [&FileList; 2],
-    folder: &str,
+    (list, folder): (&FileList, &str),
     end: u64,
-) -> Result<Overlap, BackupError> {
-    let failure = Cell::new(None);
+    on_damage: OnDamage<'_>,
+) -> Result<Option<BatchHeader>, BackupError> {
+    let (files, failure) = (&list.folders[folder].files, Cell::new(None));
     let fetch = |part: &Part| {
-        let fetched = failure.take().map_or_else(|| repository.fetch(part), Err);
-        let fetched = fetched.map_err(|it| failure.set(Some(it))).ok()?;
-        fetched.damage.is_none().then_some(fetched.bytes)
+        let intact = repository.fetch(part).and_then(|Fetched { bytes, damage }| match damage {
+            Some(damage) => on_damage(part, damage).map(|()| None),
+            None => Ok(Some(bytes)),
+        });
+        intact.map_err(|it| failure.set(Some(it))).ok()?
     };
-    let last = |list: &FileList, end| {
-        let files = &list.folders.get(folder)?.files;
-        let segments = source::logs(Path::new(""), &Vec::from_iter(files.keys().cloned()));
-        let mut newest_first = segments.iter().rev().filter(|(base, _)| base.0 < end);
-        newest_first.find_map(|(_, path)| {
-            let name = path.to_str()?;
-            last_header(&files[name].parts(folder, name), end, &fetch)
-        })
-    };
-    let found = overlap::compare_by(|it| last(earlier, it), |it| last(later, it), end);
-    failure.take().map_or(Ok(found), Err)
+    let segments = source::logs(Path::new(""), &Vec::from_iter(files.keys().cloned()));
+    for (_, path) in segments.iter().rev().filter(|(base, _)| base.0 < end) {
+        let name = &*path.to_string_lossy();
+        match (last_header(&files[name].parts(folder, name), end, &fetch), failure.take()) {
+            (_, Some(error)) => return Err(error),
+            (None, None) => {}
+            (found, None) => return Ok(found),
+        }
+    }
+    Ok(None)
 }
 
 /// Walks a segment with one of its parts in memory. A header may span two parts.

@@ -3,6 +3,9 @@
 //! A run writes an object of its own and then lists all such objects, so of two runs at least one
 //! sees the other. That needs no conditional write, which some stores ignore. Ages are measured by
 //! the store's clock.
+//!
+//! The request that writes a list can arrive after its run has ended. A run therefore claims its
+//! number first, and no later run uses that number for another list.
 
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -13,6 +16,9 @@ use super::repository::Repository;
 use crate::backup::error::BackupError;
 
 const LOCKS: &str = "uringlog-backup/locks/";
+
+/// The prefix of the claims, which are empty objects that are named by their numbers.
+const CLAIMS: &str = "uringlog-backup/claims/";
 
 const RENEW_EVERY: Duration = Duration::from_secs(30);
 /// The time after a renewal for which the holder relies on its lock.
@@ -66,6 +72,24 @@ impl Lease<'_> {
     pub fn delete(&self, key: &str) -> Result<(), BackupError> {
         self.check()?;
         Ok(self.repository.bucket.delete(key)?)
+    }
+
+    /// Calls `write` with a number above `newest` that no run has claimed, and returns the number.
+    pub fn with_number_after(
+        &self,
+        newest: u64,
+        write: impl FnOnce(u64) -> Result<(), BackupError>,
+    ) -> Result<u64, BackupError> {
+        let (bucket, key) = (&self.repository.bucket, |number: u64| format!("{CLAIMS}{number}"));
+        let claimed = |key: &str| key.strip_prefix(CLAIMS)?.parse::<u32>().ok().map(u64::from);
+        let earlier = Vec::from_iter(bucket.list(CLAIMS)?.iter().filter_map(|it| claimed(&it.key)));
+        let number = earlier.iter().copied().fold(newest, u64::max) + 1;
+        bucket.put(&key(number), &[])?;
+        self.check()?;
+        write(number)?;
+        // The list now keeps all these numbers from being used. The next run deletes any rest.
+        let _ = earlier.into_iter().chain([number]).try_for_each(|it| bucket.delete(&key(it)));
+        Ok(number)
     }
 
     fn renew(&self) -> Result<(), BackupError> {

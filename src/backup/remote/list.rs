@@ -37,6 +37,8 @@ pub struct FileList {
     pub version: u64,
     /// How many backups its run has kept.
     pub keep: NonZeroUsize,
+    /// Whether its run was allowed to back up a damaged source.
+    pub allows_damage: bool,
     pub manifest: Manifest,
     pub settings: SettingsRecord,
     /// The partitions' folders and [`ROOT`], by name.
@@ -232,6 +234,7 @@ mod tests {
         FileList {
             version: VERSION,
             keep: NonZeroUsize::MIN,
+            allows_damage: false,
             manifest: Manifest::new("c", Timestamp(0), lineage),
             settings: SettingsRecord::of_backup(None),
             folders: BTreeMap::from([

@@ -5,6 +5,7 @@
 //!     data/FOLDER/FILE.INDEX-HASH    the parts of the files, shared by all backups
 //!     lists/NUMBER.json.zst          one backup's file list, written after its parts
 //!     locks/HOLDER                   present while a backup runs
+//!     claims/NUMBER                  present while a list is written
 //! ```
 //!
 //! Records go from the source's files straight to the bucket, so a full disk can be backed up too.
@@ -70,7 +71,7 @@ pub fn run(
 impl Run<'_> {
     fn back_up(&self) -> Result<Summary, BackupError> {
         let Run { options, identity, repository, work, lease } = *self;
-        let numbers = repository.numbers()?;
+        let mut numbers = repository.confirmed_numbers()?;
         let (previous, regressions) = self.previous(&numbers)?;
         let accepted = accept(options, &repository.path(), regressions)?;
         let (previous, stock) = (previous.as_ref(), &Stock::new(repository.parts()?));
@@ -80,13 +81,24 @@ impl Run<'_> {
         let setup = Setup { options, identity, work: &work.path, has_backup: previous.is_some() };
         let staged =
             setup.attempt(|job| Attempt { job, repository, work, stock, previous, keep }.run());
-        if let Err(BackupError::Worse(..) | BackupError::Damaged(_)) = &staged {
+        if previous.is_some()
+            && let Err(BackupError::Worse(..) | BackupError::Damaged(_)) = &staged
+        {
             // A scheduled job would add parts with each refusal. The next backup deletes any rest.
             let added = stock.added().into_iter().collect();
-            let _ = prune::unlisted_parts(repository, lease, &numbers, added);
+            let _ = prune::run(repository, lease, &numbers, NonZeroUsize::MAX, added);
         }
-        let ((mut summary, list), number) = (staged?, numbers.last().map_or(1, |it| it + 1));
-        summary.warnings.extend(accepted.into_iter().chain(self.commit(number, &list)?));
+        let ((mut summary, list), parts) = (staged?, repository.parts()?);
+        if let Some(part) = list.parts().find(|it| parts.get(&it.key) != Some(&it.bytes)) {
+            return Err(BackupError::NotStored(repository.url(&part.key)));
+        }
+        let newest = numbers.last().copied().unwrap_or(0);
+        let number = lease.with_number_after(newest, |it| repository.write_list(it, &list))?;
+        numbers.push(number);
+        let pruned = prune::run(repository, lease, &numbers, keep, parts.into_keys().collect());
+        let warning =
+            pruned.unwrap_or_else(|it| Some(format!("old backups were not deleted: {it}")));
+        summary.warnings.extend(accepted.into_iter().chain(warning));
         Ok(Summary { number: Some(number), ..summary })
     }
 
@@ -98,7 +110,11 @@ impl Run<'_> {
         let (own, path, mut regressions) = (self.identity, self.repository.path(), Vec::new());
         for number in numbers.iter().rev() {
             let Some(list) = self.repository.read_list(*number)? else {
-                regressions.push(Regression::Unreadable(*number));
+                let url = self.repository.url(&repository::list_key(*number));
+                if !self.options.accepts_loss {
+                    return Err(BackupError::DamagedList(url));
+                }
+                regressions.push(Regression::Unreadable(url));
                 continue;
             };
             let found = list.identity().expect("a decoded list has an identity");
@@ -109,22 +125,11 @@ impl Run<'_> {
             if member::is_member(&self.options.directory) && found.node_id != own.node_id {
                 return Err(BackupError::OtherBroker(path, found.node_id.0));
             }
-            regressions.extend(comparison::of_directory_ids(found.directory_id, own.directory_id));
+            let is_real = list.manifest.source.is_none_or(|it| it.has_directory_id);
+            let id = found.directory_id.filter(|_| is_real);
+            regressions.extend(comparison::of_directory_ids(id, own.directory_id));
             return Ok((Some(list), regressions));
         }
         Ok((None, regressions))
-    }
-
-    /// Completes the backup, and deletes old ones. A failure of the deletion is only a warning.
-    fn commit(&self, number: u64, list: &FileList) -> Result<Option<String>, BackupError> {
-        let (repository, parts) = (self.repository, self.repository.parts()?);
-        if let Some(part) = list.parts().find(|it| parts.get(&it.key) != Some(&it.bytes)) {
-            return Err(BackupError::NotStored(repository.url(&part.key)));
-        }
-        self.lease.check()?;
-        repository.write_list(number, list)?;
-        let parts = parts.into_keys().collect();
-        let pruned = prune::old_backups(repository, self.lease, (number, list.keep), parts);
-        Ok(pruned.unwrap_or_else(|error| Some(format!("old backups were not deleted: {error}"))))
     }
 }

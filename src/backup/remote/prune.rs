@@ -1,6 +1,6 @@
 //! Deletes old backups: first their lists, then the parts that no remaining list names.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::num::NonZeroUsize;
 
 use super::lease::Lease;
@@ -9,43 +9,36 @@ use crate::backup::THREADS;
 use crate::backup::error::BackupError;
 use crate::disk::parallel;
 
-/// Keeps the newest `keep` backups, of which `newest` was just written. `parts` has the keys of all
-/// parts. Returns a warning if none of them could be deleted.
-pub fn old_backups(
+/// Keeps the newest `keep` intact backups, and deletes those of `parts` that they do not need.
+/// `known` has the backups that this run has seen or made, in case a listing omits one. Returns a
+/// warning if a damaged list prevents the deletion of parts.
+pub fn run(
     repository: &Repository,
     lease: &Lease<'_>,
-    (newest, keep): (u64, NonZeroUsize),
-    parts: HashSet<String>,
-) -> Result<Option<String>, BackupError> {
-    let numbers = repository.numbers()?;
-    if numbers.last() != Some(&newest) {
-        return Ok(Some(format!(
-            "the store does not list backup {newest} as the newest, so nothing is deleted"
-        )));
-    }
-    let (old, kept) = numbers.split_at(numbers.len().saturating_sub(keep.get()));
-    old.iter().try_for_each(|it| lease.delete(&list_key(*it)))?;
-    unlisted_parts(repository, lease, kept, parts)
-}
-
-/// Deletes those of `parts` that none of the `kept` backups needs.
-pub fn unlisted_parts(
-    repository: &Repository,
-    lease: &Lease<'_>,
-    kept: &[u64],
+    known: &[u64],
+    keep: NonZeroUsize,
     mut parts: HashSet<String>,
 ) -> Result<Option<String>, BackupError> {
-    for number in kept {
-        let Some(list) = repository.read_list(*number)? else {
-            return Ok(Some(format!(
-                "{} is damaged, so no space is freed until that backup expires or you delete that \
-                 object",
-                repository.url(&list_key(*number))
-            )));
+    let mut numbers = BTreeSet::from_iter([known, &repository.numbers()?].concat());
+    let (mut kept, mut damaged) = (0, None);
+    while kept < keep.get()
+        && let Some(number) = numbers.pop_last()
+    {
+        let Some(list) = repository.read_list(number)? else {
+            damaged = Some(repository.url(&list_key(number)));
+            continue;
         };
+        kept += 1;
         for part in list.parts() {
             parts.remove(&part.key);
         }
+    }
+    numbers.iter().try_for_each(|it| lease.delete(&list_key(*it)))?;
+    if let Some(url) = damaged {
+        return Ok(Some(format!(
+            "{url} is damaged, so no space is freed until that backup expires or you delete that \
+             object"
+        )));
     }
     parallel::try_map(parts.iter(), THREADS, |it| lease.delete(it)).map(|_| None)
 }

@@ -59,6 +59,18 @@ impl Repository {
         Ok(numbers)
     }
 
+    /// Like [`Repository::numbers`], with any newer backups that the listing does not show yet.
+    pub fn confirmed_numbers(&self) -> Result<Vec<u64>, BackupError> {
+        let mut numbers = self.numbers()?;
+        loop {
+            let next = numbers.last().map_or(1, |it| it + 1);
+            if self.read_list(next)?.is_none() {
+                return Ok(numbers);
+            }
+            numbers.push(next);
+        }
+    }
+
     /// `None` if the list is damaged or gone.
     pub fn read_list(&self, number: u64) -> Result<Option<FileList>, BackupError> {
         let key = list_key(number);
@@ -73,10 +85,12 @@ impl Repository {
     pub fn write_list(&self, number: u64, list: &FileList) -> Result<(), BackupError> {
         let (key, object) = (list_key(number), list.encode()?);
         self.bucket.put(&key, &object)?;
-        match self.bucket.get(&key, LIST_BYTES_MAX)? == Some(object) {
-            true => Ok(()),
-            false => Err(BackupError::NotStored(self.url(&key))),
+        if self.bucket.get(&key, LIST_BYTES_MAX)? != Some(object) {
+            // As the newest list it would stop every backup and restore.
+            self.bucket.delete(&key)?;
+            return Err(BackupError::NotStored(self.url(&key)));
         }
+        Ok(())
     }
 
     /// The size of each stored part, by its key.

@@ -216,6 +216,14 @@ fn list(root: &Path) -> Result<Listing, BackupError> {
     Ok(listing)
 }
 
+/// The manifest does not list the snapshot that stands for a running member's metadata log. A
+/// broker that has founded a cluster has no such log until it has joined.
+fn unreadable_metadata(root: &Path) -> Option<String> {
+    let has_joined = member::is_member(root) && !root.join(founding::FILE_NAME).exists();
+    (has_joined && inventory::image_in(root).is_none())
+        .then(|| format!("{} cannot be read", comparison::metadata_name()))
+}
+
 impl Job<'_> {
     fn refuse(&self, damage: &[String]) -> Result<(), RestoreError> {
         match damage.is_empty() || self.options.allows_damage {
@@ -251,12 +259,7 @@ impl Job<'_> {
                 }
             }
         }
-        // The manifest does not list the snapshot that stands for a running member's metadata log.
-        // A broker that has founded a cluster has no such log until it has joined.
-        let has_joined = member::is_member(root) && !root.join(founding::FILE_NAME).exists();
-        if has_joined && inventory::image_in(root).is_none() {
-            found.push(format!("{} cannot be read", comparison::metadata_name()));
-        }
+        found.extend(unreadable_metadata(root));
         found
     }
 

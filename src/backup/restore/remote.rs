@@ -92,7 +92,11 @@ pub fn run(options: &RestoreOptions, location: &Location) -> Result<Restored, Re
     let damage = damage.into_inner().unwrap_or_else(PoisonError::into_inner);
     meter.say("building the indexes");
     set_attributes(&list, &stage, &access)?;
-    let repairs = close_logs(&list, &work, &damage)?;
+    let repairs =
+        match close_logs(&list, &work, &damage, options.allows_damage || list.allows_damage) {
+            Err(BackupError::Damaged(text)) => return Err(RestoreError::DamagedObject(text)),
+            closed => closed?,
+        };
     destination::give_away(&stage, &access)?;
     for name in files::names(&stage)?.iter().filter(|it| !NOT_COPIED.contains(&it.as_str())) {
         fs::rename(stage.join(name), root.join(name)).map_err(failed("write to", root))?;
@@ -145,7 +149,12 @@ fn set_attributes(list: &FileList, stage: &Path, access: &Metadata) -> Result<()
 }
 
 /// Makes the downloaded files a cleanly stopped directory. Returns a line for each repair.
-fn close_logs(list: &FileList, work: &Path, damage: &Damage) -> Result<Vec<String>, BackupError> {
+fn close_logs(
+    list: &FileList,
+    work: &Path,
+    damage: &Damage,
+    allows_damage: bool,
+) -> Result<Vec<String>, BackupError> {
     // The steps of a backup take the root's files from their source, for which this folder stands.
     let (stage, source) = (work.join(STAGE_NAME), work.join(SCRATCH_NAME));
     let mut names = Vec::from_iter(list.folders[ROOT].files.keys().map(String::as_str));
@@ -155,14 +164,14 @@ fn close_logs(list: &FileList, work: &Path, damage: &Damage) -> Result<Vec<Strin
     }
     names.retain(|it| *it != member::FILE_NAME);
     let root_files = SmallFile::read_all(&source, &names)?;
-    // The operator has allowed any damage that is left, at the backup or at this restore.
-    let options = &BackupOptions { directory: source, allows_damage: true, ..Default::default() };
+    let options = &BackupOptions { directory: source, allows_damage, ..Default::default() };
     let identity = &list.identity().expect("a decoded list has an identity");
     let job = Setup { options, identity, work, has_backup: false }.job();
     let closed = parallel::try_map(list.manifest.partitions.keys(), THREADS, |name| {
         folder::close(&job, assembled(list, &stage, name, damage)?)
     })?;
     job.finish_root(&root_files, closed, list.manifest.clone())?;
+    super::unreadable_metadata(&stage).map_or(Ok(()), |it| job.damage(it))?;
     Ok(job.into_warnings())
 }
 

@@ -35,6 +35,10 @@ impl Provider {
             };
             return Ok(Provider { name: name.to_owned(), source: Source::Variables(keys) });
         }
+        // A profile's role is the identity that its user means, whatever else would work.
+        if settings.first(&["web_identity_token_file"]).is_none() {
+            refuse_unsupported(settings, &["role_arn"], "assuming a role with keys")?;
+        }
         let token_file = ["AWS_WEB_IDENTITY_TOKEN_FILE", "web_identity_token_file"];
         if let Some(file) = settings.first(&token_file) {
             // Messages name the file, so a JWT in its place must not get that far.
@@ -49,12 +53,11 @@ impl Provider {
         }
         let name =
             format!("the profile {:?} in {}", settings.profile_name, settings.keys_file.display());
-        // The keys of a profile with a role are not the identity that its user means.
-        refuse_unsupported(settings, &["role_arn"], "assuming a role with keys")?;
+        refuse_unsupported(settings, &["sso_session", "sso_start_url"], "SSO")?;
         if let Some(keys) = static_keys(settings, PROFILE_NAMES)? {
             return Ok(Provider { name, source: Source::Files { last_read: Mutex::new(keys) } });
         }
-        refuse_unsupported(settings, &["sso_session", "sso_start_url", "login_session"], "SSO")?;
+        refuse_unsupported(settings, &["login_session"], "SSO")?;
         refuse_unsupported(settings, &["credential_process"], "running a program")?;
         Err(format!(
             "no credentials were found, and the metadata service of an instance or container is \

@@ -99,9 +99,17 @@ pub fn may_follow(from: &Url, to: &Url) -> bool {
 fn custom_url(settings: &Settings<'_>, service: &str) -> Result<Option<Url>, String> {
     let variable = format!("AWS_ENDPOINT_URL_{}", service.to_ascii_uppercase());
     let nested = format!("{service}.endpoint_url");
-    let Some(setting) = settings.first(&[&variable, "AWS_ENDPOINT_URL", &nested, "endpoint_url"])
+    let flag = |name: &str| {
+        let found = settings.first(&[&format!("AWS_{}", name.to_ascii_uppercase()), name]);
+        found.filter(|it| it.value.eq_ignore_ascii_case("true")).map(|it| it.name.to_owned())
+    };
+    let setting = settings.first(&[&variable, "AWS_ENDPOINT_URL", &nested, "endpoint_url"]);
+    let Some(setting) = setting.filter(|_| flag("ignore_configured_endpoint_urls").is_none())
     else {
-        return Ok(None);
+        return match flag("use_fips_endpoint").or_else(|| flag("use_dualstack_endpoint")) {
+            Some(name) => Err(format!("{name} is not supported; set {variable} to that endpoint")),
+            None => Ok(None),
+        };
     };
     let name = setting.name;
     match Url::parse(setting.value) {

@@ -57,16 +57,19 @@ impl Refusal {
     }
 
     pub fn kind(&self) -> FailureKind {
-        const TRANSIENT_CODES: [&str; 9] = [
+        const TRANSIENT_CODES: [&str; 12] = [
             "BadDigest",
             "IDPCommunicationError",
             "IncompleteBody",
             "InternalError",
             "OperationAborted",
+            "RequestLimitExceeded",
+            "RequestThrottled",
             "RequestTimeout",
             "ServiceUnavailable",
             "SlowDown",
             "Throttling",
+            "ThrottlingException",
         ];
         let is_transient = matches!(self.status, 408 | 429 | 499 | 500 | 502..=504 | 509 | 520..);
         match is_transient || TRANSIENT_CODES.contains(&self.code.as_str()) {
@@ -133,7 +136,13 @@ impl Refusal {
                 "restore it in the store, and exempt the prefix from archiving lifecycle rules",
             ),
             ("RequestTimeTooSkewed", _) => say("has another time", "set this host's clock"),
-            ("PermanentRedirect" | "AuthorizationQueryParametersError", _) | (_, 301) => say(
+            (
+                "PermanentRedirect"
+                | "IllegalLocationConstraintException"
+                | "AuthorizationQueryParametersError",
+                _,
+            )
+            | (_, 301) => say(
                 "does not serve the bucket in this region",
                 &format!("set AWS_REGION, or {variable}, to that of the bucket"),
             ),

@@ -61,7 +61,9 @@ fn a_bad_setting_is_named() {
     for (profile, variable, expected) in [
         ("", ("", ""), "no credentials were found"),
         ("HIDDEN", ("", ""), "line 2 of"),
-        ("sso_session = x", ("", ""), "SSO is not supported"),
+        ("role_arn = x", ("AWS_WEB_IDENTITY_TOKEN_FILE", "token"), "assuming a role"),
+        (keys, ("AWS_USE_FIPS_ENDPOINT", "True"), "set AWS_ENDPOINT_URL_S3"),
+        (&format!("{keys}\nsso_session = x"), ("", ""), "SSO is not supported"),
         ("credential_process = HIDDEN", ("", ""), "credential_process in the profile"),
         (&format!("{keys}\nrole_arn = x"), ("", ""), "assuming a role"),
         (keys, ("AWS_PROFILE", "x"), "the profile \"x\" is neither"),

@@ -40,6 +40,8 @@ fn a_member_that_never_commits_has_no_lag_and_fits_a_terminal() {
     let mut command = server.command("consume greetings -F --group fresh --protocol consumer");
     let mut child = command.stdout(Stdio::piped()).spawn().expect("the program is there");
     child.stdout.as_mut().expect("it is piped").read_exact(&mut [0]).expect("it has joined");
+    // After five seconds the member would commit its starting position.
+    kill_process(Pid::from_child(&child), Signal::STOP).expect("it runs");
     for line in ["group list", "group describe fresh"] {
         assert_eq!(server.json(line)[0].get("lag"), Some(&Value::Null), "{line}");
         check_fits(&server, line);

@@ -185,6 +185,9 @@ pub enum BackupError {
          the source: if the source is intact, run the command once with --accept-loss"
     )]
     DamagedList(String),
+    /// The store's listings contradict each other.
+    #[error("the store did not list {0} at first, so no backup was made: run the command again")]
+    Unlisted(String),
     /// No restore could read the file list.
     #[error("the backup's file list would exceed {0} bytes: back up to a directory instead")]
     TooManyFiles(u64),

@@ -101,7 +101,7 @@ fn custom_url(settings: &Settings<'_>, service: &str) -> Result<Option<Url>, Str
     let nested = format!("{service}.endpoint_url");
     let flag = |name: &str| {
         let found = settings.first(&[&format!("AWS_{}", name.to_ascii_uppercase()), name]);
-        found.filter(|it| it.value.eq_ignore_ascii_case("true")).map(|it| it.name.to_owned())
+        found.filter(|it| it.value.eq_ignore_ascii_case("true")).map(|it| it.name)
     };
     let setting = settings.first(&[&variable, "AWS_ENDPOINT_URL", &nested, "endpoint_url"]);
     let Some(setting) = setting.filter(|_| flag("ignore_configured_endpoint_urls").is_none())

@@ -93,6 +93,10 @@ impl Run<'_> {
             return Err(BackupError::NotStored(repository.url(&part.key)));
         }
         let newest = numbers.last().copied().unwrap_or(0);
+        // The source was not compared with such a backup.
+        if let Some(missed) = repository.numbers()?.pop().filter(|it| newest < *it) {
+            return Err(BackupError::Unlisted(repository.url(&repository::list_key(missed))));
+        }
         let number = lease.with_number_after(newest, |it| repository.write_list(it, &list))?;
         numbers.push(number);
         let pruned = prune::run(repository, lease, &numbers, keep, parts.into_keys().collect());

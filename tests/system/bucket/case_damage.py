@@ -1,7 +1,9 @@
 """Objects that were removed, cut short or changed in the bucket."""
 
+import zstandard
+
 from system.bucket.source import equal
-from system.bucket.trial import FIRST, case, flipped
+from system.bucket.trial import FIRST, case, flipped, full_case
 
 
 def first_segment(trial, folder):
@@ -30,7 +32,7 @@ def a_damaged_object_is_named_and_replaced(trial):
             trial.has_only({trial.backup(source, *options)["backup"]: [*FIRST, b"third"]})
 
 
-@case
+@full_case
 def allow_damage_restores_the_other_records(trial):
     source = trial.source()
     source.append(b"third", day=1)
@@ -60,13 +62,14 @@ def a_damaged_newest_list_needs_accept_loss(trial):
         trial.store.put(key, damaged)
         trial.restore_fails(short_name(key))
         trial.refuses(source, short_name(key), "--accept-loss")
-    equal(trial.restore("--backup", 1).stored(), FIRST)
     trial.backup(source, "--accept-loss")
+    # The damaged list does not count as one of the two backups to keep.
+    equal(trial.restore("--backup", 1).stored(), FIRST)
     trial.backup(source, "--keep", 1)
     trial.has_only({4: [*FIRST, b"third"]})
 
 
-@case
+@full_case
 def a_damaged_older_list_does_not_stop_backups(trial):
     source = trial.source()
     trial.backup(source, "--keep", 3)
@@ -77,3 +80,13 @@ def a_damaged_older_list_does_not_stop_backups(trial):
     trial.try_backup(source).ends(0, "warning", short_name(trial.list_key(1)))
     trial.backup(source, "--keep", 1)
     trial.has_only({4: [*FIRST, b"third"]})
+
+
+@full_case
+def a_list_of_a_newer_format_is_left_alone(trial):
+    source = trial.source()
+    trial.backup(source)
+    trial.store.put(trial.list_key(2), zstandard.compress(b'{"version": 1000}'))
+    trial.refuses(source, "a newer uringlog")
+    trial.try_backup(source, "--accept-loss").ends(1, "a newer uringlog")
+    trial.restore_fails("a newer uringlog")

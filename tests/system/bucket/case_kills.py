@@ -1,29 +1,34 @@
 """Commands that are killed while the proxy holds one of their requests."""
 
-from system.bucket.proxy import Hold
+import re
+
+from system.bucket.proxy import Hold, encode, only
 from system.bucket.source import equal
-from system.bucket.trial import FIRST, case
+from system.bucket.trial import FIRST, case, full_case
 
 # The kind of request, whether the store applies it, and whether the new backup exists by then.
-KILLS = (
-    ("LIST", True, False),
-    ("PUT locks", True, False),
-    ("GET lists", True, False),
-    ("GET data", True, False),
+MAIN_KILLS = (
     ("PUT data", True, False),
     ("PUT lists", False, False),
     ("PUT lists", True, True),
     ("DELETE lists", True, True),
     ("DELETE data", True, True),
+)
+OTHER_KILLS = (
+    ("LIST", True, False),
+    ("PUT locks", True, False),
+    ("GET lists", True, False),
+    ("GET data", True, False),
+    ("PUT claims", True, False),
+    ("DELETE claims", False, True),
     ("DELETE locks", False, True),
 )
 
 
-@case
-def a_kill_at_each_kind_of_request_leaves_a_backup(trial):
+def check_kills(trial, kills):
     source, values = trial.source(), FIRST
-    number = trial.backup(source)["backup"]
-    for kind, is_applied, is_complete in KILLS:
+    trial.backup(source)
+    for kind, is_applied, is_complete in kills:
         # Each value names its kill, so that a failure does.
         previous, values = values, [*values, f"{kind} {is_applied}".encode()]
         source.append(values[-1])
@@ -32,10 +37,20 @@ def a_kill_at_each_kind_of_request_leaves_a_backup(trial):
         # The rerun has no use for the last segment that the killed run has uploaded.
         values = [*values, b"rerun"]
         source.append(values[-1])
-        equal(trial.backup(source)["warnings"], [])
-        number += 1 + is_complete
-        trial.has_only({number: values})
-    equal({it.kind for it in trial.proxy.requests} - {kind for kind, _, _ in KILLS}, set())
+        summary = trial.backup(source)
+        equal(summary["warnings"], [])
+        trial.has_only({summary["backup"]: values})
+    equal({it.kind for it in trial.proxy.requests}, {it[0] for it in MAIN_KILLS + OTHER_KILLS})
+
+
+@case
+def a_kill_at_each_change_of_data_or_lists_leaves_a_backup(trial):
+    check_kills(trial, MAIN_KILLS)
+
+
+@full_case
+def a_kill_at_each_other_kind_of_request_leaves_a_backup(trial):
+    check_kills(trial, OTHER_KILLS)
 
 
 @case
@@ -46,7 +61,7 @@ def a_killed_first_backup_is_resumed(trial):
     rerun = trial.try_backup(source)
     equal(rerun.json()["copied_bytes"], 0)
     equal(rerun.keys("PUT data") & killed.keys("PUT data"), set())
-    trial.has_only({1: FIRST})
+    trial.has_only({2: FIRST})
     equal([it for it in trial.tmp.rglob("*") if it.is_file()], [])
 
 
@@ -60,3 +75,35 @@ def a_killed_restore_is_not_served_and_can_be_repeated(trial):
     trial.try_restore(target).ends(0)
     with target.running():
         equal(target.read("events")["events"], list(enumerate(FIRST)))
+
+
+@full_case
+def the_lock_of_a_run_that_was_killed_elsewhere_expires(trial):
+    source = trial.source()
+    killed = trial.kill_at(Hold("PUT data"), "backup", source.data, trial.url)
+    [lock] = killed.keys("PUT locks")
+
+    def age_lock(request):
+        response = request.forward()
+        year = rf"({lock.rpartition('/')[2]}</Key>\s*<LastModified>)\d+".encode()
+        return encode(response._replace(body=re.sub(year, rb"\g<1>2020", response.body)))
+
+    trial.change_host()
+    trial.refuses(source, "another backup", "expires")
+    trial.backup(source, rule=only(["LIST"], age_lock))
+    trial.has_only({1: FIRST})
+
+
+@case
+def a_list_that_arrives_after_the_rerun_does_no_harm(trial):
+    source = trial.source()
+    trial.backup(source)
+    source.append(b"third")
+    killed = trial.kill_at(Hold("PUT lists", False), "backup", source.data, trial.url)
+    source.append(b"fourth")
+    equal(trial.backup(source)["backup"], 3)
+    late = next(it for it in killed.requests if it.kind == "PUT lists")
+    equal(late.forward().status, 200)
+    equal(trial.restore().stored(), [*FIRST, b"third", b"fourth"])
+    trial.backup(source)
+    trial.has_only({4: [*FIRST, b"third", b"fourth"]})

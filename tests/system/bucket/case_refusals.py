@@ -2,7 +2,7 @@
 
 from system.bucket.proxy import Hold
 from system.bucket.source import equal
-from system.bucket.trial import FIRST, Run, case, flipped
+from system.bucket.trial import FIRST, Run, case, flipped, full_case
 
 
 def check_refused_loss(trial, source, reason, backed_up):
@@ -111,7 +111,7 @@ def a_damaged_source(trial):
     trial.has_only({2: [*FIRST, b"sound", b"sound too", b"last"]})
 
 
-@case
+@full_case
 def a_restore_into_a_data_directory(trial):
     source = trial.source()
     trial.backup(source)

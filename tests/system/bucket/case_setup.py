@@ -6,7 +6,7 @@ import subprocess
 from system.bucket import proxy
 from system.bucket.source import equal, large_values
 from system.bucket.store import ACCESS_KEY, SECRET_KEY
-from system.bucket.trial import FIRST, Skipped, case
+from system.bucket.trial import FIRST, Skipped, case, full_case
 from system.support import lib
 
 
@@ -99,12 +99,16 @@ def the_work_directory_may_be_smaller_than_a_segment(trial):
     source.append(*large_values())
     trial.backup(source)
     source.append(b"last")
-    equal(source.stop(), 0)
+    # Only the recovery of a killed server needs a copy of its newest files.
+    source.kill()
+    trial.refuses(source, "--work-dir")
+    trial.backup(source, "--work-dir", trial.work)
+    equal(source.start().stop(), 0)
     trial.backup(source, "--recheck")
-    trial.has_only({2: [*FIRST, *large_values(), b"last"]})
+    trial.has_only({3: [*FIRST, *large_values(), b"last"]})
 
 
-@case
+@full_case
 def work_dir_replaces_an_unusable_tmpdir(trial):
     source, file = trial.source(), trial.tmp / "file"
     file.write_text("kept")

@@ -1,7 +1,8 @@
 """Later backups to the same prefix."""
 
+from system.bucket.proxy import Hold, forward
 from system.bucket.source import equal, large_values
-from system.bucket.trial import FIRST, case
+from system.bucket.trial import FIRST, Run, case, full_case
 from system.support import raw
 
 
@@ -46,7 +47,7 @@ def keep_holds_until_it_is_given_again(trial):
     equal(trial.try_backup(source, "--keep", 0).ends(2, "--keep").requests, [])
 
 
-@case
+@full_case
 def deleted_records_stay_until_their_last_backup_goes(trial):
     source = trial.source()
     source.create("dropped")
@@ -77,3 +78,16 @@ def a_restored_server_goes_on_backing_up(trial):
     assert segment_bytes(run) < 100_000, run.requests
     trial.backup(restored)
     trial.has_only({3: [*FIRST, bytes(100_000), b"next segment", b"after"]})
+
+
+@full_case
+def a_restore_says_that_its_backup_was_replaced(trial):
+    source, target = trial.source(), trial.server()
+    trial.backup(source)
+    source.append(b"third")
+    with trial.held(Hold("GET lists"), "restore", trial.url, target.data, "--allow-damage") as run:
+        trial.proxy.rule = forward
+        Run(trial, ("backup", source.data, trial.url)).finish().ends(0)
+    run.ends(1, "replaced backup 1")
+    trial.try_restore(target).ends(0)
+    equal(target.stored(), [*FIRST, b"third"])

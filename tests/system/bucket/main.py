@@ -12,7 +12,7 @@ from pathlib import Path
 from system.bucket import sample
 from system.bucket.proxy import Proxy
 from system.bucket.store import Store
-from system.bucket.trial import CASES, Skipped, Trial
+from system.bucket.trial import CASES, ONLY_IN_FULL, Skipped, Trial
 from system.support import lib
 
 
@@ -23,6 +23,7 @@ def options():
     parser.add_argument("filter", nargs="*", help="run the cases whose names contain one of these")
     parser.add_argument("--binary", required=True, type=Path, help="uringlog's binary")
     parser.add_argument("--store", choices=("minio", "rclone"), default="minio")
+    parser.add_argument("--quick", action="store_true", help="run only the cases of CI")
     parser.add_argument("--sample", type=Path, metavar="FILE", help="only write a new sample")
     return parser.parse_args()
 
@@ -33,7 +34,11 @@ def chosen_cases(arguments):
     for file in sorted(Path(__file__).parent.glob("case_*.py")):
         importlib.import_module(f".{file.stem}", __package__)
     words = arguments.filter or [""]
-    return {name: case for name, case in CASES.items() if any(it in name for it in words)}
+    return {
+        name: case
+        for name, case in CASES.items()
+        if any(it in name for it in words) and not (arguments.quick and case in ONLY_IN_FULL)
+    }
 
 
 def play(case, trial):

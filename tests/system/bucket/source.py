@@ -121,7 +121,7 @@ class Server(Uringlog):
         topics = self.cli("topic", "describe", *CONFIGS)
         equal({it["topic"]: it["configs"] for it in topics}, CONFIGS)
         [group] = self.cli("group", "describe", "readers")
-        equal([(it["topic"], it["committed_offset"]) for it in group["partitions"]], [("trimmed", 4)])
+        equal({it["topic"]: it["committed_offset"] for it in group["partitions"]}, {"trimmed": 4})
 
     def read(self, *topics):
         found = {it: [] for it in topics}

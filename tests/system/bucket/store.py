@@ -25,6 +25,8 @@ class Store(Node):
         super().__init__(work, program, f"127.0.0.1:{lib.free_port(1)}")
         # The developer's settings of either program must not apply.
         self.wrapper = ["env", "-i", f"HOME={self.work}"]
+        # One thread and rare garbage collections save CPU time.
+        self.wrapper += ["GOMAXPROCS=1", "GOGC=400"]
         if program.name == "minio":
             self.wrapper += [f"MINIO_ROOT_USER={ACCESS_KEY}", f"MINIO_ROOT_PASSWORD={SECRET_KEY}"]
             self.wrapper += ["MINIO_UPDATE=off", "MINIO_BROWSER=off"]

@@ -13,7 +13,7 @@ from system.bucket.source import Server, equal
 from system.bucket.store import ACCESS_KEY, BUCKET, REGION, SECRET_KEY
 from system.support import lib
 
-CASES = {}
+CASES, ONLY_IN_FULL = {}, set()
 # The values in the topic `events` of `Trial.source`.
 FIRST = [b"first", b"second"]
 # The secret key is searched up to its first sign, which a URL would escape.
@@ -24,6 +24,12 @@ def case(function):
     """Registers a function that gets a `Trial`, and fails by any exception."""
     CASES[f"{function.__module__.partition('.case_')[2]}::{function.__name__}"] = function
     return function
+
+
+def full_case(function):
+    """Registers a case that `--quick` leaves out."""
+    ONLY_IN_FULL.add(function)
+    return case(function)
 
 
 class Skipped(Exception):
@@ -65,7 +71,7 @@ class Run:
 
     def ends(self, status, *words):
         is_right = self.status == status and all(it in self.said for it in words)
-        assert is_right, f"{self.arguments}: wanted {status} {words}, got {self.status}: {self.said}"
+        assert is_right, f"{self.arguments}: wanted {status, *words}, got {self.status} {self.said}"
         return self
 
     def json(self):
@@ -96,7 +102,8 @@ class Trial(ExitStack):
         return f"s3://{BUCKET}/{self.prefix}"
 
     def objects(self, folder=None):
-        return self.store.objects(f"{self.prefix}/" + (f"uringlog-backup/{folder}/" if folder else ""))
+        below = f"uringlog-backup/{folder}/" if folder else ""
+        return self.store.objects(f"{self.prefix}/{below}")
 
     def server(self):
         """Returns a server that has no data directory yet."""
@@ -126,7 +133,9 @@ class Trial(ExitStack):
         self.proxy.rule = hold
         run = Run(self, arguments)
         try:
-            lib.wait_until(lambda: hold.reached.is_set() or run.process.poll() is not None, hold.kind)
+            lib.wait_until(
+                lambda: hold.reached.is_set() or run.process.poll() is not None, hold.kind
+            )
             assert hold.reached.is_set(), f"there was no {hold.kind}: {run.finish().said}"
             yield run
         finally:

@@ -1,6 +1,6 @@
 //! The lists and parts of the backups under one prefix.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
 
 use super::list::{self, DATA, FileList, LIST_BYTES_MAX, ListError, Part};
@@ -59,9 +59,10 @@ impl Repository {
         Ok(numbers)
     }
 
-    /// Like [`Repository::numbers`], with any newer backups that the listing does not show yet.
+    /// Like [`Repository::numbers`], but right even if a listing is incomplete or lags.
     pub fn confirmed_numbers(&self) -> Result<Vec<u64>, BackupError> {
-        let mut numbers = self.numbers()?;
+        let listings = [self.numbers()?, self.numbers()?];
+        let mut numbers = Vec::from_iter(BTreeSet::from_iter(listings.concat()));
         loop {
             let next = numbers.last().map_or(1, |it| it + 1);
             if self.read_list(next)?.is_none() {

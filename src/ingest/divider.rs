@@ -11,10 +11,10 @@ use super::{
     Cause, Format, Options, ParseError, Parsed, RECORD_BYTES_MAX, Reading, Rejected, json,
 };
 
-/// What a record may have in the input beyond its limit: a byte order mark and a line end.
+/// The bytes by which a record in the input may exceed its limit: a byte order mark and a line end.
 const FRAMING_BYTES: usize = 8;
 
-/// What the next bytes of an input are.
+/// The meaning of the next bytes of an input.
 pub(super) enum Scan {
     /// So many, at least one, stand between records.
     Between(usize),
@@ -24,7 +24,7 @@ pub(super) enum Scan {
     More,
 }
 
-/// What ends a record.
+/// The rule that finds the end of a record.
 enum Ends {
     Nothing,
     Newline,

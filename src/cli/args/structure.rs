@@ -7,7 +7,7 @@ use crate::ingest::{self, HeaderRow, Quoting};
 /// How `produce` reads JSON and CSV.
 #[derive(Clone, PartialEq, Debug, Args)]
 pub struct Structure {
-    /// What the input is [default: lines; with a field option, what its name or start shows].
+    /// The format of the input [default: lines; inferred if you name a key or time field].
     #[arg(long, visible_alias = "format", value_name = "FORMAT", value_enum, ignore_case = true)]
     pub input_format: Option<InputFormat>,
     /// Short for --input-format csv.
@@ -27,7 +27,7 @@ pub struct Structure {
     /// '%d/%m/%Y %H:%M', a unit since 1970 (s, ms, us, ns), or excel, ticks, filetime or ntp.
     #[arg(long, alias = "timestamp-format", value_name = "FORMAT", requires = "time_field")]
     pub time_format: Option<String>,
-    /// What separates the fields of CSV [default: comma, semicolon, tab or |, inferred].
+    /// The field separator of CSV [default: comma, semicolon, tab or |, inferred].
     #[arg(long, aliases = ["delimiter", "csv-separator"], value_name = "CHARACTER",
           value_parser = ingest::separator)]
     pub separator: Option<u8>,

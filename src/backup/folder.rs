@@ -55,6 +55,8 @@ pub struct Assembled {
     path: PathBuf,
     /// Whether it has everything else too, because the partition has not changed.
     is_complete: bool,
+    /// The name that messages give to the directory of the folder.
+    place: &'static str,
 }
 
 /// A finished folder.
@@ -69,7 +71,7 @@ pub struct Closed {
 impl Assembled {
     /// A folder whose segments were downloaded, and which has no indexes yet.
     pub fn downloaded(copied: Copied, path: PathBuf) -> Assembled {
-        Assembled { copied, path, is_complete: false }
+        Assembled { copied, path, is_complete: false, place: "the restored directory" }
     }
 }
 
@@ -111,7 +113,7 @@ pub fn assemble(
             .and_then(|_| files::finish(&target, &extra.metadata))
             .map_err(failed("write", &to))?;
     }
-    Ok(Assembled { copied, path, is_complete })
+    Ok(Assembled { copied, path, is_complete, place: "the backup" })
 }
 
 /// The metadata log of a running member, which is one snapshot.
@@ -178,7 +180,8 @@ fn copy_txn_indexes(copied: &Copied, path: &Path) {
 }
 
 pub fn close(job: &Job<'_>, assembled: Assembled) -> Result<Closed, BackupError> {
-    let Assembled { copied: Copied { partition, pieces, damaged }, path, is_complete } = assembled;
+    let Assembled { copied, path, is_complete, place } = assembled;
+    let Copied { partition, pieces, damaged } = copied;
     let name = partition.name();
     let mut range = (partition.log_start, Offset(pieces.last().map_or(0, |it| it.piece.next)));
     let source_end = partition.source_end.unwrap_or(Offset::MAX).min(range.1);
@@ -188,7 +191,7 @@ pub fn close(job: &Job<'_>, assembled: Assembled) -> Result<Closed, BackupError>
         let report = recover(&partition, &path, !damaged.is_empty());
         let report = report.map_err(|error| BackupError::Indexes(name.clone(), error))?;
         if !damaged.is_empty() {
-            job.warn(format!("{name} is repaired in the backup: {report}"));
+            job.warn(format!("{name} is repaired in {place}: {report}"));
         } else if report.is_lossy() {
             job.damage(format!("{name}: {report}"))?;
         }

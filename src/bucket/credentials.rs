@@ -59,6 +59,9 @@ impl Provider {
         }
         refuse_unsupported(settings, &["login_session"], "SSO")?;
         refuse_unsupported(settings, &["credential_process"], "running a program")?;
+        if let Err(error) = settings.keys_file.try_exists() {
+            return Err(format!("cannot read {name}: {error}; set HOME to this user's directory"));
+        }
         Err(format!(
             "no credentials were found, and the metadata service of an instance or container is \
              not asked; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or add keys to {name}"

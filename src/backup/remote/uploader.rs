@@ -106,7 +106,7 @@ impl Uploader<'_> {
             } else {
                 self.queue.send((part.key, buffer)).expect("the threads outlive the uploader");
             }
-            if let Some(error) = locked(self.failure).take() {
+            if let Some(error) = locked(self.failure).clone() {
                 return Err(error.into());
             }
         }

@@ -54,7 +54,7 @@ pub enum RestoreError {
     )]
     Damaged(PathBuf, Vec<String>),
     /// No file list lies under the prefix.
-    #[error("{0} has no backup: give the same bucket and prefix as to `uringlog backup`")]
+    #[error("{0} has no backup: check the prefix, and that `uringlog backup` has finished once")]
     EmptyPrefix(Location),
     /// The bucket has other backups than the chosen one.
     #[error("{0} has no backup {1}: --list shows its backups")]
@@ -64,8 +64,9 @@ pub enum RestoreError {
     DamagedList(String),
     /// An object of the backup is missing or changed.
     #[error(
-        "the backup is damaged, and nothing was restored: {0}. Choose another backup with --list \
-         and --backup, or add --allow-damage to restore this one without the damaged records"
+        "the backup is damaged, and nothing was restored: {0}. If the server still has its data, \
+         repair the backup with `uringlog backup --recheck`. Otherwise choose another backup with \
+         --list and --backup, or add --allow-damage to restore this one without the damaged records"
     )]
     DamagedObject(String),
     /// A backup has run meanwhile.

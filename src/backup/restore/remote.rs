@@ -98,6 +98,7 @@ pub fn run(options: &RestoreOptions, location: &Location) -> Result<Restored, Re
             closed => closed?,
         };
     destination::give_away(&stage, &access)?;
+    let bytes = super::list(&stage)?.bytes;
     for name in files::names(&stage)?.iter().filter(|it| !NOT_COPIED.contains(&it.as_str())) {
         fs::rename(stage.join(name), root.join(name)).map_err(failed("write to", root))?;
     }
@@ -107,7 +108,7 @@ pub fn run(options: &RestoreOptions, location: &Location) -> Result<Restored, Re
         time: Some(Timestamp(list.manifest.time_ms)),
         is_member: list.file(ROOT, member::FILE_NAME).is_some(),
         partitions: list.partitions(),
-        bytes: list.bytes(),
+        bytes,
         settings: list.settings,
         warnings: damage.into_values().chain(repairs).collect(),
     })

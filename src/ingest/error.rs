@@ -17,7 +17,7 @@ pub struct ParseError {
     pub cause: Cause,
 }
 
-/// What is wrong with a record. Of its contents only possible names and times are repeated.
+/// The fault of a record. A message quotes only the possible names and times in that record.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Cause {
     /// It is larger than this limit.

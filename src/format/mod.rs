@@ -43,5 +43,6 @@ pub mod names;
 pub mod partition_metadata;
 pub mod producer_snapshot;
 pub mod properties;
+pub mod remote;
 pub mod root_files;
 pub(crate) mod text;

@@ -4,7 +4,6 @@
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use base64::prelude::{BASE64_STANDARD, Engine};
 use jiff::Timestamp;
 use md5::{Digest, Md5};
 use rusty_s3::{Credentials, Method};
@@ -15,7 +14,7 @@ use super::endpoint::{Endpoint, may_follow, origin};
 use super::environment::Environment;
 use super::refusal::{Context, Refusal};
 use super::retry::{Failure, FailureKind, Retries};
-use super::transport::{Answer, Outgoing, Transport};
+use super::transport::{Answer, Outgoing, Payload, Transport};
 use crate::security::unix_seconds;
 use crate::units::usize_of;
 
@@ -28,8 +27,9 @@ const PAGE_BYTES_MAX: u64 = 8 << 20;
 /// An operation of S3's API.
 #[derive(Clone, Copy)]
 pub enum Action<'a> {
-    Put { bytes: &'a [u8], md5: &'a str },
+    Put { body: Payload<'a>, md5: &'a str },
     Get { bytes_max: u64 },
+    Range { at: u64, bytes: u64 },
     List { prefix: &'a str, token: Option<&'a str> },
     Delete,
 }
@@ -52,11 +52,6 @@ struct Attempt<'a> {
     endpoint: Endpoint,
     keys: Credentials,
     skew_seconds: i64,
-}
-
-/// The value of the header `Content-MD5`.
-pub fn content_md5(bytes: &[u8]) -> String {
-    BASE64_STANDARD.encode(Md5::digest(bytes))
 }
 
 impl Client {
@@ -102,7 +97,12 @@ impl Client {
             let refusal = Refusal::read(&answer);
             match action {
                 _ if is_success(action, &answer, &refusal) => parse(Some(body(action, answer)?)),
-                Action::Get { .. } | Action::Delete if refusal.code == "NoSuchKey" => parse(None),
+                Action::Range { .. } if answer.status == 416 => parse(Some(Vec::new())),
+                Action::Get { .. } | Action::Range { .. } | Action::Delete
+                    if refusal.code == "NoSuchKey" =>
+                {
+                    parse(None)
+                }
                 _ => Err(self.failure(&attempt, &answer, &refusal, &mut redirect)),
             }
         })
@@ -164,12 +164,18 @@ impl Client {
 impl Attempt<'_> {
     fn send(&self, transport: &Transport, is_timeout_final: bool) -> Result<Answer, Failure> {
         let (mut query, mut header, mut body) = (Vec::new(), None, None);
+        let range;
         let (method, answer_bytes_max) = match self.action {
-            Action::Put { bytes, md5 } => {
-                (header, body) = (Some(("content-md5", md5)), Some(bytes));
+            Action::Put { body: payload, md5 } => {
+                (header, body) = (Some(("content-md5", md5)), Some(payload));
                 (Method::Put, 0)
             }
             Action::Get { bytes_max } => (Method::Get, bytes_max),
+            Action::Range { at, bytes } => {
+                range = format!("bytes={at}-{}", at + bytes - 1);
+                header = Some(("range", range.as_str()));
+                (Method::Get, bytes)
+            }
             Action::List { prefix, token } => {
                 // The signature needs the parameters sorted by name.
                 query.extend(token.map(|it| ("continuation-token", it)));
@@ -201,7 +207,7 @@ impl Action<'_> {
         match self {
             Action::Put { .. } => "s3:PutObject",
             // Without the right to list, S3 answers for an absent key with a denial.
-            Action::Get { .. } => "s3:GetObject and s3:ListBucket",
+            Action::Get { .. } | Action::Range { .. } => "s3:GetObject and s3:ListBucket",
             Action::List { .. } => "s3:ListBucket",
             Action::Delete => "s3:DeleteObject",
         }
@@ -215,7 +221,9 @@ fn is_success(action: Action<'_>, answer: &Answer, refusal: &Refusal) -> bool {
     let (has_etag, is_error) = (answer.header("etag").is_some(), !refusal.code.is_empty());
     let text = answer.body.trim_ascii();
     match (action, answer.status) {
-        (Action::Get { .. }, 200) => has_etag || !(is_page || is_error),
+        (Action::Get { .. }, 200) | (Action::Range { .. }, 200 | 206) => {
+            has_etag || !(is_page || is_error)
+        }
         (Action::List { .. }, 200) => !is_error && (!is_page || text.starts_with(b"<?xml")),
         (Action::Put { .. } | Action::Delete, 200 | 201 | 204) => {
             text.is_empty() || (has_etag && !is_page && !is_error)
@@ -226,7 +234,18 @@ fn is_success(action: Action<'_>, answer: &Answer, refusal: &Refusal) -> bool {
 
 /// If only the end of the connection ends an object, only its MD5 in the ETag proves it complete.
 fn body(action: Action<'_>, mut answer: Answer) -> Result<Vec<u8>, Failure> {
-    let Action::Get { bytes_max } = action else { return Ok(answer.body) };
+    let bytes_max = match action {
+        Action::Range { bytes, .. } if usize_of(bytes) == answer.body.len() => {
+            return Ok(answer.body);
+        }
+        Action::Range { at: 1.., bytes } if usize_of(bytes) < answer.body.len() => {
+            let why = "the answer ignores the header Range; make the store's proxy pass it on";
+            return Err(Failure::permanent(why.to_owned()));
+        }
+        Action::Range { bytes, .. } => bytes - 1,
+        Action::Get { bytes_max } => bytes_max,
+        Action::Put { .. } | Action::List { .. } | Action::Delete => return Ok(answer.body),
+    };
     let has_length = answer.header("content-length").or(answer.header("transfer-encoding"));
     let is_md5 = |etag: &str| {
         let md5 = u128::from_be_bytes(Md5::digest(&answer.body).into());

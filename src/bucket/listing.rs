@@ -23,6 +23,8 @@ pub struct Object {
     pub bytes: u64,
     /// The time of the upload on the store's clock, in milliseconds since the epoch.
     pub modified_ms: i64,
+    /// The ETag, if it has the form of an MD5. With some kinds of encryption it is none.
+    pub md5: Option<[u8; 16]>,
 }
 
 pub struct Page {
@@ -94,10 +96,12 @@ impl Listing {
 
 fn read_entry(entry: Node<'_, '_>) -> Option<Object> {
     let modified: jiff::Timestamp = xml::text(entry, "LastModified")?.trim().parse().ok()?;
+    let etag = xml::text(entry, "ETag").unwrap_or_default().trim().trim_matches('"');
     Some(Object {
         key: xml::text(entry, "Key")?.to_owned(),
         bytes: xml::text(entry, "Size")?.trim().parse().ok()?,
         modified_ms: modified.as_millisecond(),
+        md5: u128::from_str_radix(etag, 16).ok().map(u128::to_be_bytes),
     })
 }
 

@@ -32,6 +32,10 @@ mod listing;
 mod tests;
 
 use std::fmt;
+use std::ops::Range;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use md5::{Digest, Md5};
 
 use client::{Action, Client};
 use environment::Environment;
@@ -40,6 +44,8 @@ use retry::Failure;
 
 pub use listing::Object;
 pub use location::Location;
+pub use transport::FileBody;
+use transport::Payload;
 
 /// One line with the location, the cause and the remedy. It holds no key, token or signed URL.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -82,9 +88,30 @@ impl Bucket {
     /// # Errors
     /// The store did not confirm the upload. The object may exist all the same.
     pub fn put(&self, key: &str, bytes: &[u8]) -> Result<(), BucketError> {
-        let action = Action::Put { bytes, md5: &client::content_md5(bytes) };
-        let sent = self.client.send(&self.full_key(key)?, action, &|_| Ok(()));
-        sent.map_err(|why| self.error(key, &why))
+        self.put_payload(key, Payload::Bytes(bytes), Md5::digest(bytes).into())
+    }
+
+    /// Like [`Bucket::put`] for the start of a file, which is not read into memory.
+    ///
+    /// # Errors
+    /// As [`Bucket::put`].
+    pub fn put_file(
+        &self,
+        key: &str,
+        body: FileBody<'_>,
+        md5: [u8; 16],
+    ) -> Result<(), BucketError> {
+        self.put_payload(key, Payload::File(body), md5)
+    }
+
+    /// A range of an object, or `None` if the key does not exist. The range must not be empty.
+    /// There are fewer bytes if the object ends before the range does.
+    ///
+    /// # Errors
+    /// As [`Bucket::get`].
+    pub fn get_range(&self, key: &str, range: Range<u64>) -> Result<Option<Vec<u8>>, BucketError> {
+        let action = Action::Range { at: range.start, bytes: range.end - range.start };
+        self.client.send(&self.full_key(key)?, action, &Ok).map_err(|why| self.error(key, &why))
     }
 
     /// An object's bytes, or `None` if the store says that the key does not exist. A longer object
@@ -127,6 +154,12 @@ impl Bucket {
         let client = Client::new(location.bucket(), environment);
         let client = client.map_err(|why| BucketError(one_line(&format!("{location}: {why}"))))?;
         Ok(Bucket { location: location.clone(), client })
+    }
+
+    fn put_payload(&self, key: &str, body: Payload<'_>, md5: [u8; 16]) -> Result<(), BucketError> {
+        let action = Action::Put { body, md5: &BASE64_STANDARD.encode(md5) };
+        let sent = self.client.send(&self.full_key(key)?, action, &|_| Ok(()));
+        sent.map_err(|why| self.error(key, &why))
     }
 
     fn list_at_least(&self, prefix: &str, count: usize) -> Result<Vec<Object>, String> {

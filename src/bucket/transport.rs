@@ -1,11 +1,13 @@
 //! One HTTP exchange over pooled connections: its deadlines, and its failures in words.
 
+use std::fs::File;
 use std::io::{self, Read};
+use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use ureq::http::{HeaderMap, Method, Request, Response};
-use ureq::{Agent, AsSendBody, Body, Timeout};
+use ureq::{Agent, AsSendBody, Body, SendBody, Timeout};
 use url::Url;
 
 use super::endpoint::origin;
@@ -22,8 +24,10 @@ const CONNECT_WAIT_MAX: Duration = Duration::from_secs(10);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// Four requests that share 1 Mbit/s get 31 kB/s each.
 const BYTES_PER_SECOND_MIN: u64 = 20_000;
-/// A larger transfer gets no more time, and no more memory in advance.
+/// A larger download gets no more time, and no more memory in advance.
 const EXPECTED_BYTES_MAX: u64 = 128 << 20;
+/// The buffers between the client and the store are taken to hold no more than this.
+const BUFFERED_BYTES_MAX: u64 = 4 << 20;
 const IDLE_CONNECTIONS_MAX: usize = 32;
 
 /// The connections to one endpoint.
@@ -42,10 +46,43 @@ pub struct Outgoing<'a> {
     pub method: Method,
     pub url: &'a Url,
     pub header: Option<(&'a str, &'a str)>,
-    pub body: Option<&'a [u8]>,
+    pub body: Option<Payload<'a>>,
     /// One byte more than this is read, so that the caller can recognize a longer answer.
     pub answer_bytes_max: u64,
     pub is_timeout_final: bool,
+}
+
+/// The body of a request.
+#[derive(Clone, Copy)]
+pub enum Payload<'a> {
+    Bytes(&'a [u8]),
+    File(FileBody<'a>),
+}
+
+/// The start of a file, as the content of an object.
+#[derive(Clone, Copy)]
+pub struct FileBody<'a> {
+    /// The file. Its position is not used.
+    pub file: &'a File,
+    /// How many bytes are sent.
+    pub bytes: u64,
+    /// Is called with the size of each piece before that is sent, and may sleep.
+    pub pace: &'a dyn Fn(usize),
+}
+
+struct FileReader<'a> {
+    body: FileBody<'a>,
+    at: u64,
+}
+
+impl Read for FileReader<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let length = buffer.len().min(usize_of(self.body.bytes - self.at));
+        self.body.file.read_exact_at(&mut buffer[..length], self.at)?;
+        self.at += u64_of(length);
+        (self.body.pace)(length);
+        Ok(length)
+    }
 }
 
 pub struct Answer {
@@ -99,11 +136,16 @@ impl Transport {
     pub fn exchange(&self, request: &Outgoing<'_>) -> Result<Answer, Failure> {
         let started = Instant::now();
         let response = match request.body {
-            Some(bytes) => self.send(request, bytes),
+            Some(Payload::Bytes(bytes)) => self.send(request, bytes),
+            Some(Payload::File(body)) => {
+                self.send(request, SendBody::from_reader(&mut FileReader { body, at: 0 }))
+            }
             None => self.send(request, ()),
         };
         let answer = response.and_then(|it| read(it, request.answer_bytes_max));
-        if answer.is_ok() && request.body.is_some() && self.silence_max < started.elapsed() {
+        // A file may take long on any link.
+        let is_small = matches!(request.body, Some(Payload::Bytes(_)));
+        if answer.is_ok() && is_small && self.silence_max < started.elapsed() {
             self.is_slow.store(true, Ordering::Relaxed);
         }
         answer.map_err(|error| self.failure(&error, &origin(request.url)))
@@ -116,11 +158,19 @@ impl Transport {
         request: &Outgoing<'_>,
         body: impl AsSendBody,
     ) -> Result<Response<Body>, ureq::Error> {
-        let upload = transfer_time(request.body.map_or(0, |it| u64_of(it.len())));
-        let may_be_slow = request.is_timeout_final || self.is_slow.load(Ordering::Relaxed);
-        let silence = self.silence_max + if may_be_slow { upload } else { Duration::ZERO };
-        let total = 2 * (self.silence_max + upload) + transfer_time(request.answer_bytes_max);
         let mut builder = Request::builder().method(&request.method).uri(request.url.as_str());
+        let (bytes, buffered) = match request.body {
+            Some(Payload::Bytes(bytes)) => (u64_of(bytes.len()), u64_of(bytes.len())),
+            Some(Payload::File(FileBody { bytes, .. })) => {
+                builder = builder.header("content-length", bytes);
+                (bytes, bytes.min(BUFFERED_BYTES_MAX))
+            }
+            None => (0, 0),
+        };
+        let may_be_slow = request.is_timeout_final || self.is_slow.load(Ordering::Relaxed);
+        let silence = self.silence_max + transfer_time(if may_be_slow { buffered } else { 0 });
+        let upload = Duration::from_secs(bytes / BYTES_PER_SECOND_MIN);
+        let total = 2 * (self.silence_max + upload) + transfer_time(request.answer_bytes_max);
         if let Some((name, value)) = request.header {
             builder = builder.header(name, value);
         }

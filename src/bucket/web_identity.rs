@@ -13,7 +13,7 @@ use super::environment::Settings;
 use super::profile::read_text;
 use super::refusal::Refusal;
 use super::retry::{Failure, Retries};
-use super::transport::{Answer, ERROR_BYTES_MAX, Outgoing, Transport};
+use super::transport::{Answer, ERROR_BYTES_MAX, Outgoing, Payload, Transport};
 use super::xml;
 
 /// A role, and the means to assume it.
@@ -77,7 +77,7 @@ impl WebIdentity {
             method: Method::POST,
             url: &self.url,
             header: Some(("content-type", "application/x-www-form-urlencoded")),
-            body: Some(form.as_bytes()),
+            body: Some(Payload::Bytes(form.as_bytes())),
             answer_bytes_max: ERROR_BYTES_MAX,
             is_timeout_final: false,
         })?;

@@ -27,7 +27,8 @@ fn all_pages_are_read_and_decoded() {
         ("", "a b+&#233;/x+%41&amp;", "x+%41&"),
     ] {
         mock.script(&[page(&[MORE], "a b+é/x", 7), page(&[END, encoding], sent, 7)]);
-        let expected = ["x", key].map(|it| Object { key: it.into(), bytes: 7, modified_ms: 1500 });
+        let expected =
+            ["x", key].map(|it| Object { key: it.into(), bytes: 7, modified_ms: 1500, md5: None });
         assert_eq!(bucket.list("x"), Ok(expected.to_vec()));
         mock.check_requests(&["prefix=a%20b%2B%C3%A9%2Fx&", "continuation-token=a%2B%2F%3D&"]);
     }

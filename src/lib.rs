@@ -80,6 +80,9 @@ pub mod client;
 pub mod shard;
 
 #[cfg(feature = "server")]
+pub mod tiered;
+
+#[cfg(feature = "server")]
 pub mod net;
 
 #[cfg(feature = "server")]

@@ -31,6 +31,8 @@ pub mod transactions;
 
 pub mod background;
 
+pub mod tiering;
+
 pub mod control;
 
 pub mod cluster;

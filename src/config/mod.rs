@@ -91,7 +91,7 @@ pub use rest::{RestConfig, RestLimits};
 pub use retention::Retention;
 pub use security::is_secret;
 pub use source::Origin;
-pub use topic::{TopicConfigError, TopicConfigs};
+pub use topic::{Tiering, TopicConfigError, TopicConfigs};
 pub use value::TypeCode;
 
 use crate::log::SyncPolicy;

@@ -8,6 +8,7 @@ use super::table::{self, Synonym, TopicSetting};
 use super::topic_settings::TOPIC;
 use super::value::{self, Kind};
 use crate::format::batch::Codec;
+use crate::log::LocalRetention;
 use crate::log::config::{CleanupPolicy, LogConfig, TimestampType};
 use crate::units::{ByteCount, PartitionId};
 
@@ -49,6 +50,19 @@ pub enum TopicConfigError {
          remote log storage."
     )]
     Remote,
+}
+
+/// How a topic uses the server's bucket.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Tiering {
+    /// It is not tiered. If it once was, its records in the bucket stay readable.
+    Off,
+    /// Its sealed segments are uploaded, and leave the disk.
+    On(LocalRetention),
+    /// `remote.log.copy.disable`: nothing is uploaded or evicted.
+    ReadOnly,
+    /// It was switched off with `remote.log.delete.on.disable`, which gives up the remote records.
+    Deleted,
 }
 
 /// What topics' configs mean, given the server's settings.
@@ -127,6 +141,25 @@ impl<'a> TopicConfigs<'a> {
         };
         self.server.pause_deletion(overrides, &mut config);
         config
+    }
+
+    /// How a topic with these configs uses the bucket.
+    pub fn tiering(&self, overrides: &BTreeMap<String, String>) -> Tiering {
+        if !overrides.keys().any(|name| name.starts_with("remote.")) {
+            return Tiering::Off;
+        }
+        let resolved = Resolved { server: self.server, overrides };
+        if !resolved.flag("remote.storage.enable") {
+            let deletes = resolved.flag("remote.log.delete.on.disable");
+            return if deletes { Tiering::Deleted } else { Tiering::Off };
+        }
+        if resolved.flag("remote.log.copy.disable") || resolved.cleanup_policy().compact {
+            return Tiering::ReadOnly;
+        }
+        // With -2 the total retention is the only limit.
+        let limit = |name| u64::try_from(resolved.number(name)).ok();
+        let bytes = limit("local.retention.bytes").map(ByteCount);
+        Tiering::On(LocalRetention { ms: limit("local.retention.ms"), bytes })
     }
 
     /// The memory budget never lowers this limit below the topic's largest batch.

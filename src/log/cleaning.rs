@@ -114,7 +114,8 @@ impl PartitionLog {
     pub fn cleanable(&self, now: Timestamp) -> Option<Cleanable> {
         let is_wanted = self.state == LogState::Serving && self.config.cleanup_policy.compact;
         let is_busy = self.cleaning.is_in_flight() || self.is_paused();
-        if !is_wanted || is_busy || self.has_corrupt_ranges() {
+        // Records in the bucket would outlast their tombstones and markers.
+        if !is_wanted || is_busy || self.has_corrupt_ranges() || self.catalog().is_some() {
             return None;
         }
         let segments: Vec<_> = self.segments().collect();

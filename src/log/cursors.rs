@@ -55,6 +55,12 @@ impl Cursors {
         cursors
     }
 
+    /// Lowers `log_start`, for a log whose first records are in a bucket.
+    pub(super) fn starting_at(self, log_start: Offset) -> Cursors {
+        assert!(log_start <= self.log_start);
+        Cursors { log_start, ..self }
+    }
+
     pub(super) fn set_log_start(&mut self, to: Offset) {
         assert!(self.log_start <= to, "the log start never goes back");
         self.log_start = to;

@@ -69,6 +69,8 @@ enum Job {
     Indexes(Offset),
     /// Writes `leader-epoch-checkpoint`.
     Epochs,
+    /// Writes or removes the catalog of the segments in the bucket.
+    Catalog,
     /// Renames the files of a deleted segment.
     Rename(PendingDelete),
     /// Unlinks them.
@@ -105,7 +107,7 @@ pub(super) struct Housekeeping {
     pub deleted: VecDeque<SealedSegment>,
     renamed: VecDeque<PendingDelete>,
     /// Whether those are unlinked without their delay, because the disk is full.
-    skips_delay: bool,
+    pub skips_delay: bool,
     to_close: Vec<FileId>,
     not_before: Option<Timestamp>,
     /// Whether segments keep their names for now, because a backup opens them.
@@ -219,9 +221,19 @@ impl PartitionLog {
         }
         let segments: Vec<SegmentInfo> =
             self.segments().map(|it| self.without_refused(it)).collect();
-        let (high_watermark, log_start) = (self.cursors.high_watermark, self.cursors.log_start);
-        let view = RetentionView { segments: &segments, high_watermark, log_start };
-        let expired = self.only_confirmed(rule(view, &self.config, now));
+        let remote = self.remote_segments();
+        if !remote.is_empty() {
+            let all = [remote.as_slice(), &segments].concat();
+            let expired = rule(self.retention_view(&all), &self.config, now);
+            let kept = remote.get(expired.count());
+            if 0 < expired.count() {
+                self.raise_log_start(kept.map_or(self.first_base(), |it| it.base));
+            }
+            if kept.is_some() {
+                return Retained { blocked_by: expired.blocked_by, ..Retained::default() };
+            }
+        }
+        let expired = self.only_confirmed(rule(self.retention_view(&segments), &self.config, now));
         let is_serving = self.state == LogState::Serving;
         let asks_active = self.config.cleanup_policy.delete && self.config.retention_ms.is_some();
         if is_serving && asks_active && expired.count() + 1 >= segments.len() {
@@ -237,8 +249,7 @@ impl PartitionLog {
         let count = expired.count().min(complete);
         self.housekeeping.deleted.extend(self.sealed.drain(..count));
         if count > 0 {
-            let first = self.sealed.front().map_or(self.active.base, |segment| segment.base);
-            self.raise_log_start(first);
+            self.raise_log_start(self.first_base());
         }
         let is_held_up = segments[count..expired.count()]
             .iter()
@@ -298,6 +309,7 @@ impl PartitionLog {
         if self.epochs.truncate_from_start(to) {
             self.housekeeping.has_new_epochs = true;
         }
+        self.trim_catalog();
     }
 
     /// The next plan of the lane; `None` while one is in flight and while nothing is due.
@@ -330,6 +342,24 @@ impl PartitionLog {
         self.start_job(Job::Clean(Slice::Swap), steps)
     }
 
+    /// Whether the catalog has found no space, and [`PartitionLog::retry_catalog`] may be called.
+    pub fn catalog_lacks_room(&self) -> bool {
+        let is_busy = self.housekeeping.is_in_flight() || self.is_paused();
+        let is_offline = matches!(self.state, LogState::Offline(_));
+        self.remote.lacks_room && self.is_catalog_due() && !is_busy && !is_offline
+    }
+
+    /// Another write of the catalog, ahead of all other housekeeping.
+    pub fn retry_catalog(&mut self) -> Plan {
+        let steps = self.catalog_steps();
+        self.start_job(Job::Catalog, steps)
+    }
+
+    /// A backup needs the catalog that belongs to the segments whose names it holds.
+    fn is_catalog_due(&self) -> bool {
+        self.remote.is_dirty && !self.housekeeping.holds_names
+    }
+
     fn start_job(&mut self, job: Job, steps: Steps) -> Plan {
         self.housekeeping.job = Some(job);
         let is_write_out = self.housekeeping.is_writing_out();
@@ -346,6 +376,7 @@ impl PartitionLog {
                 .then_some(Timestamp(0));
         }
         let has_work = housekeeping.has_new_epochs
+            || self.remote.is_dirty
             || housekeeping.wants_segment_sync
             || housekeeping.wants_write_out
             || !housekeeping.to_close.is_empty()
@@ -379,6 +410,9 @@ impl PartitionLog {
         if self.housekeeping.has_new_epochs && !self.housekeeping.epochs_lack_room {
             return Some(self.epochs_job());
         }
+        if self.is_catalog_due() && !self.remote.lacks_room {
+            return Some((Job::Catalog, self.catalog_steps()));
+        }
         if let Some((next, steps)) = self.index_sync() {
             return Some((Job::Indexes(next), steps));
         }
@@ -409,6 +443,9 @@ impl PartitionLog {
         // On a full disk the epochs would fail again and again, and hold up an interrupted swap.
         if self.housekeeping.has_new_epochs && !self.is_swap_interrupted() {
             return Some(self.epochs_job());
+        }
+        if self.is_catalog_due() {
+            return Some((Job::Catalog, self.catalog_steps()));
         }
         if let Some(base) = self.unknown_first().map(|segment| segment.base) {
             return Some((Job::Peek(base), self.peek_steps(base)));
@@ -460,6 +497,10 @@ impl PartitionLog {
     }
 
     fn unlink_at(&self, now: Timestamp) -> Timestamp {
+        // A tiered log may take in more during the delay than its disk holds.
+        if self.catalog().is_some() {
+            return now;
+        }
         let delay_ms = i64::try_from(self.config.file_delete_delay_ms).unwrap_or(i64::MAX);
         Timestamp(now.0.saturating_add(delay_ms))
     }
@@ -547,6 +588,7 @@ impl PartitionLog {
         let job = self.housekeeping.job.take().expect("one housekeeping plan is under way");
         let Finished { plan, result } = finished;
         let mut completed = Completed::default();
+        self.remote.is_dirty |= result.is_err() && matches!(job, Job::Catalog);
         match (job, result) {
             (Job::Clean(slice), result) => {
                 completed = self.complete_slice(slice, plan, result, now);
@@ -597,6 +639,9 @@ impl PartitionLog {
             (Job::Epochs, Ok(())) if !self.housekeeping.has_new_epochs => {
                 self.stop_awaiting_epochs();
             }
+            (Job::Catalog, Ok(())) => {
+                self.remote.listed_end = self.remote.writing_end.take().unwrap_or_default();
+            }
             (Job::Epochs | Job::Close, Ok(())) => {}
         }
         completed
@@ -616,6 +661,10 @@ impl PartitionLog {
         }
         self.housekeeping.close_later(opened(&plan.steps[..failure.step]));
         let (file, error) = (FileName::Other, failure.error);
+        if matches!(job, Job::Catalog) {
+            self.remote.lacks_room = true;
+            return None;
+        }
         // The epochs are written anew as a whole, so their failed sync hides nothing.
         if is_failed_sync(&plan.steps[failure.step], error) && !matches!(job, Job::Epochs) {
             return Some(self.stop(LogState::Offline(Cause::Sync { file, error })));
@@ -677,7 +726,7 @@ impl Housekeeping {
     fn again(&mut self, job: Job) -> bool {
         match job {
             Job::Epochs => (self.has_new_epochs, self.epochs_lack_room) = (true, true),
-            Job::Flush(_) | Job::Indexes(_) => {}
+            Job::Flush(_) | Job::Indexes(_) | Job::Catalog => {}
             Job::SyncSegments(_) => self.wants_segment_sync = true,
             // A new name may need a block, and an unlink needs none.
             Job::Rename(it) => {

@@ -15,6 +15,7 @@ use super::journaled::{self, Journaled};
 use super::locate::Notes;
 use super::partition::{Cause, InFlight, LogSpec, LogState, PartitionLog, Target};
 use super::producers::{Ended, Producers};
+use super::remote::Remote;
 use super::roll;
 use super::segment::{
     ActiveSegment, Beginning, EndSnapshot, Planner, SealedSegment, SegmentFiles, snapshot_steps,
@@ -268,6 +269,7 @@ impl PartitionLog {
             has_last_snapshot: parts.snapshot.is_some(),
             epochs: parts.epochs,
             housekeeping: Housekeeping::default(),
+            remote: Remote::default(),
             cleaning: Cleaning::default(),
             index_checks: IndexChecks::default(),
             notes: Notes::default(),

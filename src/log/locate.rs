@@ -143,7 +143,7 @@ impl PartitionLog {
         self.check_readable()?;
         self.cache.was_read = true;
         self.notes.has_readers = true;
-        let (log_start, log_end) = (self.cursors.log_start, self.cursors.next);
+        let (log_start, log_end) = (self.local_start(), self.cursors.next);
         if offset < log_start || offset > log_end {
             return Err(ReadError::OffsetOutOfRange { offset, log_start, log_end });
         }

@@ -61,8 +61,7 @@ impl PartitionLog {
     /// What confirms the log's lines in the checkpoints at the next start.
     pub fn offset_copy(&self) -> OffsetCopy {
         let log_start = self.needs_log_start_checkpoint().then_some(self.cursors.log_start);
-        let first = self.sealed.front().map_or(self.active.base, |segment| segment.base);
-        let first = if self.housekeeping.is_renaming() { Offset(0) } else { first };
+        let first = if self.housekeeping.is_renaming() { Offset(0) } else { self.first_base() };
         let segments = self.segments().map(|it| (it.base, it.size));
         OffsetCopy::new(self.topic_id, log_start, self.first_dirty(), first, segments)
     }

@@ -66,6 +66,8 @@ pub mod search;
 
 pub mod housekeeping;
 
+mod remote;
+
 pub mod cleaning;
 
 pub mod checkpoints;
@@ -97,6 +99,7 @@ pub use mismatches::Mismatch;
 pub use partition::{Cause, FileName, LogSpec, LogState, PartitionLog};
 pub use producers::AppendOrigin;
 pub use recovery::{OpenError, OpenOptions, Opening, RecoveryReport, ReplicaOpening};
+pub use remote::LocalRetention;
 pub use retention::SegmentInfo;
 pub use search::{Scan as TimestampScan, TimestampSearch};
 pub use truncation::Truncation;

@@ -20,6 +20,7 @@ use super::journaled::{InRecord, Journaled};
 use super::locate::Notes;
 use super::mismatches::Mismatch;
 use super::producers::{Ended, Producers};
+use super::remote::Remote;
 use super::replication::Replication;
 use super::retention::SegmentInfo;
 use super::roll;
@@ -194,6 +195,7 @@ pub struct PartitionLog {
     /// Offset of the newest `.snapshot`; where the log began when it was opened, if there is none.
     pub(super) last_snapshot: Offset,
     pub(super) has_last_snapshot: bool,
+    pub(super) remote: Remote,
     pub(super) cleaning: Cleaning,
     pub(super) index_checks: IndexChecks,
     /// By segment and position.
@@ -309,11 +311,10 @@ impl PartitionLog {
         }
     }
 
-    /// Whether no file name says the log start, because it lies inside a segment or deleted ones
-    /// still have their names: only such logs have a line in `log-start-offset-checkpoint`.
+    /// Whether no file name says the log start, because it lies in the bucket or inside a segment,
+    /// or deleted ones still have their names. Such logs need a line in the checkpoint file.
     pub fn needs_log_start_checkpoint(&self) -> bool {
-        let first = self.sealed.front().map_or(self.active.base, |segment| segment.base);
-        self.cursors.log_start > first || self.housekeeping.is_renaming()
+        self.cursors.log_start != self.first_base() || self.housekeeping.is_renaming()
     }
 
     /// Where the log of `epoch` ended: the largest known epoch at or below it, and the offset after

@@ -127,7 +127,8 @@ impl PartitionLog {
             now,
         };
         let empty = PartitionLog::assemble(self.spec(), parts);
-        let before = std::mem::replace(self, empty);
+        let mut before = std::mem::replace(self, empty);
+        self.remote = std::mem::take(&mut before.remote);
         self.state = before.state;
         self.replication = before.is_replica().then(|| Replication::new(self.end, self.end));
         self.inherit_leadership(&before);

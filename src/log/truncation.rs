@@ -120,6 +120,10 @@ impl PartitionLog {
             Truncation::To(offset) if offset < cleaned_to => {
                 (offset.min(self.cursors.log_start), None)
             }
+            // No local snapshot has the producers' state at an offset that only the bucket has.
+            Truncation::To(offset) if offset < self.local_start() => {
+                (offset.min(self.cursors.log_start), None)
+            }
             Truncation::To(offset) if self.cursors.log_start < offset.min(self.cursors.next) => {
                 (self.cursors.log_start, Some(self.kept_part(offset.min(self.cursors.next))))
             }

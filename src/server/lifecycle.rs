@@ -406,6 +406,7 @@ fn share(
         watchdogs: (0..options.shards).map(|_| Watchdog::default()).collect(),
         copies: Copies::new(options.config.memory.share(MemoryUse::Copies)),
         lent_files_max: capacity::lent_files_max(options.shards),
+        tier: None,
         started: Instant::now(),
         meters: Mutex::default(),
         shards: options.shards,

@@ -16,6 +16,7 @@ use crate::broker::files::capacity;
 use crate::broker::state::commands::{Closed, ControllerCommand, ShardCommand};
 use crate::broker::state::peers::{self, Message};
 use crate::broker::state::{BrokerShard, Links, Shared};
+use crate::broker::tiering;
 use crate::broker::transactions;
 use crate::config::{MemoryBudget, MemoryUse, ServerConfig};
 use crate::disk::faults::FaultHook;
@@ -230,6 +231,7 @@ async fn run(start: ShardStart, channel: Rc<Channel<Message>>) -> Result<Closed,
     runtime::spawn(apply::run(broker.clone(), start.inbox, stop.clone()));
     runtime::spawn(opener::run(broker.clone()));
     runtime::spawn(syncs::run(broker.clone()));
+    runtime::spawn(tiering::run(broker.clone()));
     runtime::spawn(peers::serve_calls(broker.clone()));
     runtime::spawn(peers::watch(broker.clone()));
     if let Some(control) = start.control {

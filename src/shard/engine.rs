@@ -425,7 +425,7 @@ impl Engine {
 }
 
 /// Waits for blocking work that one of these threads does.
-pub(super) async fn on<T: Send + 'static>(
+pub(crate) async fn on<T: Send + 'static>(
     workers: &Workers,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> T {

@@ -40,6 +40,7 @@ impl Core {
         for cell in &cells {
             cell.log_mut().skip_delete_delay(is_full);
             self.finish_swap(cell);
+            self.store_catalog(cell);
             if is_full {
                 self.change(cell, |log| log.roll_if_unreadable(now));
                 self.delete_expired(cell, !self.background.has_retained.get(), now);
@@ -96,6 +97,18 @@ impl Core {
         let Some(mut loan) = self.loan(Need::Freeing, "the end of a compaction") else { return };
         while cell.log().can_continue_swap() && loan.extend() {
             let plan = cell.log_mut().continue_swap();
+            self.complete(self.blocking(cell.number, |disk| disk.run(plan)));
+        }
+    }
+
+    /// Uploaded segments stay on the disk until the catalog lists them.
+    fn store_catalog(&self, cell: &PartitionCell) {
+        if !cell.log().catalog_lacks_room() {
+            return;
+        }
+        let Some(mut loan) = self.loan(Need::Freeing, "the catalog of a bucket") else { return };
+        while cell.log().catalog_lacks_room() && loan.extend() {
+            let plan = cell.log_mut().retry_catalog();
             self.complete(self.blocking(cell.number, |disk| disk.run(plan)));
         }
     }

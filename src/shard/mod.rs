@@ -28,6 +28,8 @@ mod opening;
 mod partition;
 mod pending_writes;
 mod reader;
+#[cfg(feature = "server")]
+mod remote;
 mod replica;
 pub mod runtime;
 mod sealed;
@@ -51,7 +53,7 @@ pub(crate) mod writeback_errors;
 pub use channel::{CHANNEL_MESSAGES_MAX, Channel};
 pub use cleaner::CleanerOptions;
 #[cfg(feature = "server")]
-pub(crate) use engine::Clocks;
+pub(crate) use engine::{Clocks, on};
 pub use engine::{Engine, EngineOptions, PartitionSpec, now};
 pub use error::EngineError;
 pub use follow::Follow;

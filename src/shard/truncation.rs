@@ -231,7 +231,7 @@ impl Partition {
 impl PartitionCell {
     /// How many truncations have begun. What was read of the files counts only if this is the same
     /// before and after.
-    pub(super) fn cuts_begun(&self) -> u64 {
+    pub(crate) fn cuts_begun(&self) -> u64 {
         self.cuts.begun.get()
     }
 

@@ -7,6 +7,6 @@ pub mod checkpoint_files;
 
 pub mod truncations;
 
-mod scrubber;
+pub(super) mod scrubber;
 
 pub mod threads;

@@ -333,8 +333,10 @@ impl BrokerShard {
         let image = self.image();
         let report = |topic: &Arc<Topic>, number, partition: Partition| {
             let cursors = partition.cursors();
-            // A replica's line lets its next opening notice that its first segments are gone.
-            let has_line = partition.is_replica() || partition.needs_log_start_checkpoint();
+            // The line lets the next opening notice that the first segments or a catalog are gone.
+            let has_line = partition.is_replica()
+                || partition.needs_log_start_checkpoint()
+                || tiered::switch(&topic.overrides).is_some();
             PartitionReport {
                 key: (topic.name.clone(), number),
                 recovery_point: cursors.recovery_point,

@@ -207,6 +207,10 @@ impl ReplicaLoader {
         if self.is_clean() && report.is_uneventful() && log.has_other_segments_than_its_point() {
             return Some(loss(report.active));
         }
+        // The start of a tiered log moves without a deleted file, and its catalog shows any gap.
+        if log.catalog().is_some() || self.overrides.keys().any(|it| it.starts_with("remote.")) {
+            return None;
+        }
         // Retention may have been at it since the last checkpoint. It leaves `.deleted` files,
         // unless their delay is too short for that.
         let interval_ms = self.loader.shared.config.high_watermark_checkpoint_ms;

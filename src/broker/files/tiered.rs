@@ -9,6 +9,8 @@ use crate::broker::files::directory::DirectoryError;
 use crate::broker::files::foreign_start::noted_start;
 use crate::broker::files::offset_copies::first_segment;
 use crate::broker::metadata::image::Overrides;
+use crate::disk::fs;
+use crate::format::remote::CATALOG_NAME;
 use crate::units::Offset;
 
 /// The topic configs that switch tiered storage on, in Apache Kafka and in Confluent Server.
@@ -45,6 +47,9 @@ pub(crate) fn remote_records(
     lines: Lines,
 ) -> Result<Option<RemoteRecords>, DirectoryError> {
     let Some(switch) = switch(configs) else { return Ok(None) };
+    if fs::exists(folder.join(CATALOG_NAME)) {
+        return Ok(None);
+    }
     // Kafka checkpoints the true start of every tiered partition. This server's retention deletes
     // segments between two checkpoints, but only after it has cut the leader epochs.
     let retained_from = lines.is_start_confirmed.then(|| noted_start(folder)).flatten();

@@ -17,6 +17,7 @@ use crate::format::kraft::{MetadataRecord, PartitionRecord};
 use crate::format::names::TopicName;
 use crate::net::ConnectionInfo;
 use crate::shard::Watchdog;
+use crate::tiered::Tier;
 use crate::units::{BrokerId, LeaderEpoch, PartitionId, TopicId};
 use crate::wire::topics::NodeEndpoint;
 
@@ -40,6 +41,8 @@ pub struct Shared {
     pub lent_files_max: usize,
     /// What shards have copied for one another instead.
     pub copies: Copies,
+    /// The bucket of the tiered topics, if the settings name one.
+    pub tier: Option<Arc<Tier>>,
     /// When the broker started.
     pub started: Instant,
     /// What clients with a quota have sent and fetched, on whichever shard. Nobody else takes this

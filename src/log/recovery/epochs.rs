@@ -38,7 +38,7 @@ impl PartitionLog {
     /// batches if one disagrees. The log must have just been opened on `disk`. Nothing is read if
     /// its epoch never changed.
     pub fn confirm_epochs(&mut self, disk: &mut dyn Disk) {
-        let (start, end) = (self.cursors.log_start, self.cursors.log_end);
+        let (start, end) = (self.local_start(), self.cursors.log_end);
         let is_plain = |it: &EpochStart| it.epoch == self.leader_epoch && it.start <= start;
         if start == end || matches!(self.epochs.entries(), [only] if is_plain(only)) {
             return;
@@ -63,7 +63,7 @@ impl PartitionLog {
     }
 
     fn do_epochs_hold(&self, files: &mut Files<'_>) -> Result<bool, OpenError> {
-        let (start, end) = (self.cursors.log_start, self.cursors.log_end);
+        let (start, end) = (self.local_start(), self.cursors.log_end);
         // A replica's file that lacked the epochs of the tail may lack earlier ones too.
         let is_old = self.is_replica() && self.housekeeping.has_new_epochs;
         let count = if is_old { usize::MAX } else { EPOCHS_CHECKED_MAX };
@@ -80,7 +80,7 @@ impl PartitionLog {
     /// Whether the batches around an offset have the recorded epochs. If a replica's segment begins
     /// with a gap, the check continues in the segment before it.
     fn do_epochs_hold_at(&self, files: &mut Files<'_>, offset: Offset) -> Result<bool, OpenError> {
-        let (start, mut wanted, mut do_hold) = (self.cursors.log_start, Some(offset), true);
+        let (start, mut wanted, mut do_hold) = (self.local_start(), Some(offset), true);
         while let Some(offset) = wanted
             && let Some(segment) = self.segments().find(|it| offset < it.next_base)
         {
@@ -123,8 +123,7 @@ impl PartitionLog {
             })?;
         }
         pending.into_iter().for_each(|last| take(last, None));
-        epochs.truncate_from_start(self.cursors.log_start);
-        Ok(epochs)
+        Ok(self.with_remote_epochs(epochs))
     }
 
     /// Returns the position of the last indexed batch that ends at or before an offset.

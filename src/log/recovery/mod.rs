@@ -71,6 +71,8 @@ mod cut;
 
 mod replica;
 
+mod remote;
+
 mod truncation;
 
 use std::collections::VecDeque;
@@ -204,6 +206,8 @@ struct Start {
     synced: Offset,
     /// Whether `partition.metadata` was found with a wrong byte.
     is_id_damaged: bool,
+    /// Whether the folder has a catalog of segments in a bucket.
+    is_tiered: bool,
     /// The state of a replica; `None` for a standalone log.
     replica: Option<ReplicaOpening>,
 }
@@ -216,6 +220,7 @@ impl Start {
         may_defer: false,
         synced: Offset(0),
         is_id_damaged: false,
+        is_tiered: false,
         replica: None,
     };
 }
@@ -387,11 +392,30 @@ impl Recovery<'_> {
         mut self,
         files: &mut Files<'_>,
     ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
-        let (mut report, listed) = (RecoveryReport::default(), files.list()?);
+        let (mut report, mut listed) = (RecoveryReport::default(), files.list()?);
         report.strangers = strangers::among(&listed)?;
         let has_id = self.has_topic_id(files, &listed)?;
+        let catalog = self.read_catalog(files, &mut listed)?;
         let directory = Directory::tidy(files, &listed, &mut report)?;
-        let on_disk = read_epochs(files, &directory)?;
+        let epochs = read_epochs(files, &directory)?;
+        let noted = epochs.as_ref().and_then(|it| Some(it.entries().first()?.start));
+        self.start.is_tiered = catalog.is_some();
+        let (mut log, mut report) = self.recover_local(files, directory, epochs, has_id, report)?;
+        if let Some(catalog) = catalog {
+            log.attach_catalog(files, catalog, noted)?;
+            report.log_start = log.cursors.log_start;
+        }
+        Ok((log, report))
+    }
+
+    fn recover_local(
+        mut self,
+        files: &mut Files<'_>,
+        directory: Directory,
+        on_disk: Option<LeaderEpochs>,
+        has_id: bool,
+        mut report: RecoveryReport,
+    ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
         report.epochs_rebuilt = on_disk.is_none();
         let mut rebuilt = Rebuilt::new(on_disk.clone().unwrap_or_default());
         let (snapshots, mut txn_indexes) = (directory.snapshots.clone(), directory.txn_indexes());
@@ -415,6 +439,7 @@ impl Recovery<'_> {
             report: &mut report,
             spans: &spans,
             log_start,
+            is_tiered: self.start.is_tiered,
             recovered,
             proven,
             is_deferred: deferred.is_some(),

@@ -49,7 +49,10 @@ pub(super) struct Rebuild<'a, 'b> {
     pub report: &'a mut RecoveryReport,
     /// The log's segments, oldest first. The last one is active.
     pub spans: &'a [Span],
+    /// The first local offset.
     pub log_start: Offset,
+    /// Whether a snapshot at that offset counts, because it stands for records in a bucket.
+    pub is_tiered: bool,
     /// Segments that Kafka replays as a whole.
     pub recovered: Recovered,
     pub proven: Option<&'a Proven>,
@@ -341,7 +344,8 @@ impl Rebuild<'_, '_> {
         let stray = stray.filter(|at| last_base <= *at);
         let mut kept = BTreeMap::new();
         for (at, length) in listed {
-            let is_inside = self.log_start < at && at <= recovered_from.unwrap_or(end).min(end);
+            let is_needed = self.log_start < at || self.is_tiered;
+            let is_inside = is_needed && at <= recovered_from.unwrap_or(end).min(end);
             let is_kept = (is_base(at) || Some(at) == stray) && is_inside;
             if is_kept {
                 kept.insert(at, length);

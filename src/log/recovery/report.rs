@@ -5,6 +5,7 @@ use std::fmt;
 use super::transactions::LostMarker;
 use crate::disk::DiskError;
 use crate::format::partition_metadata::PartitionMetadataError;
+use crate::format::remote::CatalogError;
 use crate::units::{ByteCount, Offset, Position, TopicId};
 
 /// The reason why a log cannot be opened. The failure itself loses no records, and opening again
@@ -22,6 +23,9 @@ pub enum OpenError {
     /// `partition.metadata` can't be read.
     #[error("{0}; restore that file, or remove it if the folder is this topic's, and restart")]
     Metadata(PartitionMetadataError),
+    /// The catalog of the segments in a bucket can't be used.
+    #[error(transparent)]
+    Catalog(#[from] CatalogError),
     /// The directory belongs to another topic of the same name.
     #[error("partition.metadata has topic id {found:?}, {expected:?} was expected")]
     TopicId {

@@ -9,6 +9,7 @@ use crate::disk::Listed;
 use crate::format::checkpoint::EPOCHS_NAME;
 use crate::format::checksums::COPY_NAME;
 use crate::format::names::{FileKind, SegmentFile, Suffix};
+use crate::format::remote::CATALOG_NAME;
 use crate::format::{kraft_snapshot, loss_report, partition_metadata};
 use crate::log::housekeeping::TEMPORARY_SUFFIX;
 use crate::units::{Offset, Position};
@@ -16,7 +17,7 @@ use crate::units::{Offset, Position};
 /// The suffix of files that keep batches which Kafka has appended to the metadata log by mistake.
 pub(in crate::log) const FOREIGN_SUFFIX: &str = ".foreign";
 
-const SMALL_FILES: [&str; 2] = [partition_metadata::FILE_NAME, EPOCHS_NAME];
+const SMALL_FILES: [&str; 3] = [partition_metadata::FILE_NAME, EPOCHS_NAME, CATALOG_NAME];
 /// The file name extensions of compression programs.
 const PACKED: [&str; 6] = ["gz", "zst", "xz", "bz2", "lz4", "zip"];
 /// The largest linked index that is copied: about six times Kafka's default limit for an index.
@@ -33,6 +34,7 @@ pub fn has_records(listed: &[Listed]) -> bool {
     let first = SegmentFile::new(Offset(0), FileKind::Log).to_string();
     let is_new = |entry: &Listed| entry.name == first && entry.is_file && entry.length.0 == 0;
     listed.iter().any(|entry| entry.name.to_ascii_lowercase().contains(".log") && !is_new(entry))
+        || listed.iter().any(|entry| entry.name == CATALOG_NAME)
 }
 
 /// Returns the names in a listing that do not belong to the log.
@@ -123,7 +125,9 @@ pub(super) fn has(listed: &[Listed], name: &str) -> bool {
 
 /// Whether a name is that of a temporary file left by an interrupted write of the log.
 pub(super) fn is_temporary(name: &str) -> bool {
-    let is_index = |it: SegmentFile| matches!(it.kind, FileKind::Index | FileKind::TimeIndex);
+    let is_index = |it: SegmentFile| {
+        matches!(it.kind, FileKind::Index | FileKind::TimeIndex | FileKind::Snapshot)
+    };
     name.strip_suffix(TEMPORARY_SUFFIX).is_some_and(|it| {
         SMALL_FILES.contains(&it)
             || ["room", COPY_NAME].contains(&it)

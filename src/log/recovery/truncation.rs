@@ -13,6 +13,7 @@ use crate::disk::{Disk, errors};
 use crate::format::checkpoint::EPOCHS_NAME;
 use crate::format::durable_points::RecoveryCheckpoint;
 use crate::format::names::{FileKind, SegmentFile};
+use crate::format::remote::CATALOG_NAME;
 use crate::log::corrupt_ranges::Boundary;
 use crate::log::cursors::Cursors;
 use crate::log::epochs::LeaderEpochs;
@@ -169,6 +170,7 @@ impl KeptPart {
 /// it.
 fn empty(files: &mut Files<'_>, log_start: Offset) -> Result<Offset, OpenError> {
     cut::remove_all(files)?;
+    files.remove(CATALOG_NAME)?;
     files.replace(EPOCHS_NAME, LeaderEpochs::default().to_text().into_bytes())?;
     Ok(log_start)
 }

@@ -36,7 +36,8 @@ impl PartitionLog {
         files: &mut Files<'_>,
         offset: Offset,
     ) -> Result<(), OpenError> {
-        let high_watermark = offset.clamp(self.cursors.log_start, self.cursors.log_end);
+        // Only committed records are uploaded.
+        let high_watermark = offset.clamp(self.uploaded_end(), self.cursors.log_end);
         let mut tail = Tail::new(high_watermark, self.end);
         let sealed = self.sealed.iter().map(|it| Target {
             next: it.next_base,
@@ -53,7 +54,7 @@ impl PartitionLog {
         }
         self.files = files.count;
         // The log start may lie inside a batch.
-        let next = tail.committed.next.max(self.cursors.log_start);
+        let next = tail.committed.next.max(self.local_start());
         self.readable = Target { next, ..tail.committed };
         self.cursors = self.cursors.shown_only_to(next);
         for (first, marker) in tail.markers {

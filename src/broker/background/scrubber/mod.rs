@@ -23,7 +23,7 @@ use crate::broker::metadata::placement::shard_of;
 use crate::broker::state::commands::ShardCommand;
 use crate::broker::state::{BrokerShard, Shared};
 use crate::disk::FileId;
-use crate::log::SegmentInfo;
+use crate::log::{PartitionLog, SegmentInfo};
 use crate::shard::Mailbox;
 use crate::shard::damage::Finding;
 use crate::units::{ByteCount, Offset, PartitionId, TopicId};
@@ -63,6 +63,20 @@ pub fn run(shared: Arc<Shared>, shards: Vec<Mailbox<ShardCommand>>, stopped: Rec
         let mut bookmark = Bookmark::load(scrubber.shared.log_dir().path());
         while scrubber.pass(&mut bookmark).is_some() {}
         bookmark.save();
+    }
+}
+
+/// Returns blocking work that finds the damage in a sealed segment, without a rate limit.
+pub fn damage_finder(
+    log: &PartitionLog,
+    segment: SegmentInfo,
+) -> impl FnOnce() -> Vec<Finding> + Send + use<> {
+    let (directory, is_compacted) = (log.directory().clone(), log.is_or_was_compacted());
+    move || {
+        let target = Target { directory, segment, is_compacted, active: None };
+        let mut findings = Vec::new();
+        segment::check(&target, &|_| true, &mut |_, _, _| {}, &mut |it| findings.push(it));
+        findings
     }
 }
 

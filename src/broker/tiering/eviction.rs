@@ -1,0 +1,57 @@
+//! Deletes the local segments that have outlived the local retention. Their objects are checked
+//! just before, because the upload may be long ago, or another broker's.
+
+use futures_util::future::join_all;
+
+use super::Job;
+use crate::format::remote::Span;
+use crate::log::PartitionLog;
+use crate::shard::now;
+use crate::tiered::REQUESTS_MAX;
+use crate::tiered::objects::{ObjectError, Objects};
+use crate::tiered::status::count;
+use crate::units::{Offset, u64_of};
+
+/// Evicts the segments that are due now.
+pub(super) async fn run(job: &Job) -> Result<(), String> {
+    let due = job.look(|log| log.locally_expired_end(job.retention, now()));
+    while let Some(end) = job.look(|log| next_end(log, due)).filter(|_| job.is_current()) {
+        let spans = job.look(|log| spans_before(log, end));
+        let outcomes = join_all(spans.iter().map(|span| check(job, *span))).await;
+        if !job.is_current() || spans != job.look(|log| spans_before(log, end)) {
+            break;
+        }
+        let failed = spans.iter().zip(outcomes).find_map(|(span, it)| Some((span, it.err()?)));
+        let checked_end = failed.as_ref().map_or(end, |(span, _)| span.segment.base);
+        count(&job.tier.status.evicted_segments, u64_of(job.partition.evict(checked_end)));
+        match failed {
+            None => {}
+            Some((_, ObjectError::Store(error))) => return Err(error.to_string()),
+            Some((_, error @ ObjectError::Damaged(..))) => {
+                job.change(|log| log.forget_remote_from(checked_end));
+                return Err(format!(
+                    "{error}; the leader uploads it again from its disk. Check that no other \
+                     program or lifecycle rule changes this prefix"
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The end of the next few segments to evict.
+fn next_end(log: &PartitionLog, due: Offset) -> Option<Offset> {
+    log.evictable_end(log.segments().nth(REQUESTS_MAX).map_or(due, |it| it.base.min(due)))
+}
+
+/// The spans that have the local offsets before `end`.
+fn spans_before(log: &PartitionLog, end: Offset) -> Vec<Span> {
+    let spans = log.catalog().into_iter().flat_map(|it| it.spans_from(log.local_start()));
+    spans.take_while(|it| it.segment.base < end).collect()
+}
+
+async fn check(job: &Job, span: Span) -> Result<(), ObjectError> {
+    let partition = job.name.clone();
+    let check = move |bucket: &_| Objects { bucket, partition: &partition }.check(&span.segment);
+    job.tier.request(move |tier| check(&tier.bucket)).await
+}

@@ -1,0 +1,179 @@
+//! Tiered topics: each shard uploads its partitions' sealed segments, and evicts them from the disk.
+//! The shard only decides; the threads of [`Tier`] talk to the bucket.
+
+mod upload;
+
+mod eviction;
+
+use std::cell::Cell;
+use std::collections::HashMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use crate::broker::metadata::image::Topic;
+use crate::broker::state::BrokerShard;
+use crate::config::{Tiering, TopicConfigs};
+use crate::format::remote::RemotePartition;
+use crate::log::{LocalRetention, PartitionLog};
+use crate::shard::{Partition, now, runtime};
+use crate::tiered::Tier;
+use crate::tiered::status::Work;
+use crate::units::{PartitionId, TopicId};
+
+/// The pause after a failure doubles up to this length.
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(10);
+
+/// A partition of a tiered topic, for the time of one upload or eviction.
+#[derive(Clone)]
+struct Job {
+    broker: Rc<BrokerShard>,
+    tier: Arc<Tier>,
+    partition: Partition,
+    name: RemotePartition,
+    retention: LocalRetention,
+    /// The count of the partition's truncations when the job began.
+    cuts: u64,
+}
+
+/// The schedules of one partition. A hung upload does not hold up evictions.
+struct Schedules {
+    name: RemotePartition,
+    upload: Rc<Schedule>,
+    eviction: Rc<Schedule>,
+}
+
+/// Keeps one kind of work from running twice at a time, and from failing in a tight loop.
+#[derive(Default)]
+struct Schedule {
+    is_running: Cell<bool>,
+    pause: Cell<Duration>,
+    not_before: Cell<Option<Instant>>,
+}
+
+type Scheduled = HashMap<(TopicId, PartitionId), Schedules>;
+
+/// The shard's task. It ends at once on a server without a bucket.
+pub async fn run(broker: Rc<BrokerShard>) {
+    let Some(tier) = broker.shared.tier.clone() else { return };
+    broker.served().await;
+    // Idle partitions roll at the pace of retention, or a slow producer would make tiny objects.
+    let roll_every = Duration::from_millis(broker.engine.core.options.retention_check_ms);
+    let (mut scheduled, mut rolled) = (Scheduled::new(), Instant::now());
+    while !broker.shared.is_stopping.load(Ordering::Relaxed) {
+        let (mut earlier, rolls) = (std::mem::take(&mut scheduled), roll_every <= rolled.elapsed());
+        for job in broker.image().topics().flat_map(|topic| jobs_of(&broker, &tier, topic)) {
+            let id = (job.name.topic_id, job.name.partition);
+            let schedules = earlier.remove(&id).unwrap_or_else(|| Schedules::new(&job.name));
+            if rolls {
+                job.change(|log| log.roll_for_upload(job.retention, now()));
+            }
+            schedules.start(&job);
+            scheduled.insert(id, schedules);
+        }
+        for gone in earlier.values() {
+            tier.status.clear(Work::Upload, Some(&gone.name));
+            tier.status.clear(Work::Eviction, Some(&gone.name));
+        }
+        if rolls {
+            rolled = Instant::now();
+        }
+        tokio::time::sleep(tier.options.interval).await;
+    }
+}
+
+/// Returns a job for each of the topic's open partitions on this shard, if the topic uploads. Ends
+/// the tiering of those that have switched it off.
+fn jobs_of(broker: &Rc<BrokerShard>, tier: &Arc<Tier>, topic: &Topic) -> Vec<Job> {
+    let Some(open) = broker.open_partitions(topic.id) else { return Vec::new() };
+    let retention = match tiering_of(broker, topic) {
+        Tiering::On(retention) => retention,
+        Tiering::ReadOnly | Tiering::Off => return Vec::new(),
+        Tiering::Deleted => {
+            for partition in open.values().filter(|it| it.cell.log().catalog().is_some()) {
+                partition.change_remote(PartitionLog::end_tiering);
+            }
+            return Vec::new();
+        }
+    };
+    let job = |(number, partition): (&PartitionId, &Partition)| Job {
+        broker: broker.clone(),
+        tier: tier.clone(),
+        partition: partition.clone(),
+        name: RemotePartition { topic: topic.name.clone(), topic_id: topic.id, partition: *number },
+        retention,
+        cuts: partition.cell.cuts_begun(),
+    };
+    open.iter().map(job).collect()
+}
+
+/// How a topic uses the bucket. Internal topics never do.
+pub fn tiering_of(broker: &BrokerShard, topic: &Topic) -> Tiering {
+    match topic.name.is_internal() {
+        true => Tiering::Off,
+        false => TopicConfigs::new(&broker.config()).tiering(&topic.overrides),
+    }
+}
+
+impl Schedules {
+    fn new(name: &RemotePartition) -> Schedules {
+        Schedules { name: name.clone(), upload: Rc::default(), eviction: Rc::default() }
+    }
+
+    fn start(&self, job: &Job) {
+        self.upload.start(job, Work::Upload, upload::run);
+        self.eviction.start(job, Work::Eviction, eviction::run);
+    }
+}
+
+impl Schedule {
+    fn start(
+        self: &Rc<Self>,
+        job: &Job,
+        work: Work,
+        run: impl AsyncFnOnce(&Job) -> Result<(), String> + 'static,
+    ) {
+        if Some(Instant::now()) < self.not_before.get() || self.is_running.replace(true) {
+            return;
+        }
+        let (schedule, job) = (self.clone(), job.clone());
+        runtime::spawn(async move {
+            let pause = match run(&job).await {
+                Err(message) if job.is_current() => {
+                    job.tier.status.fail(work, Some(&job.name), &message);
+                    (2 * schedule.pause.get()).max(job.tier.options.interval).min(RETRY_PAUSE_MAX)
+                }
+                Ok(()) | Err(_) => {
+                    job.tier.status.clear(work, Some(&job.name));
+                    Duration::ZERO
+                }
+            };
+            schedule.pause.set(pause);
+            schedule.not_before.set(Some(Instant::now() + pause));
+            schedule.is_running.set(false);
+        });
+    }
+}
+
+impl Job {
+    /// Whether the job's findings still apply to the partition. To be asked after each wait.
+    fn is_current(&self) -> bool {
+        let (broker, cell) = (&self.broker, &self.partition.cell);
+        let tiering =
+            broker.image().topic_by_id(self.name.topic_id).map(|it| tiering_of(broker, it));
+        tiering == Some(Tiering::On(self.retention))
+            && !broker.shared.is_stopping.load(Ordering::Relaxed)
+            && !cell.is_removed()
+            && cell.cuts_begun() == self.cuts
+            && self.partition.is_intact()
+    }
+
+    fn look<T>(&self, look: impl FnOnce(&PartitionLog) -> T) -> T {
+        look(&self.partition.cell.log())
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut PartitionLog) -> T) -> T {
+        self.partition.change_remote(change)
+    }
+}

@@ -1,0 +1,229 @@
+//! The part of a log that is in a bucket.
+//!
+//! ```text
+//! log_start <= local_start <= uploaded_end <= high_watermark
+//! ```
+//!
+//! Others move the bytes. The log keeps the catalog, writes it in its housekeeping lane, and
+//! decides which local segments may be *evicted*: deleted without a move of the log start.
+
+use std::sync::Arc;
+
+use super::config::LogConfig;
+use super::epochs::LeaderEpochs;
+use super::partition::{LogState, PartitionLog};
+use super::retention::{self, RetentionView, SegmentInfo};
+use crate::disk::plan::Steps;
+use crate::disk::{Place, Step};
+use crate::format::remote::{CATALOG_NAME, Catalog, RemotePartition, RemoteSegment, Span};
+use crate::units::{ByteCount, Offset, Timestamp};
+
+/// The limits for a tiered partition's local segments. `None` has no limit.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct LocalRetention {
+    /// `local.retention.ms`.
+    pub ms: Option<u64>,
+    /// `local.retention.bytes`.
+    pub bytes: Option<ByteCount>,
+}
+
+/// A log's catalog, and the state of its file.
+#[derive(Debug, Default)]
+pub(super) struct Remote {
+    /// It is never empty.
+    pub catalog: Option<Arc<Catalog>>,
+    /// The file is known to list the offsets before this one.
+    pub listed_end: Offset,
+    /// The value of `listed_end` once the write in flight has succeeded.
+    pub writing_end: Option<Offset>,
+    /// Whether the file has to be written.
+    pub is_dirty: bool,
+    /// Whether the last write found no space. Deletions, which free some, then go first.
+    pub lacks_room: bool,
+}
+
+impl PartitionLog {
+    /// The log's segments in the bucket, if it has any.
+    pub fn catalog(&self) -> Option<&Arc<Catalog>> {
+        self.remote.catalog.as_ref()
+    }
+
+    /// Whether the folder durably has the catalog as it is now.
+    pub fn is_catalog_stored(&self) -> bool {
+        !self.remote.is_dirty && self.remote.writing_end.is_none()
+    }
+
+    /// The first offset that can be read from the disk.
+    pub fn local_start(&self) -> Offset {
+        match self.remote.catalog {
+            Some(_) => self.first_base().max(self.cursors.log_start),
+            None => self.cursors.log_start,
+        }
+    }
+
+    /// The first offset that is still to be uploaded.
+    pub fn uploaded_end(&self) -> Offset {
+        self.catalog().map_or(self.cursors.log_start, |it| it.end)
+    }
+
+    /// The leader epochs from the log start to before `end`.
+    pub fn epochs_before(&self, end: Offset) -> LeaderEpochs {
+        let mut epochs = self.epochs.clone();
+        epochs.truncate_from_end(end);
+        epochs
+    }
+
+    /// The sealed segments with offsets that the bucket lacks, oldest first.
+    pub fn not_uploaded(&self) -> impl Iterator<Item = SegmentInfo> + '_ {
+        let uploaded = self.sealed.partition_point(|it| it.next_base <= self.uploaded_end());
+        self.sealed.range(uploaded..).map(|it| it.info())
+    }
+
+    /// The segments that can be uploaded now: they are flushed, and their transactions have ended.
+    pub fn uploadable(&self) -> impl Iterator<Item = SegmentInfo> + '_ {
+        let limit = self.last_stable().min(self.resting_end());
+        self.not_uploaded().take_while(move |it| it.next_base <= limit)
+    }
+
+    /// Lists a segment whose objects are complete and have this log's records. Returns `false`,
+    /// and changes nothing, unless it continues the catalog with committed offsets.
+    pub fn add_remote(&mut self, partition: &RemotePartition, segment: RemoteSegment) -> bool {
+        let continues = (segment.base..segment.end).contains(&self.uploaded_end());
+        if !continues || self.cursors.high_watermark < segment.end || self.is_truncating() {
+            return false;
+        }
+        let (start, epochs) = (self.cursors.log_start, self.epochs_before(segment.end));
+        self.remote.catalog.get_or_insert_with(|| Arc::new(Catalog::new(partition.clone(), start)));
+        self.change_catalog(segment.base, |catalog| {
+            catalog.push(segment);
+            catalog.epochs = epochs.entries().to_vec();
+        });
+        true
+    }
+
+    /// Takes the local offsets from `offset` on out of the catalog, so that they are uploaded anew.
+    pub fn forget_remote_from(&mut self, offset: Offset) {
+        let end = offset.max(self.local_start());
+        self.change_catalog(end, |catalog| catalog.truncate(end));
+    }
+
+    /// Gives up the records that only the bucket has, and the catalog.
+    pub fn end_tiering(&mut self) {
+        self.raise_log_start(self.local_start());
+        self.forget_remote_from(Offset(0));
+    }
+
+    /// The offset before which the local segments have outlived `retention`, uploaded or not. On a
+    /// full disk that includes the oldest one.
+    pub fn locally_expired_end(&self, retention: LocalRetention, now: Timestamp) -> Offset {
+        // An eviction loses nothing, so a timestamp that is unread or in the future holds up none.
+        let segments = Vec::from_iter(self.segments().map(|it| match now < it.largest_timestamp {
+            true => SegmentInfo { largest_timestamp: Timestamp::NONE, ..it },
+            false => it,
+        }));
+        let (retention_ms, retention_bytes) = (retention.ms, retention.bytes);
+        let mut config = LogConfig { retention_ms, retention_bytes, ..self.config.clone() };
+        config.cleanup_policy.delete = true;
+        let count = retention::expired(self.retention_view(&segments), &config, now).count();
+        let least = usize::from(self.housekeeping.skips_delay && !self.sealed.is_empty());
+        segments[..count.max(least)].last().map_or(self.first_base(), |it| it.next_base)
+    }
+
+    /// Rolls the active segment if it is the only one still to upload and has outlived `retention`.
+    pub fn roll_for_upload(&mut self, retention: LocalRetention, now: Timestamp) {
+        let is_free = self.state == LogState::Serving && !self.is_truncating();
+        if is_free
+            && self.not_uploaded().next().is_none()
+            && self.active.base < self.locally_expired_end(retention, now)
+        {
+            self.roll(now);
+        }
+    }
+
+    /// The end of the last segment before `limit` that may be evicted, if there is one.
+    pub fn evictable_end(&self, limit: Offset) -> Option<Offset> {
+        let limit = limit.min(self.remote.listed_end).min(self.resting_end());
+        let count = self.sealed.partition_point(|it| it.next_base <= limit);
+        self.catalog().and(count.checked_sub(1)).map(|last| self.sealed[last].next_base)
+    }
+
+    /// Evicts the segments before `limit` that the durable catalog covers, and returns their count.
+    /// The caller has just checked their objects.
+    pub fn evict(&mut self, limit: Offset) -> usize {
+        let Some(end) = self.evictable_end(limit) else { return 0 };
+        assert!(end <= self.uploaded_end(), "only uploaded records leave the disk");
+        let count = self.sealed.partition_point(|it| it.base < end);
+        self.housekeeping.deleted.extend(self.sealed.drain(..count));
+        self.aborted.drain(..self.aborted.partition_point(|it| it.last_offset < end));
+        self.corrupt_ranges.retain(|it| end <= it.segment);
+        count
+    }
+
+    /// The segments before the local start, as retention sees them. The size of a part of a segment
+    /// is not known, so a part counts as one byte, and no byte counts twice.
+    pub fn remote_segments(&self) -> Vec<SegmentInfo> {
+        let (start, local) = (self.cursors.log_start, self.local_start());
+        let Some(catalog) = self.catalog().filter(|_| start < local) else { return Vec::new() };
+        let info = |Span { segment, end }| SegmentInfo {
+            base: segment.base,
+            size: if segment.end <= end.min(local) { segment.size } else { ByteCount(1) },
+            largest_timestamp: segment.max_timestamp,
+            modified_ms: segment.max_timestamp.0,
+            next_base: end.min(local),
+        };
+        catalog.spans_from(start).take_while(|it| it.segment.base < local).map(info).collect()
+    }
+
+    pub(super) fn retention_view<'a>(&self, segments: &'a [SegmentInfo]) -> RetentionView<'a> {
+        let (high_watermark, log_start) = (self.cursors.high_watermark, self.cursors.log_start);
+        RetentionView { segments, high_watermark, log_start }
+    }
+
+    pub(super) fn first_base(&self) -> Offset {
+        self.sealed.front().map_or(self.active.base, |segment| segment.base)
+    }
+
+    /// Drops the segments that the log start has passed.
+    pub(super) fn trim_catalog(&mut self) {
+        if self.catalog().is_some_and(|it| 0 < it.count_before(self.cursors.log_start)) {
+            self.change_catalog(Offset::MAX, |_| {});
+        }
+    }
+
+    /// The steps that replace or remove the catalog's file.
+    pub(super) fn catalog_steps(&mut self) -> Steps {
+        (self.remote.is_dirty, self.remote.lacks_room) = (false, false);
+        self.remote.writing_end = Some(self.uploaded_end());
+        if let Some(bytes) = self.catalog().map(|it| it.encode()) {
+            return self.replace_steps(CATALOG_NAME, bytes);
+        }
+        let directory = self.directory.clone();
+        let place = Place { directory: directory.clone(), name: CATALOG_NAME.into() };
+        Steps::from_iter([Step::Remove { place }, Step::SyncDirectory { directory }])
+    }
+
+    /// Applies a change that concerns no offset before `from`.
+    fn change_catalog(&mut self, from: Offset, change: impl FnOnce(&mut Catalog)) {
+        let Some(catalog) = self.remote.catalog.as_mut().map(Arc::make_mut) else { return };
+        change(catalog);
+        catalog.advance_log_start(self.cursors.log_start);
+        let is_empty = catalog.segments.is_empty();
+        self.remote.listed_end = self.remote.listed_end.min(from);
+        self.remote.writing_end = self.remote.writing_end.map(|it| it.min(from));
+        self.remote.is_dirty = true;
+        if is_empty {
+            self.remote.catalog = None;
+            // The offsets in between, if there are any, are lost records.
+            self.raise_log_start(self.first_base());
+        }
+    }
+
+    /// The offset before which the segments are flushed, and nothing is changing their files.
+    fn resting_end(&self) -> Offset {
+        let is_changing = self.is_cleaning() || self.is_truncating();
+        if is_changing || matches!(self.state, LogState::Offline(_)) {
+            return Offset(0);
+        }
+        self.unflushed().next().map_or(self.active.base, |it| it.base)
+    }
+}

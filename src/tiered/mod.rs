@@ -1,0 +1,97 @@
+//! The bucket of the tiered topics: how a segment is packed, stored, checked and read. All I/O here
+//! blocks, and runs on this layer's threads or in a command. `broker::tiering` decides when.
+//!
+//! This module is not a stable interface.
+
+pub mod status;
+
+pub mod pack;
+
+pub mod objects;
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use self::status::Status;
+use crate::bucket::Bucket;
+use crate::disk::workers::Workers;
+use crate::shard::on;
+use crate::units::{u64_of, usize_of};
+
+/// The most segments that a server uploads at a time.
+pub const UPLOADS_MAX: usize = 4;
+/// The most checks, listings and deletions that a server runs at a time.
+pub const REQUESTS_MAX: usize = 8;
+/// A small budget allows one upload and two other requests for so many bytes.
+const MEMORY_BYTES_PER_UPLOAD: u64 = 16 << 20;
+
+/// The settings of a [`Tier`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct TierOptions {
+    /// The interval at which partitions are checked for segments to upload or evict.
+    pub interval: Duration,
+    /// How long objects stay after their records were deleted.
+    pub delete_delay: Duration,
+    /// The limit for all uploads together.
+    pub upload_bytes_per_second: Option<u64>,
+    /// The memory for all work with the bucket.
+    pub memory_bytes: u64,
+}
+
+/// A server's bucket, which all shards share.
+pub struct Tier {
+    /// The settings.
+    pub options: TierOptions,
+    /// The client.
+    pub bucket: Bucket,
+    /// The counters and the current problems.
+    pub status: Status,
+    uploads: Workers,
+    requests: Workers,
+    /// The time at which the rate limit allows the next byte.
+    upload_due: Mutex<Instant>,
+}
+
+impl Tier {
+    /// Starts no thread and sends nothing.
+    pub fn new(bucket: Bucket, options: TierOptions) -> Arc<Tier> {
+        let uploads = usize_of(options.memory_bytes / MEMORY_BYTES_PER_UPLOAD).max(1);
+        Arc::new(Tier {
+            options,
+            bucket,
+            status: Status::default(),
+            uploads: Workers::new("remote-upload", uploads.min(UPLOADS_MAX)),
+            requests: Workers::new("remote-request", (2 * uploads).min(REQUESTS_MAX)),
+            upload_due: Mutex::new(Instant::now()),
+        })
+    }
+
+    /// Runs work that reads a whole segment, on another thread.
+    pub async fn upload<T: Send + 'static>(
+        self: &Arc<Tier>,
+        work: impl FnOnce(&Tier) -> T + Send + 'static,
+    ) -> T {
+        let tier = self.clone();
+        on(&self.uploads, move || work(&tier)).await
+    }
+
+    /// Runs short requests on another thread. They never wait for an upload.
+    pub async fn request<T: Send + 'static>(
+        self: &Arc<Tier>,
+        work: impl FnOnce(&Tier) -> T + Send + 'static,
+    ) -> T {
+        let tier = self.clone();
+        on(&self.requests, move || work(&tier)).await
+    }
+
+    /// Sleeps until the rate limit allows the upload of so many bytes.
+    pub fn pace(&self, bytes: usize) {
+        let Some(rate) = self.options.upload_bytes_per_second else { return };
+        let mut due = self.upload_due.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = Instant::now();
+        let wait = due.saturating_duration_since(now);
+        *due = now + wait + Duration::from_nanos(u64_of(bytes) * 1_000_000_000 / rate.max(1));
+        drop(due);
+        std::thread::sleep(wait);
+    }
+}

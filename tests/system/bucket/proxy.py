@@ -5,9 +5,11 @@ A rule is a function that gets a `Request` and returns the bytes of the HTTP res
 
 import contextlib
 import http.server
+import random
 import socket
 import threading
-from collections import namedtuple
+import time
+from collections import Counter, namedtuple
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 from system.bucket.store import Response
@@ -25,8 +27,9 @@ class Request:
         self.query = dict(parse_qsl(url.query, keep_blank_values=True))
         self.key = unquote(url.path)[1:].partition("/")[2]
         folder = self.key.partition("uringlog-backup/")[2].partition("/")[0]
-        # "LIST", or a method and a folder, such as "PUT data".
-        self.kind = "LIST" if "list-type" in self.query else f"{self.method} {folder}"
+        what = folder or self.key.rpartition("/")[2].rpartition(".")[2]
+        # "LIST", or a method and a backup's folder or a key's extension: "PUT data", "GET log".
+        self.kind = "LIST" if "list-type" in self.query else f"{self.method} {what}"
 
     def __repr__(self):
         return f"{self.method} {self.key or self.query.get('prefix')}"
@@ -50,6 +53,18 @@ def forward(request):
 def error(status, code, message="The test says so."):
     body = f"<Error><Code>{code}</Code><Message>{message}</Message></Error>".encode()
     return lambda _: encode(Response(status, [("Content-Type", "application/xml")], body))
+
+
+def away(_):
+    return Cut(b"")
+
+
+def delay(seconds):
+    def rule(request):
+        time.sleep(seconds)
+        return forward(request)
+
+    return rule
 
 
 def lose_response(request):
@@ -80,6 +95,29 @@ def first_of_each_kind(rule):
     return lambda it: (rule if first.setdefault(it.kind, it) is it else forward)(it)
 
 
+class Faulty:
+    """Delays, cuts or fails a `share` of the requests. `faults` counts them by name."""
+
+    def __init__(self, seed, share=0.2):
+        self.chance, self.share, self.faults = random.Random(seed), share, Counter()
+
+    def __call__(self, request):
+        if self.chance.random() >= self.share:
+            return forward(request)
+        rules = {
+            "delayed": delay(self.chance.expovariate(4)),
+            "dropped": away,
+            "cut": cut_body,
+            "unanswered": lose_response,
+            "throttled": error(503, "SlowDown"),
+            "failed": error(500, "InternalError"),
+            "denied": error(403, "AccessDenied"),
+        }
+        name = self.chance.choice(list(rules))
+        self.faults[name] += 1
+        return rules[name](request)
+
+
 class Hold:
     """Holds the responses of one kind until `released` is set. An `is_applied` request reaches the
     store before that, and any other never does."""
@@ -107,7 +145,9 @@ class Handler(http.server.BaseHTTPRequestHandler):
         request = Request(self.server.store, self, self.rfile.read(length))
         if len(request.body) < length:
             raise ConnectionError("the client has ended")
-        self.server.requests.append(request)
+        self.server.kinds[request.kind] += 1
+        if self.server.keeps_requests:
+            self.server.requests.append(request)
         response = self.server.rule(request)
         if isinstance(response, Cut):
             self.close_connection, response = True, response.sent
@@ -120,15 +160,21 @@ class Handler(http.server.BaseHTTPRequestHandler):
 
 
 class Proxy(http.server.ThreadingHTTPServer):
-    """Speaks HTTPS while `tls` is an SSL context."""
+    """Speaks HTTPS while `tls` is an SSL context. `kinds` counts the requests, also in a long run
+    that cannot keep them in memory."""
 
     request_queue_size = 128
 
-    def __init__(self, store):
+    def __init__(self, store, keeps_requests=True):
         super().__init__(("127.0.0.1", 0), Handler)
         self.store, self.rule, self.tls = store, forward, None
         self.requests, self.connections = [], set()
-        threading.Thread(target=self.serve_forever, daemon=True).start()
+        self.kinds, self.keeps_requests = Counter(), keeps_requests
+        threading.Thread(target=self.serve_forever, args=(0.1,), daemon=True).start()
+
+    def __exit__(self, *_):
+        self.shutdown()
+        self.server_close()
 
     def url(self):
         return f"{'https' if self.tls else 'http'}://127.0.0.1:{self.server_port}"

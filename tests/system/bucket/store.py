@@ -78,12 +78,14 @@ class Store(Node):
 
     def objects(self, prefix):
         """Maps each key below `prefix` to its size and entity tag."""
-        page = ElementTree.fromstring(self.must("GET", query={"list-type": "2", "prefix": prefix}))
-        assert page.findtext("{*}IsTruncated") != "true", f"{prefix} has more than one page"
-        return {
-            it.findtext("{*}Key"): (int(it.findtext("{*}Size")), it.findtext("{*}ETag"))
-            for it in page.findall("{*}Contents")
-        }
+        found, query = {}, {"list-type": "2", "prefix": prefix}
+        while True:
+            page = ElementTree.fromstring(self.must("GET", query=query))
+            for it in page.findall("{*}Contents"):
+                found[it.findtext("{*}Key")] = int(it.findtext("{*}Size")), it.findtext("{*}ETag")
+            if page.findtext("{*}IsTruncated") != "true":
+                return found
+            query["continuation-token"] = page.findtext("{*}NextContinuationToken")
 
 
 def signed_headers(host, request_line, body):

@@ -20,6 +20,7 @@ const SECTIONS: &[(&str, &str)] = &[
     ("transaction.state.log.num.partitions", "Transactions"),
     ("ssl.keystore.location", "TLS, SASL and connection limits"),
     ("uringlog.rest", "REST port"),
+    ("uringlog.remote", "Tiered storage"),
 ];
 
 /// Kafka writes "no limit" as the largest value of the setting's type.

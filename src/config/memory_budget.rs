@@ -5,6 +5,7 @@
 
 use std::fmt;
 
+use super::remote_settings;
 use crate::units::{ByteCount, u64_of, usize_of};
 
 pub(super) const MIB: u64 = 1 << 20;
@@ -47,6 +48,8 @@ pub enum MemoryUse {
     Cleaner,
     /// Bodies and records of all REST requests.
     Rest,
+    /// Uploads to the bucket, and reads from it.
+    Remote,
     /// Records that a shard has read into memory in order to send them.
     Responses,
     /// Records that shards have copied for one another's responses.
@@ -112,6 +115,9 @@ impl MemoryUse {
             MemoryUse::Decompression => Share { units_min: 4 * MIB, ..per_shard(8) },
             MemoryUse::Cleaner => Share { units_min: 2 * MIB, ..whole(6) },
             MemoryUse::Rest => Share { units_min: 6 * MIB, ..whole(9) },
+            MemoryUse::Remote => {
+                Share { units_min: remote_settings::MEMORY_BYTES_MIN.unsigned_abs(), ..whole(6) }
+            }
             MemoryUse::Responses | MemoryUse::SealedIndexes => per_shard(2),
             MemoryUse::Copies => whole(1),
             MemoryUse::Sockets | MemoryUse::Replication => per_shard(4),

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::memory_budget::{MIB, Mebibytes, MemoryBudget, MemoryUse};
 use super::rest::{self, COPIES_OF_A_BODY};
 use super::source::Origin;
-use super::{ConfigFault, ServerConfig, Value, Values, table};
+use super::{ConfigFault, ServerConfig, Value, Values, remote_settings, table};
 use crate::coordinator::transactions::TRANSACTIONAL_IDS_MAX;
 use crate::units::{ByteCount, u64_of, usize_of};
 
@@ -33,13 +33,14 @@ const REQUEST_OVERHEAD_BYTES: u64 = 64 << 10;
 const SYNCS_PER_UNSYNCED_LIMIT: u64 = 4;
 
 /// The settings that size a buffer.
-const BUFFER_SETTINGS: [(&str, MemoryUse); 6] = [
+const BUFFER_SETTINGS: [(&str, MemoryUse); 7] = [
     (WRITE_CACHE, MemoryUse::WriteCache),
     (REQUESTS, MemoryUse::Requests),
     (REQUEST, MemoryUse::LargestRequest),
     (DECOMPRESSED, MemoryUse::Decompression),
     (CLEANER, MemoryUse::Cleaner),
     (rest::IN_FLIGHT, MemoryUse::Rest),
+    (remote_settings::MEMORY, MemoryUse::Remote),
 ];
 
 /// The buffers of every server that no setting sizes.
@@ -88,6 +89,9 @@ impl ServerConfig {
         deriving.storage();
         deriving.state();
         deriving.rest();
+        if self.remote().is_some() {
+            deriving.lower(remote_settings::MEMORY, deriving.share(MemoryUse::Remote));
+        }
         let derived = deriving.derived;
         let mut all = self.given.clone();
         let value = |text: &String| Value { text: text.clone(), origin: Origin::Flag("default") };
@@ -185,6 +189,7 @@ impl ServerConfig {
         let (mut needed, mut causes) = (memory.fixed_bytes() + others, Vec::new());
         for (name, user) in BUFFER_SETTINGS {
             let is_unused = (user == MemoryUse::Rest && self.rest.address.is_none())
+                || (user == MemoryUse::Remote && self.remote().is_none())
                 || (user == MemoryUse::Cleaner && !self.cleaner.is_enabled);
             let value = self.value(name).and_then(|it| it.parse().ok());
             let value = if is_unused { 0 } else { value.unwrap_or(WRITE_CACHE_BYTES_DEFAULT) };

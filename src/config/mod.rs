@@ -38,6 +38,8 @@ mod prefixed;
 mod providers;
 mod quantity;
 mod refusals;
+mod remote;
+mod remote_settings;
 mod rest;
 mod retention;
 mod security;
@@ -47,6 +49,7 @@ mod sift;
 mod source;
 pub(crate) mod span;
 mod table;
+mod tiering;
 mod topic;
 mod topic_settings;
 mod unread;
@@ -91,7 +94,8 @@ pub use rest::{RestConfig, RestLimits};
 pub use retention::Retention;
 pub use security::is_secret;
 pub use source::Origin;
-pub use topic::{Tiering, TopicConfigError, TopicConfigs};
+pub use tiering::{Tiering, TieringError};
+pub use topic::{TopicConfigError, TopicConfigs};
 pub use value::TypeCode;
 
 use crate::log::SyncPolicy;
@@ -430,6 +434,7 @@ impl ServerConfig {
             make_room_for_requests(&mut values);
         }
         let mut config = ServerConfig::from_values(values, mode);
+        faults.extend(config.check_remote());
         config.derive_defaults(memory);
         faults.extend(config.memory_fault());
         let id = config.value(images::CLUSTER_ID).filter(|it| !it.is_empty());

@@ -2,6 +2,7 @@
 
 use super::coordinator_settings::COORDINATORS;
 use super::metadata_log::METADATA_LOG;
+use super::remote_settings::REMOTE;
 use super::rest::REST;
 use super::security_settings::SECURITY;
 use super::table::{
@@ -24,11 +25,18 @@ pub(super) const fn of(
 
 /// The server's settings, in the order of the documentation.
 pub const SERVER: &[Setting] = &joined::<
-    { BROKER.len() + METADATA_LOG.len() + COORDINATORS.len() + SECURITY.len() + REST.len() },
+    {
+        BROKER.len()
+            + METADATA_LOG.len()
+            + COORDINATORS.len()
+            + SECURITY.len()
+            + REST.len()
+            + REMOTE.len()
+    },
 >();
 
 const fn joined<const COUNT: usize>() -> [Setting; COUNT] {
-    let parts = [BROKER, METADATA_LOG, COORDINATORS, SECURITY, REST];
+    let parts = [BROKER, METADATA_LOG, COORDINATORS, SECURITY, REST, REMOTE];
     let mut all = [BROKER[0]; COUNT];
     let (mut at, mut part, mut first) = (0, 0, 0);
     while at < COUNT {

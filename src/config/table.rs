@@ -60,6 +60,7 @@ pub(super) const INDEX_BYTES: Kind = Kind::Int(INDEX_BYTES_MIN, i32::MAX);
 pub(super) const INDEX_BYTES_MIN: i32 = 24;
 pub(super) const LZ4_LEVEL: Kind = Kind::Int(1, 17);
 pub(super) const ZSTD_LEVEL: Kind = Kind::Int(-131_072, 22);
+pub(super) const LOCAL_RETENTION: Kind = Kind::Long(-2, i64::MAX);
 /// A standalone server has one replica.
 pub(super) const ONE: Kind = Kind::Int(1, 1);
 
@@ -78,7 +79,7 @@ pub(super) fn own_name(name: &str) -> Option<&'static str> {
         "broker.id" => server("node.id"),
         "http-token-file" => server("uringlog.metrics.token.file"),
         "dir" | "uringlog.dir" => server("log.dirs"),
-        "listen" | "advertise" | "http" | "rest" | "shards" | "engine" => {
+        "listen" | "advertise" | "http" | "rest" | "remote" | "shards" | "engine" => {
             server(&format!("uringlog.{name}"))
         }
         _ => server(name),

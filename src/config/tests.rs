@@ -113,10 +113,6 @@ fn topic_refusals_have_kafkas_words() {
     check("retention.ms", "x", {
         "Invalid value x for configuration retention.ms: Not a number of type LONG"
     });
-    check("remote.storage.enable", "true", {
-        "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with \
-         remote log storage."
-    });
     let lag = overrides(&[("min.compaction.lag.ms", "5"), ("max.compaction.lag.ms", "4")]);
     let error = TopicConfigs::new(&server).validate(&lag).expect_err("refused");
     assert_eq!(error, TopicConfigError::Lag { least: 5, most: 4 });

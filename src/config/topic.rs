@@ -8,7 +8,6 @@ use super::table::{self, Synonym, TopicSetting};
 use super::topic_settings::TOPIC;
 use super::value::{self, Kind};
 use crate::format::batch::Codec;
-use crate::log::LocalRetention;
 use crate::log::config::{CleanupPolicy, LogConfig, TimestampType};
 use crate::units::{ByteCount, PartitionId};
 
@@ -44,31 +43,12 @@ pub enum TopicConfigError {
         /// `max.compaction.lag.ms`.
         most: i64,
     },
-    /// `remote.storage.enable=true`.
-    #[error(
-        "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with \
-         remote log storage."
-    )]
-    Remote,
-}
-
-/// How a topic uses the server's bucket.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Tiering {
-    /// It is not tiered. If it once was, its records in the bucket stay readable.
-    Off,
-    /// Its sealed segments are uploaded, and leave the disk.
-    On(LocalRetention),
-    /// `remote.log.copy.disable`: nothing is uploaded or evicted.
-    ReadOnly,
-    /// It was switched off with `remote.log.delete.on.disable`, which gives up the remote records.
-    Deleted,
 }
 
 /// What topics' configs mean, given the server's settings.
 #[derive(Clone, Copy, Debug)]
 pub struct TopicConfigs<'a> {
-    server: &'a ServerConfig,
+    pub(super) server: &'a ServerConfig,
 }
 
 impl<'a> TopicConfigs<'a> {
@@ -77,7 +57,7 @@ impl<'a> TopicConfigs<'a> {
         TopicConfigs { server }
     }
 
-    /// Checks all configs that a topic is to have.
+    /// Checks all configs that a topic is to have. [`Self::validate_tiering`] has further rules.
     ///
     /// # Errors
     /// The first fault, in the order of the names.
@@ -90,10 +70,7 @@ impl<'a> TopicConfigs<'a> {
                 why,
             })?;
         }
-        let resolved = Resolved { server: self.server, overrides };
-        if resolved.flag("remote.storage.enable") {
-            return Err(TopicConfigError::Remote);
-        }
+        let resolved = self.resolved(overrides);
         let least = resolved.number("min.compaction.lag.ms");
         let most = resolved.number("max.compaction.lag.ms");
         if least > most { Err(TopicConfigError::Lag { least, most }) } else { Ok(()) }
@@ -102,7 +79,7 @@ impl<'a> TopicConfigs<'a> {
     /// What a partition's log is told. A config that a controller or a former version took and
     /// this one doesn't is left at its default.
     pub fn resolve(&self, overrides: &BTreeMap<String, String>) -> LogConfig {
-        let resolved = Resolved { server: self.server, overrides };
+        let resolved = self.resolved(overrides);
         let segment_bytes = match resolved.optional("internal.segment.bytes") {
             Some(text) => ByteCount(parse(&text)),
             None => resolved.bytes("segment.bytes"),
@@ -143,23 +120,8 @@ impl<'a> TopicConfigs<'a> {
         config
     }
 
-    /// How a topic with these configs uses the bucket.
-    pub fn tiering(&self, overrides: &BTreeMap<String, String>) -> Tiering {
-        if !overrides.keys().any(|name| name.starts_with("remote.")) {
-            return Tiering::Off;
-        }
-        let resolved = Resolved { server: self.server, overrides };
-        if !resolved.flag("remote.storage.enable") {
-            let deletes = resolved.flag("remote.log.delete.on.disable");
-            return if deletes { Tiering::Deleted } else { Tiering::Off };
-        }
-        if resolved.flag("remote.log.copy.disable") || resolved.cleanup_policy().compact {
-            return Tiering::ReadOnly;
-        }
-        // With -2 the total retention is the only limit.
-        let limit = |name| u64::try_from(resolved.number(name)).ok();
-        let bytes = limit("local.retention.bytes").map(ByteCount);
-        Tiering::On(LocalRetention { ms: limit("local.retention.ms"), bytes })
+    pub(super) fn resolved(&self, overrides: &'a BTreeMap<String, String>) -> Resolved<'a> {
+        Resolved { server: self.server, overrides }
     }
 
     /// The memory budget never lowers this limit below the topic's largest batch.
@@ -238,7 +200,7 @@ fn converted(setting: &TopicSetting, synonym: &Synonym, text: &str) -> String {
     if number < 0 { "-1".to_owned() } else { number.saturating_mul(synonym.factor).to_string() }
 }
 
-struct Resolved<'a> {
+pub(super) struct Resolved<'a> {
     server: &'a ServerConfig,
     overrides: &'a BTreeMap<String, String>,
 }
@@ -254,11 +216,11 @@ impl Resolved<'_> {
         self.optional(name).expect("every config but the hidden one has a default")
     }
 
-    fn number(&self, name: &str) -> i64 {
+    pub fn number(&self, name: &str) -> i64 {
         parse(&self.text(name))
     }
 
-    fn flag(&self, name: &str) -> bool {
+    pub fn flag(&self, name: &str) -> bool {
         self.text(name) == "true"
     }
 
@@ -280,7 +242,7 @@ impl Resolved<'_> {
         if number == i64::MAX { u64::MAX } else { u64::try_from(number).unwrap_or(0) }
     }
 
-    fn cleanup_policy(&self) -> CleanupPolicy {
+    pub fn cleanup_policy(&self) -> CleanupPolicy {
         let text = self.text("cleanup.policy");
         let has = |word| value::items(&text).any(|item| item == word);
         CleanupPolicy { delete: has("delete"), compact: has("compact") }

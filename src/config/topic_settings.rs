@@ -1,8 +1,8 @@
 //! The configs of topics.
 
 use super::table::{
-    CLEANUP, COMPRESSION, INDEX_BYTES, LZ4_LEVEL, ONE, SEGMENT_BYTES, Synonym, TIMESTAMP_TYPE,
-    TopicSetting, ZSTD_LEVEL,
+    CLEANUP, COMPRESSION, INDEX_BYTES, LOCAL_RETENTION, LZ4_LEVEL, ONE, SEGMENT_BYTES, Synonym,
+    TIMESTAMP_TYPE, TopicSetting, ZSTD_LEVEL,
 };
 use super::value::Kind;
 
@@ -213,31 +213,32 @@ pub const TOPIC: &[TopicSetting] = &[
         "remote.storage.enable",
         Kind::Boolean,
         Some("false"),
-        "Must be `false`, because tiered storage is not supported.",
+        "Uploads sealed segments to the server's bucket. The topic must not be compacted.",
     ),
     topic_only(
         "remote.log.copy.disable",
         Kind::Boolean,
         Some("false"),
-        "Ignored, because tiered storage is not supported.",
+        "Stops the uploads of a tiered topic. Its records in the bucket stay readable.",
     ),
     topic_only(
         "remote.log.delete.on.disable",
         Kind::Boolean,
         Some("false"),
-        "Ignored, because tiered storage is not supported.",
+        "Allows switching `remote.storage.enable` off, which deletes the records in the bucket.",
     ),
-    topic_only(
+    topic(
         "local.retention.ms",
-        Kind::Long(-2, i64::MAX),
-        Some("-2"),
-        "Ignored, because tiered storage is not supported.",
+        LOCAL_RETENTION,
+        &[syn("log.local.retention.ms")],
+        "Age at which an uploaded segment leaves the disk. -2 means the same as `retention.ms`.",
     ),
-    topic_only(
+    topic(
         "local.retention.bytes",
-        Kind::Long(-2, i64::MAX),
-        Some("-2"),
-        "Ignored, because tiered storage is not supported.",
+        LOCAL_RETENTION,
+        &[syn("log.local.retention.bytes")],
+        "Size of a partition on the disk above which its oldest uploaded segments leave the disk. \
+         -2 means the same as `retention.bytes`.",
     ),
     TopicSetting {
         name: "internal.segment.bytes",

@@ -7,6 +7,7 @@ use crate::broker::cluster::fault::ClusterFault;
 use crate::broker::control::controller::ControllerError;
 use crate::broker::files::directory::DirectoryError;
 use crate::broker::metadata::placement::SHARDS_MAX;
+use crate::bucket::BucketError;
 use crate::config::ConfigFault;
 use crate::log::JournalError;
 
@@ -32,6 +33,9 @@ pub enum StartError {
     /// A listener's certificates, users or limits can't be had.
     #[error(transparent)]
     Listener(#[from] Box<ConfigFault>),
+    /// The bucket's endpoint or credentials are malformed or missing.
+    #[error(transparent)]
+    Bucket(#[from] BucketError),
     /// A port can't be had.
     #[error("cannot listen on {address}: {error}{}", port_remedy(.error))]
     Listen {

@@ -38,7 +38,7 @@ use crate::ring::probe::probe;
 pub use crate::server::error::{StartError, StopError};
 use crate::server::in_process::InProcess;
 use crate::server::ports::{Listen, Ports};
-use crate::server::ready_lines::{durability_line, ready_lines};
+use crate::server::ready_lines::{durability_line, ready_lines, remote_line};
 use crate::server::restored::Recorded;
 use crate::server::shards::{Shards, Starting};
 use crate::server::{memory, write_cache};
@@ -46,6 +46,7 @@ use crate::shard::journals::{self, Journals, retire_journals};
 use crate::shard::runtime::RuntimeKind;
 use crate::shard::{EngineKind, Watchdog, now};
 use crate::sorting::DynSort;
+use crate::tiered::Tier;
 use crate::units::ByteCount;
 use crate::wire::topics::NodeEndpoint;
 
@@ -135,6 +136,7 @@ impl Server {
         check(&options)?;
         let chosen = choose(options.engine, &mut options.config)?;
         options.config.fit_memory(memory::cgroup_limit(), options.shards);
+        let tier = open_tier(&options.config)?;
         let recorded = Recorded::read(&options.directory);
         recorded.check_access(&options.config)?;
         recorded.keep_retention(&mut options.config);
@@ -162,7 +164,7 @@ impl Server {
             Ok(journals)
         };
         let member = member.map(|it| (it, gives_up));
-        let server = Server::open(options, chosen, directory, replay, member, ports)?;
+        let server = Server::open(options, chosen, directory, replay, member, ports, tier)?;
         recorded.replace(&server.shared);
         let backups =
             backup::Listener::start(server.shared.log_dir().path(), &server.shards.mailboxes);
@@ -227,10 +229,11 @@ impl Server {
         replay: impl FnOnce(&DataDirectory) -> Result<Journals, JournalError>,
         mut member: Option<(Member, GivesUp<'_>)>,
         Ports { sockets, addresses, endpoints, listeners }: Ports,
+        tier: Option<Arc<Tier>>,
     ) -> Result<Server, StartError> {
         let (faults, cluster) =
             (options.faults.clone(), member.as_ref().map(|it| it.0.membership()));
-        let shared = Arc::new(share(options, directory, endpoints, listeners, cluster));
+        let shared = Arc::new(share(options, directory, endpoints, listeners, cluster, tier));
         let (dispatcher, arrivals) = Dispatcher::new(&shared.watchdogs);
         let limits = shared.listeners.limits.clone();
         // The metadata log may have withdrawn a trust store or shortened sessions, and whoever came
@@ -266,6 +269,7 @@ impl Server {
                 Shards::start_in_cluster(&shared, starting, replay, attach)?
             }
         };
+        lines.extend(remote_line(&shared));
         lines.extend(ready_lines(&shared, chosen, &shards, &addresses));
         let mut background_tasks = threads::start(&shared, shards.mailboxes.clone(), unwritten_max);
         let monitor = Monitor::new(shared.clone(), shards.mailboxes.clone());
@@ -392,12 +396,19 @@ fn take_directory(
     Ok((Some(member), directory))
 }
 
+/// Sends no request, so that the server starts while the store is away.
+fn open_tier(config: &ServerConfig) -> Result<Option<Arc<Tier>>, StartError> {
+    let Some(location) = config.remote() else { return Ok(None) };
+    Ok(Some(Tier::new(config.open_bucket(&location)?, config.tier_options())))
+}
+
 fn share(
     options: ServerOptions,
     directory: DataDirectory,
     endpoints: Vec<NodeEndpoint>,
     listeners: Listeners,
     cluster: Option<Arc<Membership>>,
+    tier: Option<Arc<Tier>>,
 ) -> Shared {
     Shared {
         endpoints,
@@ -406,7 +417,7 @@ fn share(
         watchdogs: (0..options.shards).map(|_| Watchdog::default()).collect(),
         copies: Copies::new(options.config.memory.share(MemoryUse::Copies)),
         lent_files_max: capacity::lent_files_max(options.shards),
-        tier: None,
+        tier,
         started: Instant::now(),
         meters: Mutex::default(),
         shards: options.shards,

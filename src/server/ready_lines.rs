@@ -47,6 +47,12 @@ fn promise(durability: Durability, risks: &[Risk]) -> String {
     }
 }
 
+/// Names the bucket of the tiered topics, if there is one.
+pub(super) fn remote_line(shared: &Shared) -> Option<String> {
+    let bucket = &shared.tier.as_ref()?.bucket;
+    Some(format!("remote: tiered topics use {} ({})", bucket.location(), bucket.endpoint()))
+}
+
 /// Scripts wait for the first of these, and take the address from it.
 pub(super) fn ready_lines(
     shared: &Shared,

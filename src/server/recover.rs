@@ -172,7 +172,8 @@ pub fn recover(mut options: ServerOptions) -> Result<Recovery, RecoverError> {
         line: String::new(),
     };
     let nobody = Ports::default();
-    let server = Server::open(options, chosen, directory, |_: &_| Ok(journals), None, nobody)?;
+    let server =
+        Server::open(options, chosen, directory, |_: &_| Ok(journals), None, nobody, None)?;
     let partitions = server.wait_until_ready(|| false).expect("nobody gives up");
     match server.stop() {
         // Only tiered folders are left unrecovered. Kafka recovers those, and can start now.

@@ -108,6 +108,9 @@ pub fn decide(
     };
     check_sizes(&after)?;
     validate(image, server, resource, &after)?;
+    if let ConfigResource::Broker(id) = resource {
+        check_tiered_topics(image, server, id.is_empty(), &after)?;
+    }
     let is_new = before.is_empty() && !after.is_empty();
     let is_counted = !matches!(resource, ConfigResource::Topic(_));
     if is_new && is_counted && RESOURCES_MAX <= image.settings().resources().count() {
@@ -212,7 +215,9 @@ fn validate(
                 let message = format!("The topic '{topic}' does not exist.");
                 return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
             }
-            Ok(())
+            TopicConfigs::new(server)
+                .validate_tiering(topic.is_internal(), &current(image, resource), after)
+                .map_err(|it| invalid(it.to_string()))
         }
         // `cluster::config_validation` has the rules of a cluster.
         ConfigResource::Broker(_) if image.is_of_cluster() => Ok(()),
@@ -223,6 +228,30 @@ fn validate(
             config::validate_group(server, after).map_err(|error| invalid(error.to_string()))
         }
     }
+}
+
+/// Refuses broker settings under which a tiered topic would begin to be compacted.
+fn check_tiered_topics(
+    image: &Image,
+    server: &ServerConfig,
+    is_for_all: bool,
+    after: &Overrides,
+) -> Result<(), Refusal> {
+    let (all, own) = image.settings().of_brokers(server.node_id);
+    let changed =
+        if is_for_all { server.changed(after, &own) } else { server.changed(&all, after) };
+    let (old, new) = (TopicConfigs::new(server), TopicConfigs::new(&changed));
+    let Some(topic) = image.topics().find(|it| {
+        new.is_tiered_and_compacted(&it.overrides) && !old.is_tiered_and_compacted(&it.overrides)
+    }) else {
+        return Ok(());
+    };
+    let message = format!(
+        "log.cleanup.policy would compact the tiered topic {}; first set cleanup.policy=delete on \
+         that topic",
+        topic.name
+    );
+    Err(Refusal::new(ErrorCode::InvalidRequest, message))
 }
 
 /// What a client may be told from others by (`ClientMetricsConfigs`).

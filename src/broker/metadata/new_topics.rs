@@ -59,6 +59,9 @@ pub fn check(
         check_assignments(&wanted.assignments, broker)?
     };
     let overrides = check_configs(&wanted.configs, config)?;
+    TopicConfigs::new(config)
+        .validate_tiering(name.is_internal(), &Overrides::new(), &overrides)
+        .map_err(|error| Refusal::new(ErrorCode::InvalidConfig, error.to_string()))?;
     Ok(NewTopic { name, partitions, overrides })
 }
 

@@ -67,6 +67,10 @@ pub struct Serve {
     /// settings and logins of the Kafka port.
     #[arg(long, value_name = "[HOST:]PORT")]
     pub rest: Option<String>,
+    /// Bucket for the older records of topics that have remote.storage.enable=true. Keys and the
+    /// endpoint come from the configuration, or from the usual AWS_* variables and files.
+    #[arg(long, value_name = "s3://BUCKET/PREFIX")]
+    pub remote: Option<String>,
     /// Serve restored data even if the configuration is less secure than it was at the backup.
     #[arg(long)]
     pub allow_less_security: bool,
@@ -173,6 +177,7 @@ impl Serve {
         flags.extend(address(&self.http).map(|value| ("--http", value)));
         flags.extend(self.http_token_file.clone().map(|value| ("--http-token-file", value)));
         flags.extend(self.rest.clone().map(|value| ("--rest", value)));
+        flags.extend(self.remote.clone().map(|value| ("--remote", value)));
         flags.extend(self.join.clone().map(|value| ("--join", value)));
         flags.extend(self.node_id.map(|id| ("--node-id", id.to_string())));
         flags.extend(self.rack.clone().map(|value| ("--rack", value)));

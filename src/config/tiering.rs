@@ -1,0 +1,139 @@
+//! The topic configs of tiered storage: their meaning, and Kafka's rules for them (KIP-405 and
+//! KIP-950).
+
+use std::collections::BTreeMap;
+
+use super::topic::{Resolved, TopicConfigs};
+use crate::log::LocalRetention;
+use crate::units::ByteCount;
+
+const ENABLE: &str = "remote.storage.enable";
+const COPY_DISABLE: &str = "remote.log.copy.disable";
+const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
+/// The local retention that stands for the total retention.
+const AS_TOTAL: i64 = -2;
+
+type Overrides = BTreeMap<String, String>;
+
+/// How a topic uses the server's bucket.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Tiering {
+    /// It is not tiered. If it once was, its records in the bucket stay readable.
+    Off,
+    /// Its sealed segments are uploaded, and leave the disk.
+    On(LocalRetention),
+    /// `remote.log.copy.disable`: nothing is uploaded or evicted.
+    ReadOnly,
+    /// It was switched off with `remote.log.delete.on.disable`, which gives up the remote records.
+    Deleted,
+}
+
+/// A rule of tiered storage that a topic's configs break.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum TieringError {
+    /// The server has no bucket.
+    #[error(
+        "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with \
+         remote log storage. Start the server with --remote s3://BUCKET/PREFIX."
+    )]
+    NoBucket,
+    /// The topic is one of the server's own.
+    #[error("An internal topic cannot be tiered; leave out remote.storage.enable")]
+    Internal,
+    /// The topic is compacted, perhaps by the broker's default.
+    #[error(
+        "A compacted topic cannot be tiered; set cleanup.policy=delete, or do without \
+         remote.storage.enable=true"
+    )]
+    Compacted,
+    /// The disk would keep more than the whole log.
+    #[error(
+        "Invalid value {local} for configuration local.{name}: it allows more than {name}, which \
+         is {total}; set local.{name} to between 0 and {total}, or raise {name}"
+    )]
+    LocalExceedsTotal {
+        /// The config of the total retention.
+        name: &'static str,
+        /// The local retention.
+        local: i64,
+        /// The total retention.
+        total: i64,
+    },
+    /// The local retention of this name could not be obeyed without uploads.
+    #[error(
+        "With remote.log.copy.disable=true segments stay on the disk until they expire; also set \
+         local.{0} to -2, or to the value of {0}"
+    )]
+    LocalWithoutCopy(&'static str),
+    /// Tiering is switched off without consent to the loss of the records in the bucket.
+    #[error(
+        "Switching remote.storage.enable off deletes the records that are only in the bucket. To \
+         keep them and stop uploading, leave it on and set remote.log.copy.disable=true. To delete \
+         them, also set remote.log.delete.on.disable=true"
+    )]
+    SwitchedOff,
+}
+
+impl TopicConfigs<'_> {
+    /// How a topic with these configs uses the bucket.
+    pub fn tiering(&self, overrides: &Overrides) -> Tiering {
+        if !overrides.keys().any(|name| name.starts_with("remote.")) {
+            return Tiering::Off;
+        }
+        let resolved = self.resolved(overrides);
+        if !resolved.flag(ENABLE) {
+            return if resolved.flag(DELETE_ON_DISABLE) { Tiering::Deleted } else { Tiering::Off };
+        }
+        if resolved.flag(COPY_DISABLE) || resolved.cleanup_policy().compact {
+            return Tiering::ReadOnly;
+        }
+        // With -2 the total retention is the only limit.
+        let limit = |name| u64::try_from(resolved.number(name)).ok();
+        let bytes = limit("local.retention.bytes").map(ByteCount);
+        Tiering::On(LocalRetention { ms: limit("local.retention.ms"), bytes })
+    }
+
+    /// Whether a topic has `remote.storage.enable=true`.
+    pub fn is_tiered(&self, overrides: &Overrides) -> bool {
+        overrides.contains_key(ENABLE) && self.resolved(overrides).flag(ENABLE)
+    }
+
+    /// Whether a topic is both tiered and compacted, which a broker's default can bring about.
+    pub fn is_tiered_and_compacted(&self, overrides: &Overrides) -> bool {
+        self.is_tiered(overrides) && self.resolved(overrides).cleanup_policy().compact
+    }
+
+    /// Checks a change of a topic's configs. A new topic has none `before`.
+    ///
+    /// # Errors
+    /// The first rule that the change breaks.
+    pub fn validate_tiering(
+        &self,
+        is_internal: bool,
+        before: &Overrides,
+        after: &Overrides,
+    ) -> Result<(), TieringError> {
+        let resolved = self.resolved(after);
+        match (self.is_tiered(before), self.is_tiered(after)) {
+            (false, true) if self.server.remote().is_none() => Err(TieringError::NoBucket),
+            (false, true) if is_internal => Err(TieringError::Internal),
+            (true, false) if !resolved.flag(DELETE_ON_DISABLE) => Err(TieringError::SwitchedOff),
+            (_, false) => Ok(()),
+            (_, true) if resolved.cleanup_policy().compact => Err(TieringError::Compacted),
+            (_, true) => check_retention(&resolved),
+        }
+    }
+}
+
+fn check_retention(resolved: &Resolved<'_>) -> Result<(), TieringError> {
+    for name in ["retention.bytes", "retention.ms"] {
+        let (local, total) = (resolved.number(&format!("local.{name}")), resolved.number(name));
+        if 0 <= total && (local == -1 || total < local) {
+            return Err(TieringError::LocalExceedsTotal { name, local, total });
+        }
+        if resolved.flag(COPY_DISABLE) && local != AS_TOTAL && local != total {
+            return Err(TieringError::LocalWithoutCopy(name));
+        }
+    }
+    Ok(())
+}

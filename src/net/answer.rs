@@ -14,6 +14,7 @@ use crate::net::{cached, sendfile};
 use crate::ring::SendError;
 use crate::shard::runtime;
 use crate::shard::{ReadError, ReadSlice};
+use crate::tiered::slice::RemoteSlice;
 use crate::units::{byte_count, usize_of};
 
 /// Longer answers leave in pieces, which count against the memory for responses.
@@ -25,6 +26,14 @@ pub enum AnswerPart {
     Bytes(Bytes),
     /// Records, straight from a file.
     Slice(ReadSlice),
+    /// Records from the bucket.
+    Remote(Box<RemoteSlice>),
+}
+
+impl From<ReadSlice> for AnswerPart {
+    fn from(slice: ReadSlice) -> AnswerPart {
+        AnswerPart::Slice(slice)
+    }
 }
 
 impl AnswerPart {
@@ -32,6 +41,7 @@ impl AnswerPart {
         match self {
             AnswerPart::Bytes(bytes) => bytes.len(),
             AnswerPart::Slice(slice) => usize_of(slice.length.0),
+            AnswerPart::Remote(slice) => slice.length(),
         }
     }
 }
@@ -185,6 +195,16 @@ pub async fn send(
                 }
                 AnswerPart::Slice(slice)
             }
+            AnswerPart::Remote(mut slice) => loop {
+                let taken = AnswerPart::Bytes(Box::pin(slice.take(piece.bytes)).await?);
+                if slice.length() == 0 {
+                    break taken;
+                }
+                gathered.push(taken);
+                send_gathered(transport, std::mem::take(&mut gathered), false).await?;
+                progress();
+                bytes = 0;
+            },
             AnswerPart::Bytes(bytes) => AnswerPart::Bytes(bytes),
         };
         bytes += part.length();
@@ -254,6 +274,7 @@ async fn gather(mut parts: AnswerParts) -> Result<Option<Bytes>, AnswerError> {
             None => Ok(None),
             Some(AnswerPart::Bytes(bytes)) => Ok(Some(bytes)),
             Some(AnswerPart::Slice(slice)) => Ok(Some(read(&slice, None).await?.freeze())),
+            Some(AnswerPart::Remote(_)) => unreachable!("`send` has turned it into bytes"),
         };
     }
     let total = parts.iter().map(AnswerPart::length).sum();
@@ -264,6 +285,7 @@ async fn gather(mut parts: AnswerParts) -> Result<Option<Bytes>, AnswerError> {
         match part {
             AnswerPart::Bytes(bytes) => region.copy_from_slice(&bytes),
             AnswerPart::Slice(slice) => region = read(&slice, Some(region)).await?,
+            AnswerPart::Remote(_) => unreachable!("`send` has turned it into bytes"),
         }
         // The regions are neighbours, so joining them again copies nothing.
         done.unsplit(region);

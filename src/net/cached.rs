@@ -30,6 +30,7 @@ pub(super) fn send_start(socket: &Socket, parts: &mut AnswerParts) {
         left -= count;
         match part {
             AnswerPart::Bytes(bytes) => drop(bytes.split_to(count)),
+            AnswerPart::Remote(_) => break,
             AnswerPart::Slice(slice) => {
                 slice.core.stats.cache_bytes_out.add(byte_count(count).0);
                 slice.split_to(byte_count(count)).count_sent();
@@ -41,7 +42,7 @@ pub(super) fn send_start(socket: &Socket, parts: &mut AnswerParts) {
 
 fn send_in_memory(socket: &Socket, parts: &[AnswerPart]) -> Result<usize, Errno> {
     let slices = parts.iter().filter_map(|part| match part {
-        AnswerPart::Bytes(_) => None,
+        AnswerPart::Bytes(_) | AnswerPart::Remote(_) => None,
         AnswerPart::Slice(slice) => Some(slice),
     });
     let whole = slices.map_while(|slice| Some(slice.cached()).filter(|it| it.start() == slice.at));
@@ -53,6 +54,7 @@ fn send_in_memory(socket: &Socket, parts: &[AnswerPart]) -> Result<usize, Errno>
     for part in parts {
         match part {
             AnswerPart::Bytes(bytes) => pieces.push(IoSlice::new(bytes)),
+            AnswerPart::Remote(_) => break,
             AnswerPart::Slice(_) => match suffixes.next() {
                 Some(suffix) => pieces.extend(suffix.parts().map(IoSlice::new)),
                 None => break,

@@ -63,6 +63,8 @@ pub use mailbox::{Inbox, MAILBOX_MESSAGES_MAX, Mailbox, ShardStopped};
 #[cfg(feature = "server")]
 pub(crate) use opening::{Interruptible, OPENINGS_MAX};
 pub use partition::{HighWatermarkWait, Partition};
+#[cfg(feature = "server")]
+pub(crate) use reader::find_record;
 pub use reader::{FoundRecord, ReadError};
 pub use replica::StoredWait;
 pub(crate) use slice::LentSlice;

@@ -34,6 +34,8 @@ use crate::shard::slice::{FilePin, ReadSlice};
 use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp, byte_count, usize_of};
 pub(super) use checks::CHECKS_MAX;
 use checks::CheckOutcome;
+#[cfg(feature = "server")]
+pub(crate) use times::find_record;
 pub(super) use trust::{Allowance, Trust};
 
 /// How much of a file is read at a time while only headers matter.

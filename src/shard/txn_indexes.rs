@@ -53,6 +53,24 @@ impl Partition {
         }
     }
 
+    /// The aborted transactions that begin before `to` and end in a local segment. Returns `None`
+    /// unless those still start at `local_start`.
+    #[cfg(feature = "server")]
+    pub(crate) async fn aborted_from_local_start(
+        &self,
+        local_start: Offset,
+        to: Offset,
+    ) -> Result<Option<Vec<crate::log::producers::Ended>>, ReadError> {
+        if self.cell.log().unconfirmed_for(local_start).is_some() {
+            let guard = self.cell.confirming.clone().lock_owned().await;
+            let confirmed = self.confirm(guard, move |log| log.unconfirmed_for(local_start));
+            confirmed.await.expect("the task lives as long as its runtime")?;
+        }
+        let log = self.cell.log();
+        let is_same = log.local_start() == local_start;
+        Ok(is_same.then(|| log.confirmed_aborted(local_start, local_start, to)))
+    }
+
     /// Confirms all segments.
     pub(crate) async fn confirm_all(&self) -> Result<(), ReadError> {
         let guard = self.cell.confirming.clone().lock_owned().await;

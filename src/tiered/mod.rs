@@ -1,5 +1,5 @@
-//! The bucket of the tiered topics: how a segment is packed, stored, checked and read. All I/O here
-//! blocks, and runs on this layer's threads or in a command. `broker::tiering` decides when.
+//! The bucket of the tiered topics: how a segment is packed, stored, checked and read. Requests to
+//! the store block, and run on this layer's threads or in a command. `broker::tiering` decides when.
 //!
 //! This module is not a stable interface.
 
@@ -9,9 +9,18 @@ pub mod pack;
 
 pub mod objects;
 
+mod cache;
+
+pub mod downloads;
+
+pub mod slice;
+
+pub mod reader;
+
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use self::downloads::Downloads;
 use self::status::Status;
 use crate::bucket::Bucket;
 use crate::disk::workers::Workers;
@@ -46,6 +55,7 @@ pub struct Tier {
     pub bucket: Bucket,
     /// The counters and the current problems.
     pub status: Status,
+    downloads: Downloads,
     uploads: Workers,
     requests: Workers,
     /// The time at which the rate limit allows the next byte.
@@ -60,6 +70,7 @@ impl Tier {
             options,
             bucket,
             status: Status::default(),
+            downloads: Downloads::new(options.memory_bytes),
             uploads: Workers::new("remote-upload", uploads.min(UPLOADS_MAX)),
             requests: Workers::new("remote-request", (2 * uploads).min(REQUESTS_MAX)),
             upload_due: Mutex::new(Instant::now()),

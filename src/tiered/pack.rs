@@ -181,7 +181,7 @@ impl Pass {
                 return Err(Unfit::Damaged(at));
             }
             self.take(at, &header, &start);
-            at = at + header.size;
+            at += header.size;
         }
         Ok(())
     }

@@ -16,6 +16,7 @@
 //!   log departs from ours from version 12.
 //! - A read that fails on our side is error 56, and error 6 for the versions below 6 that don't
 //!   know it. CORRUPT_MESSAGE would end the consumer.
+//! - `remote` reads the offsets before the local start.
 //! - In a cluster, `leader` serves followers, and `follower` says when a replica serves consumers.
 
 mod asker;
@@ -28,6 +29,7 @@ mod leader;
 
 mod quiet;
 
+mod remote;
 mod rights;
 
 mod share;
@@ -47,7 +49,7 @@ pub(super) use self::follower::{DEBUGGING_REPLICA, check_sound};
 use self::leader::Follower;
 use self::quiet::{Found, Seen};
 pub(super) use self::share::check_epoch;
-use self::share::{Consumer, Limits, Reader, Reading, RemoteRead, Share, Wanted};
+use self::share::{Consumer, Limits, Reader, Reading, Share, Transfer, Wanted};
 use crate::broker::api::caller::Caller;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::UNRESPONSIVE;
@@ -64,6 +66,10 @@ const HIGH_WATERMARK_DELAY: Duration = Duration::from_millis(20);
 
 /// How long a request sleeps when the shard has no memory to wait on its partitions.
 const POLL_PAUSE: Duration = Duration::from_millis(100);
+
+/// A request that has nothing but downloads waits at least so long for them, as in Kafka. A client
+/// that asks without a wait would otherwise never get an older record at its first try.
+const DOWNLOAD_WAIT_MIN: Duration = Duration::from_millis(500);
 
 type Readings = Found<AnswerPart>;
 
@@ -87,7 +93,7 @@ pub async fn answer(
     // No longer than a connection may be idle: whoever asked for more is gone by then.
     let idle_ms = broker.shared.config.connection_idle_ms_max.unwrap_or(u64::MAX);
     let patience_ms = u64::try_from(request.wait_max_ms).unwrap_or(0).min(idle_ms);
-    let deadline = Instant::now() + Duration::from_millis(patience_ms);
+    let mut deadline = Instant::now() + Duration::from_millis(patience_ms);
 
     let unconfirmed = asker.unconfirmed(&request, session);
     let acls_version = broker.acls().version();
@@ -97,7 +103,11 @@ pub async fn answer(
     let mut round = Round::of(&asker, caller, &request);
     connection.wants(round.shares.iter().map(|share| share.shard));
     round.read(patience_ms == 0).await;
-    let mut waits = patience_ms != 0 && !round.is_due();
+    let is_downloading = round.readings.news.iter().any(|(_, it)| it.download.is_some());
+    if is_downloading && round.readings.news.iter().all(|(_, it)| it.length().0 == 0) {
+        deadline = deadline.max(Instant::now() + DOWNLOAD_WAIT_MIN);
+    }
+    let mut waits = (patience_ms != 0 || is_downloading) && !round.is_due();
     if waits && let Some(room_to_wait) = broker.fetch_memory.room_to_wait(counted) {
         room = room_to_wait;
     } else if waits {
@@ -244,9 +254,7 @@ impl<'a> Round<'a> {
     fn visit(&self, share: Arc<Share>, seen: Option<Vec<Seen>>, is_last: bool) -> Visit<'a> {
         let broker = self.broker;
         if share.shard == broker.shard {
-            return Box::pin(async move {
-                share.read(broker, seen).await.map(|slice| Some(AnswerPart::Slice(slice)))
-            });
+            return Box::pin(async move { share.read(broker, seen).await });
         }
         let theirs = share.clone();
         let call = move |broker: Rc<BrokerShard>| async move {
@@ -259,9 +267,10 @@ impl<'a> Round<'a> {
                 let news = share.wanted.iter().map(refuse).collect();
                 return Found { seen: vec![Seen::NOTHING; share.wanted.len()], news };
             };
-            let part = |remote| match remote {
-                RemoteRead::Lent(lent) => Some(AnswerPart::Slice(broker.engine.borrow_slice(lent))),
-                RemoteRead::Copied(bytes) => Some(AnswerPart::Bytes(bytes)),
+            let part = |transfer| match transfer {
+                Transfer::Remote(slice) => Some(AnswerPart::Remote(slice)),
+                Transfer::Lent(lent) => Some(AnswerPart::Slice(broker.engine.borrow_slice(lent))),
+                Transfer::Copied(bytes) => Some(AnswerPart::Bytes(bytes)),
             };
             readings.map(part)
         })

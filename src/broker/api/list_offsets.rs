@@ -1,8 +1,10 @@
 //! ListOffsets (2), versions 1 to 11.
 //!
 //! - -1 is the end: the high watermark, or the last stable offset for a client that reads committed
-//!   records. -2 and -4 the log start, -3 the record with the largest timestamp, -5 and -6 nothing
-//!   without tiers; 0 and up the first record at that time or later.
+//!   records. -2 is the log start, -3 the record with the largest timestamp, 0 and up the first
+//!   record at that time or later. -4 is the local start, -5 the last uploaded offset, and -6 the
+//!   first that is still to upload.
+//! - The searches in the bucket run at the same time. One that fails or takes too long is error 56.
 //! - A record at or beyond the end is not shown: it isn't durable, or not committed. As in Kafka
 //!   there is then no answer, even when one before it would do.
 //! - The leader epoch that the client believes in is checked from version 4 on.
@@ -14,19 +16,25 @@
 //!   version 5) for the end, and for a search that finds nothing (KIP-207).
 
 use std::collections::{HashMap, HashSet};
+use std::time::Duration;
 
 use kafka_protocol::messages::list_offsets_request::ListOffsetsRequest;
 use kafka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
 };
+use tokio::sync::oneshot;
+use tokio::time::timeout;
 
 use crate::broker::api::caller::Caller;
 use crate::broker::api::fetch::{DEBUGGING_REPLICA, check_epoch, check_sound};
 use crate::broker::metadata::errors;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::Location;
+use crate::broker::tiering::tiering_of;
+use crate::config::Tiering;
 use crate::format::acl::Operation;
-use crate::shard::{FoundRecord, Partition, ReadError};
+use crate::shard::{FoundRecord, Partition, ReadError, runtime};
+use crate::tiered::reader::RemoteReader;
 use crate::units::{LeaderEpoch, Offset, Timestamp};
 use crate::wire::StrBytes;
 use crate::wire::error::ErrorCode;
@@ -35,6 +43,8 @@ use crate::wire::topics::TopicKey;
 const READ_COMMITTED: i8 = 1;
 
 const CONSUMER_REPLICA: i32 = -1;
+/// The time for a search in the bucket. Its downloads go on, and serve the client's next try.
+const SEARCH_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// First version whose clients know OFFSET_NOT_AVAILABLE.
 const NOT_AVAILABLE_FROM: i16 = 5;
@@ -71,8 +81,9 @@ enum Target {
     Latest,
     LargestTimestamp,
     At(Timestamp),
-    /// Something that only exists with tiered storage.
-    Tiered,
+    EarliestLocal,
+    LastUploaded,
+    FirstToUpload,
 }
 
 impl Target {
@@ -83,13 +94,43 @@ impl Target {
             -1 => (Target::Latest, 1),
             -2 => (Target::Earliest, 1),
             -3 => (Target::LargestTimestamp, 7),
-            -4 => (Target::Earliest, 8),
-            -5 => (Target::Tiered, 9),
-            -6 => (Target::Tiered, 11),
+            -4 => (Target::EarliestLocal, 8),
+            -5 => (Target::LastUploaded, 9),
+            -6 => (Target::FirstToUpload, 11),
             0.. => (Target::At(Timestamp(timestamp)), 1),
             _ => return None,
         };
         (from <= version).then_some(target)
+    }
+}
+
+/// The lookup for one partition, and what limits its answer.
+struct Asked {
+    target: Target,
+    lookup: Lookup,
+    end: Offset,
+    /// See [`check_end`].
+    known_end: Result<(), ErrorCode>,
+}
+
+enum Lookup {
+    Done(Option<FoundRecord>),
+    /// A search in the bucket, whose sender is dropped if it fails.
+    Running(oneshot::Receiver<Option<FoundRecord>>),
+}
+
+impl Asked {
+    async fn outcome(self) -> Result<Option<FoundRecord>, ErrorCode> {
+        let found = match self.lookup {
+            Lookup::Done(found) => found,
+            Lookup::Running(found) => found.await.map_err(|_| ErrorCode::KafkaStorageError)?,
+        };
+        match (self.target, found.filter(|it| is_shown(self.target, it.1, self.end))) {
+            (Target::Latest, found) | (Target::At(_) | Target::LargestTimestamp, found @ None) => {
+                self.known_end.map(|()| found)
+            }
+            (_, found) => Ok(found),
+        }
     }
 }
 
@@ -117,7 +158,7 @@ pub async fn answer(
             (location, (location, Target::of(it.timestamp, version), believed))
         })
     });
-    let mut found = broker
+    let lookups = broker
         .visit(wanted, async move |broker, it, (location, target, believed)| {
             let target = target.ok_or(ErrorCode::UnsupportedVersion)?;
             check_epoch(believed, it.leader_epoch())?;
@@ -126,12 +167,15 @@ pub async fn answer(
             }
             check_sound(broker, location?, &it)?;
             let known_end = check_end(broker, location?, end, version);
-            match (target, look(broker, &it, end, target).await?) {
-                (Target::Latest, found) | (_, found @ None) => known_end.map(|()| found),
-                (_, found) => Ok(found),
-            }
+            let lookup = look(broker, location?, &it, end, target).await?;
+            Ok(Asked { target, lookup, end: end.offset_in(&it), known_end })
         })
         .await;
+    let mut found = Vec::with_capacity(lookups.len());
+    for asked in lookups {
+        found.push(async { asked?.outcome().await }.await);
+    }
+    let mut found = found.into_iter();
     let topics = request.topics.into_iter().map(|wanted| {
         let partitions = wanted.partitions.iter().zip(&mut found);
         let partitions =
@@ -187,34 +231,78 @@ fn describe(
 
 async fn look(
     broker: &BrokerShard,
+    location: Location,
     partition: &Partition,
     end: End,
     target: Target,
-) -> Result<Option<FoundRecord>, ErrorCode> {
-    let epoch = partition.leader_epoch();
-    let cursors = partition.cursors();
+) -> Result<Lookup, ErrorCode> {
+    let (log_start, local_start) =
+        (partition.cursors().log_start, partition.cell.log().local_start());
+    let uploaded_end = partition.cell.log().catalog().map(|it| it.end);
+    let at = |offset| (Timestamp::NONE, offset, partition.epoch_of(offset));
     let found = match target {
-        Target::Latest => Ok(Some((Timestamp::NONE, end.offset_in(partition), epoch))),
-        Target::Earliest => {
-            let epoch = partition.epoch_of(cursors.log_start);
-            Ok(Some((Timestamp::NONE, cursors.log_start, epoch)))
+        Target::Latest => {
+            Some((Timestamp::NONE, end.offset_in(partition), partition.leader_epoch()))
         }
-        Target::Tiered => Ok(None),
-        Target::LargestTimestamp => partition.offset_of_max_timestamp().await,
-        Target::At(time) => partition.offset_for_timestamp(time).await,
+        Target::Earliest => Some(at(log_start)),
+        Target::EarliestLocal => Some(at(local_start)),
+        Target::LastUploaded => uploaded_end.map(|it| at(Offset(it.0 - 1))),
+        Target::FirstToUpload => {
+            let tiering =
+                broker.image().topic_by_id(location.topic).map(|it| tiering_of(broker, it));
+            let is_tiered = matches!(tiering, Some(Tiering::On(_) | Tiering::ReadOnly));
+            is_tiered.then(|| at(uploaded_end.unwrap_or(log_start)))
+        }
+        Target::LargestTimestamp | Target::At(_) => return search(broker, partition, target).await,
     };
-    let found = found.map_err(|error: ReadError| {
+    Ok(Lookup::Done(found))
+}
+
+/// The local search comes first, so that a segment that is evicted meanwhile is not passed over.
+async fn search(
+    broker: &BrokerShard,
+    partition: &Partition,
+    target: Target,
+) -> Result<Lookup, ErrorCode> {
+    let time = if let Target::At(time) = target { Some(time) } else { None };
+    let local = match time {
+        Some(time) => partition.offset_for_timestamp(time).await,
+        None => partition.offset_of_max_timestamp().await,
+    };
+    let local = local.map_err(|error: ReadError| {
         broker.complain(|| format!("{}: {error}", partition.directory().display()));
         errors::of_read(&error)
     })?;
-    let end = end.offset_in(partition);
-    Ok(found.filter(|(_, offset, _)| is_shown(target, *offset, end)))
+    let least = time.or(local.map(|it| it.0)).unwrap_or(Timestamp::NONE);
+    if partition.cell.log().remote_segments().iter().all(|it| it.largest_timestamp < least) {
+        return Ok(Lookup::Done(local));
+    }
+    let tier = broker.shared.tier.clone().ok_or(ErrorCode::KafkaStorageError)?;
+    let (partition, (done, found)) = (partition.clone(), oneshot::channel());
+    runtime::spawn(async move {
+        let remote = timeout(SEARCH_WAIT_MAX, async {
+            match RemoteReader::new(&tier, &partition) {
+                Some(reader) if time.is_some() => reader.first_from(least).await,
+                Some(reader) => reader.first_of_largest(least).await,
+                None => Ok(None),
+            }
+        });
+        if let Ok(Ok(remote)) = remote.await {
+            // The request's connection may have ended.
+            let _ = done.send(remote.or(local));
+        }
+    });
+    Ok(Lookup::Running(found))
 }
 
 /// Whether a client may see the offset: a record that is found lies before the end.
 fn is_shown(target: Target, offset: Offset, end: Offset) -> bool {
     match target {
-        Target::Earliest | Target::Latest | Target::Tiered => true,
+        Target::Earliest
+        | Target::Latest
+        | Target::EarliestLocal
+        | Target::LastUploaded
+        | Target::FirstToUpload => true,
         Target::LargestTimestamp | Target::At(_) => offset < end,
     }
 }
@@ -227,8 +315,8 @@ mod tests {
     fn special_timestamps_are_told_from_times() {
         let newest = |timestamp| Target::of(timestamp, 11);
         assert_eq!(newest(-1), Some(Target::Latest));
-        assert_eq!(newest(-4), newest(-2));
-        assert_eq!(newest(-6), Some(Target::Tiered));
+        assert_eq!(newest(-4), Some(Target::EarliestLocal));
+        assert_eq!(newest(-6), Some(Target::FirstToUpload));
         assert_eq!(newest(0), Some(Target::At(Timestamp(0))));
         assert_eq!(newest(-7), None);
         assert_eq!(newest(i64::MIN), None);

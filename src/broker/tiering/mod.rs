@@ -20,7 +20,7 @@ use crate::log::{LocalRetention, PartitionLog};
 use crate::shard::{Partition, now, runtime};
 use crate::tiered::Tier;
 use crate::tiered::status::Work;
-use crate::units::{PartitionId, TopicId};
+use crate::units::{Offset, PartitionId, TopicId};
 
 /// The pause after a failure doubles up to this length.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(10);
@@ -79,6 +79,7 @@ pub async fn run(broker: Rc<BrokerShard>) {
         if rolls {
             rolled = Instant::now();
         }
+        tier.tidy_reads(|partition, end| has_deleted(&broker, partition, end));
         tokio::time::sleep(tier.options.interval).await;
     }
 }
@@ -106,6 +107,13 @@ fn jobs_of(broker: &Rc<BrokerShard>, tier: &Arc<Tier>, topic: &Topic) -> Vec<Job
         cuts: partition.cell.cuts_begun(),
     };
     open.iter().map(job).collect()
+}
+
+/// Whether the partition belongs on this shard, and has no records before `end` here any more.
+fn has_deleted(broker: &BrokerShard, name: &RemotePartition, end: Offset) -> bool {
+    let open = broker.open_partition(name.topic_id, name.partition);
+    broker.location_of(name.topic_id, name.partition).shard == broker.shard
+        && open.is_none_or(|it| end <= it.cursors().log_start)
 }
 
 /// How a topic uses the bucket. Internal topics never do.

@@ -11,7 +11,7 @@ use crate::log::{PartitionLog, SegmentInfo, TimestampScan, TimestampSearch};
 use crate::shard::partition::Partition;
 use crate::shard::slice::FilePin;
 use crate::sorting::DynSort;
-use crate::units::{Offset, Position, Timestamp};
+use crate::units::{ByteCount, Offset, Position, Timestamp};
 
 impl Partition {
     /// The first record at or after `target` in offset order (`UnifiedLog.fetchOffsetByTimestamp`).
@@ -190,26 +190,37 @@ impl Served<'_> {
     ) -> Result<Option<FoundRecord>, ReadError> {
         let bytes = self.partition.core.bytes_of(self.range.file, at, header.size).await?;
         let limit = self.partition.cell.log().config().decompressed_bytes_max;
-        let corrupt = ReadError::Corrupt { at };
-        let (header, payload) = match stored::unpack(header, &bytes, limit) {
-            Ok(unpacked) => unpacked,
-            // A run with more memory took this batch. From its start a reader misses no record.
-            Err(error) if error.exceeded_limit().is_some() => {
-                let offset = header.base().ok_or(corrupt)?.max(self.range.offset_min);
-                let found = (header.max_timestamp, offset, header.leader_epoch);
-                return Ok(is_wanted(header.max_timestamp).then_some(found));
-            }
-            Err(_) => return Err(corrupt),
-        };
-        let base = header.base().ok_or(corrupt)?;
-        for record in RecordsIter::new(&header, &payload) {
-            let record = record.map_err(|_| corrupt)?;
-            let delta = u64::try_from(record.offset_delta).map_err(|_| corrupt)?;
-            let offset = Some(base + delta).filter(|it| *it <= Offset::MAX).ok_or(corrupt)?;
-            if self.range.offset_min <= offset && is_wanted(record.timestamp) {
-                return Ok(Some((record.timestamp, offset, header.leader_epoch)));
-            }
-        }
-        Ok(None)
+        let found = find_record(header, &bytes, self.range.offset_min, limit, &mut is_wanted);
+        found.ok_or(ReadError::Corrupt { at })
     }
+}
+
+/// Looks for a batch's first record from `offset_min` on that has a wanted time. Returns `None` if
+/// the batch cannot be read. `limit` is for its decompressed records.
+pub(crate) fn find_record(
+    header: &BatchHeader,
+    bytes: &[u8],
+    offset_min: Offset,
+    limit: ByteCount,
+    is_wanted: &mut dyn FnMut(Timestamp) -> bool,
+) -> Option<Option<FoundRecord>> {
+    let (header, payload) = match stored::unpack(header, bytes, limit) {
+        Ok(unpacked) => unpacked,
+        // A run with more memory took this batch. From its start a reader misses no record.
+        Err(error) if error.exceeded_limit().is_some() => {
+            let found = (header.max_timestamp, header.base()?.max(offset_min), header.leader_epoch);
+            return Some(is_wanted(header.max_timestamp).then_some(found));
+        }
+        Err(_) => return None,
+    };
+    let base = header.base()?;
+    for record in RecordsIter::new(&header, &payload) {
+        let record = record.ok()?;
+        let delta = u64::try_from(record.offset_delta).ok()?;
+        let offset = Some(base + delta).filter(|it| *it <= Offset::MAX)?;
+        if offset_min <= offset && is_wanted(record.timestamp) {
+            return Some(Some((record.timestamp, offset, header.leader_epoch)));
+        }
+    }
+    Some(None)
 }

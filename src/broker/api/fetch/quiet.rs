@@ -4,11 +4,16 @@
 //! Every request compares each of its partitions with the log or its [`Summary`], which no change
 //! of the log outlives. So a change needs no notification to be seen by the next request.
 
+use std::pin::pin;
+
+use futures_util::future::select;
+
 use super::share::{Consumer, Reader, Reading, Share, Wanted, check, check_epoch, diverging};
 use super::{follower, leader};
 use crate::broker::state::BrokerShard;
 use crate::log::Summary;
 use crate::shard::{Partition, ReaderEnd, Watch};
+use crate::tiered::downloads::Progress;
 use crate::units::{LeaderEpoch, Offset};
 use crate::wire::error::ErrorCode;
 use crate::wire::fetch::PartitionAnswer;
@@ -25,6 +30,8 @@ pub struct Found<R> {
 #[derive(Clone, Copy)]
 pub struct Seen {
     pub is_quiet: bool,
+    /// See [`Reading::download`].
+    download: Option<Progress>,
     pub high_watermark: i64,
     last_stable: i64,
     log_start: i64,
@@ -44,6 +51,7 @@ impl Seen {
     /// Stands for a partition that has not been looked at.
     pub const NOTHING: Seen = Seen {
         is_quiet: false,
+        download: None,
         high_watermark: -1,
         last_stable: -1,
         log_start: -1,
@@ -53,12 +61,13 @@ impl Seen {
     fn quiet(Summary { log_start, last_stable, high_watermark, .. }: Summary, end: Offset) -> Seen {
         let [log_start, last_stable, high_watermark] =
             [log_start, last_stable, high_watermark].map(Offset::to_wire);
-        Seen { is_quiet: true, high_watermark, last_stable, log_start, end }
+        Seen { is_quiet: true, download: None, high_watermark, last_stable, log_start, end }
     }
 
     pub fn of<R>(reading: &Reading<R>) -> Seen {
         let PartitionAnswer { high_watermark, last_stable, log_start, .. } = reading.answer;
-        Seen { is_quiet: false, high_watermark, last_stable, log_start, end: reading.end }
+        let (download, end) = (reading.download, reading.end);
+        Seen { is_quiet: false, download, high_watermark, last_stable, log_start, end }
     }
 
     /// The answer for a quiet partition. Readers of committed records get a list of aborts.
@@ -107,6 +116,7 @@ impl Share {
         let is_quiet = is_served && is_readable && end.to_wire() <= wanted.asked.offset;
         is_quiet.then(|| Seen {
             is_quiet,
+            download: None,
             high_watermark: cursors.high_watermark.to_wire(),
             last_stable: log.last_stable().to_wire(),
             log_start: cursors.log_start.to_wire(),
@@ -121,7 +131,18 @@ impl Share {
         for (Wanted { location, .. }, seen) in self.wanted.iter().zip(&seen) {
             watch.add(broker.open_partition(location.topic, location.partition)?, seen.end);
         }
-        watch.wait().await;
+        match broker
+            .shared
+            .tier
+            .as_ref()
+            .and_then(|it| Some((it, seen.iter().find_map(|it| it.download)?)))
+        {
+            Some((tier, progress)) => {
+                let downloaded = Box::pin(tier.progress_after(progress));
+                select(pin!(watch.wait()), downloaded).await;
+            }
+            None => watch.wait().await,
+        }
         watch.moved().for_each(|at| seen[at].is_quiet = false);
         // A follower's answer also carries the high watermarks, whose moves do not wake it.
         matches!(self.reader, Reader::Consumer(_)).then_some(seen)

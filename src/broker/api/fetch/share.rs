@@ -8,13 +8,17 @@ use bytes::{Bytes, BytesMut};
 
 use super::leader::{self, Follower};
 use super::quiet::{Found, Seen};
-use super::{follower, gap};
+use super::{follower, gap, remote};
 use crate::broker::metadata::errors;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::Location;
 use crate::log::producers::Ended;
 use crate::log::{self, Cause, Cursors};
+use crate::net::AnswerPart;
 use crate::shard::{LentSlice, Partition, ReadError, ReadSlice};
+use crate::tiered::downloads::Progress;
+use crate::tiered::reader::RemoteRead;
+use crate::tiered::slice::RemoteSlice;
 use crate::units::{BrokerId, ByteCount, LeaderEpoch, Offset, u64_of, usize_of};
 use crate::wire::error::ErrorCode;
 use crate::wire::fetch::{
@@ -79,6 +83,8 @@ pub struct Reading<R> {
     pub end: Offset,
     /// Whether waiting is of no use: an error, an older segment, or another broker to ask.
     pub is_final: bool,
+    /// Set if the records have to come from the bucket first.
+    pub download: Option<Progress>,
     /// The end of what may be read, if all records from the wanted one to there are lost.
     pub lost_to: Option<Offset>,
     /// Where a copy counts, if it is sent; a slice counts itself.
@@ -86,11 +92,13 @@ pub struct Reading<R> {
 }
 
 /// Records on their way to the shard of the connection.
-pub enum RemoteRead {
+pub enum Transfer {
     /// A range of a file, to be spliced there.
     Lent(LentSlice),
     /// So few that they would be copied anyway.
     Copied(Bytes),
+    /// Records from the bucket, whose cache all shards share.
+    Remote(Box<RemoteSlice>),
 }
 
 impl Share {
@@ -100,7 +108,7 @@ impl Share {
     }
 
     /// One pass over the partitions. With `seen` it first waits until one of them has moved.
-    pub async fn read(&self, broker: &BrokerShard, seen: Option<Vec<Seen>>) -> Found<ReadSlice> {
+    pub async fn read(&self, broker: &BrokerShard, seen: Option<Vec<Seen>>) -> Found<AnswerPart> {
         let known = match seen {
             Some(seen) => self.changed(broker, seen).await,
             None => None,
@@ -135,20 +143,20 @@ impl Share {
         broker: &BrokerShard,
         seen: Option<Vec<Seen>>,
         is_last: bool,
-    ) -> Found<RemoteRead> {
+    ) -> Found<Transfer> {
         let found = self.read(broker, seen).await;
         if !is_last && !self.limits.is_due(&found.news) {
             return found.map(|_| None);
         }
         let left = ByteCount(broker.shared.copies.allowance() / u64_of(broker.shared.shards - 1));
-        let (mut copies, mut remote) = (Limits { left, ..self.limits }, Vec::new());
+        let (mut copies, mut news) = (Limits { left, ..self.limits }, Vec::new());
         for (place, reading) in found.news {
             let wanted = self.at(place).expect("this share has read it");
-            let one = self.prepare_for_remote(broker, wanted, reading, &mut copies).await;
+            let one = self.prepare_transfer(broker, wanted, reading, &mut copies).await;
             let one = one.unwrap_or_else(|code| Reading::refused(wanted.asked.index, code));
-            remote.push((place, one));
+            news.push((place, one));
         }
-        Found { seen: found.seen, news: remote }
+        Found { seen: found.seen, news }
     }
 
     async fn read_one(
@@ -156,43 +164,50 @@ impl Share {
         broker: &BrokerShard,
         wanted: &Wanted,
         limit: ReadLimit,
-    ) -> Result<Reading<ReadSlice>, ErrorCode> {
+    ) -> Result<Reading<AnswerPart>, ErrorCode> {
         match &self.reader {
             Reader::Consumer(consumer) => consumer.read(broker, wanted, limit).await,
-            Reader::Follower(follower) => follower.read(broker, wanted, limit).await,
+            Reader::Follower(follower) => {
+                Ok(follower.read(broker, wanted, limit).await?.map(|it| Some(it.into())))
+            }
         }
     }
 
     /// Large slices are lent, small ones copied as far as `copies` allows. When slow readers hold
     /// all loans the others go on by copies, with smaller answers.
-    async fn prepare_for_remote(
+    async fn prepare_transfer(
         &self,
         broker: &BrokerShard,
         wanted: &Wanted,
-        mut reading: Reading<ReadSlice>,
+        mut reading: Reading<AnswerPart>,
         copies: &mut Limits,
-    ) -> Result<Reading<RemoteRead>, ErrorCode> {
+    ) -> Result<Reading<Transfer>, ErrorCode> {
         // Other answers may have taken their copies since this one began.
         let fits = reading.length() <= copies.left.min(ByteCount(broker.shared.copies.allowance()));
         // What goes beyond this shard's part of the request's limit is likely to be cut off.
         let pays = fits && copies.taken.0 <= self.limits.left.0 / u64_of(broker.shared.shards);
-        let to_lend = reading.records.as_ref().filter(|slice| !(pays && slice.is_small()));
+        let to_lend = reading.slice().filter(|slice| !(pays && slice.is_small()));
         if let Some(lent) = to_lend.and_then(|slice| slice.lend(broker.shared.lent_files_max)) {
-            return Ok(reading.map(|_| Some(RemoteRead::Lent(lent))));
+            return Ok(reading.map(|_| Some(Transfer::Lent(lent))));
         }
-        if !fits {
+        if !fits && reading.slice().is_some() {
             reading = self.read_one(broker, wanted, copies.of(&wanted.asked)).await?;
             reading.is_final = true;
         }
-        copies.take(reading.length());
-        let Some(slice) = &reading.records else { return Ok(reading.map(|_| None)) };
+        let Some(slice) = reading.slice() else {
+            return Ok(reading.map(|part| match part {
+                AnswerPart::Remote(slice) => Some(Transfer::Remote(slice)),
+                AnswerPart::Bytes(_) | AnswerPart::Slice(_) => None,
+            }));
+        };
+        copies.take(slice.length);
         let charge = broker.shared.copies.charge(slice.length);
         let bytes = BytesMut::zeroed(usize_of(slice.length.0));
         let bytes =
             slice.read_into(bytes).await.map_err(|it| unreadable(broker, wanted.location, it))?;
         broker.engine.core.stats.slices_copied.add(1);
         reading.meter = Some(slice.meter().clone());
-        Ok(reading.map(|_| Some(RemoteRead::Copied(charge.attach(bytes)))))
+        Ok(reading.map(|_| Some(Transfer::Copied(charge.attach(bytes)))))
     }
 }
 
@@ -202,7 +217,7 @@ impl Consumer {
         broker: &BrokerShard,
         Wanted { location, asked, .. }: &Wanted,
         ReadLimit { bytes_max, at_least_one }: ReadLimit,
-    ) -> Result<Reading<ReadSlice>, ErrorCode> {
+    ) -> Result<Reading<AnswerPart>, ErrorCode> {
         let partition = broker.partition(*location)?;
         if !self.may_follow && partition.leadership().is_none() {
             check_epoch(asked.leader_epoch, partition.leader_epoch())?;
@@ -214,7 +229,7 @@ impl Consumer {
         let diverging = diverging(asked, &partition);
         // Who has read beyond the log's end hears where the logs part, as from Kafka.
         let log_end = if matches!(diverging, Ok(Some(_))) { Offset::MAX } else { cursors.log_end };
-        let offset = check(asked, partition.leader_epoch(), &Cursors { log_end, ..cursors })?;
+        let mut offset = check(asked, partition.leader_epoch(), &Cursors { log_end, ..cursors })?;
         let mut reading = Reading::empty(asked.index, &partition, end);
         reading.answer.aborted = self.is_committed.then(Vec::new);
         reading.answer.diverging = diverging?;
@@ -228,6 +243,19 @@ impl Consumer {
         if bytes_max.0 == 0 && !at_least_one {
             return Ok(reading);
         }
+        let local_start = || partition.cell.log().local_start();
+        if end <= offset && offset < local_start() {
+            return Ok(reading);
+        }
+        if offset < local_start() {
+            let is_committed = self.is_committed;
+            let wanted = RemoteRead { offset, end, bytes_max, at_least_one, is_committed };
+            match Box::pin(remote::read(broker, &partition, wanted, &mut reading)).await {
+                Some(local) if local < end => offset = local,
+                Some(_) => return Ok(Reading { is_final: true, lost_to: Some(end), ..reading }),
+                None => return Ok(reading),
+            }
+        }
         let (limit, stable) = (log::ReadLimit::HighWatermark, self.is_committed.then_some(end));
         // The general reads are boxed, because their futures are large and this one is moved.
         let located = match partition.locate_tail(offset, limit, stable, bytes_max).await {
@@ -237,6 +265,10 @@ impl Consumer {
             }
             None => Box::pin(partition.locate(offset, bytes_max, at_least_one)).await,
         };
+        // An eviction during the search has taken the segment, or its aborted transactions.
+        if offset < local_start() && partition.cursors().log_start <= offset {
+            return Ok(Reading { download: Some(Progress::default()), ..reading });
+        }
         let slice = located.map_err(|error| unreadable(broker, *location, error))?;
         // The search may have found damage, and passed over it.
         follower::check_sound(broker, *location, &partition)?;
@@ -251,9 +283,15 @@ impl Consumer {
     }
 }
 
-impl Reading<ReadSlice> {
+impl Reading<AnswerPart> {
+    fn slice(&self) -> Option<&ReadSlice> {
+        if let Some(AnswerPart::Slice(slice)) = &self.records { Some(slice) } else { None }
+    }
+}
+
+impl<R: From<ReadSlice>> Reading<R> {
     /// Where a partition stands, without records.
-    pub fn empty(index: i32, partition: &Partition, end: Offset) -> Reading<ReadSlice> {
+    pub fn empty(index: i32, partition: &Partition, end: Offset) -> Reading<R> {
         let cursors = partition.cursors();
         let answer = PartitionAnswer {
             high_watermark: cursors.high_watermark.to_wire(),
@@ -261,14 +299,22 @@ impl Reading<ReadSlice> {
             log_start: cursors.log_start.to_wire(),
             ..PartitionAnswer::refused(index, ErrorCode::None)
         };
-        Reading { answer, records: None, end, is_final: false, lost_to: None, meter: None }
+        Reading {
+            answer,
+            records: None,
+            end,
+            is_final: false,
+            download: None,
+            lost_to: None,
+            meter: None,
+        }
     }
 
     /// Adds the records that were found.
     pub fn take(&mut self, slice: Option<ReadSlice>) {
         self.answer.records = slice.as_ref().map_or(Records::Empty, |it| Records::Slice(it.length));
         self.is_final = slice.as_ref().is_some_and(ReadSlice::is_of_complete_segment);
-        self.records = slice;
+        self.records = slice.map(R::from);
     }
 }
 
@@ -284,6 +330,7 @@ impl<R> Reading<R> {
             records: None,
             end: Offset(0),
             is_final: true,
+            download: None,
             lost_to: None,
             meter: None,
         }
@@ -300,6 +347,7 @@ impl<R> Reading<R> {
             records: self.records.and_then(form),
             end: self.end,
             is_final: self.is_final,
+            download: self.download,
             lost_to: self.lost_to,
             meter: self.meter,
         }
@@ -346,8 +394,9 @@ impl Limits {
 
     /// Whether a request that has found this is answered.
     pub fn is_due<R>(&self, news: &[(usize, Reading<R>)]) -> bool {
-        let found = news.iter().map(|(_, reading)| reading.length().0).sum();
-        self.bytes_min.0 <= found || news.iter().any(|(_, reading)| reading.is_final)
+        let found: u64 = news.iter().map(|(_, reading)| reading.length().0).sum();
+        let awaits = found == 0 && news.iter().any(|(_, reading)| reading.download.is_some());
+        (self.bytes_min.0 <= found && !awaits) || news.iter().any(|(_, reading)| reading.is_final)
     }
 }
 
@@ -397,7 +446,7 @@ pub fn diverging(
     Ok(departs.then_some(EpochEnd { epoch, end_offset: end }))
 }
 
-fn aborted_answer(ended: Ended) -> AbortedTransaction {
+pub fn aborted_answer(ended: Ended) -> AbortedTransaction {
     AbortedTransaction {
         producer_id: ended.producer_id.0,
         first_offset: ended.first_offset.to_wire(),

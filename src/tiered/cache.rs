@@ -1,0 +1,269 @@
+//! The memory for reads from the bucket: which blocks and tables are kept, and which download may
+//! start. It has no I/O, and takes the time as an argument.
+//!
+//! A download gets its memory before it starts, in the order of the requests. An entry is then
+//! *protected* until its reader has had time to use it, so many readers slow each other down but
+//! never replace each other's entries unread. No reader can hold an entry longer than that.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::{Duration, Instant};
+
+use crate::format::remote::SegmentId;
+use crate::sorting::DynSort;
+use crate::units::Position;
+
+/// The protection of an entry that its reader has yet to come for.
+const UNREAD_FOR: Duration = Duration::from_secs(2);
+/// An entry or a request is dropped so long after its protection has ended.
+const IDLE_MAX: Duration = Duration::from_secs(15);
+/// The pause before a failed download is repeated.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// The pause between two searches for room, each of which looks at all entries.
+const SEARCH_EVERY: Duration = Duration::from_millis(10);
+/// An entry counts as at least this large, which bounds their number.
+const ENTRY_BYTES_MIN: u64 = 8 << 10;
+/// The most downloads that wait for memory. Further readers ask again later.
+const QUEUED_MAX: usize = 1024;
+
+/// A segment's table, or with a position one of its blocks.
+pub type Key = (SegmentId, Option<Position>);
+
+/// A cache of values `V`, whose downloads `D` fail with `E`.
+pub struct Cache<D, V, E> {
+    bytes_max: u64,
+    /// The memory of the entries that are loading or ready.
+    bytes: u64,
+    entries: BTreeMap<Key, Entry<V, E>>,
+    queue: VecDeque<(Key, D)>,
+    search_not_before: Option<Instant>,
+}
+
+struct Entry<V, E> {
+    bytes: u64,
+    stage: Stage<V>,
+    /// The last download's failure. Readers get it until a download succeeds.
+    failure: Option<E>,
+    protected_until: Instant,
+    /// Whether it was requested before its reader needed it.
+    is_ahead: bool,
+}
+
+enum Stage<V> {
+    Queued,
+    Loading,
+    Ready(V),
+    Failed(Instant),
+}
+
+impl<D, V: Clone, E: Clone> Cache<D, V, E> {
+    pub fn new(bytes_max: u64) -> Self {
+        let (entries, queue) = (BTreeMap::new(), VecDeque::new());
+        Cache { bytes_max, bytes: 0, entries, queue, search_not_before: None }
+    }
+
+    /// Returns the value, and protects it. Otherwise its download is queued, unless it is already.
+    pub fn get(
+        &mut self,
+        key: Key,
+        bytes: u64,
+        download: impl FnOnce() -> D,
+        now: Instant,
+    ) -> Result<Option<V>, E> {
+        let may_queue = self.queue.len() < QUEUED_MAX;
+        if !may_queue && !self.entries.contains_key(&key) {
+            return Ok(None);
+        }
+        let entry = self.entries.entry(key).or_insert(Entry::new(bytes, Stage::Failed(now), now));
+        entry.protected_until = now + UNREAD_FOR;
+        match &entry.stage {
+            Stage::Ready(value) => return Ok(Some(value.clone())),
+            Stage::Failed(retry_at) if *retry_at <= now && may_queue => {
+                entry.stage = Stage::Queued;
+                self.queue.push_back((key, download()));
+            }
+            Stage::Queued | Stage::Loading | Stage::Failed(_) => {}
+        }
+        entry.failure.clone().map_or(Ok(None), Err)
+    }
+
+    /// Looks for a value that will be needed soon. `None` means that nobody has asked for it.
+    pub fn peek(&mut self, key: Key, now: Instant) -> Option<Option<V>> {
+        let entry = self.entries.get_mut(&key)?;
+        if self.queue.is_empty() {
+            entry.protected_until = now + UNREAD_FOR;
+        }
+        Some(if let Stage::Ready(value) = &entry.stage { Some(value.clone()) } else { None })
+    }
+
+    /// Whether an entry was read ahead, which shows that its reader is a sequential one.
+    pub fn is_ahead(&self, key: Key) -> bool {
+        self.entries.get(&key).is_some_and(|it| it.is_ahead)
+    }
+
+    /// Sets the end of an entry's protection.
+    pub fn protect_until(&mut self, key: Key, until: Instant) {
+        self.entries.entry(key).and_modify(|it| it.protected_until = until);
+    }
+
+    /// The oldest queued download, if it has its memory now.
+    pub fn next_download(&mut self, now: Instant) -> Option<D> {
+        let key = self.queue.front()?.0;
+        let bytes = self.entries[&key].bytes;
+        if self.bytes_max < self.bytes + bytes {
+            if Some(now) < self.search_not_before {
+                return None;
+            }
+            // A batch may be larger than the cache, and its reader needs a table besides.
+            let is_in_the_way = |(key, it): (&Key, &Entry<V, E>)| {
+                matches!(it.stage, Stage::Loading) || (key.1.is_some() && 0 < it.held_bytes())
+            };
+            if !self.make_room(bytes, now) && self.entries.iter().any(is_in_the_way) {
+                self.search_not_before = Some(now + SEARCH_EVERY);
+                return None;
+            }
+        }
+        self.bytes += bytes;
+        self.entries.entry(key).and_modify(|it| it.stage = Stage::Loading);
+        self.queue.pop_front().map(|it| it.1)
+    }
+
+    /// Reserves memory for new entries that nobody waits for yet, and returns whether their
+    /// download may start. A third of the cache stays free for the readers that do wait.
+    pub fn begin_ahead(&mut self, wanted: &[(Key, u64)], now: Instant) -> bool {
+        let bytes: u64 = wanted.iter().map(|it| it.1.max(ENTRY_BYTES_MIN)).sum();
+        let kept = self.entries.values().filter(|it| !it.is_replaceable(now));
+        if !self.queue.is_empty()
+            || self.bytes_max / 3 * 2 < kept.map(Entry::held_bytes).sum::<u64>() + bytes
+            || !self.make_room(bytes, now)
+        {
+            return false;
+        }
+        self.bytes += bytes;
+        for (key, bytes) in wanted {
+            let entry = Entry { is_ahead: true, ..Entry::new(*bytes, Stage::Loading, now) };
+            assert!(self.entries.insert(*key, entry).is_none());
+        }
+        true
+    }
+
+    /// Takes the outcome of a download.
+    pub fn finish(&mut self, key: Key, outcome: Result<V, E>, now: Instant) {
+        let entry = self.entries.get_mut(&key).expect("a loading entry stays");
+        (entry.stage, entry.failure) = match outcome {
+            Ok(value) => (Stage::Ready(value), None),
+            Err(error) => {
+                self.bytes -= entry.bytes;
+                (Stage::Failed(now + RETRY_AFTER), Some(error))
+            }
+        };
+        entry.protected_until = now + UNREAD_FOR;
+    }
+
+    /// Drops the entries that nobody has wanted lately, and returns whether the last one has gone.
+    pub fn drop_idle(&mut self, now: Instant) -> bool {
+        let had_entries = !self.entries.is_empty();
+        self.entries.retain(|_, it| {
+            matches!(it.stage, Stage::Loading) || now < it.protected_until + IDLE_MAX
+        });
+        self.queue.retain(|(key, _)| self.entries.contains_key(key));
+        self.bytes = self.entries.values().map(Entry::held_bytes).sum();
+        had_entries && self.entries.is_empty()
+    }
+
+    /// Drops unprotected entries, the oldest first, and returns whether so many more bytes fit.
+    fn make_room(&mut self, bytes: u64, now: Instant) -> bool {
+        if self.bytes + bytes <= self.bytes_max {
+            return true;
+        }
+        let replaceable = self.entries.iter().filter(|(_, it)| it.is_replaceable(now));
+        let mut victims = Vec::from_iter(replaceable.map(|(key, it)| (it.protected_until, *key)));
+        victims.dyn_sort();
+        // Some spare room saves the next small entries a search.
+        let limit = self.bytes_max - self.bytes_max / 32;
+        for (_, key) in victims {
+            if self.bytes + bytes <= limit {
+                break;
+            }
+            self.bytes -= self.entries.remove(&key).map_or(0, |it| it.bytes);
+        }
+        self.bytes + bytes <= self.bytes_max
+    }
+}
+
+impl<V, E> Entry<V, E> {
+    fn new(bytes: u64, stage: Stage<V>, now: Instant) -> Self {
+        let bytes = bytes.max(ENTRY_BYTES_MIN);
+        Entry { bytes, stage, failure: None, protected_until: now, is_ahead: false }
+    }
+
+    fn held_bytes(&self) -> u64 {
+        match self.stage {
+            Stage::Loading | Stage::Ready(_) => self.bytes,
+            Stage::Queued | Stage::Failed(_) => 0,
+        }
+    }
+
+    fn is_replaceable(&self, now: Instant) -> bool {
+        matches!(self.stage, Stage::Ready(_)) && self.protected_until <= now
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    type Numbers = Cache<u64, u64, &'static str>;
+
+    fn key(number: u64) -> Key {
+        (SegmentId::default(), Some(Position(number)))
+    }
+
+    #[test]
+    fn a_hundred_readers_get_their_blocks_in_order_within_the_limit() {
+        let (mut cache, mut now) = (Numbers::new(4 * MIB), Instant::now());
+        let (mut waiting, mut downloads) = (Vec::from_iter(0..100), Vec::new());
+        for _ in 0..1000 {
+            waiting.retain(|&it| cache.get(key(it), MIB, || it, now) != Ok(Some(it)));
+            while let Some(number) = cache.next_download(now) {
+                cache.finish(key(number), Ok(number), now);
+                downloads.push(number);
+                assert!(cache.bytes <= 4 * MIB);
+            }
+            now += Duration::from_millis(100);
+        }
+        assert_eq!((waiting, downloads), (Vec::new(), Vec::from_iter(0..100)));
+        assert!(cache.drop_idle(now + 2 * IDLE_MAX));
+        assert_eq!(cache.bytes, 0);
+    }
+
+    #[test]
+    fn a_block_above_the_limit_loads_alone() {
+        let (mut cache, now) = (Numbers::new(4 * MIB), Instant::now());
+        (0..2).for_each(|it| assert_eq!(cache.get(key(it), 9 * MIB, || it, now), Ok(None)));
+        assert_eq!([cache.next_download(now), cache.next_download(now)], [Some(0), None]);
+        cache.finish(key(0), Ok(0), now);
+        assert_eq!(cache.next_download(now + UNREAD_FOR), Some(1));
+        assert_eq!(cache.bytes, 9 * MIB);
+    }
+
+    #[test]
+    fn a_failure_is_repeated_after_a_pause_and_shown_until_a_success() {
+        let (mut cache, now) = (Numbers::new(4 * MIB), Instant::now());
+        assert!(cache.begin_ahead(&[(key(0), MIB)], now));
+        cache.finish(key(0), Err("away"), now);
+        for (now, download) in [(now, None), (now + RETRY_AFTER, Some(0))] {
+            assert_eq!(cache.get(key(0), MIB, || 0, now), Err("away"));
+            assert_eq!(cache.next_download(now), download);
+        }
+        cache.finish(key(0), Ok(7), now);
+        assert_eq!(cache.get(key(0), MIB, || 0, now), Ok(Some(7)));
+    }
+
+    #[test]
+    fn read_ahead_leaves_room_for_waiting_readers() {
+        let (mut cache, now) = (Numbers::new(6 * MIB), Instant::now());
+        assert_eq!((0..6).filter(|it| cache.begin_ahead(&[(key(*it), MIB)], now)).count(), 4);
+    }
+}

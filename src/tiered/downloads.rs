@@ -1,0 +1,311 @@
+//! Downloads tables and blocks into the [`Cache`], and checks them. A reader never blocks: a miss
+//! starts a download, which outlives the request, and the reader asks again after [`Progress`].
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use tokio::sync::watch;
+
+use super::Tier;
+use super::cache::{Cache, Key};
+use super::objects::{Damage, ObjectError, Objects};
+use super::status::{Work, count};
+use crate::disk::mmap::trim_heap;
+use crate::disk::workers::Workers;
+use crate::format::remote::{
+    Block, BlockTable, Catalog, ObjectKind, RemotePartition, RemoteSegment,
+};
+use crate::units::{Offset, u64_of, usize_of};
+
+/// The most downloads that a server runs at a time.
+const DOWNLOADS_MAX: usize = 16;
+/// A small budget allows one download for so many bytes.
+const MEMORY_BYTES_PER_DOWNLOAD: u64 = 2 << 20;
+/// One request reads ahead by so many blocks.
+const RUN_BLOCKS_MAX: usize = 4;
+/// The blocks that are read ahead of a sequential reader.
+const AHEAD_BLOCKS_MAX: usize = 20;
+/// Protections end without a notice, so a reader that waits for memory asks again at this interval.
+const POLL_EVERY: Duration = Duration::from_millis(50);
+
+const REMEDY: &str = "put the object back, for example from the bucket's versions. To give up its \
+    records instead, stop the server and run `uringlog remote repair --accept-loss` on its directory";
+
+/// The state of all reads from the bucket.
+pub(super) struct Downloads {
+    cache: Mutex<Cache<Download, Content, Arc<Failure>>>,
+    workers: Workers,
+    finished: watch::Sender<Progress>,
+    /// The last damage that each partition's readers have met, and the offset after it.
+    damaged: Mutex<BTreeMap<RemotePartition, (Key, Offset)>>,
+}
+
+/// A count of finished downloads, which wraps around.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct Progress(u16);
+
+/// Why a read has no result now.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Miss {
+    /// A download is queued or running.
+    Pending,
+    /// A download has failed, which the status shows. It is repeated while somebody asks.
+    Failed,
+}
+
+/// A segment to read from.
+#[derive(Clone)]
+pub struct Source {
+    /// The bucket.
+    pub tier: Arc<Tier>,
+    /// The segment's partition.
+    pub partition: RemotePartition,
+    /// The segment.
+    pub segment: RemoteSegment,
+}
+
+/// One request: for consecutive blocks or, without any, for the table.
+struct Download {
+    partition: RemotePartition,
+    segment: RemoteSegment,
+    blocks: Vec<Block>,
+}
+
+#[derive(Clone)]
+enum Content {
+    Table(Arc<BlockTable>),
+    Block(Bytes),
+}
+
+struct Failure {
+    error: ObjectError,
+    is_reported: AtomicBool,
+}
+
+impl Downloads {
+    /// A quarter of the memory is left for uploads and for the connections' buffers.
+    pub fn new(memory_bytes: u64) -> Downloads {
+        let threads = usize_of(memory_bytes / MEMORY_BYTES_PER_DOWNLOAD).clamp(2, DOWNLOADS_MAX);
+        Downloads {
+            cache: Mutex::new(Cache::new(memory_bytes / 4 * 3)),
+            workers: Workers::new("remote-read", threads),
+            finished: watch::Sender::default(),
+            damaged: Mutex::default(),
+        }
+    }
+}
+
+impl Source {
+    /// The segment's table.
+    ///
+    /// # Errors
+    /// [`Miss`].
+    pub fn table(&self) -> Result<Arc<BlockTable>, Miss> {
+        let Content::Table(table) = self.get(None)? else { unreachable!("the key is a table's") };
+        Ok(table)
+    }
+
+    /// The bytes of a block. They must not be kept across a wait, or they would not be counted.
+    ///
+    /// # Errors
+    /// [`Miss`].
+    pub fn block(&self, block: Block) -> Result<Bytes, Miss> {
+        let content = self.get(Some(block))?;
+        let Content::Block(bytes) = content else { unreachable!("the key is a block's") };
+        Ok(bytes)
+    }
+
+    /// Lets other readers have a block's memory after this time.
+    pub fn release(&self, block: Block, after: Duration) {
+        let key = (self.segment.id, Some(block.at));
+        lock(&self.tier.downloads.cache).protect_until(key, Instant::now() + after);
+        self.tier.start_downloads();
+    }
+
+    /// Starts the downloads after `block` and before `end`, as far as there is spare memory.
+    pub fn read_ahead(&self, catalog: &Catalog, block: Block, end: Offset) {
+        let (mut cache, now) = (lock(&self.tier.downloads.cache), Instant::now());
+        let is_sequential = cache.is_ahead((self.segment.id, Some(block.at)));
+        let (mut left, mut wanted) = (if is_sequential { AHEAD_BLOCKS_MAX } else { 2 }, Vec::new());
+        let mut spans = catalog.spans_from(block.end).take_while(|it| it.segment.base < end);
+        while let Some(segment) = spans.next().filter(|_| 0 < left).map(|it| it.segment) {
+            let download = |blocks| Download { partition: self.partition.clone(), segment, blocks };
+            let table = cache.peek((segment.id, None), now);
+            let Some(Some(Content::Table(table))) = table else {
+                wanted.extend(table.is_none().then(|| download(Vec::new())));
+                left = left.saturating_sub(usize_of(segment.size.0 >> 20).max(1));
+                continue;
+            };
+            // The window ends with a whole run, so that it moves by one request at a time.
+            let first = table.blocks.partition_point(|it| it.end <= block.end);
+            let last = (first + left).next_multiple_of(RUN_BLOCKS_MAX).min(table.blocks.len());
+            left = left.saturating_sub((last - first).max(1));
+            let mut missing = table.blocks[first..last].to_vec();
+            missing.retain(|it| cache.peek((segment.id, Some(it.at)), now).is_none());
+            let runs = missing.chunk_by(|a, b| a.at + a.size == b.at);
+            let length = (self.tier.options.memory_bytes >> 23).clamp(1, u64_of(RUN_BLOCKS_MAX));
+            let runs = runs.flat_map(|it| it.chunks(usize_of(length)));
+            wanted.extend(runs.map(|it| download(it.to_vec())));
+        }
+        let admitted = wanted.into_iter().take_while(|it| cache.begin_ahead(&it.entries(), now));
+        let admitted = Vec::from_iter(admitted);
+        drop(cache);
+        admitted.into_iter().for_each(|it| self.tier.start(it));
+    }
+
+    fn get(&self, block: Option<Block>) -> Result<Content, Miss> {
+        let (segment, (key, bytes)) = (self.segment, entry_of(&self.segment, block));
+        let download = || Download {
+            partition: self.partition.clone(),
+            segment,
+            blocks: Vec::from_iter(block),
+        };
+        let found = lock(&self.tier.downloads.cache).get(key, bytes, download, Instant::now());
+        self.tier.start_downloads();
+        let failure = match found {
+            Ok(found) => return found.ok_or(Miss::Pending),
+            Err(failure) => failure,
+        };
+        // Only a reader reports it, since an object that was read ahead may have expired meanwhile.
+        if !failure.is_reported.swap(true, Ordering::Relaxed) {
+            self.report(key, block.map_or(segment.end, |it| it.end), &failure.error);
+        }
+        Err(Miss::Failed)
+    }
+
+    fn report(&self, key: Key, end: Offset, error: &ObjectError) {
+        let (status, partition) = (&self.tier.status, Some(&self.partition));
+        match error {
+            ObjectError::Store(error) => status.fail(Work::Read, partition, &error.to_string()),
+            ObjectError::Damaged(..) => {
+                lock(&self.tier.downloads.damaged).insert(self.partition.clone(), (key, end));
+                let message = format!("{error}, so readers wait before offset {end}; {REMEDY}");
+                status.fail(Work::Integrity, partition, &message);
+            }
+        }
+    }
+}
+
+impl Tier {
+    /// To be noted before a read whose miss is waited for.
+    pub fn progress(&self) -> Progress {
+        *self.downloads.finished.borrow()
+    }
+
+    /// Waits until a read that has missed after `seen` is worth repeating.
+    pub async fn progress_after(&self, seen: Progress) {
+        let mut finished = self.downloads.finished.subscribe();
+        drop(tokio::time::timeout(POLL_EVERY, finished.wait_for(|it| *it != seen)).await);
+    }
+
+    /// Repeats a read until its downloads are there. Returns `None` if one has failed.
+    pub async fn wait_for<T>(&self, read: impl Fn() -> Result<T, Miss>) -> Option<T> {
+        loop {
+            let seen = self.progress();
+            match read() {
+                Ok(found) => return Some(found),
+                Err(Miss::Failed) => return None,
+                Err(Miss::Pending) => self.progress_after(seen).await,
+            }
+        }
+    }
+
+    /// Frees idle memory, and ends the problems that no reader can meet any more. `is_deleted` says
+    /// whether a partition's records before an offset are known to be deleted.
+    pub fn tidy_reads(&self, is_deleted: impl Fn(&RemotePartition, Offset) -> bool) {
+        let has_emptied = lock(&self.downloads.cache).drop_idle(Instant::now());
+        if has_emptied {
+            trim_heap();
+            let problems = self.status.problems();
+            problems.iter().for_each(|it| self.status.clear(Work::Read, it.partition.as_ref()));
+        }
+        self.clear_damage(|partition, _, end| is_deleted(partition, end));
+    }
+
+    fn clear_damage(&self, is_over: impl Fn(&RemotePartition, Key, Offset) -> bool) {
+        lock(&self.downloads.damaged).retain(|partition, (key, end)| {
+            let is_over = is_over(partition, *key, *end);
+            if is_over {
+                self.status.clear(Work::Integrity, Some(partition));
+            }
+            !is_over
+        });
+    }
+
+    fn start_downloads(self: &Arc<Tier>) {
+        let next = || lock(&self.downloads.cache).next_download(Instant::now());
+        std::iter::from_fn(next).for_each(|it| self.start(it));
+    }
+
+    fn start(self: &Arc<Tier>, download: Download) {
+        let tier = self.clone();
+        self.downloads.workers.run(move || {
+            for ((key, _), outcome) in download.entries().into_iter().zip(download.run(&tier)) {
+                tier.clear_damage(|_, damaged, _| outcome.is_ok() && damaged == key);
+                let outcome =
+                    outcome.map_err(|error| Arc::new(Failure { error, is_reported: false.into() }));
+                lock(&tier.downloads.cache).finish(key, outcome, Instant::now());
+            }
+            tier.downloads.finished.send_modify(|it| it.0 = it.0.wrapping_add(1));
+            tier.start_downloads();
+        });
+    }
+}
+
+impl Download {
+    fn entries(&self) -> Vec<(Key, u64)> {
+        let blocks = self.blocks.iter().copied().map(Some);
+        let table = self.blocks.is_empty().then_some(None);
+        blocks.chain(table).map(|it| entry_of(&self.segment, it)).collect()
+    }
+
+    /// Returns an outcome for each entry, so that a damaged block does not hide its neighbours.
+    fn run(&self, tier: &Tier) -> Vec<Result<Content, ObjectError>> {
+        let (kind, range) = match self.blocks.first().zip(self.blocks.last()) {
+            Some((first, last)) => (ObjectKind::Log, first.at.0..(last.at + last.size).0),
+            None => (ObjectKind::Indexes, self.segment.table_range()),
+        };
+        let key = self.partition.key(&self.segment, kind);
+        let objects = Objects { bucket: &tier.bucket, partition: &self.partition };
+        let answer = tier.bucket.get_range(&key, range.clone()).map(|it| it.map(Bytes::from));
+        if let Ok(bytes) = &answer {
+            count(&tier.status.downloaded_bytes, bytes.as_ref().map_or(0, |it| u64_of(it.len())));
+            tier.status.clear(Work::Read, Some(&self.partition));
+        }
+        let part = |part: Range<u64>, check: &dyn Fn(Bytes) -> Option<Content>| {
+            let part = usize_of(part.start - range.start)..usize_of(part.end - range.start);
+            let checked = match answer.clone()? {
+                None => Err(Damage::Missing),
+                Some(bytes) if bytes.len() < part.end => Err(Damage::Short),
+                Some(bytes) => check(bytes.slice(part)).ok_or(Damage::Changed),
+            };
+            checked.map_err(|damage| objects.damaged(&key, damage))
+        };
+        if self.blocks.is_empty() {
+            let decode = |bytes: Bytes| BlockTable::decode(&self.segment, &bytes).map(Arc::new);
+            return vec![part(range.clone(), &|bytes| decode(bytes).map(Content::Table))];
+        }
+        // A slice would keep the memory of the whole run.
+        let own = |it: Bytes| if self.blocks.len() == 1 { it } else { Bytes::copy_from_slice(&it) };
+        let block = |block: &Block| {
+            let check =
+                |it: Bytes| (crc32c::crc32c(&it) == block.crc).then(|| Content::Block(own(it)));
+            part(block.at.0..(block.at + block.size).0, &check)
+        };
+        self.blocks.iter().map(block).collect()
+    }
+}
+
+/// The key and the size of a block, or of the table.
+fn entry_of(segment: &RemoteSegment, block: Option<Block>) -> (Key, u64) {
+    let table = segment.table_range();
+    ((segment.id, block.map(|it| it.at)), block.map_or(table.end - table.start, |it| it.size.0))
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,227 @@
+//! Finds the records that only the bucket has: by offset, with their aborted transactions, and by
+//! time. This runs on the partition's shard, and looks only into the cache.
+
+use std::cmp::Reverse;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Tier;
+use super::downloads::{Miss, Source};
+use super::slice::{IN_USE_FOR, RemoteSlice};
+use crate::format::batch::BatchHeader;
+use crate::format::remote::{Block, Catalog, IndexPart, Span};
+use crate::format::{aborted, stored};
+use crate::log::producers::Ended;
+use crate::shard::{FoundRecord, Partition, find_record};
+use crate::sorting::DynSort;
+use crate::units::{ByteCount, Offset, Timestamp, byte_count, usize_of};
+
+/// A partition's records before its local start, as of one moment.
+pub struct RemoteReader<'a> {
+    tier: &'a Arc<Tier>,
+    partition: &'a Partition,
+    catalog: Arc<Catalog>,
+    /// The offsets from the log start to the local start.
+    pub offsets: Range<Offset>,
+}
+
+/// The limits of one read.
+#[derive(Clone, Copy)]
+pub struct RemoteRead {
+    /// The first wanted offset.
+    pub offset: Offset,
+    /// No batch from here on is read.
+    pub end: Offset,
+    /// The limit for the batches.
+    pub bytes_max: ByteCount,
+    /// Whether the first batch comes even if it is larger.
+    pub at_least_one: bool,
+    /// Whether aborted transactions are wanted.
+    pub is_committed: bool,
+}
+
+/// The result of a read.
+pub struct RemoteRecords {
+    /// The batches. There are none if the limits allow none.
+    pub slice: RemoteSlice,
+    /// The aborted transactions that have records among them.
+    pub aborted: Vec<Ended>,
+}
+
+/// A batch of a block.
+struct Batch {
+    header: BatchHeader,
+    last: Offset,
+    range: Range<usize>,
+}
+
+impl<'a> RemoteReader<'a> {
+    /// Returns `None` if all records of the partition are on the disk.
+    pub fn new(tier: &'a Arc<Tier>, partition: &'a Partition) -> Option<RemoteReader<'a>> {
+        let log = partition.cell.log();
+        let offsets = log.cursors().log_start..log.local_start();
+        let catalog = log.catalog().filter(|_| !offsets.is_empty())?.clone();
+        Some(RemoteReader { tier, partition, catalog, offsets })
+    }
+
+    /// Reads from one block. Returns `None` if no batch is left before the local start, which
+    /// happens after a compaction or a loss.
+    ///
+    /// # Errors
+    /// [`Miss`].
+    pub async fn read(&self, read: RemoteRead) -> Result<Option<RemoteRecords>, Miss> {
+        for span in self.spans_from(read.offset) {
+            let (source, offset) = (self.source(span), read.offset.max(span.segment.base));
+            let next = |all: &[Block]| all.get(all.partition_point(|it| it.end <= offset)).copied();
+            let Some(block) = next(&source.table()?.blocks) else { continue };
+            // The block comes last, so that it holds no memory while a table waits for some.
+            let mut aborted = match read.is_committed {
+                true => self.aborted(offset..block.end.min(span.end)).await?,
+                false => Vec::new(),
+            };
+            let bytes = source.block(block)?;
+            source.release(block, IN_USE_FOR);
+            let wanted = batches(&bytes).skip_while(|it| it.last < offset);
+            let mut wanted = wanted.take_while(|it| it.last < span.end).peekable();
+            let Some(start) = wanted.peek().map(|it| it.range.start) else { continue };
+            let fits = |it: &Batch| {
+                let is_due = read.at_least_one && it.range.start == start;
+                it.last < read.end && (is_due || byte_count(it.range.end - start) <= read.bytes_max)
+            };
+            let last = wanted.take_while(fits).last();
+            aborted.retain(|it| last.as_ref().is_some_and(|last| it.first_offset <= last.last));
+            let range = start..last.map_or(start, |it| it.range.end);
+            if bytes.len() / 2 < range.end {
+                source.read_ahead(&self.catalog, block, self.offsets.end);
+            }
+            return Ok(Some(RemoteRecords {
+                slice: RemoteSlice { source, block, range },
+                aborted,
+            }));
+        }
+        Ok(None)
+    }
+
+    /// The first record at or after a time.
+    ///
+    /// # Errors
+    /// [`Miss::Failed`].
+    pub async fn first_from(&self, time: Timestamp) -> Result<Option<FoundRecord>, Miss> {
+        let spans = self.spans_from(self.offsets.start);
+        for span in spans.filter(|it| time <= it.segment.max_timestamp) {
+            for block in self.blocks(span).await?.into_iter().filter(|it| time <= it.max_timestamp)
+            {
+                if let Some(found) = self.find(span, block, time, &mut |it| time <= it).await? {
+                    return Ok(Some(found));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// The first record with the largest timestamp, unless that is before `least`.
+    ///
+    /// # Errors
+    /// [`Miss::Failed`].
+    pub async fn first_of_largest(&self, least: Timestamp) -> Result<Option<FoundRecord>, Miss> {
+        // A segment's and a block's timestamps are only bounds, since records may be deleted.
+        let mut spans = Vec::from_iter(self.spans_from(self.offsets.start));
+        spans.dyn_sort_by_key(|it| Reverse(it.segment.max_timestamp));
+        let mut largest = Timestamp(least.0.max(0) - 1);
+        for span in spans {
+            if span.segment.max_timestamp <= largest {
+                break;
+            }
+            let mut blocks = self.blocks(span).await?;
+            blocks.dyn_sort_by_key(|it| it.max_timestamp);
+            while let Some(block) = blocks.pop().filter(|it| largest < it.max_timestamp) {
+                let least = largest;
+                let mut reaches_bound = |time: Timestamp| {
+                    largest = largest.max(time);
+                    block.max_timestamp <= time
+                };
+                self.find(span, block, least, &mut reaches_bound).await?;
+            }
+        }
+        if least.max(Timestamp(0)) <= largest { self.first_from(largest).await } else { Ok(None) }
+    }
+
+    /// An abort is indexed in the segment of its marker, so the search goes on through later
+    /// segments until all transactions of the range have ended.
+    async fn aborted(&self, offsets: Range<Offset>) -> Result<Vec<Ended>, Miss> {
+        let mut found = Vec::new();
+        for (number, span) in self.spans_from(offsets.start).enumerate() {
+            if 0 < number && span.segment.range_of(IndexPart::Transactions).is_empty() {
+                continue;
+            }
+            let table = self.source(span).table()?;
+            let entries = aborted::whole_entries(&table.transactions);
+            let entries = entries.filter_map(|it| Ended::of_entry(&it));
+            for ended in entries.filter(|it| (offsets.start..span.end).contains(&it.last_offset)) {
+                found.extend(Some(ended).filter(|it| it.first_offset < offsets.end));
+                if offsets.end <= ended.last_stable_offset {
+                    return Ok(found);
+                }
+            }
+            if span.end == span.segment.end && table.first_open.is_none_or(|it| offsets.end <= it) {
+                return Ok(found);
+            }
+        }
+        let local = self.partition.aborted_from_local_start(self.offsets.end, offsets.end).await;
+        found.extend(local.map_err(|_| Miss::Failed)?.ok_or(Miss::Pending)?);
+        Ok(found)
+    }
+
+    /// The first record of a block that has a wanted time, among the batches that reach `least`.
+    async fn find(
+        &self,
+        span: Span,
+        block: Block,
+        least: Timestamp,
+        is_wanted: &mut dyn FnMut(Timestamp) -> bool,
+    ) -> Result<Option<FoundRecord>, Miss> {
+        let (source, start) = (self.source(span), self.offsets.start);
+        let bytes = self.tier.wait_for(|| source.block(block)).await.ok_or(Miss::Failed)?;
+        source.release(block, Duration::ZERO);
+        let limit = self.partition.cell.log().config().decompressed_bytes_max;
+        let served = batches(&bytes).filter(|it| (start..span.end).contains(&it.last));
+        for Batch { header, range, .. } in served.filter(|it| least <= it.header.max_timestamp) {
+            let found = find_record(&header, &bytes[range], start, limit, is_wanted);
+            if let Some(found) = found.ok_or(Miss::Failed)? {
+                return Ok(Some(found));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The blocks that have offsets of the span after the log start.
+    async fn blocks(&self, span: Span) -> Result<Vec<Block>, Miss> {
+        let source = self.source(span);
+        let table = self.tier.wait_for(|| source.table()).await.ok_or(Miss::Failed)?;
+        let count = table.blocks.partition_point(|it| it.end < span.end) + 1;
+        let blocks = table.blocks.iter().take(count).filter(|it| self.offsets.start < it.end);
+        Ok(blocks.copied().collect())
+    }
+
+    fn spans_from(&self, offset: Offset) -> impl Iterator<Item = Span> + '_ {
+        let end = self.offsets.end;
+        let spans = self.catalog.spans_from(offset).take_while(move |it| it.segment.base < end);
+        spans.map(move |it| Span { end: it.end.min(end), ..it })
+    }
+
+    fn source(&self, Span { segment, .. }: Span) -> Source {
+        Source { tier: self.tier.clone(), partition: self.catalog.partition.clone(), segment }
+    }
+}
+
+/// The batches of a block. The upload has checked them, and the download their block's checksum.
+fn batches(block: &[u8]) -> impl Iterator<Item = Batch> + '_ {
+    let mut at = 0;
+    std::iter::from_fn(move || {
+        let header = stored::header(block.get(at..)?).ok()?;
+        let range = at..at + usize_of(header.size.0);
+        at = range.end;
+        Some(Batch { last: header.last_offset().filter(|_| at <= block.len())?, header, range })
+    })
+}

@@ -1,0 +1,43 @@
+//! Batches from the bucket on their way to a socket. A slice only names them, so a consumer that
+//! stops reading holds no memory of the cache. If it resumes later, the block is downloaded again.
+
+use std::io;
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::downloads::Source;
+use crate::format::remote::Block;
+
+/// A block is protected for this time after each use, unless its last byte was sent.
+pub(super) const IN_USE_FOR: Duration = Duration::from_millis(200);
+
+/// Whole batches of one block.
+pub struct RemoteSlice {
+    pub(super) source: Source,
+    pub(super) block: Block,
+    pub(super) range: Range<usize>,
+}
+
+impl RemoteSlice {
+    /// The bytes that are left.
+    pub fn length(&self) -> usize {
+        self.range.len()
+    }
+
+    /// Takes a copy of the next bytes off.
+    ///
+    /// # Errors
+    /// The block has left the cache, and cannot be downloaded now.
+    pub async fn take(&mut self, bytes_max: usize) -> io::Result<Bytes> {
+        let bytes = self.source.tier.wait_for(|| self.source.block(self.block)).await;
+        let bytes = bytes.ok_or_else(|| io::Error::other("the bucket cannot be read"))?;
+        let end = self.range.start + self.length().min(bytes_max);
+        let piece = Bytes::copy_from_slice(&bytes[self.range.start..end]);
+        self.range.start = end;
+        self.source
+            .release(self.block, if end < bytes.len() { IN_USE_FOR } else { Duration::ZERO });
+        Ok(piece)
+    }
+}

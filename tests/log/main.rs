@@ -28,5 +28,6 @@ mod simulation;
 #[path = "../data/size.rs"]
 mod size;
 mod support;
+mod tiering;
 #[cfg(feature = "server")]
 mod transaction_state;

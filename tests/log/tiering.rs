@@ -1,0 +1,172 @@
+//! A log whose first segments are in a bucket: eviction, retention and crashes.
+
+use std::path::Path;
+
+use uringlog::disk::sim::{SimDisk, SimOptions};
+use uringlog::disk::{Disk, Lane, Place, Plan, PlanTag, Step};
+use uringlog::format::remote::{CatalogError, RemotePartition, RemoteSegment, SegmentId};
+use uringlog::log::{Durability, LocalRetention, LogConfig, LogSpec, OpenError, SegmentInfo};
+use uringlog::units::{ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp};
+use uringlog::{TopicId, TopicName};
+
+use crate::support::{self, KILLED, START, Store, batch, config, idempotent};
+
+const DIRECTORY: &str = "/topic-0";
+
+fn spec(durability: Durability) -> LogSpec {
+    support::spec(Path::new(DIRECTORY), config(durability))
+}
+
+/// Segments at the offsets 0, 2, 3, 4 and 5. Offset 0 is an idempotent producer's, and the epoch
+/// changes at offset 3.
+fn filled(seed: u64, durability: Durability) -> Store<SimDisk> {
+    let disk = SimDisk::new(SimOptions { seed, ..SimOptions::default() });
+    let mut store = Store::create(disk, spec(durability));
+    store.append(idempotent(7, 0, 1));
+    for offset in 1..=5 {
+        if offset == 3 {
+            store.log.become_leader(LeaderEpoch(4), START);
+        }
+        store.append(batch(1, 3000, START));
+        store.settle();
+    }
+    store
+}
+
+fn list(store: &mut Store<SimDisk>, info: SegmentInfo) -> bool {
+    let (topic, topic_id) = (TopicName::new("topic").expect("a name"), TopicId([7; 16]));
+    let segment = RemoteSegment {
+        id: SegmentId::default(),
+        base: info.base,
+        end: info.next_base,
+        size: info.size,
+        max_timestamp: info.largest_timestamp,
+        index_bytes: [0; 5],
+    };
+    store.log.add_remote(&RemotePartition { topic, topic_id, partition: PartitionId(0) }, segment)
+}
+
+fn list_before(store: &mut Store<SimDisk>, end: u64) {
+    for info in Vec::from_iter(store.log.uploadable().filter(|it| it.base.0 < end)) {
+        assert!(list(store, info));
+    }
+}
+
+fn evict_before(store: &mut Store<SimDisk>, end: u64) {
+    list_before(store, end);
+    store.settle();
+    store.log.evict(Offset::MAX);
+    store.settle();
+}
+
+/// The log start, the local start and the uploaded end.
+fn borders(Store { log, .. }: &Store<SimDisk>) -> [u64; 3] {
+    [log.cursors().log_start, log.local_start(), log.uploaded_end()].map(|it| it.0)
+}
+
+fn reopened_without(store: Store<SimDisk>, names: &[&str]) -> Result<Store<SimDisk>, OpenError> {
+    let mut disk = store.disk.reopen();
+    let place = |name: &str| Place { directory: Path::new(DIRECTORY).into(), name: name.into() };
+    let steps = names.iter().map(|name| Step::Remove { place: place(name) }).collect();
+    let tag = PlanTag { owner: 9, lane: Lane::Housekeeping, number: 0 };
+    assert_eq!(disk.run(Plan { tag, steps }).result, Ok(()));
+    Ok(Store::open(disk, spec(Durability::Device), KILLED)?.0)
+}
+
+#[test]
+fn only_segments_in_the_durable_catalog_are_evicted() {
+    let mut store = filled(1, Durability::Device);
+    let second = store.log.uploadable().nth(1).expect("four are sealed");
+    assert!(!list(&mut store, second), "it would leave a gap");
+    list_before(&mut store, 3);
+    assert_eq!(store.log.evict(Offset::MAX), 0);
+    let written = store.step().expect("the catalog is due");
+    list_before(&mut store, 5);
+    store.log.complete(written, START);
+    assert_eq!(store.log.evict(Offset::MAX), 2);
+    store.settle();
+    store.log.forget_remote_from(Offset(4));
+    assert_eq!(store.log.evict(Offset::MAX), 1);
+    assert_eq!(borders(&store), [0, 4, 4]);
+}
+
+#[test]
+fn a_power_cut_at_any_step_keeps_the_start_the_epochs_and_the_producers() {
+    for durability in [Durability::Device, Durability::PageCache] {
+        for run in 0.. {
+            let mut store = filled(run, durability);
+            store.disk.crash_after_steps(run / 4);
+            [3, 5].into_iter().for_each(|end| evict_before(&mut store, end));
+            let is_over = !store.disk.is_crashed();
+            assert!(!is_over || borders(&store) == [0, 5, 5]);
+            let opened = Store::open(store.disk.crash(), spec(durability), KILLED);
+            let mut store = opened.expect("it opens").0;
+            let [start, local, uploaded] = borders(&store);
+            assert!(start == 0 && local <= uploaded, "run {run}: {start} {local} {uploaded}");
+            let read = store.read_from(Offset(local));
+            assert!((local..5).all(|it| read.contains(&(it, it))), "run {run}: {read:?}");
+            let epochs = [2, 3].map(|it| store.log.epoch_of(Offset(it)));
+            assert_eq!(epochs, [0, 4].map(|it| Some(LeaderEpoch(it))), "run {run}");
+            assert!(store.append(idempotent(7, 0, 1)).duplicate, "run {run}");
+            if is_over {
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn retention_counts_each_byte_once_and_crosses_the_border() {
+    let mut store = filled(1, Durability::Device);
+    evict_before(&mut store, 3);
+    list_before(&mut store, 5);
+    let size = store.log.segments().next().expect("a segment").size.0;
+    for (kept, expected) in [(5, [0, 3, 5]), (4, [2, 3, 5]), (2, [4, 4, 5]), (1, [5, 5, 5])] {
+        let retention_bytes = Some(ByteCount(kept * size));
+        store.log.reconfigure(LogConfig { retention_bytes, ..config(Durability::Device) });
+        store.log.retain(START);
+        assert_eq!(borders(&store), expected, "{kept} segments");
+    }
+    assert_eq!(store.log.catalog(), None);
+}
+
+#[test]
+fn overlapping_segments_delete_nothing_within_the_retention() {
+    let mut store = filled(1, Durability::Device);
+    let (first, all) = (store.log.segments().next().expect("a segment"), store.log.size());
+    for (base, end) in [(0, 3), (2, 4), (3, 5)] {
+        let (base, next_base, size) = (Offset(base), Offset(end), ByteCount(6000));
+        assert!(list(&mut store, SegmentInfo { base, next_base, size, ..first }));
+    }
+    evict_before(&mut store, 5);
+    let retention_bytes = Some(ByteCount(all.0 - 1000));
+    store.log.reconfigure(LogConfig { retention_bytes, ..config(Durability::Device) });
+    store.log.retain(START);
+    assert_eq!(borders(&store), [0, 5, 5]);
+}
+
+#[test]
+fn an_idle_partition_rolls_once_its_other_segments_are_uploaded() {
+    let mut store = filled(1, Durability::Device);
+    let retention = LocalRetention { ms: Some(1000), bytes: None };
+    for (uploaded, after_ms, segments) in [(4, 1001, 5), (5, 1000, 5), (5, 1001, 6), (6, 9999, 6)] {
+        list_before(&mut store, uploaded);
+        store.log.roll_for_upload(retention, Timestamp(START.0 + after_ms));
+        store.settle();
+        assert_eq!(store.log.segments().count(), segments);
+    }
+}
+
+#[test]
+fn lost_local_files_never_hide_the_records_in_the_bucket() {
+    let (fourth, fifth) = ("00000000000000000004.log", "00000000000000000005.log");
+    let without = |names: &[&str]| {
+        let mut store = filled(1, Durability::Device);
+        evict_before(&mut store, 4);
+        reopened_without(store, names).map(|it| (borders(&it), it.log.epoch_of(Offset(0))))
+    };
+    let whole = Ok(([0, 4, 4], Some(LeaderEpoch(0))));
+    assert_eq!(without(&["leader-epoch-checkpoint"]), whole);
+    assert_eq!(without(&[fourth, fifth]), whole);
+    assert_eq!(without(&[fourth]), Err(CatalogError::Gap(Offset(4), Offset(5)).into()));
+}

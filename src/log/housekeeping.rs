@@ -553,7 +553,12 @@ impl PartitionLog {
     }
 
     fn rename_steps(&self, pending_delete: &PendingDelete) -> Steps {
-        let renames = self.deleted_steps(pending_delete.base, pending_delete.extras);
+        let mut renames = self.deleted_steps(pending_delete.base, pending_delete.extras);
+        // An evicted `.log` that a power cut brings back is served again. It must then have its
+        // snapshot and its successors, so its own rename is durable first.
+        if self.catalog().is_some() {
+            renames.insert(1, Step::SyncDirectory { directory: self.directory.clone() });
+        }
         self.name_sync().into_iter().chain(renames).collect()
     }
 

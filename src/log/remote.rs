@@ -114,7 +114,8 @@ impl PartitionLog {
     }
 
     /// The offset before which the local segments have outlived `retention`, uploaded or not. On a
-    /// full disk that includes the oldest one.
+    /// full disk that includes the oldest one. It also includes a segment that was damaged after its
+    /// upload, so that readers get the intact copy.
     pub fn locally_expired_end(&self, retention: LocalRetention, now: Timestamp) -> Offset {
         // An eviction loses nothing, so a timestamp that is unread or in the future holds up none.
         let segments = Vec::from_iter(self.segments().map(|it| match now < it.largest_timestamp {
@@ -126,7 +127,12 @@ impl PartitionLog {
         config.cleanup_policy.delete = true;
         let count = retention::expired(self.retention_view(&segments), &config, now).count();
         let least = usize::from(self.housekeeping.skips_delay && !self.sealed.is_empty());
-        segments[..count.max(least)].last().map_or(self.first_base(), |it| it.next_base)
+        let damaged = self.corrupt_ranges.iter().rfind(|it| it.to.offset <= self.uploaded_end());
+        let damaged =
+            damaged.map_or(0, |at| self.sealed.partition_point(|it| it.base <= at.segment));
+        segments[..count.max(least).max(damaged)]
+            .last()
+            .map_or(self.first_base(), |it| it.next_base)
     }
 
     /// Rolls the active segment if it is the only one still to upload and has outlived `retention`.

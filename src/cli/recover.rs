@@ -5,11 +5,15 @@ use std::io::{self, ErrorKind, Write};
 use std::net::{Ipv4Addr, SocketAddr};
 
 use super::args;
+use crate::broker::files::remote_guard;
 use crate::config::{ConfigError, ServerConfig};
 use crate::ring::limits;
 use crate::server::lifecycle::ServerOptions;
 use crate::server::memory;
 use crate::server::{RecoverError, recover};
+
+const NOT_FOR_KAFKA: &str = "not ready for Apache Kafka: some records are only in the bucket; \
+                             `uringlog remote download` brings them back to the disk\n";
 
 /// Why the command fails.
 #[derive(Debug, thiserror::Error)]
@@ -48,7 +52,8 @@ pub fn run(options: &args::Recover, out: &mut impl Write) -> Result<(), RecoverC
         log_levels: None,
         faults: None,
     })?;
-    match write!(out, "{recovery}").and_then(|()| out.flush()) {
+    let warning = if remote_guard::exists(&options.dir) { NOT_FOR_KAFKA } else { "" };
+    match write!(out, "{recovery}{warning}").and_then(|()| out.flush()) {
         // Whoever read the output has seen enough.
         Err(error) if error.kind() != ErrorKind::BrokenPipe => {
             Err(RecoverCommandError::Output(error))

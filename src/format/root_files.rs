@@ -15,6 +15,8 @@ pub const LOCK: &str = ".lock";
 pub const BOOTSTRAP: &str = "bootstrap.checkpoint";
 /// The folder in which Kafka's tiered storage caches indexes.
 pub const REMOTE_INDEXES: &str = "remote-log-index-cache";
+/// An empty folder that keeps Kafka from starting while records are only in a bucket.
+pub const REMOTE_GUARD: &str = "RUN_uringlog_remote_download_BEFORE_STARTING_KAFKA";
 /// Kafka's temporary file for [`checkpoint::LOG_STARTS`]. The server leaves it empty, as a marker
 /// that vanishes when another program writes that checkpoint.
 pub const LOG_STARTS_MARKER: &str = "log-start-offset-checkpoint.tmp";
@@ -49,6 +51,7 @@ const OWN: &[&str] = &[
     LOCK,
     BOOTSTRAP,
     REMOTE_INDEXES,
+    REMOTE_GUARD,
     BOOT_ID,
     CLUSTER_MEMBER,
     CLUSTER_MARKS,

@@ -19,6 +19,7 @@ use crate::broker::cluster::member::{Attachment, Departure, GivesUp, Joining, Me
 use crate::broker::files::capacity;
 use crate::broker::files::directory::DataDirectory;
 use crate::broker::files::log_dir::LogDir;
+use crate::broker::files::remote_guard;
 use crate::broker::files::startup_state::StartupState;
 use crate::broker::listeners::Listeners;
 use crate::broker::metadata::log_levels::LogLevels;
@@ -369,6 +370,9 @@ impl Server {
         root.write_checkpoints(&all.reports)?;
         if !all.failed.is_empty() {
             return Err(StopError::Unclosed(all.failed));
+        }
+        if self.shared.tier.is_some() || remote_guard::exists(root.path()) {
+            remote_guard::update(root.path())?;
         }
         retire_journals(root.path())?;
         if 0 < all.unrecovered {

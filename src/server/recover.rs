@@ -7,7 +7,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use crate::broker::files::directory::{DataDirectory, DirectoryError};
-use crate::broker::files::{capacity, member};
+use crate::broker::files::{capacity, member, remote_guard};
 use crate::broker::state::commands::Opened;
 use crate::disk::fs;
 use crate::disk::lock::DirectoryLock;
@@ -110,8 +110,8 @@ impl fmt::Display for Recovery {
             }
             return writeln!(
                 f,
-                "cluster member: the segments have all that the journals had. The next start, of \
-                 uringlog or Apache Kafka, checks the logs and claims no clean stop"
+                "cluster member: the segments have all that the journals had. The next start \
+                 checks the logs and claims no clean stop"
             );
         };
         for ((topic, partition), report) in partitions {
@@ -150,6 +150,7 @@ pub fn recover(mut options: ServerOptions) -> Result<Recovery, RecoverError> {
     let opened = DataDirectory::open(&options.directory, options.config.node_id, None, now());
     let directory = opened.map_err(StartError::from)?;
     let (root, id) = (directory.path(), directory.id());
+    remote_guard::update(root).map_err(StartError::from)?;
     if are_journals_retired(root, id).map_err(StartError::from)? && directory.was_clean {
         return Ok(Recovery::Clean);
     }
@@ -176,7 +177,7 @@ pub fn recover(mut options: ServerOptions) -> Result<Recovery, RecoverError> {
         Server::open(options, chosen, directory, |_: &_| Ok(journals), None, nobody, None)?;
     let partitions = server.wait_until_ready(|| false).expect("nobody gives up");
     match server.stop() {
-        // Only tiered folders are left unrecovered. Kafka recovers those, and can start now.
+        // Only tiered folders without a catalog are left unrecovered. Kafka recovers its own.
         Ok(()) | Err(StopError::Unrecovered(_)) => {}
         Err(error) => return Err(error.into()),
     }
@@ -191,7 +192,8 @@ fn of_member(root: &Path, node: BrokerId) -> Result<Recovery, StartError> {
     let directory = DataDirectory::open_locked(root, lock, node, None, now())?;
     directory.begin()?;
     let replayed = replay_journals(root, directory.id(), u32::MAX)?;
-    // That lets Apache Kafka start on the directory.
+    remote_guard::update(root)?;
+    // That lets Apache Kafka start on the directory, unless records are only in the bucket.
     retire_journals(root)?;
     Ok(Recovery::Member(replayed))
 }

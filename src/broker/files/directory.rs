@@ -302,6 +302,7 @@ impl DataDirectory {
                 Ok(directory) if is_deleted(&directory) => {}
                 Ok(_) => strangers.push(format!("{path:?} is a copy or a stray partition")),
                 Err(_) if name == root_files::LOST_AND_FOUND || name == KAFKA_GUARD_NAME => {}
+                Err(_) if name == root_files::REMOTE_GUARD => {}
                 Err(error) => {
                     strangers
                         .push(format!("{path:?} is not the directory of a partition ({error})"));

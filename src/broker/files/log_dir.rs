@@ -1,6 +1,7 @@
 //! All that the broker holds of one data directory.
 
 use std::path::Path;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 use crate::broker::files::directory::DataDirectory;
@@ -15,6 +16,8 @@ pub struct LogDir {
     pub root: DataDirectory,
     /// The space that is held for a full disk.
     pub reserve: Arc<Reserve>,
+    /// Whether this run has made the [guard](super::remote_guard) durable.
+    pub has_remote_guard: AtomicBool,
     startup_state: OnceLock<StartupState>,
 }
 
@@ -22,7 +25,7 @@ impl LogDir {
     /// The directory before its journals are replayed.
     pub fn new(root: DataDirectory, reserve_bytes: ByteCount) -> LogDir {
         let reserve = Reserve::new(root.path(), reserve_bytes);
-        LogDir { root, reserve, startup_state: OnceLock::new() }
+        LogDir { root, reserve, has_remote_guard: false.into(), startup_state: OnceLock::new() }
     }
 
     /// Where it is.

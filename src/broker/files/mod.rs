@@ -16,6 +16,10 @@ pub(crate) mod tiered;
 
 pub mod directory;
 
+pub mod catalog;
+
+pub mod remote_guard;
+
 pub mod log_dir;
 
 pub mod founding;

@@ -1,6 +1,8 @@
 //! Recognises the folder of a partition whose first records Apache Kafka has moved to remote
 //! storage. This server would announce the first local offset as the log start. Kafka's replicas
 //! take the log start from their leader, and delete the remote segments before it.
+//!
+//! A folder that this server has tiered looks the same once it has lost its catalog.
 
 use std::path::Path;
 
@@ -20,9 +22,10 @@ const SWITCHES: [&str; 2] = ["remote.storage.enable", "confluent.tier.enable"];
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
     "its topic has {switch}=true, and the offsets {start} to before {local_start} are in tiered \
-     storage, which uringlog cannot read. Serve it with Apache Kafka, and copy the records from \
-     there if they are to move. Its folder is left as it is; switching that config off gives those \
-     records up"
+     storage, but its folder has no {CATALOG_NAME}. If uringlog has uploaded them, or they were \
+     deleted, stop the server and run `uringlog remote repair` on its directory. If Apache Kafka \
+     has, uringlog cannot read them: serve it with Kafka, and copy the records from there if they \
+     are to move. Its folder is left as it is; switching that config off gives those records up"
 )]
 pub(crate) struct RemoteRecords {
     switch: &'static str,

@@ -14,9 +14,14 @@ use crate::units::{Offset, u64_of};
 
 /// Evicts the segments that are due now.
 pub(super) async fn run(job: &Job) -> Result<(), String> {
+    // Some programs leave empty folders out when they copy a directory.
+    if job.look(|log| log.cursors().log_start < log.local_start()) {
+        super::place_guard(&job.broker).await?;
+    }
     let due = job.look(|log| log.locally_expired_end(job.retention, now()));
     while let Some(end) = job.look(|log| next_end(log, due)).filter(|_| job.is_current()) {
         let spans = job.look(|log| spans_before(log, end));
+        super::place_guard(&job.broker).await?;
         let outcomes = join_all(spans.iter().map(|span| check(job, *span))).await;
         if !job.is_current() || spans != job.look(|log| spans_before(log, end)) {
             break;

@@ -3,6 +3,8 @@
 
 mod upload;
 
+mod guard;
+
 mod eviction;
 
 use std::cell::Cell;
@@ -12,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+pub use self::guard::place_guard;
 use crate::broker::metadata::image::Topic;
 use crate::broker::state::BrokerShard;
 use crate::config::{Tiering, TopicConfigs};

@@ -14,7 +14,7 @@ use crate::format::checksums::CHECKSUMS_NAME;
 use crate::format::journal_count::KAFKA_GUARD_NAME;
 use crate::format::loss_report::Loss;
 use crate::format::names::{CLUSTER_METADATA, DirectoryState, PartitionDirectory};
-use crate::format::root_files::REMOTE_INDEXES;
+use crate::format::root_files::{REMOTE_GUARD, REMOTE_INDEXES};
 use crate::format::{clean_shutdown, journal, properties};
 use crate::inspect::holder;
 use crate::inspect::places::root_of;
@@ -38,7 +38,7 @@ pub fn partition_of(path: &Path) -> Option<PartitionDirectory> {
 /// A folder that is no partition's.
 pub fn stranger(path: &Path) -> Option<Finding> {
     let is_known =
-        path.file_name().is_some_and(|it| it == REMOTE_INDEXES || it == KAFKA_GUARD_NAME);
+        [REMOTE_INDEXES, KAFKA_GUARD_NAME, REMOTE_GUARD].iter().any(|it| path.ends_with(it));
     let what = "no folder of a partition: Kafka refuses to start on a directory with it";
     (!is_known).then(|| Finding::damage(path, None, what))
 }

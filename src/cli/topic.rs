@@ -1,5 +1,6 @@
 //! `uringlog topic`: list, create, describe, alter, trim, delete.
 
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::time::Duration;
 
@@ -221,7 +222,10 @@ async fn describe<W: Write>(
         let resource = Resource::Topic(name.to_string());
         let mut settings = client.settings(&resource).await?;
         settings.retain(|setting| setting.source == "DYNAMIC_TOPIC_CONFIG");
-        let ends = ends(client, &topic).await?;
+        let mut ends = ends(client, &topic).await?;
+        if settings.iter().any(enables_tiering) {
+            add_tiered_ends(client, &topic, &mut ends).await?;
+        }
         described.push((topic, settings, ends));
     }
     if output.json {
@@ -242,6 +246,9 @@ struct Ends {
     log_start: Option<i64>,
     stability: Option<Stability>,
     transaction: Option<Oldest>,
+    /// This and the next are asked only of a tiered topic.
+    local_start: Option<i64>,
+    last_tiered: Option<i64>,
 }
 
 impl Ends {
@@ -268,9 +275,36 @@ async fn ends(client: &Client, topic: &Topic) -> Result<Vec<Ends>, CommandError>
             log_start: start.and_then(|(_, found)| found.as_ref().ok()).map(|it| it.offset),
             stability: stability.get(&at).copied(),
             transaction: oldest.remove(&at),
+            ..Ends::default()
         }
     });
     Ok(each.collect())
+}
+
+fn enables_tiering(setting: &Setting) -> bool {
+    setting.name == "remote.storage.enable"
+        && setting.value.as_ref().is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
+}
+
+/// An older broker refuses these lookups, which leaves the offsets unknown.
+async fn add_tiered_ends(
+    client: &Client,
+    topic: &Topic,
+    ends: &mut [Ends],
+) -> Result<(), ClientError> {
+    let wanted = partitions::led(std::slice::from_ref(topic));
+    let find = async |target| -> Result<BTreeMap<i32, i64>, ClientError> {
+        let found = client.try_lookup_offsets(&wanted, target, Asker::Consumer).await?;
+        let found = found.into_iter().filter_map(|(at, it)| Some((at.partition, it.ok()?.offset)));
+        Ok(found.filter(|(_, offset)| 0 <= *offset).collect())
+    };
+    let local = find(timestamp::EARLIEST_LOCAL).await?;
+    let tiered = find(timestamp::LATEST_TIERED).await?;
+    for (one, ends) in topic.partitions.iter().zip(ends) {
+        ends.local_start = local.get(&one.index).copied();
+        ends.last_tiered = tiered.get(&one.index).copied();
+    }
+    Ok(())
 }
 
 fn heading(topic: &Topic, settings: &[Setting]) -> String {
@@ -297,6 +331,10 @@ fn partitions_table(topic: &Topic, ends: &[Ends]) -> Table {
     if ends.iter().any(Ends::is_held) {
         columns.extend([right("LAST-STABLE"), right("TRANSACTION-AGE")]);
     }
+    let common = columns.len();
+    if ends.iter().any(|it| it.local_start.is_some()) {
+        columns.extend([right("LOCAL-START"), right("LAST-TIERED")]);
+    }
     let mut table = Table::new(&columns);
     for (one, ends) in topic.partitions.iter().zip(ends) {
         let has_leader = one.leader >= 0;
@@ -322,7 +360,8 @@ fn partitions_table(topic: &Topic, ends: &[Ends]) -> Table {
                 None => Cell::known(None),
             },
         ];
-        table.row(cells.into_iter().take(columns.len()));
+        let tiered = [ends.local_start, ends.last_tiered].map(Cell::known);
+        table.row(cells.into_iter().take(common).chain(tiered).take(columns.len()));
     }
     table
 }
@@ -347,6 +386,8 @@ fn detail(topic: &Topic, settings: &[Setting], ends: &[Ends]) -> Value {
             "replicas": one.replicas,
             "in_sync": one.in_sync,
             "log_start_offset": ends.log_start,
+            "local_start_offset": ends.local_start,
+            "last_tiered_offset": ends.last_tiered,
             "high_watermark": ends.stability.map(|it| it.high_watermark),
             "last_stable_offset": ends.stability.map(|it| it.last_stable),
             "oldest_open_transaction_age_ms": ends.transaction_age_ms(),
@@ -523,7 +564,7 @@ mod tests {
     #[test]
     fn partitions_stand_below_each_other() {
         let stability = Some(Stability { last_stable: 123_456, high_watermark: 123_456 });
-        let ends = [Ends { log_start: Some(0), stability, transaction: None }, Ends::default()];
+        let ends = [Ends { log_start: Some(0), stability, ..Ends::default() }, Ends::default()];
         let expected = "\
 PARTITION  LEADER  EPOCH  REPLICAS  IN-SYNC  LOG-START  HIGH-WATERMARK
         0       1      3  1,2       1,2              0          123456

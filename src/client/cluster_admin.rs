@@ -30,6 +30,8 @@ pub mod timestamp {
     pub const MAX: i64 = -3;
     /// The first offset that is on this broker's own disk.
     pub const EARLIEST_LOCAL: i64 = -4;
+    /// The last offset that is in tiered storage.
+    pub const LATEST_TIERED: i64 = -5;
 }
 
 /// What DescribeConfigs calls a topic.

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::metadata::registration::Role;
 use crate::broker::state::BrokerShard;
+use crate::broker::tiering::tiering_of;
 use crate::config::ServerConfig;
 use crate::coordinator::group::UnservedKind;
 use crate::coordinator::group::progress::Progress;
@@ -15,6 +16,7 @@ use crate::monitor::limits::{self, Usage};
 use crate::monitor::mismatches::Mismatches;
 use crate::monitor::replicas::{self, Counts, Replica};
 use crate::monitor::segments::Segments;
+use crate::monitor::tiering::{Tiered, Unreadable};
 use crate::monitor::transactions::{self, Oldest, Unfinished};
 use crate::monitor::unserved::Unserved;
 use crate::shard::{Partition, ShardStats, Traffic, now, runtime};
@@ -84,8 +86,11 @@ pub struct Figures {
     pub opened_end: Option<Offset>,
     /// How many producers it remembers.
     pub producers: usize,
+    /// Its size on the disk.
     pub bytes: Option<u64>,
+    /// The whole log, with the segments that are only in the bucket.
     pub segments: Option<Segments>,
+    pub tiered: Option<Box<Tiered>>,
     pub traffic: Traffic,
     /// In a cluster.
     pub replica: Option<Box<Replica>>,
@@ -124,6 +129,7 @@ impl Figures {
         producers: 0,
         bytes: None,
         segments: None,
+        tiered: None,
         traffic: Traffic { records_in: 0, bytes_in: 0, bytes_out: 0 },
         replica: None,
     };
@@ -134,8 +140,9 @@ pub async fn take(broker: &BrokerShard) -> Census {
     let (image, now, mut pace) = (broker.image(), now(), Pace(Instant::now() + SLICE));
     let stats = broker.engine.stats().with_channel(&broker.peers.channel);
     let (groups, coordinators_loading) = groups(broker, &mut pace).await;
-    let mut partitions = Vec::new();
+    let (mut partitions, unreadable) = (Vec::new(), Unreadable::of(&broker.shared));
     for topic in image.topics() {
+        let tiering = tiering_of(broker, topic);
         let is_own =
             |number: &PartitionId| broker.location_of(topic.id, *number).shard == broker.shard;
         for number in held(&image, topic, broker.shared.node).filter(is_own) {
@@ -145,7 +152,8 @@ pub async fn take(broker: &BrokerShard) -> Census {
                     let is_old =
                         broker.openings.is_old((topic.id, number)) && !image.is_of_cluster();
                     let opened_end = is_old.then(|| partition.opened_end());
-                    Figures { opened_end, ..of_open(&partition, now) }
+                    let tiered = Tiered::of(&partition, tiering, &unreadable, now).map(Box::new);
+                    Figures { opened_end, tiered, ..of_open(&partition, now) }
                 }
                 None => of_closed(broker, topic, number),
             };
@@ -225,9 +233,12 @@ fn of_open(partition: &Partition, now: Timestamp) -> Figures {
         true => SegmentInfo { largest_timestamp: Timestamp::NONE, ..it },
         false => it,
     };
-    let segments = &Vec::from_iter(log.segments().map(estimate));
-    let segments =
-        Segments::of(RetentionView { segments, high_watermark, log_start }, log.config(), now);
+    let mut segments = log.remote_segments();
+    let remote_count = segments.len();
+    segments.extend(log.segments().map(estimate));
+    let bytes = segments[remote_count..].iter().map(|it| it.size.0).sum();
+    let view = RetentionView { segments: &segments, high_watermark, log_start };
+    let segments = Segments::of(view, remote_count, log.config(), now);
     Figures {
         state,
         cause,
@@ -239,8 +250,9 @@ fn of_open(partition: &Partition, now: Timestamp) -> Figures {
         transaction: log.producers().oldest_open().map(|it| Oldest::of(it, now)),
         opened_end: None,
         producers: log.producers().len(),
-        bytes: Some(segments.all.bytes),
+        bytes: Some(bytes),
         segments: Some(segments),
+        tiered: None,
         traffic: partition.cell.meter.read(),
         replica: None,
     }

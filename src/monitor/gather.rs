@@ -22,6 +22,7 @@ use crate::monitor::memory::Shortages;
 use crate::monitor::remote::{self, Question, Remote};
 use crate::monitor::rest::RestTraffic;
 use crate::monitor::survey::{Shard, Survey};
+use crate::monitor::tiering::TieredStorage;
 use crate::shard::{Mailbox, ShardStats, now, runtime};
 use crate::units::{PartitionId, Timestamp, TopicId};
 
@@ -53,6 +54,8 @@ struct Asking {
     host: Source<Host>,
     /// The kinds of unserved groups that the log has named.
     unserved: BTreeSet<&'static str>,
+    /// Whether the log has said that the settings keep tiered partitions from the bucket.
+    is_tiering_reported: bool,
     newest: Option<Arc<Survey>>,
     warned: Warned,
     shortages: Shortages,
@@ -72,8 +75,16 @@ impl Monitor {
         let (loaded, arrivals) = mpsc::channel();
         let (warned, tracker) = (Warned::default(), Tracker::new(arrivals));
         let (host, unserved, shortages) = (Source::new(), BTreeSet::new(), Shortages::default());
-        let asking =
-            Asking { shards: sources, host, unserved, newest: None, warned, shortages, tracker };
+        let asking = Asking {
+            shards: sources,
+            host,
+            unserved,
+            is_tiering_reported: false,
+            newest: None,
+            warned,
+            shortages,
+            tracker,
+        };
         let uptime_ms = i64::try_from(shared.started.elapsed().as_millis()).unwrap_or(0);
         let started = Timestamp(now().0 - uptime_ms);
         let asking = Arc::new(Mutex::new(asking));
@@ -129,6 +140,7 @@ impl Monitor {
         let rest_refusals = self.rest.memory_refusals.load(Ordering::Relaxed);
         let shortages = asking.shortages.follow(&survey, rest_refusals);
         asking.warn_of_unserved(&survey);
+        asking.warn_of_tiering(TieredStorage::of(&survey, &topics).misconfiguration());
         let read = survey.read_topics(&topics);
         self.histories().follow(&survey, &read);
         let beyond_end = asking.tracker.follow(&survey, &read, &suspects);
@@ -196,6 +208,13 @@ impl Asking {
             if self.unserved.insert(kind) {
                 tracing::warn!(target: LOGGER, "{sentence}");
             }
+        }
+    }
+
+    fn warn_of_tiering(&mut self, sentence: Option<String>) {
+        let is_known = std::mem::replace(&mut self.is_tiering_reported, sentence.is_some());
+        if let Some(sentence) = sentence.filter(|_| !is_known) {
+            tracing::warn!(target: LOGGER, "{sentence}");
         }
     }
 

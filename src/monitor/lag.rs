@@ -153,10 +153,12 @@ fn partition_of<'a>(row: &'a Row<'a>) -> Partition<'a> {
         producer_id: it.producer_id.0,
         age_ms: i64::try_from(it.age.as_millis()).unwrap_or(i64::MAX),
     });
+    let unreadable = row.figures.tiered.as_ref().filter(|it| it.is_unreadable);
     Partition {
         topic: row.topic.name.as_str(),
         number: i32::try_from(row.number.0).expect("partitions are numbered as on the wire"),
         log,
+        readable_from: unreadable.map(|it| it.local_start.to_wire()),
         transaction,
         ..Partition::default()
     }

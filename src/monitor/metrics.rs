@@ -12,6 +12,7 @@ use crate::monitor::exposition::{Exposition, Labels};
 use crate::monitor::lag::{self, GroupLag};
 use crate::monitor::listing::{bounded, highest};
 use crate::monitor::survey::{Row, Survey, Topics, bytes_of};
+use crate::monitor::tiering::{self, TieredStorage};
 use crate::monitor::{beyond_end, mismatches};
 use crate::shard::{ShardStats, Traffic};
 
@@ -41,6 +42,7 @@ pub(super) fn write(out: &mut Exposition, survey: &Survey, series_max: usize) {
     mismatches::write(out, survey);
     of_transactions(out, survey, &topics);
     of_broker(out, survey, &topics, &groups);
+    TieredStorage::of(survey, &topics).write(out);
     if let Some(member) = Member::of(survey, &topics) {
         member.write(out);
     }
@@ -190,6 +192,7 @@ fn of_partitions(out: &mut Exposition, topics: &Topics<'_>, limit: usize) -> usi
         let name = format!("uringlog_partition_{name}");
         out.family(&name, help, &series, |row| Some(count(row.figures.traffic)));
     }
+    tiering::write_partitions(out, &series);
     if series.iter().any(|(_, row)| row.figures.replica.is_some()) {
         of_replicas(out, &series);
     }

@@ -48,6 +48,8 @@ mod beyond_end;
 
 mod mismatches;
 
+mod tiering;
+
 mod listing;
 
 pub mod diagnosis;

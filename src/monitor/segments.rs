@@ -33,21 +33,34 @@ pub struct Segments {
     pub all: Run,
     /// Oldest first; the last is the active segment alone.
     pub runs: Vec<Run>,
+    /// The runs before this offset are only in the bucket.
+    pub local_base: Offset,
     pub outlook: Outlook,
     pub is_compacted: bool,
 }
 
 impl Segments {
-    pub fn of(view: RetentionView<'_>, config: &LogConfig, now: Timestamp) -> Segments {
+    /// The first `remote_count` segments of `view` are only in the bucket.
+    pub fn of(
+        view: RetentionView<'_>,
+        remote_count: usize,
+        config: &LogConfig,
+        now: Timestamp,
+    ) -> Segments {
         let all = Run::of(view.segments);
         let outlook = outlook(view, config, all.bytes, now);
         let (sealed, active) = view.segments.split_at(all.segments - 1);
         let going = outlook.run().map_or(0, |run| run.segments);
         let (going, staying) = sealed.split_at(going.min(sealed.len()));
         let length = all.segments.div_ceil(RUNS_MAX);
-        let runs = going.chunks(length).chain(staying.chunks(length)).chain([active]);
+        let local_base = view.segments[remote_count].base;
+        let parts = [going, staying].into_iter().flat_map(|part| {
+            let (remote, local) = part.split_at(part.partition_point(|it| it.base < local_base));
+            [remote, local]
+        });
+        let runs = parts.flat_map(|it| it.chunks(length)).chain([active]);
         let is_compacted = config.cleanup_policy.compact;
-        Segments { all, runs: runs.map(Run::of).collect(), outlook, is_compacted }
+        Segments { all, runs: runs.map(Run::of).collect(), local_base, outlook, is_compacted }
     }
 }
 
@@ -112,7 +125,7 @@ mod tests {
             retention_bytes,
             ..LogConfig::defaults(Durability::PageCache)
         };
-        Segments::of(view, &config, Timestamp(1_000))
+        Segments::of(view, 0, &config, Timestamp(1_000))
     }
 
     #[test]

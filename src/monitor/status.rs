@@ -19,6 +19,7 @@ use crate::monitor::listing::highest;
 use crate::monitor::placement::Placement;
 use crate::monitor::segments::{Outlook, Run, Segments};
 use crate::monitor::survey::{Row, Survey, Topics, bytes_of};
+use crate::monitor::tiering::TieredStorage;
 use crate::monitor::window::{Rates, Window};
 use crate::monitor::{beyond_end, mismatches};
 use crate::shard::now;
@@ -134,6 +135,7 @@ pub(super) fn of(
     let is_internal = |rows: &&Vec<Row<'_>>| rows.iter().any(|it| it.topic.name.is_internal());
     let internal = Vec::from_iter(topics.values().filter(is_internal).map(Vec::len));
     let internal_partitions: usize = internal.iter().sum();
+    let tiered = TieredStorage::of(survey, &topics);
     let mut status = json!({
         "version": version,
         "broker": survey.shared.node.0,
@@ -141,7 +143,7 @@ pub(super) fn of(
         "time_ms": now.0,
         "uptime_ms": now.0 - survey.started.0,
         "window_seconds": window.seconds(),
-        "problems": problems(survey, &topics, member.as_ref(), is_ready),
+        "problems": problems(survey, &topics, member.as_ref(), &tiered, is_ready),
         "shards": survey.shards.len(),
         "connections": survey.connections(),
         "listeners": listeners(survey),
@@ -168,6 +170,9 @@ pub(super) fn of(
         status["cluster"] = member.json(|it| query.wants_placed(it, &read), query.limit);
         status["warnings"] = member.warnings().into();
         status["note"] = MEMBER_NOTE.into();
+    }
+    if let Some(remote) = tiered.json(query.limit) {
+        status["remote"] = remote;
     }
     add_groups(&mut status, &Groups { all: &lags, survey, histories, now }, query);
     status
@@ -212,6 +217,7 @@ fn problems(
     survey: &Survey,
     topics: &Topics<'_>,
     member: Option<&Member<'_>>,
+    tiered: &TieredStorage<'_>,
     is_ready: bool,
 ) -> Vec<String> {
     let silent = survey.shards.iter().enumerate().filter(|(_, it)| !it.is_up);
@@ -233,6 +239,7 @@ fn problems(
         problems.push(format!("{word}: {}-{number}{others} ({cause}).", topic.name));
     }
     problems.extend(damage::problems(survey, topics, now()));
+    problems.extend(tiered.sentences());
     if survey.transaction_coordinators_loading() != 0 {
         problems
             .push("Some transactional ids are not loaded, and their producers wait.".to_owned());
@@ -294,14 +301,27 @@ fn partition((Row { topic, number, state, figures, .. }, rates): &Rated<'_>) -> 
         "bytes_in_per_second": rates.map(|it| it.bytes_in),
         "bytes_out_per_second": rates.map(|it| it.bytes_out),
         "segment_count": segments.map(|it| it.all.segments),
-        "segments": segments.map(|it| Value::from_iter(it.runs.iter().map(run))),
+        "segments": segments.map(runs),
         "compacted": segments.map(|it| it.is_compacted),
         "deletes_next": segments.and_then(deletion),
     });
     if let Some(replica) = &figures.replica {
         row["replica"] = replica.json();
     }
+    if let Some(tiered) = &figures.tiered {
+        row["remote"] = tiered.json();
+    }
     row
+}
+
+fn runs(segments: &Segments) -> Value {
+    Value::from_iter(segments.runs.iter().map(|it| {
+        let mut drawn = run(it);
+        if it.base < segments.local_base {
+            drawn["only_remote"] = true.into();
+        }
+        drawn
+    }))
 }
 
 fn run(Run { segments, base, end, bytes }: &Run) -> Value {

@@ -88,6 +88,7 @@ fn partition(lag: &Lag) -> Partition<'_> {
         commit_age_ms: None,
         is_beyond_end: lag.beyond_end().is_some(),
         log,
+        readable_from: None,
         transaction,
     }
 }

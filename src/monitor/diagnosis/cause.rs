@@ -15,6 +15,8 @@ pub enum Cause {
     NoMembers,
     /// The group has read up to a transaction that stays open.
     OpenTransaction,
+    /// The committed offset stands still before records that the broker cannot download.
+    UnreadableBucket,
     /// Records wait, and the committed offset stands still.
     StalledPartition,
     /// The member commits, and does not catch up.
@@ -30,14 +32,20 @@ pub struct Diagnosis<'a> {
 }
 
 impl Cause {
-    pub(super) const ALL: [Cause; 4] =
-        [Cause::NoMembers, Cause::OpenTransaction, Cause::StalledPartition, Cause::SlowConsumer];
+    pub(super) const ALL: [Cause; 5] = [
+        Cause::NoMembers,
+        Cause::OpenTransaction,
+        Cause::UnreadableBucket,
+        Cause::StalledPartition,
+        Cause::SlowConsumer,
+    ];
 
     /// For programs.
     pub fn name(self) -> &'static str {
         match self {
             Cause::NoMembers => "no_members",
             Cause::OpenTransaction => "open_transaction",
+            Cause::UnreadableBucket => "unreadable_bucket",
             Cause::StalledPartition => "stalled_partition",
             Cause::SlowConsumer => "slow_consumer",
         }
@@ -48,6 +56,7 @@ impl Cause {
         match self {
             Cause::NoMembers => "no members",
             Cause::OpenTransaction => "open transaction",
+            Cause::UnreadableBucket => "unreadable bucket",
             Cause::StalledPartition => "stalled partition",
             Cause::SlowConsumer => "consumer too slow",
         }
@@ -88,7 +97,12 @@ fn cause(group: &Group<'_>, partition: &Partition<'_>, history: Option<&History>
     if reader.is_busy(now_ms) {
         return is_slow(reader).then_some(Cause::SlowConsumer);
     }
-    (reader.patience_ms() <= waited_ms).then_some(Cause::StalledPartition)
+    let stall = if partition.waits_for_bucket() {
+        Cause::UnreadableBucket
+    } else {
+        Cause::StalledPartition
+    };
+    (reader.patience_ms() <= waited_ms).then_some(stall)
 }
 
 fn is_slow(reader: &Reader) -> bool {

@@ -60,6 +60,8 @@ pub struct Partition<'a> {
     pub is_beyond_end: bool,
     /// `None` while the partition is offline or doesn't answer.
     pub log: Option<LogOffsets>,
+    /// The local start, while the records before it are known to be unreadable in the bucket.
+    pub readable_from: Option<i64>,
     /// The one that the last stable offset waits for.
     pub transaction: Option<Transaction<'a>>,
 }
@@ -122,6 +124,11 @@ impl Partition<'_> {
     /// The records that are surely there for it.
     fn readable(&self) -> i64 {
         self.log.map_or(0, |log| (self.reachable(log) - self.position(log)).max(0))
+    }
+
+    /// Whether the group's next record is in a bucket that cannot be read.
+    fn waits_for_bucket(&self) -> bool {
+        self.log.zip(self.readable_from).is_some_and(|(log, from)| self.position(log) < from)
     }
 
     /// Whether the group has read up to an open transaction, and no further.

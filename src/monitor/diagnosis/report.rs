@@ -161,6 +161,12 @@ impl<'a> Diagnosis<'a> {
         Some(match cause {
             Cause::NoMembers => self.no_members(&place),
             Cause::OpenTransaction => open_transaction(worst, &place),
+            Cause::UnreadableBucket => Finding {
+                explanation: format!("The broker cannot download the next records of {place}."),
+                remedy: "The status page and the broker's log name the bucket's problem. The \
+                         consumer goes on by itself once that is solved.",
+                commands: Vec::new(),
+            },
             Cause::StalledPartition => self.stalled(worst, &place)?,
             Cause::SlowConsumer => self.slow(worst)?,
         })

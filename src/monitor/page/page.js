@@ -40,6 +40,7 @@ const row = (...cells) => element("tr", "", ...cells);
 const cell = (...children) => element("td", "", ...children);
 const figure = (...children) => element("td", "number", ...children);
 const note = (text) => element("div", "note", text);
+const fact = (title, value) => element("div", "", note(title), element("strong", "", value));
 const visible = (name) => name.replaceAll("\n", "\\n").replaceAll("\t", "\\t") || '""';
 const named = (name, ...below) => element("td", "name", visible(name), ...below);
 const groupLink = (group) => Object.assign(element("a", "", visible(group)), { href: `#${new URLSearchParams({ group })}` });
@@ -84,6 +85,12 @@ function rule(next) {
   return next.due_because ?? `by ${settings.filter(Boolean).join(" or ")}`;
 }
 
+function uploads(lag) {
+  if (!lag.segments) return "nothing to upload";
+  const held = lag.held_by_transaction ? ", held by an open transaction" : "";
+  return `${plural(lag.segments, "segment")} (${bytes(lag.bytes)}) to upload, up to ${span(lag.age_seconds * 1000)} old${held}`;
+}
+
 // Parts of the page
 
 function trend(name, value) {
@@ -113,7 +120,7 @@ function tiles(status) {
   const meter = Object.assign(element("meter", ""), { value: percent / 100, high: 0.9, title: "Part of the disk in use" });
   const stored = status.size_bytes === null ? "" : `, ${bytes(status.size_bytes)} by topics`;
   const disk = percent === null ? "" : `${percent}% full: ${bytes(used)} used${stored}`;
-  const { cluster } = status;
+  const { cluster, remote } = status;
   const clusterTile = () => {
     const short = cluster.offline + cluster.under_replicated;
     const own = `this broker: ${count(cluster.replicas.in_sync)} of ${plural(cluster.replica_count, "replica")} in sync`;
@@ -126,6 +133,7 @@ function tiles(status) {
     tile(cluster ? "Out, to consumers and followers" : "Out, to consumers", byteRate(sent), plural(status.group_count, "group"), trend("out", sent)),
     tile("Requests", `${count(requests)}/s`, plural(status.connections, "connection"), trend("requests", requests)),
     tile("Disk", `${bytes(free)} free`, disk, meter),
+    ...(remote ? [tile("Bucket", bytes(remote.size_bytes), uploads(remote.upload_lag), trend("bucket", remote.size_bytes ?? 0))] : []),
   ];
 }
 
@@ -152,7 +160,6 @@ function finding({ cause_label: label, explanation, remedy, commands }) {
 }
 
 function groupSummary(group) {
-  const fact = (title, value) => element("div", "", note(title), element("strong", "", value));
   const lag = group.known_lag === null ? "unknown" : count(group.known_lag) + (group.lag === null ? " or more" : "");
   const speed = group.lag_per_second ? ` by ${count(Math.abs(group.lag_per_second))}/s` : "";
   const facts = [
@@ -192,20 +199,23 @@ function stageRow(stage) {
 }
 
 function segmentLine(partition, now) {
-  const { segments, deletes_next: next } = partition;
+  const { segments, remote, deletes_next: next } = partition;
   if (!segments) return [note(partition.state === "unopened" ? "not opened yet" : UNKNOWN)];
-  if (!partition.size_bytes) return [note("empty")];
+  if (!partition.size_bytes && !remote?.size_bytes) return [note("empty")];
   const bars = segments.map((run) => {
     const goes = next && run.base_offset < next.segments.end_offset;
     let kind = goes ? "next" : "kept";
     if (run === segments.at(-1)) kind = "active";
     if (goes && next.due_because) kind = "due";
     const bar = element("i", kind);
+    if (run.only_remote) bar.classList.add("remote");
     bar.style.flexGrow = run.size_bytes;
     bar.title = `${amount(run)}, ${offsets(run)}`;
     return bar;
   });
   const words = [plural(partition.segment_count, "segment")];
+  if (remote) words.push(`on the disk from offset ${count(remote.local_start)}`);
+  if (remote?.upload_lag) words.push(uploads(remote.upload_lag));
   if (partition.compacted) words.push("compacted: the newest record of each key stays");
   if (next) words.push(`${bytes(next.segments.size_bytes)} will be deleted ${when(next, now)}`);
   if (!next && !partition.compacted) words.push("kept for ever");
@@ -213,13 +223,13 @@ function segmentLine(partition, now) {
 }
 
 function partitionRow(partition, now) {
-  const { replica } = partition;
+  const { replica, remote } = partition;
   const words = [STATES[partition.state] ?? REPLICA_STATES[replica?.state], partition.cause ?? replica?.cause];
   const failure = words.filter(Boolean).join(": ");
   const lag = replica?.lag ? [note(`${plural(replica.lag, "record")} behind its leader`)] : [];
   return row(
     named(`${partition.topic}-${partition.partition}`, element("div", "note bad", failure), ...lag),
-    figure(bytes(partition.size_bytes)),
+    figure(bytes(partition.size_bytes), ...(remote ? [note(`bucket: ${bytes(remote.size_bytes)}`)] : [])),
     figure(byteRate(partition.bytes_in_per_second)),
     figure(byteRate(partition.bytes_out_per_second)),
     cell(...segmentLine(partition, now)),
@@ -266,6 +276,22 @@ function drawCluster({ cluster, broker }, unmatched) {
   const pages = cluster.brokers.filter((it) => it.page);
   const links = pages.flatMap((it, at) => [at ? ", " : " Others are on the pages of ", pageLink(`broker ${it.id}`, it.page)]);
   update("groups-scope", "These are the groups that this broker coordinates; uringlog group list shows all.", ...links, links.length ? "." : "");
+}
+
+function drawRemote({ remote }) {
+  byId("remote").hidden = byId("remote-key").hidden = !remote;
+  if (!remote) return;
+  const sizes = `${bytes(remote.local_size_bytes)} on the disk, ${bytes(remote.size_bytes)} in ${remote.location ?? "a bucket"}`;
+  update("remote-summary", `${plural(remote.partition_count, "tiered partition")}: ${sizes}. The totals count since the start.`);
+  const failures = Object.entries(remote.failures).filter(([, n]) => n).map(([work, n]) => `${count(n)} ${work}`);
+  update(
+    "remote-totals",
+    fact("Uploaded", amount({ count: remote.uploaded_segments, size_bytes: remote.uploaded_bytes })),
+    fact("Removed from the disk", plural(remote.evicted_segments, "segment")),
+    fact("Downloaded", bytes(remote.downloaded_bytes)),
+    fact("Deleted", plural(remote.deleted_objects, "object")),
+    fact("Failures", failures.join(", ") || "none"),
+  );
 }
 
 function deletionRow({ topic, partition, deletes_next: next }, now) {
@@ -350,6 +376,7 @@ function draw(status) {
   byId("stages").replaceChildren(...status.stages.map(stageRow));
   const unmatched = byId("match").value && "Nothing matches.";
   drawCluster(status, unmatched);
+  drawRemote(status);
   const noGroups = status.cluster ? "This broker coordinates no group." : "No consumer groups yet.";
   fill("groups", status.groups.map(groupRow), status.groups_omitted, unmatched || noGroups);
   const partitions = status.partitions.map((it) => partitionRow(it, now));

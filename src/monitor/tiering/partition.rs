@@ -1,0 +1,116 @@
+//! A tiered partition in a census.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::broker::state::Shared;
+use crate::config::Tiering;
+use crate::log::PartitionLog;
+use crate::shard::Partition;
+use crate::tiered::status::Work;
+use crate::units::{Offset, PartitionId, Timestamp, TopicId, u64_of};
+
+/// The figures of a partition whose topic is tiered, or that has segments in a bucket.
+pub struct Tiered {
+    pub local_start: Offset,
+    pub uploaded_end: Offset,
+    /// The size of its segments in the bucket. Some of them may be on the disk too.
+    pub bytes: u64,
+    pub segments: usize,
+    /// `None` unless this broker is the one that uploads.
+    pub lag: Option<UploadLag>,
+    /// Whether reads before the local start are known to fail.
+    pub is_unreadable: bool,
+}
+
+/// The sealed segments that the bucket lacks.
+#[derive(Clone, Copy, Default)]
+pub struct UploadLag {
+    pub segments: u64,
+    pub bytes: u64,
+    /// The time since the last write to the oldest one.
+    pub age: Duration,
+    /// Whether the oldest one waits for the end of a transaction.
+    pub is_held: bool,
+}
+
+/// The partitions whose reads from the bucket fail. `None` stands for all of them.
+pub struct Unreadable(HashSet<Option<(TopicId, PartitionId)>>);
+
+impl Unreadable {
+    pub fn of(shared: &Shared) -> Unreadable {
+        let Some(tier) = &shared.tier else { return Unreadable(HashSet::from([None])) };
+        let problems = tier.status.problems().into_iter();
+        let failed = problems.filter(|it| matches!(it.work, Work::Read | Work::Integrity));
+        Unreadable(failed.map(|it| it.partition.map(|it| (it.topic_id, it.partition))).collect())
+    }
+}
+
+impl Tiered {
+    pub fn of(
+        partition: &Partition,
+        tiering: Tiering,
+        Unreadable(unreadable): &Unreadable,
+        now: Timestamp,
+    ) -> Option<Tiered> {
+        let uploads = matches!(tiering, Tiering::On(_)) && partition.leadership().is_some();
+        let log = partition.cell.log();
+        let catalog = log.catalog();
+        if catalog.is_none() && matches!(tiering, Tiering::Off | Tiering::Deleted) {
+            return None;
+        }
+        let id = catalog.map(|it| (it.partition.topic_id, it.partition.partition));
+        Some(Tiered {
+            local_start: log.local_start(),
+            uploaded_end: log.uploaded_end(),
+            bytes: catalog.map_or(0, |it| it.size().0),
+            segments: catalog.map_or(0, |it| it.segments.len()),
+            lag: uploads.then(|| UploadLag::of(&log, now)),
+            is_unreadable: unreadable.contains(&None) || unreadable.contains(&id),
+        })
+    }
+
+    pub fn json(&self) -> Value {
+        json!({
+            "local_start": self.local_start.0,
+            "uploaded_end": self.uploaded_end.0,
+            "size_bytes": self.bytes,
+            "segment_count": self.segments,
+            "upload_lag": self.lag.map(UploadLag::json),
+        })
+    }
+}
+
+impl UploadLag {
+    fn of(log: &PartitionLog, now: Timestamp) -> UploadLag {
+        let Some(oldest) = log.not_uploaded().next() else { return UploadLag::default() };
+        let age_ms = now.0.saturating_sub(oldest.modified_ms).max(0);
+        UploadLag {
+            segments: u64_of(log.not_uploaded().count()),
+            bytes: log.not_uploaded().map(|it| it.size.0).sum(),
+            age: Duration::from_millis(age_ms.unsigned_abs()),
+            is_held: log.last_stable() < oldest.next_base.min(log.cursors().high_watermark),
+        }
+    }
+
+    /// The lag of two partitions together.
+    pub fn plus(self, other: UploadLag) -> UploadLag {
+        UploadLag {
+            segments: self.segments + other.segments,
+            bytes: self.bytes + other.bytes,
+            age: self.age.max(other.age),
+            is_held: self.is_held || other.is_held,
+        }
+    }
+
+    pub fn json(self) -> Value {
+        json!({
+            "segments": self.segments,
+            "bytes": self.bytes,
+            "age_seconds": self.age.as_secs_f64(),
+            "held_by_transaction": self.is_held,
+        })
+    }
+}

@@ -11,6 +11,7 @@ use kafka_protocol::messages::api_versions_response::ApiVersion;
 use super::denied::Deny;
 use super::throttle;
 use crate::broker::cluster::forwarding::{self, Requester};
+use crate::broker::cluster::tiering_hint;
 use crate::broker::state::BrokerShard;
 use crate::net::{Answer, ConnectionInfo};
 use crate::security::principal::ANONYMOUS;
@@ -102,6 +103,9 @@ async fn relay(
     let id = header.correlation_id.to_be_bytes();
     let code = match forwarding::forward(broker, &Requester::of(connection), &frame).await {
         Ok(answer) if answer.starts_with(&id) => {
+            let creation = Some(&answer[..]).filter(|_| header.api_key == api::CREATE_TOPICS);
+            let amended = creation.and_then(|it| tiering_hint::amend_creation(it, header.version));
+            let answer = amended.as_deref().unwrap_or(&answer);
             throttle::mute(connection, throttle_ms(&header, &answer[id.len()..]).unwrap_or(0));
             let mut writer = Writer::answer(header.correlation_id, false, answer.len() + id.len());
             writer.raw(&answer[id.len()..]);

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::time::Instant;
 
+use crate::broker::cluster::tiering_hint;
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::state::{BrokerShard, CONTROLLER_WAIT_MAX};
 use crate::net::ConnectionInfo;
@@ -63,7 +64,7 @@ pub async fn alter_configs(
         outcomes.iter().map(|it| ((it.resource.0, it.resource.1.as_str()), it)).collect();
     let outcome = |it: &AlteredResource| match by_resource.get(&(it.kind, it.name.as_str())) {
         Some(outcome) if outcome.error.is_none() => Ok(()),
-        Some(outcome) => Err(Refusal::new(outcome.error, outcome.message.as_str())),
+        Some(outcome) => Err(Refusal::new(outcome.error, tiering_hint::amend(&outcome.message))),
         None => Err(Refusal::new(ErrorCode::UnknownServerError, "the controller left it out")),
     };
     resources.iter().map(outcome).collect()

@@ -11,6 +11,8 @@ pub(crate) mod healing;
 
 pub(super) mod forwarding;
 
+pub(crate) mod tiering_hint;
+
 mod single_call;
 
 pub(super) mod config_validation;

@@ -1,0 +1,54 @@
+//! Adds the remedy to a controller's refusal of a tiered topic. The controller goes by its own
+//! file, but its message blames "the broker".
+
+use bytes::{Bytes, BytesMut};
+use kafka_protocol::messages::{CreateTopicsResponse, ResponseHeader};
+use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion};
+
+const REFUSAL: &str = "Tiered Storage functionality is disabled";
+const REMEDY: &str = "Set remote.log.storage.system.enable=true in each controller's file and \
+                      restart it; controllers need no plugin. Start each uringlog broker with \
+                      --remote s3://BUCKET/PREFIX.";
+
+/// A controller's error message, with the remedy if it is that refusal.
+pub fn amend(message: &str) -> String {
+    if message.contains(REFUSAL) { format!("{message} {REMEDY}") } else { message.to_owned() }
+}
+
+/// The same for a CreateTopics response with its header; `None` if it is to stay as it is.
+pub fn amend_creation(answer: &[u8], version: i16) -> Option<BytesMut> {
+    answer.windows(REFUSAL.len()).find(|it| *it == REFUSAL.as_bytes())?;
+    let mut body = Bytes::copy_from_slice(answer);
+    ResponseHeader::decode(&mut body, CreateTopicsResponse::header_version(version)).ok()?;
+    let mut amended = BytesMut::from(&answer[..answer.len() - body.len()]);
+    let mut response = CreateTopicsResponse::decode(&mut body, version).ok()?;
+    for message in response.topics.iter_mut().filter_map(|it| it.error_message.as_mut()) {
+        *message = amend(message).into();
+    }
+    response.encode(&mut amended, version).ok()?;
+    Some(amended)
+}
+
+#[cfg(test)]
+mod tests {
+    use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
+
+    use super::*;
+
+    #[test]
+    fn only_that_refusal_gets_the_remedy() {
+        for (version, header) in [(4, &[0_u8, 0, 0, 9][..]), (7, &[0, 0, 0, 9, 0][..])] {
+            let answer = |message: &str| {
+                let message = Some(message.to_owned().into());
+                let topic = CreatableTopicResult::default().with_error_message(message);
+                let mut bytes = BytesMut::from(header);
+                let response = CreateTopicsResponse::default().with_topics(vec![topic]);
+                response.encode(&mut bytes, version).expect("valid");
+                bytes
+            };
+            let expected = answer(&format!("{REFUSAL} {REMEDY}"));
+            assert_eq!(amend_creation(&answer(REFUSAL), version), Some(expected));
+            assert_eq!(amend_creation(&answer("Topic exists."), version), None);
+        }
+    }
+}

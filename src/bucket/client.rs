@@ -10,7 +10,7 @@ use rusty_s3::{Credentials, Method};
 use url::Url;
 
 use super::credentials::Provider;
-use super::endpoint::{Endpoint, may_follow, origin};
+use super::endpoint::{Endpoint, may_follow, origin, url_setting};
 use super::environment::Environment;
 use super::refusal::{Context, Refusal};
 use super::retry::{Failure, FailureKind, Retries};
@@ -60,7 +60,7 @@ impl Client {
         let endpoint = Endpoint::read(&settings, bucket)?;
         Ok(Client {
             provider: Provider::find(&settings)?,
-            transport: Transport::new(&settings, &endpoint.url(""), "AWS_ENDPOINT_URL_S3")?,
+            transport: Transport::new(&settings, &endpoint.url(""), url_setting(&settings))?,
             retries: Retries::read(&settings)?,
             endpoint: Mutex::new(endpoint),
             skew_seconds: 0.into(),

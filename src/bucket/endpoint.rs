@@ -5,6 +5,7 @@ use std::fmt;
 use rusty_s3::UrlStyle;
 use url::Url;
 
+use super::configured::{ENDPOINT, PATH_STYLE, REGION};
 use super::environment::Settings;
 
 const REGION_DEFAULT: &str = "us-east-1";
@@ -24,7 +25,13 @@ impl Endpoint {
         let custom = custom_url(settings, "s3")?;
         // AWS's wildcard certificate does not cover a name with dots.
         let fits_host = bucket.chars().all(|it| matches!(it, 'a'..='z' | '0'..='9' | '-'));
-        let style = match settings.first(&["s3.addressing_style", "addressing_style"]) {
+        let style = match settings.first(&[PATH_STYLE, "s3.addressing_style", "addressing_style"]) {
+            Some(it) if it.name == PATH_STYLE && it.value == "true" => UrlStyle::Path,
+            // As in Java's SDK, `false` cannot put the bucket's name before an IP address.
+            Some(it) if it.name == PATH_STYLE => {
+                let has_domain = custom.as_ref().is_none_or(|it| it.domain().is_some());
+                if has_domain && fits_host { UrlStyle::VirtualHost } else { UrlStyle::Path }
+            }
             Some(it) if it.value.eq_ignore_ascii_case("path") => UrlStyle::Path,
             Some(it) if it.value.eq_ignore_ascii_case("virtual") => UrlStyle::VirtualHost,
             Some(it) if !it.value.eq_ignore_ascii_case("auto") => {
@@ -76,6 +83,11 @@ impl fmt::Display for Endpoint {
     }
 }
 
+/// The name that sets the store's endpoint alone, for remedies.
+pub fn url_setting(settings: &Settings<'_>) -> &'static str {
+    settings.first(&[ENDPOINT]).map_or("AWS_ENDPOINT_URL_S3", |_| ENDPOINT)
+}
+
 /// The endpoint that exchanges a web identity for keys.
 pub fn sts_url(settings: &Settings<'_>) -> Result<Url, String> {
     custom_url(settings, "sts")?.map_or_else(|| aws_url("sts", region(settings)?), Ok)
@@ -104,8 +116,8 @@ fn custom_url(settings: &Settings<'_>, service: &str) -> Result<Option<Url>, Str
         found.filter(|it| it.value.eq_ignore_ascii_case("true")).map(|it| it.name)
     };
     let setting = settings.first(&[&variable, "AWS_ENDPOINT_URL", &nested, "endpoint_url"]);
-    let Some(setting) = setting.filter(|_| flag("ignore_configured_endpoint_urls").is_none())
-    else {
+    let setting = setting.filter(|_| flag("ignore_configured_endpoint_urls").is_none());
+    let Some(setting) = settings.first(&[ENDPOINT]).filter(|_| service == "s3").or(setting) else {
         return match flag("use_fips_endpoint").or_else(|| flag("use_dualstack_endpoint")) {
             Some(name) => Err(format!("{name} is not supported; set {variable} to that endpoint")),
             None => Ok(None),
@@ -135,7 +147,7 @@ fn aws_url(service: &str, region: &str) -> Result<Url, String> {
 }
 
 fn region<'a>(settings: &'a Settings<'_>) -> Result<&'a str, String> {
-    match settings.first(&["AWS_REGION", "AWS_DEFAULT_REGION", "region"]) {
+    match settings.first(&[REGION, "AWS_REGION", "AWS_DEFAULT_REGION", "region"]) {
         Some(it) if is_region(it.value) => Ok(it.value),
         Some(it) => Err(format!("{} is no region; write one such as eu-west-1", it.name)),
         None => Ok(REGION_DEFAULT),

@@ -1,12 +1,19 @@
-//! Finds a setting as the AWS tools do: in a variable, or else in the chosen profile.
+//! Finds a setting among a server's, or as the AWS tools do: in a variable or the chosen profile.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
 
+use super::configured::Configured;
 use super::profile::{Section, read_sections, unquoted};
 
-/// The variables of a process. They hold secrets, so there is no `Debug`.
-pub struct Environment(pub HashMap<String, String>);
+/// The variable of the setting `INSTANCE_ROLE`. Commands without a configuration read it too.
+pub const INSTANCE_ROLE_VARIABLE: &str = "URINGLOG_REMOTE_INSTANCE_ROLE";
+
+/// The variables and the settings of a process. They hold secrets, so there is no `Debug`.
+pub struct Environment {
+    pub variables: HashMap<String, String>,
+    pub configured: Configured,
+}
 
 /// The variables together with the profile that they choose.
 pub struct Settings<'a> {
@@ -25,16 +32,17 @@ pub struct Setting<'a> {
 }
 
 impl Environment {
-    pub fn of_process() -> Environment {
+    pub fn of_process(configured: Configured) -> Environment {
         let text = |it: std::ffi::OsString| it.to_string_lossy().into_owned();
         let all = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
         let home = std::env::home_dir().map(|it| ("HOME".to_owned(), text(it.into())));
-        Environment(all.filter(|(name, _)| name.starts_with("AWS_")).chain(home).collect())
+        let variables = all.filter(|(name, _)| is_variable(name)).chain(home).collect();
+        Environment { variables, configured }
     }
 
     /// An empty variable counts as unset. Docker's `--env-file` leaves quotes in a value.
     pub fn variable(&self, name: &str) -> Option<&str> {
-        self.0.get(name).map(|it| unquoted(it)).filter(|it| !it.is_empty())
+        self.variables.get(name).map(|it| unquoted(it)).filter(|it| !it.is_empty())
     }
 
     /// Expands a leading `~/`.
@@ -86,7 +94,10 @@ impl Settings<'_> {
     /// The first of `names` that is set. A name in capitals is a variable's.
     pub fn first(&self, names: &[&str]) -> Option<Setting<'_>> {
         names.iter().find_map(|&name| {
-            if name.starts_with("AWS_") {
+            if let Some(value) = self.environment.configured.values.get(name) {
+                return Some(Setting { name: name.to_owned(), value: unquoted(value) });
+            }
+            if is_variable(name) {
                 let value = self.environment.variable(name)?;
                 return Some(Setting { name: name.to_owned(), value });
             }
@@ -94,4 +105,8 @@ impl Settings<'_> {
             Some(Setting { name: format!("{name} in the profile {:?}", self.profile_name), value })
         })
     }
+}
+
+fn is_variable(name: &str) -> bool {
+    name.starts_with("AWS_") || name == INSTANCE_ROLE_VARIABLE
 }

@@ -8,6 +8,10 @@ mod location;
 
 mod profile;
 
+pub mod configured;
+
+mod keys_file;
+
 mod environment;
 
 mod endpoint;
@@ -20,7 +24,11 @@ mod transport;
 
 mod refusal;
 
+mod session;
+
 mod web_identity;
+
+mod instance_role;
 
 mod credentials;
 
@@ -38,6 +46,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use md5::{Digest, Md5};
 
 use client::{Action, Client};
+use configured::Configured;
 use environment::Environment;
 use listing::{Listing, Page};
 use retry::Failure;
@@ -65,7 +74,15 @@ impl Bucket {
     /// # Errors
     /// A setting is malformed or unsupported, or there are no credentials.
     pub fn open(location: &Location) -> Result<Bucket, BucketError> {
-        Bucket::open_in(location, Environment::of_process())
+        Bucket::open_with(location, Configured::default())
+    }
+
+    /// Like [`Bucket::open`], with a server's settings.
+    ///
+    /// # Errors
+    /// As [`Bucket::open`].
+    pub fn open_with(location: &Location, configured: Configured) -> Result<Bucket, BucketError> {
+        Bucket::open_in(location, Environment::of_process(configured))
     }
 
     /// The bucket and the prefix.

@@ -71,7 +71,7 @@ fn parse(text: &str) -> Result<HashMap<String, Section>, usize> {
 }
 
 /// A comment starts a line or follows a value and white space. A secret may start with `#`.
-fn without_comment(line: &str) -> &str {
+pub fn without_comment(line: &str) -> &str {
     let mut before_marks = line.match_indices(['#', ';']).map(|(at, _)| &line[..at]);
     let value = line.split_once(['=', ':']).map_or("", |it| it.1).trim_start();
     let found = before_marks.find(|before| {

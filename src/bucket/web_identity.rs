@@ -1,9 +1,8 @@
 //! Exchanges a token file for temporary keys, with STS's `AssumeRoleWithWebIdentity`.
 
 use std::path::PathBuf;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
-use jiff::Timestamp;
 use rusty_s3::Credentials;
 use ureq::http::Method;
 use url::Url;
@@ -13,6 +12,7 @@ use super::environment::Settings;
 use super::profile::read_text;
 use super::refusal::Refusal;
 use super::retry::{Failure, Retries};
+use super::session::Session;
 use super::transport::{Answer, ERROR_BYTES_MAX, Outgoing, Payload, Transport};
 use super::xml;
 
@@ -24,13 +24,6 @@ pub struct WebIdentity {
     url: Url,
     transport: Transport,
     retries: Retries,
-}
-
-/// Temporary keys. The times are the wall clock's, which also advances while a host is suspended.
-pub struct Session {
-    pub keys: Credentials,
-    renew_at: SystemTime,
-    expires_at: SystemTime,
 }
 
 impl WebIdentity {
@@ -49,16 +42,9 @@ impl WebIdentity {
         })
     }
 
-    /// Returns the session, or a new one after half of its lifetime. While STS fails, a valid
-    /// session stays in use, and the next try comes after half of the time that is left.
+    /// See [`Session::renewed`].
     pub fn renewed(&self, session: Option<Session>, now: SystemTime) -> Result<Session, String> {
-        match session {
-            Some(session) if now < session.renew_at => Ok(session),
-            Some(Session { keys, expires_at, .. }) if now < expires_at => {
-                Ok(self.assume_role(now).unwrap_or_else(|_| Session::new(keys, now, expires_at)))
-            }
-            _ => self.retries.run(&mut |_| self.assume_role(now)),
-        }
+        Session::renewed(session, now, &self.retries, &|| self.assume_role(now))
     }
 
     /// The file is read each time, because Kubernetes replaces the token before it expires.
@@ -81,7 +67,7 @@ impl WebIdentity {
             answer_bytes_max: ERROR_BYTES_MAX,
             is_timeout_final: false,
         })?;
-        Session::read(&answer, now).ok_or_else(|| {
+        read_session(&answer, now).ok_or_else(|| {
             let refusal = Refusal::read(&answer);
             let why = format!(
                 "{} gave no keys for the web identity ({}); check the token in {}, AWS_ROLE_ARN, \
@@ -95,20 +81,10 @@ impl WebIdentity {
     }
 }
 
-impl Session {
-    fn new(keys: Credentials, now: SystemTime, expires_at: SystemTime) -> Session {
-        let left = expires_at.duration_since(now).unwrap_or_default();
-        Session { keys, renew_at: now + left / 2, expires_at }
-    }
-
-    /// The lifetime is measured on the server's clock, because ours may be wrong.
-    fn read(answer: &Answer, now: SystemTime) -> Option<Session> {
-        let document = xml::parse(&answer.body).filter(|_| answer.status == 200)?;
-        let field = |name| xml::text(document.root(), name).map(str::trim);
-        let (id, secret) = (field("AccessKeyId")?, field("SecretAccessKey")?);
-        let keys = Credentials::new_with_token(id, secret, field("SessionToken")?);
-        let expiry: Timestamp = field("Expiration")?.parse().ok()?;
-        let seconds = expiry.as_second() - answer.date().unwrap_or_else(Timestamp::now).as_second();
-        Some(Session::new(keys, now, now + Duration::from_secs(seconds.try_into().unwrap_or(0))))
-    }
+fn read_session(answer: &Answer, now: SystemTime) -> Option<Session> {
+    let document = xml::parse(&answer.body).filter(|_| answer.status == 200)?;
+    let field = |name| xml::text(document.root(), name).map(str::trim);
+    let (id, secret) = (field("AccessKeyId")?, field("SecretAccessKey")?);
+    let keys = Credentials::new_with_token(id, secret, field("SessionToken")?);
+    Some(Session::issued(keys, field("Expiration")?.parse().ok()?, answer, now))
 }

@@ -9,6 +9,7 @@ use super::command::CommandError;
 use super::output::{self, Cell, ColourChoice, Output, Table, left, plural};
 use super::serve;
 use crate::broker::listeners::{Listeners, certificates};
+use crate::bucket::Bucket;
 use crate::config::{ClusterConfig, ConfigFault, ListenerConfig, Origin, Review, ServerConfig};
 use crate::server::memory;
 use crate::sorting::DynSort;
@@ -21,12 +22,17 @@ pub fn run(options: &Check, out: &mut impl Write) -> Result<(), CommandError> {
     let mut review = ServerConfig::review(&options.overrides.sources(options.file.clone()));
     memory::fit(&mut review.config);
     try_listeners(&mut review);
+    let bucket = try_bucket(&mut review);
     if review.faults.is_empty() {
         review.notes.warnings.extend(serve::listeners::warnings(&review.config));
         review.notes.warnings.extend(review.config.memory_warnings());
     }
     let output = Output::of_process(options.json, ColourChoice::Auto);
-    let text = if output.json { format!("{:#}\n", json(&review)) } else { text(&review, output) };
+    let text = if output.json {
+        format!("{:#}\n", json(&review, bucket.as_ref()))
+    } else {
+        text(&review, bucket.as_ref(), output)
+    };
     let printed = output::print(out, &text);
     match review.faults.len() {
         0 => printed,
@@ -54,7 +60,17 @@ fn try_listeners(Review { config, notes, faults }: &mut Review) {
     }
 }
 
-fn text(Review { config, notes, faults }: &Review, output: Output) -> String {
+/// Finds the endpoint and the keys as a start would. No request is sent.
+fn try_bucket(Review { config, faults, .. }: &mut Review) -> Option<Bucket> {
+    let opened = config.open_bucket(&config.remote().filter(|_| faults.is_empty())?);
+    opened.map_err(|error| faults.push(config.fault("uringlog.remote", &error.to_string()))).ok()
+}
+
+fn text(
+    Review { config, notes, faults }: &Review,
+    bucket: Option<&Bucket>,
+    output: Output,
+) -> String {
     let obeyed = config.given().map(|(origin, name, value)| (origin, name, format!("= {value}")));
     let ignored = notes.ignored.iter();
     let ignored = ignored.map(|(origin, name, why)| (origin, &**name, format!("ignored: {why}")));
@@ -72,6 +88,13 @@ fn text(Review { config, notes, faults }: &Review, output: Output) -> String {
     let has_rows = !rows.is_empty() || config.fitted_to_memory().next().is_some();
     let mut lines: Vec<_> = notes.warnings.iter().map(|it| format!("warning: {it}")).collect();
     lines.extend(faults.iter().map(|fault| format!("error: {fault}")));
+    lines.extend(bucket.map(|it| {
+        let (location, endpoint, source) = (it.location(), it.endpoint(), it.credentials_source());
+        format!(
+            "remote: {location} ({endpoint}) with credentials from {source}; uringlog doctor \
+             --config FILE tries it"
+        )
+    }));
     if faults.is_empty() {
         let directory = serve::directory(None, config);
         let joined = config.cluster.as_ref().map_or(String::new(), |cluster| {
@@ -88,7 +111,7 @@ fn text(Review { config, notes, faults }: &Review, output: Output) -> String {
     lines.iter().fold(table, |text, line| text + &output::printable(line) + "\n")
 }
 
-fn json(Review { config, notes, faults }: &Review) -> Value {
+fn json(Review { config, notes, faults }: &Review, bucket: Option<&Bucket>) -> Value {
     let ignored = |(origin, name, why): &(Origin, String, &str)| {
         let line = line(origin);
         json!({"name": name, "from": origin.to_string(), "line": line, "reason": why})
@@ -113,9 +136,17 @@ fn json(Review { config, notes, faults }: &Review) -> Value {
             "inter_broker_protocol": it.to_leaders.protocol.name(),
         })
     };
+    let remote = |it: &Bucket| {
+        json!({
+            "location": it.location().to_string(),
+            "endpoint": it.endpoint(),
+            "credentials": it.credentials_source(),
+        })
+    };
     json!({
         "ok": faults.is_empty(),
         "cluster": config.cluster.as_ref().map(cluster),
+        "remote": bucket.map(remote),
         "settings": config.given().map(|(_, name, value)| (name, value)).collect::<Value>(),
         "memory_defaults": config.fitted_to_memory().collect::<Value>(),
         "listeners": config.listeners.iter().map(listener).collect::<Value>(),

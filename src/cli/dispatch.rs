@@ -139,7 +139,16 @@ fn run_doctor(doctor: &args::Doctor) -> ExitCode {
         Some(Ok(None)) => return exit(Err("write --remote as s3://BUCKET/PREFIX".to_owned())),
         Some(Err(error)) => return exit(Err(error.to_string())),
     };
-    match doctor::run(&doctor.dir, bucket.as_ref(), &mut io::stdout().lock()) {
+    let config = match doctor::settings(doctor.config.as_deref()) {
+        Ok(config) => config,
+        Err(error) => return exit(Err(error.to_string())),
+    };
+    match doctor::run(
+        &doctor.dir,
+        &config,
+        bucket.or(config.remote()).as_ref(),
+        &mut io::stdout().lock(),
+    ) {
         Ok(status) => ExitCode::from(status),
         // Whoever read the output has seen enough.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use crate::bucket::Location;
 use crate::cli::args::serve::sources_of_environment;
-use crate::config::ServerConfig;
+use crate::config::{ConfigError, ServerConfig, Sources};
 use crate::ring::probe::{Punting, probe, punting};
 use crate::ring::{Writes, limits};
 use crate::server::cores::cpus;
@@ -115,16 +115,35 @@ impl AutoEngine {
     }
 }
 
+/// The settings of a server in this environment, with this file if one is named.
+///
+/// # Errors
+/// A file is named, and a server would refuse the settings.
+pub fn settings(file: Option<&Path>) -> Result<ServerConfig, ConfigError> {
+    let sources = sources_of_environment();
+    let mut config = match file {
+        Some(file) => ServerConfig::load(&Sources { file: Some(file.to_owned()), ..sources })?,
+        None => ServerConfig::review(&sources).config,
+    };
+    memory::fit(&mut config);
+    Ok(config)
+}
+
 /// Examines host, directory and bucket, writes the report, and returns the exit status.
 ///
 /// # Errors
 /// When the report can't be written.
-pub fn run(directory: &Path, bucket: Option<&Location>, out: &mut impl Write) -> io::Result<u8> {
+pub fn run(
+    directory: &Path,
+    config: &ServerConfig,
+    bucket: Option<&Location>,
+    out: &mut impl Write,
+) -> io::Result<u8> {
     let storage = examine_storage(directory);
     let writes = punting(&storage.directory).map_err(|error| error.to_string());
     let findings = RingFindings::of(&probe(), writes);
-    let remote = bucket.map(remote::examine).unwrap_or_default();
-    out.write_all(report(&examine_host(), &storage, &findings, &remote).as_bytes())?;
+    let remote = bucket.map(|it| remote::examine(config, it)).unwrap_or_default();
+    out.write_all(report(&examine_host(config), &storage, &findings, &remote).as_bytes())?;
     Ok(if remote.failure.is_some() { EXIT_BUCKET } else { auto_engine(&findings).exit_status() })
 }
 
@@ -142,11 +161,9 @@ pub fn auto_engine(findings: &RingFindings) -> AutoEngine {
 }
 
 /// Looks at the host. What can't be read is left out.
-pub fn examine_host() -> Host {
+pub fn examine_host(config: &ServerConfig) -> Host {
     let system = rustix::system::uname();
     let limits = limits::read();
-    let mut config = ServerConfig::review(&sources_of_environment()).config;
-    memory::fit(&mut config);
     Host {
         kernel: system.release().to_string_lossy().into_owned(),
         machine: system.machine().to_string_lossy().into_owned(),
@@ -551,7 +568,7 @@ engine auto       uring: everything that it needs works
         assert_eq!(fs::read_dir(directory.path()).expect("readable").count(), 0);
         assert!(found.mount.is_some());
         assert!(found.free.is_some());
-        let host = examine_host();
+        let host = examine_host(&ServerConfig::defaults());
         assert!(!host.kernel.is_empty());
         assert!(host.cores > 0);
     }

@@ -262,7 +262,8 @@ struct Value {
 impl Value {
     fn shown(&self, name: &str) -> &str {
         let setting = prefixed::setting(name, Mode::Cluster);
-        let is_secret = setting.is_some_and(|it| it.kind == value::Kind::Password);
+        let is_secret = setting.is_some_and(|it| it.kind == value::Kind::Password)
+            || remote::may_hold_keys(name, &self.text);
         if is_secret && !self.text.is_empty() { "(hidden)" } else { &self.text }
     }
 }
@@ -434,7 +435,7 @@ impl ServerConfig {
             make_room_for_requests(&mut values);
         }
         let mut config = ServerConfig::from_values(values, mode);
-        faults.extend(config.check_remote());
+        faults.extend(config.resolve_remote(&mut notes));
         config.derive_defaults(memory);
         faults.extend(config.memory_fault());
         let id = config.value(images::CLUSTER_ID).filter(|it| !it.is_empty());
@@ -600,7 +601,11 @@ impl ServerConfig {
     fn default_value(&self, name: &str) -> Option<&str> {
         let of_engine = self.engine_defaults.iter().find(|it| it.0 == name).map(|it| it.1);
         let derived = self.derived.get(name).map(String::as_str);
-        derived.or(of_engine).or_else(|| self.mode.server(name)?.default)
+        let is_implied = name == remote_settings::ENABLE && self.remote().is_some();
+        derived
+            .or(of_engine)
+            .or(is_implied.then_some("true"))
+            .or_else(|| self.mode.server(name)?.default)
     }
 
     fn contradictions(&self) -> Vec<ConfigFault> {

@@ -1,8 +1,8 @@
 //! Kafka settings that this server lacks and refuses, because ignoring them would silently break a
 //! guarantee. The other settings that it lacks (`unsupported.rs`) are ignored.
 
-use super::security;
 use super::value::items;
+use super::{remote_settings, security};
 
 /// Settings that are refused unless they are empty or ask for what is done anyway.
 pub(super) struct Rule {
@@ -40,9 +40,9 @@ const ROLES: &str = "this server is no controller for other nodes; write broker 
                      Kafka's controllers, or remove it to serve alone";
 const QUORUM: &str = "this server is no member of a quorum; set process.roles=broker to join \
                       these controllers as a broker, or remove it to serve alone";
-const TIERED: &str = "there is no tiered storage; keep tiered topics on Apache Kafka. Without this \
-                      setting the other topics are served, and partitions with remote segments \
-                      stay offline";
+const TIERED: &str = "Confluent's tiered storage cannot be read; keep its topics there. Without \
+                      this setting the other topics are served, and partitions with remote \
+                      segments stay offline";
 const REPORTERS: &str = "Java plugins can't be loaded; scrape /metrics (--http)";
 const LONG_MAX: &[&str] = &["9223372036854775807"];
 
@@ -54,7 +54,6 @@ const RULES: &[Rule] = &[
     ),
     unless("zookeeper.metadata.migration.enable", &["false"], "finish the migration with Kafka"),
     unless("delete.topic.enable", &["true"], "topics can always be deleted; remove this setting"),
-    unless("remote.log.storage.system.enable", &["false"], TIERED),
     unless("confluent.tier.enable", &["false"], TIERED),
     unless("confluent.tier.feature", &["false"], TIERED),
     unless("confluent.*.schema.validation", &["false"], "validate in the producers instead"),
@@ -83,6 +82,13 @@ const WARNED: &[Rule] = &[
     unless("metric.reporters", &["*.JmxReporter"], REPORTERS),
     always("kafka.metrics.reporters", REPORTERS),
     unless("group.share.enable", &["false"], "there are no share groups"),
+    always("rsm.config.upload.rate.limit.*", "use remote.log.manager.copy.max.bytes.per.second"),
+    unless("rsm.config.storage.s3.storage.class", &["STANDARD"], "use a lifecycle rule instead"),
+    unless(
+        "rsm.config.storage.aws.certificate.check.enabled",
+        &["true"],
+        "certificates are always checked; name a private authority in AWS_CA_BUNDLE",
+    ),
     // A variable of some container images.
     always("create.topics", "create them with uringlog topic create"),
 ];
@@ -105,7 +111,11 @@ pub(super) fn remedy(name: &str, value: &str) -> Option<&'static str> {
 
 /// The first rule about this name.
 pub(super) fn rule(name: &str) -> Option<&'static Rule> {
-    security::RULES.iter().chain(RULES).find(|rule| rule.is_about(name))
+    security::RULES
+        .iter()
+        .chain(RULES)
+        .chain(remote_settings::RULES)
+        .find(|rule| rule.is_about(name))
 }
 
 /// In any case; `*` stands for anything.

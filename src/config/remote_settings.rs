@@ -1,10 +1,15 @@
-//! The settings of tiered storage.
+//! The settings of tiered storage, and those of Aiven's plugin for Kafka that cannot be obeyed.
 
+use super::refusals::{Rule, unless};
 use super::server_settings::of;
 use super::table::{LOCAL_RETENTION, Setting};
 use super::value::Kind;
+use crate::bucket::configured::{ENDPOINT, INSTANCE_ROLE, KEYS, KEYS_FILE, PATH_STYLE, REGION};
 
 pub(super) const LOCATION: &str = "uringlog.remote";
+pub(super) const ENABLE: &str = "remote.log.storage.system.enable";
+pub(super) const BUCKET: &str = "rsm.config.storage.s3.bucket.name";
+pub(super) const PREFIX: &str = "rsm.config.key.prefix";
 pub(super) const INTERVAL: &str = "remote.log.manager.task.interval.ms";
 pub(super) const UPLOAD_RATE: &str = "remote.log.manager.copy.max.bytes.per.second";
 pub(super) const DELETE_DELAY: &str = "uringlog.remote.delete.delay.ms";
@@ -57,5 +62,74 @@ pub(super) const REMOTE: &[Setting] = &[
         Kind::Long(MEMORY_BYTES_MIN, i64::MAX),
         Some("134217728"),
         "Memory for uploads and for reads from the bucket. The memory budget lowers the default.",
+    ),
+    of(
+        INSTANCE_ROLE,
+        Kind::Boolean,
+        Some("false"),
+        "Gets keys from the EC2 instance metadata service if no other source has any.",
+    ),
+    of(
+        ENABLE,
+        Kind::Boolean,
+        Some("false"),
+        "Kafka's switch for tiered storage, which `uringlog.remote` implies. In a cluster, the \
+         controllers need it in their own files.",
+    ),
+    of(
+        BUCKET,
+        Kind::Text,
+        None,
+        "The bucket, if `remote.log.storage.system.enable` is true and `uringlog.remote` is unset.",
+    ),
+    of(PREFIX, Kind::Text, None, "The prefix in that bucket. A missing final slash is added."),
+    of(ENDPOINT, Kind::Text, None, "A store other than AWS. Overrides `AWS_ENDPOINT_URL`."),
+    of(REGION, Kind::Text, None, "The bucket's region. Overrides `AWS_REGION`."),
+    of(
+        PATH_STYLE,
+        Kind::Boolean,
+        None,
+        "Puts the bucket's name in the path of a URL instead of the host. If unset, this is done \
+         for stores other than AWS.",
+    ),
+    of(
+        KEYS[0],
+        Kind::Password,
+        None,
+        "The access key id. Overrides the AWS variables and files. Keys in the configuration file \
+         are read again when the store rejects them.",
+    ),
+    of(KEYS[1], Kind::Password, None, "The secret access key."),
+    of(KEYS[2], Kind::Password, None, "The session token of temporary keys."),
+    of(
+        KEYS_FILE,
+        Kind::Text,
+        None,
+        "A file that sets those three keys, under the names of the settings or of the AWS \
+         variables. A change of the file takes effect at once.",
+    ),
+];
+
+const AS_THEY_ARE: &str = "segments are uploaded as they are; remove it, and have the producers \
+                           or the topic's compression.type compress the records";
+
+pub(super) const RULES: &[Rule] = &[
+    unless("rsm.config.compression.enabled", &["false"], AS_THEY_ARE),
+    unless(
+        "rsm.config.encryption.enabled",
+        &["false"],
+        "uringlog does not encrypt objects; switch on the bucket's own encryption, and remove it",
+    ),
+    unless("rsm.config.segment.format", &["kafka"], "segments keep Kafka's format; remove it"),
+    unless(
+        "rsm.config.storage.backend.class",
+        &["*.S3Storage"],
+        "only stores with the S3 API are supported; remove it, and name such a bucket with --remote",
+    ),
+    unless(
+        "rsm.config.storage.aws.credentials.provider.class",
+        &["*.DefaultCredentialsProvider", "*.EnvironmentVariable*", "*.WebIdentityTokenFile*"],
+        "Java plugins can't be loaded; remove it to use the AWS variables and files, and for an \
+         instance role set uringlog.remote.instance.role=true",
     ),
 ];

@@ -51,7 +51,8 @@ pub(super) const RULES: &[Rule] = &[
 pub fn is_secret(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     let ends = [".password", ".secret", ".jaas.config", ".keystore.key", ".secret.key"];
-    ends.iter().any(|end| name.ends_with(end))
+    let of_buckets = [".access.key", ".access.key.id", ".session.token"];
+    ends.iter().chain(&of_buckets).any(|end| name.ends_with(end))
 }
 
 /// Whether a setting of this name bears on who gets in, with which rights, or on encryption.

@@ -10,7 +10,7 @@ use super::unread::Protection;
 use super::value::Kind;
 use super::{
     ConfigFault, LISTEN, Notes, Providers, cluster_security, durability_setting, listeners,
-    not_a_setting, prefixed, refusals, table,
+    not_a_setting, prefixed, refusals, remote, table,
 };
 use crate::log::config::Durability;
 use crate::security::PEM_AS_PATH;
@@ -67,6 +67,9 @@ pub(super) fn sift(
                 notes.not_read(protection.or(Protection::of(name, value)), fault, warning);
             }
             Ok(Treatment::ReadElsewhere) => {}
+            Err(_) if remote::is_left_over(setting, &given) => {
+                notes.ignored.push((origin.clone(), name.clone(), "tiered storage is off"));
+            }
             Err(fault) => faults.push(fault),
         }
     }

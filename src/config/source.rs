@@ -87,7 +87,7 @@ pub struct SyntaxError {
 /// Reads the text of a TOML file. Tables and dotted keys make dotted names; a quoted key with dots
 /// means the same. What can't be read is reported beside the rest.
 pub fn parse_file(path: &Path, text: &str) -> (Vec<Given>, Vec<SyntaxError>) {
-    parse_toml(path, &with_bare_rest(text), AS_TOML)
+    parse_toml(path, &with_quoted_stems(text), AS_TOML)
 }
 
 /// Reads any TOML text as [`parse_file`] does. `hint` follows the message of a syntax error.
@@ -104,13 +104,17 @@ pub fn parse_toml(path: &Path, text: &str, hint: &str) -> (Vec<Given>, Vec<Synta
 }
 
 /// In TOML `uringlog.rest` can't be both a value and the start of `uringlog.rest.hosts`, so above
-/// the first table it is read by its bare name.
-fn with_bare_rest(text: &str) -> String {
+/// the first table such a name is read as one quoted key.
+fn with_quoted_stems(text: &str) -> String {
     let mut is_at_top = true;
     let lines = text.split_inclusive('\n').map(|line| {
         is_at_top &= !line.trim_start().starts_with('[');
-        let is_address = line.split_once('=').is_some_and(|it| it.0.trim() == "uringlog.rest");
-        if is_at_top && is_address { &line.trim_start()["uringlog.".len()..] } else { line }
+        let pair = line.split_once('=').filter(|_| is_at_top);
+        match pair.map(|(name, value)| (name.trim(), value)) {
+            Some(("uringlog.rest", value)) => format!("'uringlog.rest' ={value}"),
+            Some(("uringlog.remote" | "remote", value)) => format!("'uringlog.remote' ={value}"),
+            _ => line.to_owned(),
+        }
     });
     lines.collect()
 }

@@ -7,6 +7,8 @@ pub(super) const ONE_REPLICA: &str = "there is one replica";
 pub(super) const IN_ONE: &str = "the server is broker and controller in one";
 pub(super) const NO_LOGIN: &str = "the server logs in nowhere";
 
+const BUILT_IN: &str = "tiered storage is built in, and needs no plugin or metadata topic";
+
 /// Names that Kafka knows and that mean nothing here: the whole name, or its beginning when it ends
 /// in a dot; and what to do instead.
 pub const UNSUPPORTED: &[(&str, &str)] = &[
@@ -91,7 +93,25 @@ pub const UNSUPPORTED: &[(&str, &str)] = &[
     ("metrics.", "see --http"),
     ("auto.include.jmx.reporter", "see --http"),
     ("telemetry.", "see --http"),
-    ("remote.", "tiered storage is built in, and needs no plugin, thread pool or metadata topic"),
+    ("remote.", BUILT_IN),
+    ("rlmm.config.", BUILT_IN),
+    // No whole `rsm.config.`: an endpoint under a wrong name would send the records to AWS.
+    ("rsm.config.chunk.size", BUILT_IN),
+    ("rsm.config.compression.", BUILT_IN),
+    ("rsm.config.encryption.", BUILT_IN),
+    ("rsm.config.fetch.", BUILT_IN),
+    ("rsm.config.metrics.", BUILT_IN),
+    ("rsm.config.custom.metadata.", BUILT_IN),
+    ("rsm.config.key.prefix.mask", BUILT_IN),
+    ("rsm.config.segment.format", BUILT_IN),
+    ("rsm.config.storage.backend.class", BUILT_IN),
+    ("rsm.config.storage.s3.storage.class", BUILT_IN),
+    ("rsm.config.storage.s3.multipart.", BUILT_IN),
+    ("rsm.config.storage.s3.api.call.", BUILT_IN),
+    ("rsm.config.storage.s3.legacy.", BUILT_IN),
+    ("rsm.config.storage.aws.checksum.", BUILT_IN),
+    ("rsm.config.storage.aws.certificate.", BUILT_IN),
+    ("rsm.config.storage.aws.credentials.provider.class", BUILT_IN),
     ("log.message.format.version", "Kafka 4 has it no more"),
     ("log.message.downconversion.enable", "Kafka 4 has it no more"),
     ("log.message.timestamp.difference.max.ms", "use log.message.timestamp.after.max.ms"),

@@ -9,7 +9,7 @@ mod requests;
 use std::fmt::Debug;
 use std::path::Path;
 
-use super::{Bucket, BucketError, Environment, Location};
+use super::{Bucket, BucketError, Configured, Environment, Location};
 
 const KEYS: [(&str, &str); 3] = [
     ("AWS_ACCESS_KEY_ID", "HIDDEN-id"),
@@ -18,7 +18,8 @@ const KEYS: [(&str, &str); 3] = [
 ];
 
 fn environment(variables: &[(&str, &str)]) -> Environment {
-    Environment(variables.iter().map(|it| (it.0.to_owned(), it.1.to_owned())).collect())
+    let variables = variables.iter().map(|it| (it.0.to_owned(), it.1.to_owned())).collect();
+    Environment { variables, configured: Configured::default() }
 }
 
 fn open(url: &str, variables: &[(&str, &str)]) -> Result<Bucket, BucketError> {

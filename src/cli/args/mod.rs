@@ -252,6 +252,10 @@ pub struct Doctor {
     /// Also try a bucket, s3://BUCKET/PREFIX: put, get, list and delete a small object.
     #[arg(long, alias = "bucket", value_name = "URL")]
     pub remote: Option<PathBuf>,
+    /// A server's configuration file. Its bucket is tried with its endpoint and keys [default: the
+    /// file in URINGLOG_CONFIG, or none].
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
 }
 
 #[cfg(test)]

@@ -1,9 +1,10 @@
-//! `doctor --remote`: tries each request that a backup needs, on an object of its own.
+//! `doctor --remote`: tries each request of backups and tiered topics, on an object of its own.
 
 use std::error::Error;
 
 use super::Lines;
 use crate::bucket::{Bucket, Location};
+use crate::config::ServerConfig;
 use crate::units::u64_of;
 
 const PROBES: &str = "uringlog-backup/probes/";
@@ -17,10 +18,10 @@ pub struct Remote {
     pub(super) failure: Option<String>,
 }
 
-pub(super) fn examine(location: &Location) -> Remote {
+pub(super) fn examine(config: &ServerConfig, location: &Location) -> Remote {
     let mut out = Lines(String::new());
     out.line("bucket", &location.to_string());
-    let tried = Bucket::open(location).map_err(Box::from).and_then(|bucket| {
+    let tried = config.open_bucket(location).map_err(Box::from).and_then(|bucket| {
         let tried = probe(&bucket);
         out.line("  endpoint", &bucket.endpoint());
         out.line("  credentials", &format!("from {}", bucket.credentials_source()));
@@ -42,6 +43,8 @@ fn probe(bucket: &Bucket) -> Result<(), Box<dyn Error>> {
 fn read_back(bucket: &Bucket, key: &str) -> Result<(), Box<dyn Error>> {
     let verb = if bucket.get(key, u64_of(key.len()))?.as_deref() != Some(key.as_bytes()) {
         "return"
+    } else if bucket.get_range(key, 1..9)?.as_deref() != key.as_bytes().get(1..9) {
+        "return a range of"
     } else if !bucket.list(PROBES)?.iter().any(|it| it.key == key) {
         "list"
     } else {

@@ -1,0 +1,117 @@
+//! Gets the temporary keys of an EC2 instance's role from its metadata service (IMDSv2).
+
+use std::time::{Duration, SystemTime};
+
+use rusty_s3::Credentials;
+use ureq::http::Method;
+use url::Url;
+
+use super::configured::INSTANCE_ROLE;
+use super::endpoint::origin;
+use super::environment::{INSTANCE_ROLE_VARIABLE, Settings};
+use super::refusal::Refusal;
+use super::retry::{Failure, FailureKind, Retries};
+use super::session::Session;
+use super::transport::{Answer, ERROR_BYTES_MAX, Outgoing, Payload, Transport};
+
+const ENDPOINT: &str = "AWS_EC2_METADATA_SERVICE_ENDPOINT";
+const ENDPOINT_DEFAULT: &str = "http://169.254.169.254";
+const ROLES: &str = "/latest/meta-data/iam/security-credentials/";
+/// The service runs on the instance's host, so it answers at once or never.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+
+/// The client of a metadata service.
+pub struct InstanceRole {
+    url: Url,
+    transport: Transport,
+    retries: Retries,
+}
+
+impl InstanceRole {
+    /// Returns `None` unless the operator has allowed the metadata service. Sends nothing.
+    pub fn find(settings: &Settings<'_>) -> Result<Option<InstanceRole>, String> {
+        let Some(switch) = settings.first(&[INSTANCE_ROLE, INSTANCE_ROLE_VARIABLE]) else {
+            return Ok(None);
+        };
+        match switch.value.to_ascii_lowercase().as_str() {
+            "true" => {}
+            "false" => return Ok(None),
+            _ => return Err(format!("{} must be true or false", switch.name)),
+        }
+        let disabled = settings.first(&["AWS_EC2_METADATA_DISABLED"]);
+        if let Some(it) = disabled.filter(|it| it.value.eq_ignore_ascii_case("true")) {
+            return Err(format!("{} contradicts {}; remove one of them", it.name, switch.name));
+        }
+        let given = settings.first(&[ENDPOINT, "ec2_metadata_service_endpoint"]);
+        let url = Url::parse(given.map_or(ENDPOINT_DEFAULT, |it| it.value)).ok();
+        let url = url.filter(|it| matches!(it.scheme(), "http" | "https"));
+        let url = url.ok_or_else(|| format!("{ENDPOINT} is no valid URL; write http://HOST"))?;
+        let mut transport = Transport::new(settings, &url, ENDPOINT)?;
+        (transport.variable, transport.silence_max) = (ENDPOINT, SILENCE_MAX);
+        Ok(Some(InstanceRole { url, transport, retries: Retries::read(settings)? }))
+    }
+
+    pub fn origin(&self) -> String {
+        origin(&self.url)
+    }
+
+    /// See [`Session::renewed`].
+    pub fn renewed(&self, session: Option<Session>, now: SystemTime) -> Result<Session, String> {
+        Session::renewed(session, now, &self.retries, &|| self.fetch(now))
+    }
+
+    fn fetch(&self, now: SystemTime) -> Result<Session, Failure> {
+        let text = |answer: Answer| String::from_utf8_lossy(&answer.body).trim().to_owned();
+        let lifetime = ("x-aws-ec2-metadata-token-ttl-seconds", "300");
+        let token = text(self.ask(Method::PUT, "/latest/api/token", lifetime)?);
+        let token = ("x-aws-ec2-metadata-token", token.as_str());
+        let role = text(self.ask(Method::GET, ROLES, token)?);
+        let answer = self.ask(Method::GET, &format!("{ROLES}{role}"), token)?;
+        read_session(&answer, now).ok_or_else(|| self.refusal(&answer))
+    }
+
+    fn ask(&self, method: Method, path: &str, header: (&str, &str)) -> Result<Answer, Failure> {
+        let mut url = self.url.clone();
+        url.set_path(&format!("{}{path}", self.url.path().trim_end_matches('/')));
+        let request = Outgoing {
+            body: (method == Method::PUT).then_some(Payload::Bytes(&[])),
+            method,
+            url: &url,
+            header: Some(header),
+            answer_bytes_max: ERROR_BYTES_MAX,
+            is_timeout_final: false,
+        };
+        match self.transport.exchange(&request) {
+            Ok(answer) if answer.status == 200 => Ok(answer),
+            Ok(answer) => Err(self.refusal(&answer)),
+            Err(Failure { kind: kind @ FailureKind::Timeout, .. }) => {
+                let why = format!(
+                    "the metadata service at {} does not answer; in a container, raise the \
+                     instance's metadata hop limit to 2",
+                    self.origin()
+                );
+                Err(Failure { kind, why })
+            }
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// The body may hold keys, so only the status is shown.
+    fn refusal(&self, answer: &Answer) -> Failure {
+        let why = format!(
+            "the metadata service at {} gave no keys (HTTP {}); attach an IAM role to the \
+             instance, and enable IMDSv2",
+            self.origin(),
+            answer.status
+        );
+        Failure { kind: Refusal::read(answer).kind(), why }
+    }
+}
+
+fn read_session(answer: &Answer, now: SystemTime) -> Option<Session> {
+    let document: serde_json::Value = serde_json::from_slice(&answer.body).ok()?;
+    let field = |name: &str| document[name].as_str();
+    let (id, secret) = (field("AccessKeyId")?, field("SecretAccessKey")?);
+    let keys = Credentials::new_with_token(id, secret, field("Token")?);
+    Some(Session::issued(keys, field("Expiration")?.parse().ok()?, answer, now))
+}

@@ -45,7 +45,7 @@ impl Location {
         Err(BucketError(why))
     }
 
-    pub(super) fn bucket(&self) -> &str {
+    pub(crate) fn bucket(&self) -> &str {
         &self.bucket
     }
 

@@ -146,7 +146,24 @@ impl Bucket {
     /// # Errors
     /// The listing could not be read to its end.
     pub fn list(&self, prefix: &str) -> Result<Vec<Object>, BucketError> {
-        self.list_at_least(prefix, usize::MAX).map_err(|why| self.error(prefix, &why))
+        self.list_first(prefix, usize::MAX)
+    }
+
+    /// Like [`Bucket::list`], but ends with the page that brings the objects to `count` or more.
+    ///
+    /// # Errors
+    /// The listing could not be read.
+    pub fn list_first(&self, prefix: &str, count: usize) -> Result<Vec<Object>, BucketError> {
+        self.list_at_least(prefix, count).map_err(|why| self.error(prefix, &why))
+    }
+
+    /// Whether the store confirms that a key does not exist at a location in the same bucket.
+    pub fn lacks(&self, location: &Location, key: &str) -> bool {
+        let (full_key, action) =
+            (format!("{}{key}", location.root()), Action::Get { bytes_max: 0 });
+        location.bucket() == self.location.bucket()
+            && self.full_key(key).is_ok()
+            && self.client.send(&full_key, action, &Ok) == Ok(None)
     }
 
     /// The key of any object under the location that is no folder marker.
@@ -154,8 +171,7 @@ impl Bucket {
     /// # Errors
     /// The listing could not be read.
     pub fn first_key(&self) -> Result<Option<String>, BucketError> {
-        let objects = self.list_at_least("", 1).map_err(|why| self.error("", &why))?;
-        Ok(objects.into_iter().next().map(|it| it.key))
+        Ok(self.list_first("", 1)?.into_iter().next().map(|it| it.key))
     }
 
     /// Deletes an object, if it exists.

@@ -42,6 +42,12 @@ pub const SCRUB_POSITION: &str = "scrub-position";
 pub const RESERVE: &str = "uringlog-reserve";
 /// The manifest that makes a directory a backup.
 pub const BACKUP_MANIFEST: &str = "uringlog-backup.json";
+/// The bucket and prefix of the tiered topics.
+pub const REMOTE_LOCATION: &str = "uringlog-remote.json";
+/// The proof that this very directory owns that prefix.
+pub const REMOTE_OWNER: &str = "uringlog-remote-owner.json";
+/// The tiered partitions, and when their records were deleted.
+pub const REMOTE_DELETIONS: &str = "uringlog-remote-deletions.json";
 /// The report of `uringlog repair`.
 pub const REPAIR_REPORT: &str = "repair-report.txt";
 /// The file system's own folder, if the directory is a mount point.
@@ -61,6 +67,9 @@ const OWN: &[&str] = &[
     SCRUB_POSITION,
     RESERVE,
     BACKUP_MANIFEST,
+    REMOTE_LOCATION,
+    REMOTE_OWNER,
+    REMOTE_DELETIONS,
     REPAIR_REPORT,
     checkpoint::RECOVERY_POINTS,
     checkpoint::LOG_STARTS,

@@ -9,6 +9,16 @@ pub mod pack;
 
 pub mod objects;
 
+pub mod document;
+
+pub mod owner;
+
+pub mod pins;
+
+pub mod activity;
+
+pub mod deletion;
+
 mod cache;
 
 pub mod downloads;
@@ -20,6 +30,7 @@ pub mod reader;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use self::activity::Activity;
 use self::downloads::Downloads;
 use self::status::Status;
 use crate::bucket::Bucket;
@@ -56,6 +67,8 @@ pub struct Tier {
     /// The counters and the current problems.
     pub status: Status,
     downloads: Downloads,
+    /// The uploads and deletions that are under way.
+    pub activity: Activity,
     uploads: Workers,
     requests: Workers,
     /// The time at which the rate limit allows the next byte.
@@ -70,6 +83,7 @@ impl Tier {
             options,
             bucket,
             status: Status::default(),
+            activity: Activity::default(),
             downloads: Downloads::new(options.memory_bytes),
             uploads: Workers::new("remote-upload", uploads.min(UPLOADS_MAX)),
             requests: Workers::new("remote-request", (2 * uploads).min(REQUESTS_MAX)),

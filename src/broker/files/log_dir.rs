@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 use crate::broker::files::directory::DataDirectory;
+use crate::broker::files::remote::{RemoteFiles, Root};
 use crate::broker::files::startup_state::StartupState;
 use crate::disk::reserve::Reserve;
 use crate::format::properties::DirectoryId;
@@ -18,6 +19,7 @@ pub struct LogDir {
     pub reserve: Arc<Reserve>,
     /// Whether this run has made the [guard](super::remote_guard) durable.
     pub has_remote_guard: AtomicBool,
+    pub(crate) remote: RemoteFiles,
     startup_state: OnceLock<StartupState>,
 }
 
@@ -25,7 +27,13 @@ impl LogDir {
     /// The directory before its journals are replayed.
     pub fn new(root: DataDirectory, reserve_bytes: ByteCount) -> LogDir {
         let reserve = Reserve::new(root.path(), reserve_bytes);
-        LogDir { root, reserve, has_remote_guard: false.into(), startup_state: OnceLock::new() }
+        LogDir {
+            root,
+            reserve,
+            has_remote_guard: false.into(),
+            remote: RemoteFiles::default(),
+            startup_state: OnceLock::new(),
+        }
     }
 
     /// Where it is.
@@ -36,6 +44,11 @@ impl LogDir {
     /// The id that registrations and partition records know it by.
     pub fn id(&self) -> DirectoryId {
         self.root.id()
+    }
+
+    /// The place of the [`RemoteFiles`].
+    pub(crate) fn remote_root(&self) -> Root<'_> {
+        Root { path: self.path(), reserve: Some(&self.reserve) }
     }
 
     /// Keeps what the start has found, once the journals are replayed.

@@ -20,6 +20,8 @@ pub mod catalog;
 
 pub mod remote_guard;
 
+pub mod remote;
+
 pub mod log_dir;
 
 pub mod founding;

@@ -20,6 +20,7 @@ pub(super) async fn run(job: &Job) -> Result<(), String> {
     }
     let due = job.look(|log| log.locally_expired_end(job.retention, now()));
     while let Some(end) = job.look(|log| next_end(log, due)).filter(|_| job.is_current()) {
+        super::ownership::check(&job.broker, &job.tier).await?;
         let spans = job.look(|log| spans_before(log, end));
         super::place_guard(&job.broker).await?;
         let outcomes = join_all(spans.iter().map(|span| check(job, *span))).await;

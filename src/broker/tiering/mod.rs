@@ -7,6 +7,10 @@ mod guard;
 
 mod eviction;
 
+mod ownership;
+
+mod deletion;
+
 use std::cell::Cell;
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -61,6 +65,10 @@ type Scheduled = HashMap<(TopicId, PartitionId), Schedules>;
 pub async fn run(broker: Rc<BrokerShard>) {
     let Some(tier) = broker.shared.tier.clone() else { return };
     broker.served().await;
+    if broker.shard == 0 {
+        runtime::spawn(ownership::watch(broker.clone(), tier.clone()));
+        runtime::spawn(deletion::run(broker.clone(), tier.clone()));
+    }
     // Idle partitions roll at the pace of retention, or a slow producer would make tiny objects.
     let roll_every = Duration::from_millis(broker.engine.core.options.retention_check_ms);
     let (mut scheduled, mut rolled) = (Scheduled::new(), Instant::now());

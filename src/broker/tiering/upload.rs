@@ -3,13 +3,14 @@
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 
-use super::Job;
+use super::{Job, deletion, ownership};
 use crate::broker::background::scrubber;
 use crate::bucket::BucketError;
 use crate::format::names::{FileKind, SegmentFile};
 use crate::format::remote::{RemoteSegment, SEGMENTS_MAX};
 use crate::log::SegmentInfo;
 use crate::shard::now;
+use crate::tiered::activity::Change;
 use crate::tiered::objects::Objects;
 use crate::tiered::pack::{LocalSegment, Unfit};
 use crate::tiered::status::{Work, count};
@@ -26,7 +27,13 @@ enum Failure {
 
 /// Uploads until nothing is left.
 pub(super) async fn run(job: &Job) -> Result<(), String> {
-    while next(job, Offset(0)).is_some() {
+    while let Some(first) = next(job, Offset(0)) {
+        ownership::check(&job.broker, &job.tier).await?;
+        let Some(_uploading) = job.tier.activity.begin(&job.name, Change::Upload(first.base))
+        else {
+            break;
+        };
+        deletion::enter(&job.broker, &job.tier, &job.name).await;
         if !round(job).await? {
             break;
         }
@@ -68,7 +75,8 @@ async fn round(job: &Job) -> Result<bool, String> {
             Ok(segment) if job.change(|log| log.add_remote(&job.name, segment)) => {
                 job.tier.status.clear(Work::Upload, Some(&job.name));
                 width = UPLOADS_MAX;
-                continue;
+                let Err(why) = ownership::check(&job.broker, &job.tier).await else { continue };
+                Err(why)
             }
             Ok(_) => Ok(false),
             Err(Failure::Store(error)) => Err(error.to_string()),

@@ -1,0 +1,211 @@
+//! `uringlog-remote-deletions.json`: the tiered partitions of a server, and when their records were
+//! deleted. A partition stays in the file after its topic is gone, until its objects are gone too.
+//!
+//! Times are the milliseconds that servers have run on the directory, so no change of the wall
+//! clock shortens the delay. The loss of the file only restarts the delays, and leaves the objects
+//! of deleted topics in the bucket.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use serde::{Deserialize, Serialize};
+
+use super::Root;
+use crate::format::id;
+use crate::format::names::TopicName;
+use crate::format::remote::RemotePartition;
+use crate::format::root_files::REMOTE_DELETIONS;
+use crate::tiered::deletion::Expired;
+use crate::tiered::document;
+use crate::units::{Offset, PartitionId, TopicId, usize_of};
+
+/// The delay is divided into so many steps, and a partition keeps one log start for each.
+const STEPS: u64 = 16;
+/// A restart extends a delay by at most this time.
+const UNSAVED_MS_MAX: u64 = 60_000;
+
+/// The file, with its changes since the last write.
+pub(crate) struct DeletionFile {
+    pub partitions: BTreeMap<RemotePartition, History>,
+    /// Whether a partition was added or removed, or a deletion cancelled. Other changes can wait.
+    pub is_urgent: bool,
+    opened: Instant,
+    opened_ms: u64,
+    saved_ms: u64,
+    was_waiting: bool,
+}
+
+/// The deletions of one partition's records.
+#[derive(Serialize, Deserialize, Clone, Default, PartialEq, Eq, Debug)]
+pub(crate) struct History {
+    /// The newest log start that is older than the delay.
+    start: u64,
+    /// The later log starts, oldest first.
+    marks: Vec<Mark>,
+    /// The time at which the topic was deleted, or gave up its objects.
+    ended_ms: Option<u64>,
+}
+
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
+struct Mark {
+    at_ms: u64,
+    start: u64,
+}
+
+/// The running time, and the delay.
+#[derive(Clone, Copy)]
+pub(crate) struct Clock {
+    pub now_ms: u64,
+    pub delay_ms: u64,
+}
+
+#[derive(Serialize, Deserialize, Default)]
+struct Content {
+    now_ms: u64,
+    partitions: Vec<Entry>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Entry {
+    topic: String,
+    topic_id: String,
+    partition: u32,
+    history: History,
+}
+
+impl DeletionFile {
+    pub fn read(root: Root<'_>) -> Result<DeletionFile, String> {
+        let found = root.read::<Content>(REMOTE_DELETIONS)?.transpose().inspect_err(|why| {
+            tracing::warn!(
+                "{REMOTE_DELETIONS} {why}, and is written anew; if a tiered topic was deleted \
+                 lately, delete its objects by hand"
+            );
+        });
+        let is_urgent = found.is_err();
+        let Content { now_ms, partitions } = found.ok().flatten().unwrap_or_default();
+        let parse = |it: Entry| {
+            let (topic, partition) = (TopicName::new(&it.topic).ok()?, PartitionId(it.partition));
+            let topic_id = TopicId(id::decode(&it.topic_id).ok()?);
+            Some((RemotePartition { topic, topic_id, partition }, it.history))
+        };
+        Ok(DeletionFile {
+            partitions: partitions.into_iter().filter_map(parse).collect(),
+            is_urgent,
+            opened: Instant::now(),
+            opened_ms: now_ms,
+            saved_ms: now_ms,
+            was_waiting: false,
+        })
+    }
+
+    pub fn now_ms(&self) -> u64 {
+        self.opened_ms.saturating_add(u64::try_from(self.opened.elapsed().as_millis()).unwrap_or(0))
+    }
+
+    pub fn add(&mut self, name: RemotePartition) {
+        self.is_urgent |= !self.partitions.contains_key(&name);
+        self.partitions.entry(name).or_default();
+    }
+
+    pub fn retain(&mut self, stays: impl Fn(&RemotePartition) -> bool) {
+        let count = self.partitions.len();
+        self.partitions.retain(|name, _| stays(name));
+        self.is_urgent |= self.partitions.len() < count;
+    }
+
+    /// Writes the file after an urgent change, and now and then while a delay is running.
+    pub fn save(&mut self, root: Root<'_>, clock: Clock) -> Result<(), String> {
+        let is_waiting = self.partitions.values().any(|it| it.is_waiting(clock));
+        let is_old = clock.step_ms().min(UNSAVED_MS_MAX) <= clock.now_ms - self.saved_ms;
+        if !(self.is_urgent || is_waiting != self.was_waiting || (is_waiting && is_old)) {
+            return Ok(());
+        }
+        let entry = |(name, history): (&RemotePartition, &History)| Entry {
+            topic: name.topic.to_string(),
+            topic_id: name.topic_id.to_string(),
+            partition: name.partition.0,
+            history: history.clone(),
+        };
+        let partitions = self.partitions.iter().map(entry).collect();
+        let content = Content { now_ms: clock.now_ms, partitions };
+        root.write(REMOTE_DELETIONS, &document::encode(&content))?;
+        (self.is_urgent, self.saved_ms, self.was_waiting) = (false, clock.now_ms, is_waiting);
+        Ok(())
+    }
+}
+
+impl History {
+    /// Notes the current log start. After an unclean election it may be lower than before.
+    pub fn note_start(&mut self, Offset(start): Offset, clock: Clock) {
+        self.start = self.start.min(start);
+        self.marks.retain(|it| it.start <= start);
+        if self.marks.last().map_or(self.start, |it| it.start) < start {
+            let (step, is_full) = (clock.step_ms(), usize_of(STEPS) < self.marks.len());
+            self.marks.pop_if(|it| is_full || it.at_ms / step == clock.now_ms / step);
+            self.marks.push(Mark { at_ms: clock.now_ms, start });
+        }
+        let due = self.marks.partition_point(|it| clock.has_passed(it.at_ms));
+        self.start = self.marks.drain(..due).next_back().map_or(self.start, |it| it.start);
+    }
+
+    /// Notes whether all objects are given up. Returns whether that has cancelled a deletion.
+    pub fn note_end(&mut self, has_ended: bool, clock: Clock) -> bool {
+        let before = self.ended_ms;
+        self.ended_ms = has_ended.then(|| before.unwrap_or(clock.now_ms));
+        before.is_some() && !has_ended
+    }
+
+    /// The segments whose delay has passed.
+    pub fn expired(&self, clock: Clock) -> Expired {
+        let (end, is_all) =
+            (Offset(self.start), self.ended_ms.is_some_and(|it| clock.has_passed(it)));
+        Expired { end, incomplete_before: end, is_all }
+    }
+
+    fn is_waiting(&self, clock: Clock) -> bool {
+        let newest = self.marks.last().map(|it| it.at_ms).max(self.ended_ms);
+        newest.is_some_and(|it| !clock.has_passed(it))
+    }
+}
+
+impl Clock {
+    fn has_passed(self, since_ms: u64) -> bool {
+        self.delay_ms <= self.now_ms.saturating_sub(since_ms)
+    }
+
+    fn step_ms(self) -> u64 {
+        self.delay_ms.div_ceil(STEPS).max(1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_moving_start_expires_after_the_delay_and_keeps_few_marks() {
+        for delay_ms in [0, 1, 17, 1600] {
+            let mut history = History::default();
+            for now_ms in 0..5000 {
+                let clock = Clock { now_ms, delay_ms };
+                history.note_start(Offset(now_ms), clock);
+                let (end, due) = (history.expired(clock).end.0, now_ms.saturating_sub(delay_ms));
+                assert!(end <= due && due <= end + 2 * clock.step_ms(), "{end} at {now_ms}");
+                assert!(history.marks.len() <= usize_of(STEPS) + 1);
+            }
+        }
+    }
+
+    #[test]
+    fn records_that_are_needed_again_do_not_expire() {
+        let (mut history, at) = (History::default(), |now_ms| Clock { now_ms, delay_ms: 100 });
+        history.note_start(Offset(8), at(0));
+        history.note_end(true, at(0));
+        history.note_end(true, at(50));
+        assert_eq!(history.expired(at(99)), Expired::default());
+        assert!(history.expired(at(100)).is_all);
+        history.note_start(Offset(0), at(100));
+        assert!(history.note_end(false, at(100)));
+        assert_eq!(history.expired(at(500)), Expired::default());
+    }
+}

@@ -1,0 +1,93 @@
+//! Asks the shards which objects their partitions no longer need. The delay plays no part here.
+
+use std::collections::BTreeMap;
+use std::future::ready;
+
+use crate::broker::metadata::image::Topic;
+use crate::broker::metadata::registration::Role;
+use crate::broker::state::BrokerShard;
+use crate::broker::tiering::tiering_of;
+use crate::config::Tiering;
+use crate::format::remote::RemotePartition;
+use crate::tiered::deletion::Expired;
+use crate::units::{Offset, PartitionId};
+
+/// The selection for a deleted topic.
+pub(super) const ALL: Expired =
+    Expired { end: Offset::MAX, incomplete_before: Offset::MAX, is_all: true };
+
+/// The state of an open partition.
+#[derive(Clone, Copy)]
+pub(super) struct Finding {
+    pub log_start: Offset,
+    /// Whether it has given up all its objects.
+    pub has_ended: bool,
+    /// The segments that this broker may delete.
+    pub unneeded: Expired,
+}
+
+/// The partitions of this broker whose topics have the configs of tiering.
+pub(super) fn assigned(broker: &BrokerShard) -> Vec<RemotePartition> {
+    let (image, mut names) = (broker.image(), Vec::new());
+    for topic in image.topics().filter(|it| tiering_of(broker, it) != Tiering::Off) {
+        let is_own = |it: &PartitionId| image.role(topic, *it, broker.shared.node) != Role::None;
+        names.extend(topic.partitions().filter(is_own).map(|it| name_of(topic, it)));
+    }
+    names
+}
+
+/// The findings for those of `names` that are open, and whose shards answer.
+pub(super) async fn of(
+    broker: &BrokerShard,
+    names: Vec<RemotePartition>,
+) -> BTreeMap<RemotePartition, Finding> {
+    let (mut by_shard, mut findings) = (BTreeMap::<usize, Vec<_>>::new(), BTreeMap::new());
+    for name in names {
+        let shard = broker.location_of(name.topic_id, name.partition).shard;
+        by_shard.entry(shard).or_default().push(name);
+    }
+    for (shard, names) in by_shard {
+        let asked = broker.peers.ask(shard, move |broker| {
+            let found = |name| finding(&broker, &name).map(|it| (name, it));
+            ready(Vec::from_iter(names.into_iter().filter_map(found)))
+        });
+        findings.extend(asked.await.unwrap_or_default());
+    }
+    findings
+}
+
+/// The segments of one partition that this broker may delete now.
+pub(super) async fn unneeded(broker: &BrokerShard, name: &RemotePartition) -> Expired {
+    if broker.image().topic_by_id(name.topic_id).is_none() {
+        return ALL;
+    }
+    of(broker, vec![name.clone()]).await.get(name).map(|it| it.unneeded).unwrap_or_default()
+}
+
+fn finding(broker: &BrokerShard, name: &RemotePartition) -> Option<Finding> {
+    let tiering = tiering_of(broker, broker.image().topic_by_id(name.topic_id)?);
+    let partition = broker.open_partition(name.topic_id, name.partition)?;
+    let uploading = broker.shared.tier.as_ref()?.activity.uploading_from(name);
+    let (log_start, log) = (partition.cursors().log_start, partition.cell.log());
+    // A follower may have evicted more than its leader, so in a cluster only the log start counts.
+    let gives_up = tiering == Tiering::Deleted && !broker.is_member();
+    let has_ended = gives_up && log.catalog().is_none() && uploading.is_none();
+    let location = broker.location_of(name.topic_id, name.partition);
+    let least_start = match broker.is_member() {
+        true => broker.with_leadership(location, |it| it.low_watermark(log_start)).flatten(),
+        false => Some(log_start),
+    };
+    // The segment that contains the log start begins before it, and may lack its manifest.
+    let listed = log.catalog().and_then(|it| it.segments.first()).map(|it| it.base);
+    let local = log.segments().map(|it| it.base).take_while(|it| *it <= log_start).last();
+    let unneeded = least_start.filter(|_| log.is_catalog_stored()).map(|end| Expired {
+        end,
+        incomplete_before: [listed, local, uploading].into_iter().flatten().fold(end, Offset::min),
+        is_all: has_ended,
+    });
+    Some(Finding { log_start, has_ended, unneeded: unneeded.unwrap_or_default() })
+}
+
+fn name_of(topic: &Topic, partition: PartitionId) -> RemotePartition {
+    RemotePartition { topic: topic.name.clone(), topic_id: topic.id, partition }
+}

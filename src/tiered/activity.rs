@@ -1,0 +1,60 @@
+//! Keeps a server's uploads and deletions apart. Keys come from the content, so a topic whose
+//! tiering was switched off and on again uploads the very keys that are being deleted.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use crate::format::remote::RemotePartition;
+use crate::units::Offset;
+
+/// The partitions whose objects are being changed. The lock is never held during I/O.
+#[derive(Default)]
+pub struct Activity(Mutex<BTreeMap<RemotePartition, Change>>);
+
+/// A change of one partition's objects.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Change {
+    /// Segments are uploaded, from this base offset on.
+    Upload(Offset),
+    /// Segments are deleted, whatever their offsets.
+    DeleteAll,
+}
+
+/// Ends its change when it is dropped.
+pub struct Guard<'a> {
+    activity: &'a Activity,
+    partition: &'a RemotePartition,
+}
+
+impl Activity {
+    /// Returns `None` while the partition has another change.
+    pub fn begin<'a>(
+        &'a self,
+        partition: &'a RemotePartition,
+        change: Change,
+    ) -> Option<Guard<'a>> {
+        let mut changes = self.lock();
+        (!changes.contains_key(partition)).then(|| {
+            changes.insert(partition.clone(), change);
+            Guard { activity: self, partition }
+        })
+    }
+
+    /// The base offset from which the partition's segments are being uploaded.
+    pub fn uploading_from(&self, partition: &RemotePartition) -> Option<Offset> {
+        match self.lock().get(partition)? {
+            Change::Upload(base) => Some(*base),
+            Change::DeleteAll => None,
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<RemotePartition, Change>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Guard<'_> {
+    fn drop(&mut self) {
+        self.activity.lock().remove(self.partition);
+    }
+}

@@ -104,6 +104,9 @@ pub fn assemble(
     if !is_complete {
         partition.epochs.iter().try_for_each(|it| it.write_to(&path))?;
     }
+    for file in partition.remote.files.iter().filter(|it| !path.join(&it.name).exists()) {
+        file.write_to(&path)?;
+    }
     copy_txn_indexes(&copied, &path);
     for extra in std::mem::take(&mut copied.partition.extras) {
         let to = path.join(extra.path.file_name().expect("it was listed by its name"));
@@ -195,7 +198,8 @@ pub fn close(job: &Job<'_>, assembled: Assembled) -> Result<Closed, BackupError>
         } else if report.is_lossy() {
             job.damage(format!("{name}: {report}"))?;
         }
-        range = (report.log_start, report.log_end);
+        let is_tiered = partition.remote.bases.is_some();
+        range = (if is_tiered { partition.log_start } else { report.log_start }, report.log_end);
     }
     let mut pieces = Vec::from_iter(pieces.into_iter().map(|it| it.piece));
     pieces.retain(|it| !damaged.contains(&it.base) && restore_time(&path, it));
@@ -207,6 +211,7 @@ pub fn close(job: &Job<'_>, assembled: Assembled) -> Result<Closed, BackupError>
         source_end: Some(source_end.0).filter(|it| *it < range.1.0),
         others: manifest::stamp_of_others(&path).filter(|_| damaged.is_empty()),
         pieces,
+        remote: partition.remote.bases.clone(),
     };
     let is_listed = partition.key.0.as_str() != CLUSTER_METADATA;
     Ok(Closed {
@@ -301,7 +306,7 @@ fn report(
     segments: &[(Offset, ByteCount)],
 ) -> PartitionReport {
     let first = segments.first().map_or(start, |it| it.0);
-    let log_start = Some(start).filter(|it| first < *it);
+    let log_start = Some(start).filter(|it| first != *it || partition.remote.bases.is_some());
     let first_dirty = partition.first_dirty.filter(|it| *it <= end);
     let copy = match partition.topic_id {
         Some(id) => OffsetCopy::new(id, log_start, first_dirty, first, segments.iter().copied()),

@@ -14,6 +14,7 @@ use super::manifest::{Lineage, Manifest};
 use super::meter::Meter;
 use super::reuse::{Known, Plan};
 use super::source::{self, Source, SourceState};
+use super::tiered::{self, Dependency};
 use super::{BackupOptions, Summary, files, folder, live, stopped};
 use crate::broker::files::directory::DataDirectory;
 use crate::broker::files::member;
@@ -124,6 +125,7 @@ impl Job<'_> {
         let new = bytes - reused_bytes;
         self.meter.expect(new);
         self.meter.say(&format!("copying {} of {}", DecimalBytes(new), DecimalBytes(bytes)));
+        let has_catalogs = plans.iter().any(|it| it.partition.remote.bases.is_some());
         Summary {
             state,
             member: self.is_member.then_some(self.identity.node_id),
@@ -133,6 +135,7 @@ impl Job<'_> {
             bytes,
             reused_bytes,
             cloned_bytes: 0,
+            tiered: has_catalogs.then(|| Dependency::of(&self.options.directory)),
             warnings: Vec::new(),
         }
     }
@@ -202,7 +205,7 @@ impl Job<'_> {
         let mut all_observed = BTreeMap::new();
         for folder::Closed { name, entry, observed, report } in closed {
             all_observed.insert(name.clone(), observed);
-            manifest.partitions.insert(name, entry);
+            manifest.add(name, entry);
             reports.extend(report);
         }
         reports.dyn_sort_by(|one, other| one.key.cmp(&other.key));
@@ -213,6 +216,9 @@ impl Job<'_> {
             let files = source::SmallFile::read_all(&self.options.directory, &[member::FILE_NAME])?;
             files.iter().try_for_each(|it| it.write_to(&stage))?;
         }
+        tiered::add_log_starts(&stage, &mut reports, |(topic, number)| {
+            Offset(manifest.partitions[&format!("{topic}-{number}")].log_start)
+        });
         root.write_checkpoints(&reports)?;
         root.mark_clean()?;
         manifest.write(&stage)?;

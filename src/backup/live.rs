@@ -16,11 +16,12 @@ use rustix::process::{Flock, FlockType, fcntl_getlk};
 use super::error::{BackupError, failed};
 use super::reuse::Known;
 use super::source::{self, Partition, ROOT_NAMES, Segment, SmallFile, Source, SourceState};
-use super::{Job, files};
+use super::{Job, files, tiered};
 use crate::broker::backup::protocol::{self, Message, OPENED, OPENING, PartitionPoint};
 use crate::disk::lock::LOCK_FILE;
 use crate::format::kraft_snapshot::SnapshotId;
 use crate::format::names::{CLUSTER_METADATA, DirectoryState, PartitionDirectory};
+use crate::format::remote::CATALOG_NAME;
 use crate::ring::peer_of;
 use crate::shard::now;
 use crate::units::{Offset, TopicId, u64_of};
@@ -169,7 +170,7 @@ fn partition(
     let named = named.map_err(|it| unreachable(root, &io::Error::other(it)))?;
     let mut partition = Partition {
         topic_id: Some(TopicId(point.topic_id)),
-        log_start: Offset(point.log_start),
+        log_start: Offset(point.log_start.max(point.local_start)),
         stored_end: Offset(if point.offline.is_none() { point.log_end } else { 0 }),
         first_dirty: point.first_dirty.map(Offset),
         is_compacted: point.is_compacted,
@@ -196,6 +197,11 @@ fn partition(
         cut(job, &mut partition, point, unwritten)?;
     }
     partition.take_others(&folder, &names, end)?;
+    let start = Offset(point.log_start);
+    tiered::take_catalog(job, &mut partition, &folder, start)?;
+    if point.log_start < point.local_start && partition.remote.bases.is_none() {
+        tiered::lack_catalog(job, &mut partition, start, &format!("{CATALOG_NAME} is missing"))?;
+    }
     Ok(Some(partition))
 }
 
@@ -208,7 +214,8 @@ fn cut(
 ) -> Result<(), BackupError> {
     let (name, end) = (&point.folder, Offset(point.high_watermark));
     if partition.segments.first().is_none_or(|it| partition.log_start < it.base) {
-        job.damage(format!("{name} lacks the segment with its first offset, {}", point.log_start))?;
+        let start = partition.log_start;
+        job.damage(format!("{name} lacks the segment with its first offset, {start}"))?;
     }
     let Some(last) = partition.segments.last_mut() else {
         partition.segments.push(Segment::empty(end));

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::ops::Range;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
@@ -18,10 +19,12 @@ use crate::units::{Offset, Timestamp};
 
 pub const FILE_NAME: &str = root_files::BACKUP_MANIFEST;
 const VERSION: u64 = 1;
+/// The version of a backup with catalogs, which a release without tiered topics has to refuse.
+pub const TIERED_VERSION: u64 = 2;
 
 #[derive(Serialize, Deserialize, Clone, Debug)]
 pub struct Manifest {
-    version: u64,
+    pub version: u64,
     pub cluster_id: String,
     /// The instant that the backup shows.
     pub time_ms: i64,
@@ -56,6 +59,9 @@ pub struct Entry {
     /// [`stamp_of_others`] of the folder; `None` if its indexes are not to be reused.
     pub others: Option<u32>,
     pub pieces: Vec<Piece>,
+    /// The base offsets of the segments that its catalog lists.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub remote: Option<Range<u64>>,
 }
 
 /// A segment of the backup: whole batches of one segment of the source. What that one gains later
@@ -94,6 +100,17 @@ impl Manifest {
         }
     }
 
+    pub fn add(&mut self, folder: String, entry: Entry) {
+        if entry.remote.is_some() {
+            self.version = TIERED_VERSION;
+        }
+        self.partitions.insert(folder, entry);
+    }
+
+    pub fn has_catalogs(&self) -> bool {
+        self.version == TIERED_VERSION
+    }
+
     /// `None` if it is damaged.
     pub fn read(root: &Path) -> Result<Option<Manifest>, BackupError> {
         #[derive(Deserialize)]
@@ -103,7 +120,7 @@ impl Manifest {
         let path = root.join(FILE_NAME);
         let bytes = fs::read(&path).map_err(failed("read", &path))?;
         match serde_json::from_slice(&bytes) {
-            Ok(Head { version }) if VERSION < version => Err(BackupError::Newer(path)),
+            Ok(Head { version }) if TIERED_VERSION < version => Err(BackupError::Newer(path)),
             _ => Ok(serde_json::from_slice(&bytes).ok()),
         }
     }

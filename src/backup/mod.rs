@@ -25,6 +25,8 @@ mod manifest;
 
 mod source;
 
+mod tiered;
+
 mod live;
 
 mod stopped;
@@ -64,6 +66,7 @@ pub use error::BackupError;
 use error::failed;
 use job::Job;
 pub use source::SourceState;
+pub use tiered::Dependency;
 
 use crate::broker::files::directory::DirectoryError;
 use crate::bucket::Location;
@@ -115,6 +118,8 @@ pub struct Summary {
     pub reused_bytes: u64,
     /// How many are new, and share their blocks with the source.
     pub cloned_bytes: u64,
+    /// Set if it lists segments of tiered topics, which stay in their bucket.
+    pub tiered: Option<Dependency>,
     /// What is damaged, left out or replaced.
     pub warnings: Vec<String>,
 }

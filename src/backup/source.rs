@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use super::error::{BackupError, failed};
 use super::files;
 use super::reuse::Known;
+use super::tiered::Remote;
 use crate::broker::files::checkpoints::PartitionKey;
 use crate::broker::files::founding;
 use crate::format::checkpoint::EPOCHS_NAME;
@@ -24,12 +25,13 @@ use crate::ring::limits;
 use crate::units::{Offset, Timestamp, TopicId, u64_of, usize_of};
 
 /// What a backup takes from the root as it is.
-pub const ROOT_NAMES: [&str; 5] = [
+pub const ROOT_NAMES: [&str; 6] = [
     properties::FILE_NAME,
     root_files::BOOTSTRAP,
     loss_report::FILE_NAME,
     founding::FILE_NAME,
     root_files::CLUSTER_RETENTION,
+    root_files::REMOTE_LOCATION,
 ];
 
 /// How the data directory was found.
@@ -86,6 +88,7 @@ pub struct Partition {
     /// Loss reports, quarantined bytes and metadata snapshots, which are copied as they are.
     pub extras: Vec<Pinned>,
     pub epochs: Option<SmallFile>,
+    pub remote: Remote,
 }
 
 pub struct Segment {
@@ -140,6 +143,7 @@ impl Partition {
             segments: vec![Segment::empty(end)],
             extras: Vec::new(),
             epochs: None,
+            remote: Remote::default(),
         })
     }
 

@@ -16,6 +16,7 @@ use rustix::io::Errno;
 use super::error::{BackupError, failed};
 use super::reuse::Known;
 use super::source::{self, Partition, ROOT_NAMES, SmallFile, Source, SourceState};
+use super::tiered::{take_catalog, write_placeholder};
 use super::{Job, THREADS, files, live};
 use crate::broker::files::checkpoints::{Checkpoints, PartitionKey};
 use crate::broker::files::directory::{DataDirectory, folder_in, topic_id_in};
@@ -209,15 +210,16 @@ fn partition(
         let path = partition.folder.join(partition_metadata::FILE_NAME);
         job.damage(format!("{} is damaged", path.display()))?;
     }
-    let whole = if earlier.is_empty() { &folder } else { &partition.folder };
+    let whole = if earlier.is_empty() { folder.clone() } else { partition.folder.clone() };
     let topic = partition.topic_id.unwrap_or(TopicId([0; 16]));
-    let confirmed = offset_copies::confirmed(whole, topic, lines, earlier.is_empty())?;
+    let confirmed = offset_copies::confirmed(&whole, topic, lines, earlier.is_empty())?;
     partition.log_start = confirmed.log_start.unwrap_or_default().max(logs[0].0);
     partition.first_dirty = confirmed.first_dirty;
     partition.is_compacted = confirmed.first_dirty.is_some();
     partition.reached = lines.recovery_point.unwrap_or_default();
     partition.take_segments(&logs)?;
     partition.take_others(&folder, &names, Offset::MAX)?;
+    take_catalog(job, &mut partition, &whole, confirmed.log_start.unwrap_or_default())?;
     Ok(Some(partition))
 }
 
@@ -264,6 +266,7 @@ fn recover_copy(
     job.meter.say("the server was killed: recovering a copy of its newest files");
     let journals = files::names(root)?.into_iter().filter(|it| is_journal(it));
     let mut pairs = Vec::from_iter(journals.map(|it| (root.join(&it), scratch.join(&it))));
+    let mut partial = Vec::new();
     for key in keys {
         let (from, to) = (folder_in(root, &key), folder_in(&scratch, &key));
         let names = files::names(&from)?;
@@ -274,6 +277,9 @@ fn recover_copy(
             SegmentFile::parse(name).map_or_else(|| from.join(name).is_file(), is_live)
         };
         pairs.extend(names.iter().filter(is_needed).map(|it| (from.join(it), to.join(it))));
+        if source::logs(&from, &names).first().is_some_and(|it| it.0 < first) {
+            partial.push((key, first));
+        }
     }
     let mut files = Vec::new();
     for (from, to) in pairs {
@@ -284,6 +290,29 @@ fn recover_copy(
     parallel::try_map(files.into_iter(), THREADS, |(from, to, metadata)| {
         copy_sparse(job, &from, &metadata, &to)
     })?;
+    write_placeholders(&scratch, &partial)?;
+    recover_scratch(job)
+}
+
+/// `partial` has the partitions whose copies lack the segments before an offset.
+fn write_placeholders(
+    scratch: &Path,
+    partial: &[(PartitionKey, Offset)],
+) -> Result<(), BackupError> {
+    let image = std::cell::LazyCell::new(|| super::inventory::image_in(scratch));
+    // The config that makes a topic tiered may be only in a journal yet.
+    let has_bucket = scratch.join(root_files::REMOTE_LOCATION).exists();
+    for (key, first) in partial {
+        let topic = || image.as_ref().and_then(|it| it.topic(key.0.as_str()));
+        if has_bucket || topic().is_some_and(|it| tiered::switch(&it.overrides).is_some()) {
+            write_placeholder(key, &folder_in(scratch, key), *first)?;
+        }
+    }
+    Ok(())
+}
+
+fn recover_scratch(job: &Job<'_>) -> Result<HashMap<PartitionKey, Offset>, BackupError> {
+    let (root, scratch) = (&job.options.directory, job.scratch());
     let mut config = ServerConfig::defaults();
     // The cleanup policy decides whether a gap between segments is a loss.
     let recorded = SettingsRecord::read(root).ok().flatten().and_then(|it| it.retention);

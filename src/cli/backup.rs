@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::{args, output};
 use crate::backup::restore::{self, Listed, RestoreError, RestoreOptions, Restored};
-use crate::backup::{self, BackupError, BackupOptions};
+use crate::backup::{self, BackupError, BackupOptions, Dependency, Summary};
 use crate::config::{Access, Retention};
 use crate::inspect::words::plural;
 use crate::query::time::utc;
@@ -47,6 +47,7 @@ pub fn run(options: &args::Backup, out: &mut impl Write) -> Result<(), BackupErr
             "copied_bytes": copied,
             "cloned_bytes": summary.cloned_bytes,
             "reused_bytes": summary.reused_bytes,
+            "remote": summary.tiered.as_ref().and_then(url),
             "seconds": seconds,
             "warnings": summary.warnings,
         });
@@ -59,13 +60,14 @@ pub fn run(options: &args::Backup, out: &mut impl Write) -> Result<(), BackupErr
         };
         format!(
             "{}: backup{number} of a {} server, {}, {}: {} copied{cloned}, {} reused, in \
-             {seconds:.1} s{}",
+             {seconds:.1} s{}{}",
             options.dest.display(),
             summary.state.name(),
             plural(summary.partitions, "partition"),
             bytes(summary.bytes),
             bytes(copied),
             bytes(summary.reused_bytes),
+            dependency(&summary).unwrap_or_default(),
             summary.member.map(scope).unwrap_or_default(),
         )
     };
@@ -101,6 +103,7 @@ pub fn restore(options: &args::Restore, out: &mut impl Write) -> Result<(), Rest
             "bytes": restored.bytes,
             "retention": restored.settings.retention,
             "access": restored.settings.access,
+            "remote": restored.tiered.as_ref().and_then(url),
             "seconds": seconds,
             "warnings": restored.warnings,
         });
@@ -177,7 +180,30 @@ fn next_steps(restored: &Restored) -> Vec<String> {
                 .to_owned(),
         );
     }
+    if let Some(tiered) = &restored.tiered {
+        lines.push(format!(
+            "Its tiered topics need their bucket: serve it with --remote {}. It only reads from \
+             there until you run `uringlog remote claim` on it, which takes the bucket from the \
+             original server.",
+            url(tiered).as_deref().unwrap_or("s3://BUCKET/PREFIX")
+        ));
+    }
     lines
+}
+
+fn url(tiered: &Dependency) -> Option<String> {
+    tiered.location.as_ref().map(ToString::to_string)
+}
+
+fn dependency(summary: &Summary) -> Option<String> {
+    let limit = match summary.number {
+        Some(_) => "",
+        None => " Deleted records stay there only for uringlog.remote.delete.delay.ms.",
+    };
+    Some(format!(
+        "\nIt depends on {}, which has the older records of the tiered topics.{limit}",
+        url(summary.tiered.as_ref()?).as_deref().unwrap_or("the server's bucket")
+    ))
 }
 
 fn scope(broker: BrokerId) -> String {

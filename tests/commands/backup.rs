@@ -337,7 +337,7 @@ fn only_a_backup_of_the_same_cluster_is_replaced() {
         (fs::read_to_string(sample).expect("read"), place.path("notes").join(MANIFEST));
     fs::write(&manifest, &sample).expect("ours");
     assert!(refusal("backup data notes").contains("is a backup of cluster"));
-    fs::write(&manifest, sample.replace("\"version\":1", "\"version\":2")).expect("ours");
+    fs::write(&manifest, sample.replace("\"version\":1", "\"version\":3")).expect("ours");
     assert!(refusal("backup data notes").contains("a newer uringlog"));
 
     fs::create_dir(place.path("elsewhere")).expect("ours");

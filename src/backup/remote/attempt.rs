@@ -6,6 +6,7 @@ use std::path::Path;
 
 use super::download::{self, OnDamage};
 use super::list::{FileList, Part, ROOT, VERSION};
+use super::pinning::Pinning;
 use super::repository::{Fetched, Repository};
 use super::upload::Upload;
 use super::uploader::{self, Stock};
@@ -27,6 +28,7 @@ pub struct Attempt<'a> {
     pub stock: &'a Stock,
     pub previous: Option<&'a FileList>,
     pub keep: NonZeroUsize,
+    pub pinning: Option<&'a Pinning>,
 }
 
 impl Attempt<'_> {
@@ -42,6 +44,7 @@ impl Attempt<'_> {
         let known = Known::of(previous.map(|it| &it.manifest), Path::new(""));
         let Source { state, time, partitions, mut root_files, metadata, checkpointed } =
             job.open_source(&known)?;
+        self.pinning.map_or(Ok(()), |it| it.check_oldest(job, &partitions))?;
         root_files.extend(SmallFile::read(&job.options.directory, member::FILE_NAME)?);
         let observed = partitions.iter().map(|it| (it.name(), Observed::of(it, job.is_member)));
         let (observed, settings) = (observed.collect(), job.settings());

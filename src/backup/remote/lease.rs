@@ -12,6 +12,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, SystemTime};
 
+use super::pinning::Pinning;
 use super::repository::Repository;
 use crate::backup::error::BackupError;
 
@@ -28,6 +29,8 @@ const EXPIRES_AFTER_MS: i64 = 300_000;
 
 pub struct Lease<'a> {
     repository: &'a Repository,
+    /// The pin of the running backup is renewed with the lock, and valid as long.
+    pinning: Option<&'a Pinning>,
     key: String,
     /// When the last renewal began. Unlike an `Instant`, this ages while the host is suspended.
     renewed: Mutex<SystemTime>,
@@ -36,13 +39,15 @@ pub struct Lease<'a> {
 /// Runs `work` with the lock held. No other living process may use the name `holder`.
 pub fn hold<T>(
     repository: &Repository,
+    pinning: Option<&Pinning>,
     holder: &str,
     work: impl FnOnce(&Lease<'_>) -> Result<T, BackupError>,
 ) -> Result<T, BackupError> {
     let (key, renewed) = (format!("{LOCKS}{holder}"), Mutex::new(SystemTime::now()));
-    let lease = &Lease { repository, key, renewed };
-    lease.renew()?;
+    let lease = &Lease { repository, pinning, key, renewed };
+    lease.put_lock()?;
     let outcome = lease.refuse_others().and_then(|()| {
+        pinning.map_or(Ok(()), Pinning::renew)?;
         thread::scope(|scope| {
             let (_running, ended) = mpsc::channel::<()>();
             scope.spawn(move || {
@@ -54,6 +59,10 @@ pub fn hold<T>(
             work(lease)
         })
     });
+    // After a failed request the list may still arrive, and its pin must not have lapsed by then.
+    if let Some(pinning) = pinning.filter(|_| !matches!(outcome, Err(BackupError::Bucket(_)))) {
+        pinning.release();
+    }
     // A lock that stays behind expires.
     let _ = repository.bucket.delete(&lease.key);
     outcome
@@ -95,11 +104,16 @@ impl Lease<'_> {
     fn renew(&self) -> Result<(), BackupError> {
         let began = SystemTime::now();
         self.check()?;
-        let text = format!("held by uringlog backup, process {}\n", std::process::id());
-        self.repository.bucket.put(&self.key, text.as_bytes())?;
+        self.put_lock()?;
+        self.pinning.map_or(Ok(()), Pinning::renew)?;
         self.check()?;
         *self.renewed() = began;
         Ok(())
+    }
+
+    fn put_lock(&self) -> Result<(), BackupError> {
+        let text = format!("held by uringlog backup, process {}\n", std::process::id());
+        Ok(self.repository.bucket.put(&self.key, text.as_bytes())?)
     }
 
     fn refuse_others(&self) -> Result<(), BackupError> {

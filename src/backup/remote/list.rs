@@ -12,12 +12,13 @@ use twox_hash::XxHash3_64;
 
 use crate::backup::error::BackupError;
 use crate::backup::files;
-use crate::backup::manifest::{Manifest, Piece};
+use crate::backup::manifest::{Manifest, Piece, TIERED_VERSION};
 use crate::broker::files::settings_record::SettingsRecord;
 use crate::format::names::PartitionDirectory;
 use crate::format::properties::{self, MetaProperties};
 use crate::units::u64_of;
 
+/// A list with catalogs has [`TIERED_VERSION`] instead.
 pub const VERSION: u64 = 1;
 
 /// The size of a list as JSON. A terabyte of segments of 1 GiB takes about 3 MB.
@@ -98,7 +99,7 @@ impl FileList {
         let mut json = Vec::new();
         let decoder = zstd::Decoder::new(object).map_err(|_| ListError::Damaged)?;
         decoder.take(LIST_BYTES_MAX + 1).read_to_end(&mut json).map_err(|_| ListError::Damaged)?;
-        if serde_json::from_slice(&json).is_ok_and(|it: Head| VERSION < it.version) {
+        if serde_json::from_slice(&json).is_ok_and(|it: Head| TIERED_VERSION < it.version) {
             return Err(ListError::Newer);
         }
         serde_json::from_slice(&json).ok().filter(FileList::is_valid).ok_or(ListError::Damaged)
@@ -265,7 +266,7 @@ mod tests {
         {
             assert_eq!(decoded(&list_with(folder, name, bytes)), Err(ListError::Damaged));
         }
-        let newer = FileList { version: VERSION + 1, ..list_with("t-0", "a", two) };
+        let newer = FileList { version: TIERED_VERSION + 1, ..list_with("t-0", "a", two) };
         assert_eq!(decoded(&newer), Err(ListError::Newer));
     }
 

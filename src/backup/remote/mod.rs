@@ -17,6 +17,8 @@ pub mod repository;
 
 mod lease;
 
+mod pinning;
+
 mod work;
 
 mod uploader;
@@ -34,6 +36,7 @@ use std::num::NonZeroUsize;
 use self::attempt::Attempt;
 use self::lease::Lease;
 use self::list::FileList;
+use self::pinning::Pinning;
 use self::repository::Repository;
 use self::uploader::Stock;
 use self::work::WorkFolder;
@@ -41,7 +44,7 @@ use super::comparison::{self, Regression};
 use super::error::BackupError;
 use super::job::Setup;
 use super::{BackupOptions, Summary, accept};
-use crate::broker::files::member;
+use crate::broker::files::{member, remote};
 use crate::bucket::Location;
 use crate::format::properties::MetaProperties;
 
@@ -52,6 +55,7 @@ struct Run<'a> {
     repository: &'a Repository,
     work: &'a WorkFolder,
     lease: &'a Lease<'a>,
+    pinning: Option<&'a Pinning>,
 }
 
 pub fn run(
@@ -60,17 +64,28 @@ pub fn run(
     location: &Location,
 ) -> Result<Summary, BackupError> {
     let (repository, work) = (&Repository::open(location)?, &WorkFolder::lock(options, location)?);
-    if repository.is_foreign()? {
+    let is_tiered = remote::location(&options.directory).as_ref() == Some(location);
+    if !is_tiered && repository.is_foreign()? {
         return Err(BackupError::Foreign(repository.path()));
     }
-    lease::hold(repository, &work.holder, |lease| {
-        Run { options, identity, repository, work, lease }.back_up().map_err(|it| work.explain(it))
-    })
+    let opened = Pinning::open(&options.directory, location, &work.holder);
+    let pinning = opened.as_ref().ok();
+    let mut summary = lease::hold(repository, pinning, &work.holder, |lease| {
+        let run = Run { options, identity, repository, work, lease, pinning };
+        run.back_up().map_err(|it| work.explain(it))
+    })?;
+    if let (Err(why), Some(_)) = (&opened, &summary.tiered) {
+        summary.warnings.push(format!(
+            "the tiered segments of this backup are not protected from deletion ({why}); back up \
+             to the bucket of the tiered topics, or raise uringlog.remote.delete.delay.ms"
+        ));
+    }
+    Ok(summary)
 }
 
 impl Run<'_> {
     fn back_up(&self) -> Result<Summary, BackupError> {
-        let Run { options, identity, repository, work, lease } = *self;
+        let Run { options, identity, repository, work, lease, pinning } = *self;
         let mut numbers = repository.confirmed_numbers()?;
         let (previous, regressions) = self.previous(&numbers)?;
         let accepted = accept(options, &repository.path(), regressions)?;
@@ -79,8 +94,8 @@ impl Run<'_> {
         let keep = options.keep.or(previous.map(|it| it.keep)).or(NonZeroUsize::new(numbers.len()));
         let keep = keep.unwrap_or(NonZeroUsize::MIN);
         let setup = Setup { options, identity, work: &work.path, has_backup: previous.is_some() };
-        let staged =
-            setup.attempt(|job| Attempt { job, repository, work, stock, previous, keep }.run());
+        let staged = setup
+            .attempt(|job| Attempt { job, repository, work, stock, previous, keep, pinning }.run());
         if previous.is_some()
             && let Err(BackupError::Worse(..) | BackupError::Damaged(_)) = &staged
         {
@@ -97,9 +112,15 @@ impl Run<'_> {
         if let Some(missed) = repository.numbers()?.pop().filter(|it| newest < *it) {
             return Err(BackupError::Unlisted(repository.url(&repository::list_key(missed))));
         }
-        let number = lease.with_number_after(newest, |it| repository.write_list(it, &list))?;
+        let number = lease.with_number_after(newest, |number| {
+            pinning.map_or(Ok(()), |it| it.add(number, &list))?;
+            lease.check()?;
+            repository.write_list(number, &list)
+        })?;
         numbers.push(number);
         let pruned = prune::run(repository, lease, &numbers, keep, parts.into_keys().collect());
+        let unpin = || pinning.map_or(Ok(()), |it| it.prune(repository, lease));
+        let pruned = pruned.and_then(|warning| unpin().map(|()| warning));
         let warning =
             pruned.unwrap_or_else(|it| Some(format!("old backups were not deleted: {it}")));
         summary.warnings.extend(accepted.into_iter().chain(warning));

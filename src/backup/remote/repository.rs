@@ -7,6 +7,7 @@ use super::list::{self, DATA, FileList, LIST_BYTES_MAX, ListError, Part};
 use crate::backup::error::BackupError;
 use crate::bucket::{Bucket, Location};
 use crate::sorting::DynSort;
+use crate::tiered::owner::Owner;
 use crate::units::{u64_of, usize_of};
 
 const TOP: &str = "uringlog-backup/";
@@ -39,11 +40,12 @@ impl Repository {
         format!("{}/{key}", self.bucket.location())
     }
 
-    /// Whether the prefix has objects, and none of them comes from a backup.
+    /// Whether the prefix has objects, and none of them comes from a backup or a tiering server.
     pub fn is_foreign(&self) -> Result<bool, BackupError> {
         Ok(self.numbers()?.is_empty()
             && self.bucket.first_key()?.is_some()
-            && self.bucket.list(TOP)?.is_empty())
+            && self.bucket.list(TOP)?.is_empty()
+            && Owner::read(&self.bucket)?.is_none())
     }
 
     /// The numbers of the backups, oldest first.

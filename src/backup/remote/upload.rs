@@ -57,9 +57,11 @@ impl Upload<'_, '_> {
             source_end: Some(source_end).filter(|it| *it < log_end),
             others: None,
             pieces,
+            remote: partition.remote.bases.clone(),
         };
         let (mode, first_dirty) = (partition.access.mode(), partition.first_dirty.map(|it| it.0));
-        self.list.manifest.partitions.insert(name.clone(), entry);
+        self.list.manifest.add(name.clone(), entry);
+        self.list.version = self.list.version.max(self.list.manifest.version);
         self.list.folders.insert(name, Folder { mode, files, reached, first_dirty, damaged });
         Ok(skipped)
     }
@@ -110,7 +112,8 @@ impl Upload<'_, '_> {
         // A transaction index tells the repair how a transaction with a damaged marker has ended.
         let names = damaged.iter().filter(|it| it.from == 0).map(|it| it.name(FileKind::TxnIndex));
         let read = |name: String| SmallFile::read(&partition.folder, &name).ok().flatten();
-        for small in Vec::from_iter(names.filter_map(read)).iter().chain(&partition.epochs) {
+        let indexes = Vec::from_iter(names.filter_map(read));
+        for small in indexes.iter().chain(&partition.epochs).chain(&partition.remote.files) {
             files.push(self.small_file(&folder, small)?);
         }
         for extra in &partition.extras {

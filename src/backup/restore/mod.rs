@@ -22,7 +22,7 @@ use serde_json::Value;
 use super::error::{BackupError, failed};
 use super::manifest::{self, Manifest, Piece};
 use super::meter::Meter;
-use super::{THREADS, comparison, destination, files, inventory, served};
+use super::{Dependency, THREADS, comparison, destination, files, inventory, served};
 use crate::broker::files::directory::topic_id_in;
 use crate::broker::files::settings_record::{self, SettingsRecord};
 use crate::broker::files::{founding, member};
@@ -30,6 +30,7 @@ use crate::bucket::Location;
 use crate::disk::lock::LOCK_FILE;
 use crate::disk::parallel;
 use crate::format::names::{DirectoryState, FileKind, PartitionDirectory};
+use crate::format::remote::CATALOG_NAME;
 use crate::format::{clean_shutdown, id, journal_count, properties, root_files};
 use crate::inspect::verify::{self, VerifyOptions};
 use crate::ring::affinity;
@@ -39,12 +40,14 @@ pub use remote::{Listed, backups};
 use target::Target;
 
 /// Files at the root that are not copied as they are.
-const NOT_COPIED: [&str; 5] = [
+const NOT_COPIED: [&str; 7] = [
     LOCK_FILE,
     properties::FILE_NAME,
     settings_record::FILE_NAME,
     journal_count::SETTINGS_MARKER_NAME,
     root_files::RESERVE,
+    root_files::REMOTE_OWNER,
+    root_files::REMOTE_DELETIONS,
 ];
 
 /// The options of `uringlog restore`.
@@ -77,6 +80,8 @@ pub struct Restored {
     pub bytes: u64,
     /// The settings of the backed-up server.
     pub settings: SettingsRecord,
+    /// Set if that server had a bucket for tiered topics.
+    pub tiered: Option<Dependency>,
     /// A line for each thing that is damaged or left out.
     pub warnings: Vec<String>,
 }
@@ -137,6 +142,7 @@ fn from_directory(options: &RestoreOptions) -> Result<Restored, RestoreError> {
     job.refuse(&damage)?;
     // A server that has run on the backup has changed the settings. Lost ones keep their checksum,
     // so that the first start is refused.
+    let has_catalogs = manifest.as_ref().is_some_and(Manifest::has_catalogs);
     let time = manifest.as_ref().map(|it| Timestamp(it.time_ms));
     if let Some(manifest) = manifest.filter(|_| sign.is_some() && found.is_ok()) {
         unfinished.renew_manifest(manifest, &settings)?;
@@ -152,6 +158,7 @@ fn from_directory(options: &RestoreOptions) -> Result<Restored, RestoreError> {
         is_member: member::is_member(root),
         partitions: listing.folders.len(),
         bytes: listing.bytes,
+        tiered: Dependency::of_restored(root, has_catalogs),
         settings,
         warnings,
     })
@@ -243,6 +250,9 @@ impl Job<'_> {
             }
             if topic_id_in(&folder).map(|it| id::encode(it.0)) != entry.topic_id {
                 found.push(format!("{} has lost its topic id", folder.display()));
+            }
+            if entry.remote.is_some() && !folder.join(CATALOG_NAME).is_file() {
+                found.push(format!("{} is missing", folder.join(CATALOG_NAME).display()));
             }
             for piece in &entry.pieces {
                 let path = folder.join(piece.name(FileKind::Log));

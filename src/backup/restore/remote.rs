@@ -21,12 +21,14 @@ use crate::backup::remote::list::{FileList, ROOT};
 use crate::backup::remote::repository::{Repository, list_key};
 use crate::backup::reuse::Stored;
 use crate::backup::source::{Partition, SmallFile};
+use crate::backup::tiered::{Dependency, Remote};
 use crate::backup::{BackupOptions, THREADS, destination, files};
 use crate::broker::files::member;
 use crate::bucket::Location;
 use crate::disk::parallel;
 use crate::format::id;
 use crate::format::names::{FileKind, PartitionDirectory};
+use crate::format::remote::CATALOG_NAME;
 use crate::units::{Offset, Timestamp, TopicId};
 
 /// One of the backups in a bucket.
@@ -109,6 +111,7 @@ pub fn run(options: &RestoreOptions, location: &Location) -> Result<Restored, Re
         is_member: list.file(ROOT, member::FILE_NAME).is_some(),
         partitions: list.partitions(),
         bytes,
+        tiered: Dependency::of_restored(&options.directory, list.manifest.has_catalogs()),
         settings: list.settings,
         warnings: damage.into_values().chain(repairs).collect(),
     })
@@ -190,8 +193,14 @@ fn assembled(
         log_start: Offset(entry.log_start),
         source_end: entry.source_end.map(Offset),
         first_dirty: folder.first_dirty.map(Offset),
+        remote: Remote { bases: entry.remote.clone(), ..Remote::default() },
         ..Partition::empty((named.topic, named.partition), stage, reached)?
     };
+    // Recovery refuses a damaged catalog, and `remote repair` rebuilds a missing one.
+    let catalog = stage.join(name).join(CATALOG_NAME);
+    if damage.contains_key(&catalog) {
+        fs::remove_file(&catalog).map_err(failed("remove", &catalog))?;
+    }
     let (mut pieces, mut damaged) = (BTreeMap::new(), Vec::new());
     for piece in entry.pieces.iter().chain(&folder.damaged).cloned() {
         let path = stage.join(name).join(piece.name(FileKind::Log));

@@ -210,6 +210,7 @@ fn open_marks(broker: &BrokerShard) -> Vec<Mark> {
             topic_id: log.topic_id().0,
             offline,
             log_start: cursors.log_start.0,
+            local_start: log.local_start().0,
             high_watermark: cursors.high_watermark.0,
             log_end: cursors.log_end.0,
             segment: segment.0,

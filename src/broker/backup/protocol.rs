@@ -61,6 +61,9 @@ pub struct PartitionPoint {
     /// Why it is offline. Its offsets say nothing then.
     pub offline: Option<String>,
     pub log_start: u64,
+    /// The first offset on the disk; 0 from an earlier release.
+    #[serde(default)]
+    pub local_start: u64,
     pub high_watermark: u64,
     /// 0 from an earlier release.
     #[serde(default)]

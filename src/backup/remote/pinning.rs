@@ -1,0 +1,111 @@
+//! Writes and deletes the [pins](crate::tiered::pins) of the backups under one prefix.
+
+use std::path::Path;
+
+use super::lease::Lease;
+use super::list::{FileList, hash_of};
+use super::repository::{Repository, list_key};
+use crate::backup::error::BackupError;
+use crate::backup::manifest::Entry;
+use crate::backup::source::Partition;
+use crate::backup::{Job, THREADS};
+use crate::broker::files::remote;
+use crate::bucket::{Bucket, Location};
+use crate::disk::parallel;
+use crate::format::id;
+use crate::format::names::PartitionDirectory;
+use crate::format::remote::{ObjectKind, RemotePartition};
+use crate::tiered::document;
+use crate::tiered::owner::{self, Owner};
+use crate::tiered::pins::{PREFIX, Pin, RUNNING_SUFFIX};
+use crate::units::TopicId;
+
+pub struct Pinning {
+    /// The source's tiered prefix.
+    bucket: Bucket,
+    /// See [`Pin::destination`].
+    destination: Option<String>,
+    /// The start of the keys of this destination's pins.
+    stem: String,
+    /// The key of this run's pin.
+    running: String,
+}
+
+impl Pinning {
+    /// Fails with the reason why nothing can be pinned. Another bucket than that of the backups may
+    /// be in another store, or need other keys.
+    pub fn open(source: &Path, backups: &Location, holder: &str) -> Result<Pinning, String> {
+        let tiered = remote::location(source).ok_or("the source does not name its bucket")?;
+        let bucket = Bucket::open(&tiered).map_err(|it| it.to_string())?;
+        if tiered.bucket() != backups.bucket()
+            && Owner::read(&bucket).map_err(|it| it.to_string())?.is_none()
+        {
+            return Err(format!("this store has no {tiered}/{}", owner::KEY));
+        }
+        let destination = (tiered != *backups).then(|| backups.to_string());
+        let hash = hash_of(destination.as_deref().unwrap_or_default().as_bytes());
+        let stem = format!("{PREFIX}{hash:016x}-");
+        Ok(Pinning {
+            running: format!("{stem}{holder}{RUNNING_SUFFIX}"),
+            bucket,
+            destination,
+            stem,
+        })
+    }
+
+    /// Pins all segments for the next minutes.
+    pub fn renew(&self) -> Result<(), BackupError> {
+        Ok(self.bucket.put(&self.running, &[])?)
+    }
+
+    /// A pin that stays behind expires.
+    pub fn release(&self) {
+        let _ = self.bucket.delete(&self.running);
+    }
+
+    /// The owner may have deleted segments that a copy, or a stopped replica, still lists.
+    pub fn check_oldest(&self, job: &Job<'_>, partitions: &[Partition]) -> Result<(), BackupError> {
+        let stems = Vec::from_iter(partitions.iter().filter_map(|it| it.remote.oldest.as_ref()));
+        let check = |stem: &String| {
+            let key = format!("{stem}{}", ObjectKind::Manifest.extension());
+            if self.bucket.get(&key, 0)?.is_none() {
+                job.warn(format!(
+                    "{}/{key} is missing, so the backup may lack the oldest records; run `uringlog \
+                     verify --remote` on the source",
+                    self.bucket.location()
+                ));
+            }
+            Ok::<(), BackupError>(())
+        };
+        parallel::try_map(stems.into_iter(), THREADS, check).map(drop)
+    }
+
+    /// Pins the segments of a backup whose list is about to be written.
+    pub fn add(&self, number: u64, list: &FileList) -> Result<(), BackupError> {
+        let bases = |(folder, entry): (&String, &Entry)| {
+            let PartitionDirectory { topic, partition, .. } =
+                PartitionDirectory::parse(folder).ok()?;
+            let topic_id = TopicId(id::decode(entry.topic_id.as_ref()?).ok()?);
+            Some((RemotePartition { topic, topic_id, partition }.prefix(), entry.remote.clone()?))
+        };
+        let bases = list.manifest.partitions.iter().filter_map(bases).collect();
+        let pin = Pin { destination: self.destination.clone(), list: list_key(number), bases };
+        Ok(self.bucket.put(&format!("{}{number:010}", self.stem), &document::encode(&pin))?)
+    }
+
+    /// Deletes the pins of deleted backups and of killed runs.
+    pub fn prune(&self, repository: &Repository, lease: &Lease<'_>) -> Result<(), BackupError> {
+        let (kept, backups) = (repository.numbers()?, &repository.bucket);
+        for key in self.bucket.list(&self.stem)?.into_iter().map(|it| it.key) {
+            let is_over = match key[self.stem.len()..].parse() {
+                Ok(it) => !kept.contains(&it) && backups.lacks(backups.location(), &list_key(it)),
+                Err(_) => key.ends_with(RUNNING_SUFFIX) && key != self.running,
+            };
+            if is_over {
+                lease.check()?;
+                self.bucket.delete(&key)?;
+            }
+        }
+        Ok(())
+    }
+}

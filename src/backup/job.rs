@@ -17,8 +17,8 @@ use super::source::{self, Source, SourceState};
 use super::tiered::{self, Dependency};
 use super::{BackupOptions, Summary, files, folder, live, stopped};
 use crate::broker::files::directory::DataDirectory;
-use crate::broker::files::member;
 use crate::broker::files::settings_record::{self, SettingsRecord};
+use crate::broker::files::{member, remote_guard};
 use crate::format::properties::MetaProperties;
 use crate::shard::now;
 use crate::sorting::DynSort;
@@ -220,6 +220,9 @@ impl Job<'_> {
             Offset(manifest.partitions[&format!("{topic}-{number}")].log_start)
         });
         root.write_checkpoints(&reports)?;
+        if manifest.has_catalogs() {
+            remote_guard::update(&stage)?;
+        }
         root.mark_clean()?;
         manifest.write(&stage)?;
         Ok((root, Staged::new(manifest, all_observed)))

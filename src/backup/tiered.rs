@@ -145,7 +145,7 @@ fn fitted(mut catalog: Catalog, of: &Partition, start: Offset) -> Result<Catalog
     }
     let is_outdated = catalog.end < first && Some(first) <= noted_start(&of.folder);
     catalog.advance_log_start(if is_outdated { first } else { start });
-    match catalog.end < first && !catalog.segments.is_empty() {
+    match catalog.end.max(catalog.log_start) < first {
         true => Err(CatalogError::Gap(catalog.end, first)),
         false => Ok(catalog),
     }

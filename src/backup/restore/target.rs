@@ -14,6 +14,7 @@ use crate::backup::error::{BackupError, failed};
 use crate::backup::manifest::{self, Manifest};
 use crate::backup::{destination, files};
 use crate::broker::files::directory::sync_directory;
+use crate::broker::files::remote_guard;
 use crate::broker::files::settings_record::{self, SettingsRecord};
 use crate::disk::lock::{DirectoryLock, LOCK_FILE, LockError};
 use crate::format::names::PartitionDirectory;
@@ -143,6 +144,7 @@ impl Unfinished<'_> {
         // The backup may have such a file of its own.
         let _ = fs::remove_file(&temporary);
         files::copy(&backup.join(name), &temporary)?;
+        remote_guard::update(&path)?;
         if self.target.backup.is_none() {
             files::remove_folder(&path.join(WORK_NAME))?;
         }

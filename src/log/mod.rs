@@ -99,7 +99,7 @@ pub use mismatches::Mismatch;
 pub use partition::{Cause, FileName, LogSpec, LogState, PartitionLog};
 pub use producers::AppendOrigin;
 pub use recovery::{OpenError, OpenOptions, Opening, RecoveryReport, ReplicaOpening};
-pub use remote::LocalRetention;
+pub use remote::{LocalRetention, RemoteStart};
 pub use retention::SegmentInfo;
 pub use search::{Scan as TimestampScan, TimestampSearch};
 pub use truncation::Truncation;

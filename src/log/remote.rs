@@ -27,6 +27,15 @@ pub struct LocalRetention {
     pub bytes: Option<ByteCount>,
 }
 
+/// The state with which an emptied replica continues after the segments in the bucket.
+#[derive(Clone, Debug)]
+pub struct RemoteStart {
+    /// The segments from the log start on, and their epochs. The last segment is whole.
+    pub catalog: Catalog,
+    /// The producer snapshot at the catalog's end.
+    pub snapshot: Vec<u8>,
+}
+
 /// A log's catalog, and the state of its file.
 #[derive(Debug, Default)]
 pub(super) struct Remote {
@@ -88,14 +97,26 @@ impl PartitionLog {
     /// Lists a segment whose objects are complete and have this log's records. Returns `false`,
     /// and changes nothing, unless it continues the catalog with committed offsets.
     pub fn add_remote(&mut self, partition: &RemotePartition, segment: RemoteSegment) -> bool {
-        let continues = (segment.base..segment.end).contains(&self.uploaded_end());
-        if !continues || self.cursors.high_watermark < segment.end || self.is_truncating() {
+        self.add_all_remote(partition, &[segment])
+    }
+
+    /// As [`PartitionLog::add_remote`], for segments without a gap between them. Each has this
+    /// log's records up to the base of the next.
+    pub fn add_all_remote(
+        &mut self,
+        partition: &RemotePartition,
+        segments: &[RemoteSegment],
+    ) -> bool {
+        let base = segments.iter().map(|it| it.base).min();
+        let Some((base, end)) = base.zip(segments.last().map(|it| it.end)) else { return false };
+        let continues = (base..end).contains(&self.uploaded_end());
+        if !continues || self.cursors.high_watermark < end || self.is_truncating() {
             return false;
         }
-        let (start, epochs) = (self.cursors.log_start, self.epochs_before(segment.end));
+        let (start, epochs) = (self.cursors.log_start, self.epochs_before(end));
         self.remote.catalog.get_or_insert_with(|| Arc::new(Catalog::new(partition.clone(), start)));
-        self.change_catalog(segment.base, |catalog| {
-            catalog.push(segment);
+        self.change_catalog(base, |catalog| {
+            segments.iter().for_each(|it| catalog.push(*it));
             catalog.epochs = epochs.entries().to_vec();
         });
         true
@@ -135,12 +156,14 @@ impl PartitionLog {
             .map_or(self.first_base(), |it| it.next_base)
     }
 
-    /// Rolls the active segment if it is the only one still to upload and has outlived `retention`.
+    /// Rolls the active segment if it is the only one still to upload, and has outlived `retention`
+    /// or is needed by new followers.
     pub fn roll_for_upload(&mut self, retention: LocalRetention, now: Timestamp) {
         let is_free = self.state == LogState::Serving && !self.is_truncating();
         if is_free
             && self.not_uploaded().next().is_none()
-            && self.active.base < self.locally_expired_end(retention, now)
+            && (self.active.base < self.locally_expired_end(retention, now)
+                || self.lacks_restart_point())
         {
             self.roll(now);
         }
@@ -206,6 +229,18 @@ impl PartitionLog {
         let directory = self.directory.clone();
         let place = Place { directory: directory.clone(), name: CATALOG_NAME.into() };
         Steps::from_iter([Step::Remove { place }, Step::SyncDirectory { directory }])
+    }
+
+    /// Whether a follower needs the upload of the active segment. It restarts at the end of an
+    /// uploaded segment, and a truncation or a loss may have left none from the local start on.
+    fn lacks_restart_point(&self) -> bool {
+        let (start, is_leader) =
+            (self.local_start(), self.is_replica() && self.leadership().is_some());
+        let is_point = |it: &RemoteSegment| (start..=self.uploaded_end()).contains(&it.end);
+        is_leader
+            && self.cursors.log_start < start
+            && self.uploaded_end().max(self.active.base) < self.cursors.high_watermark
+            && self.catalog().is_some_and(|it| !it.segments.iter().rev().any(is_point))
     }
 
     /// Applies a change that concerns no offset before `from`.

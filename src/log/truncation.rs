@@ -130,7 +130,7 @@ impl PartitionLog {
             Truncation::To(offset) => (offset.min(self.cursors.next), None),
             Truncation::RestartAt(offset) => (offset, None),
         };
-        TruncationJob { spec: self.spec(), files: self.files, log_start, kept }
+        TruncationJob { spec: self.spec(), files: self.files, log_start, kept, remote: None }
     }
 
     fn kept_part(&self, offset: Offset) -> KeptPart {

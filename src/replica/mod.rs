@@ -13,6 +13,8 @@ pub mod follower;
 
 pub mod leader;
 
+pub mod remote;
+
 pub mod admission;
 
 pub mod lifecycle;

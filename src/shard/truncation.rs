@@ -16,7 +16,7 @@ use crate::disk::workers::Workers;
 use crate::disk::{DiskError, Finished, Plan, StepFailure, errors};
 use crate::format::journal::PartitionName;
 use crate::log::recovery::{TruncatedLog, TruncationJob};
-use crate::log::{AppendError, Cause, Completed, FileName, Truncation};
+use crate::log::{AppendError, Cause, Completed, FileName, RemoteStart, Truncation};
 use crate::shard::create::left_open;
 use crate::shard::engine::{now, on};
 use crate::shard::partition::{Partition, PartitionCell};
@@ -94,7 +94,7 @@ impl Partition {
     /// # Errors
     /// [`TruncateError`].
     pub async fn truncate_to(&self, offset: Offset) -> Result<Offset, TruncateError> {
-        self.truncate(Truncation::To(offset)).await
+        self.truncate(Truncation::To(offset), None).await
     }
 
     /// Removes all batches, durably. The log begins anew at `offset`.
@@ -102,7 +102,7 @@ impl Partition {
     /// # Errors
     /// [`TruncateError`].
     pub async fn restart_at(&self, offset: Offset) -> Result<Offset, TruncateError> {
-        self.truncate(Truncation::RestartAt(offset)).await
+        self.truncate(Truncation::RestartAt(offset), None).await
     }
 
     /// The offset to truncate to, so that no damage is left that reads go around.
@@ -112,17 +112,30 @@ impl Partition {
 }
 
 impl Partition {
-    async fn truncate(&self, truncation: Truncation) -> Result<Offset, TruncateError> {
+    /// Removes all batches, durably. The log continues after these segments in the bucket.
+    pub(crate) async fn restart_after(&self, remote: RemoteStart) -> Result<Offset, TruncateError> {
+        self.truncate(Truncation::RestartAt(remote.catalog.log_start), Some(remote)).await
+    }
+
+    async fn truncate(
+        &self,
+        truncation: Truncation,
+        remote: Option<RemoteStart>,
+    ) -> Result<Offset, TruncateError> {
         let ((outcome, truncated), partition) = (oneshot::channel(), self.clone());
         runtime::spawn(async move {
             let _turn = partition.cell.cuts.turn.lock().await;
             // Whoever waited may have given up.
-            let _ = outcome.send(partition.truncate_alone(truncation).await);
+            let _ = outcome.send(partition.truncate_alone(truncation, remote).await);
         });
         truncated.await.expect("the task lives as long as its runtime")
     }
 
-    async fn truncate_alone(&self, truncation: Truncation) -> Result<Offset, TruncateError> {
+    async fn truncate_alone(
+        &self,
+        truncation: Truncation,
+        remote: Option<RemoteStart>,
+    ) -> Result<Offset, TruncateError> {
         self.check_attached()?;
         if self.leadership().is_some() {
             return Err(TruncateError::Leading);
@@ -136,7 +149,7 @@ impl Partition {
             flag.store(true, Ordering::SeqCst);
         }
         self.cell.block_reads(true);
-        let replaced = self.replace_log(truncation).await;
+        let replaced = self.replace_log(truncation, remote).await;
         self.cell.block_reads(false);
         replaced?;
         self.record_cut().await?;
@@ -145,9 +158,16 @@ impl Partition {
         Ok(self.cursors().next)
     }
 
-    async fn replace_log(&self, truncation: Truncation) -> Result<(), TruncateError> {
+    async fn replace_log(
+        &self,
+        truncation: Truncation,
+        remote: Option<RemoteStart>,
+    ) -> Result<(), TruncateError> {
         self.prepare_cut().await?;
-        let job = self.core.in_turn(|logs| logs.start_cut(self.cell.number, truncation));
+        let mut job = self.core.in_turn(|logs| logs.start_cut(self.cell.number, truncation));
+        if let Some(remote) = remote {
+            job.continue_after(remote);
+        }
         let truncated = self.run_cut(job).await.map_err(|failure| self.fail(failure))?;
         let Partition { core, cell, .. } = self;
         for file in core.in_turn(|logs| logs.replace_truncated(truncated)) {

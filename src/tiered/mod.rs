@@ -19,6 +19,8 @@ pub mod activity;
 
 pub mod deletion;
 
+pub mod search;
+
 mod cache;
 
 pub mod downloads;

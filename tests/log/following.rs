@@ -6,6 +6,7 @@ mod high_watermark;
 mod leading;
 mod producers;
 mod readers;
+mod remote;
 mod truncation;
 
 use std::path::Path;

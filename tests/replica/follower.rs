@@ -21,6 +21,7 @@ const FACTS: Facts = Facts {
     leader: Some(LEADER),
     leader_epoch: LeaderEpoch(9),
     has_address: true,
+    shares_bucket: false,
     is_in_isr: true,
     is_offline: false,
     is_throttled: false,
@@ -402,6 +403,21 @@ fn a_fenced_or_tiered_partition_waits_for_a_new_epoch() {
         rig.follower.update(key(0), Facts { leader_epoch: LeaderEpoch(10), ..FACTS });
         assert_eq!(rig.fetch().partitions[0].1.leader_epoch, LeaderEpoch(10));
     }
+}
+
+#[test]
+fn a_restart_from_the_bucket_delays_no_other_partition_and_is_repeated() {
+    let mut rig = Rig::new(2);
+    rig.follower.update(key(0), Facts { shares_bucket: true, ..FACTS });
+    let tasks = rig.round(vec![failing(code::OFFSET_MOVED_TO_TIERED_STORAGE)]);
+    assert!(matches!(tasks[0].action, Action::RestartFromBucket(LeaderEpoch(9))));
+    let fetch = rig.fetch();
+    assert_eq!(fetch.forgotten, [key(0)]);
+    rig.answer(&fetch, Vec::new());
+    rig.follower.done(tasks[0].ticket, Err("away".to_owned()), rig.moment.now);
+    assert_eq!(rig.reports(), [Reason::Bucket("away".to_owned())]);
+    rig.moment.now.0 += BACKOFF_MS;
+    assert_eq!(rig.fetch().partitions[0].0, key(0));
 }
 
 #[test]

@@ -153,7 +153,7 @@ impl Scene {
 
     fn send(&mut self, fetch: FollowerFetch) -> Result<FetchDecision, i16> {
         let end_of_last_epoch = self.epochs.end_offset_for(fetch.last_epoch, self.ends.next);
-        let log = LogView { ends: self.ends, end_of_last_epoch };
+        let log = LogView { ends: self.ends, local_start: self.ends.log_start, end_of_last_epoch };
         let decision = self.leadership.note_fetch(&fetch, &log, self.now);
         self.advance();
         decision
@@ -194,4 +194,18 @@ impl Scene {
         let limit = self.leadership.limit(self.now).unwrap_or(Offset::MAX);
         self.ends.high_watermark = self.ends.high_watermark.max(limit.min(self.ends.stored_end));
     }
+}
+
+#[test]
+fn a_follower_before_the_local_start_hears_of_a_divergence_before_the_bucket() {
+    let scene = Scene::of(KEY, &[1, 2], 1);
+    let check = |fetch: FollowerFetch| {
+        let end_of_last_epoch = scene.epochs.end_offset_for(fetch.last_epoch, scene.ends.next);
+        let log = LogView { ends: scene.ends, local_start: Offset(70), end_of_last_epoch };
+        scene.leadership.check_fetch(&fetch, &log)
+    };
+    let outcomes = [9, 10, 69, 70].map(|offset| check(scene.request(3, offset)));
+    assert_eq!(outcomes, [Err(1), Err(109), Err(109), Ok(FetchDecision::Read)]);
+    let diverged = FollowerFetch { last_epoch: LeaderEpoch(2), ..scene.request(3, 60) };
+    assert!(matches!(check(diverged), Ok(FetchDecision::Diverging(_))));
 }

@@ -17,4 +17,5 @@ mod lifecycle;
 mod lineage;
 #[cfg(feature = "server")]
 mod observer;
+mod remote;
 mod simulation;

@@ -8,6 +8,7 @@ use crate::broker::cluster::fault::ClusterFault;
 use crate::broker::files::marks::RUN_ID_BYTES;
 use crate::broker::metadata::features::SUPPORTED;
 use crate::broker::state::outage::Outage;
+use crate::broker::tiering;
 use crate::client::ControllerClient;
 use crate::config::ServerConfig;
 use crate::format::clean_shutdown::EPOCH_NONE;
@@ -37,12 +38,13 @@ pub(super) fn request(
             + i16::from(listener.protocol.has_tls),
     });
     let feature = |(name, min, max): (&str, _, _)| SupportedFeature { name: name.into(), min, max };
+    let bucket = config.remote().map(|it| feature((&tiering::feature_of(&it), 0, 1)));
     BrokerRegistration {
         broker: config.node_id,
         cluster_id: cluster_id.to_owned(),
         incarnation: TopicId::random().0,
         listeners: listeners.collect(),
-        features: SUPPORTED.map(feature).into(),
+        features: SUPPORTED.map(feature).into_iter().chain(bucket).collect(),
         rack: config.cluster.as_ref().and_then(|it| it.rack.clone()),
         directories,
         previous_broker_epoch: EPOCH_NONE,

@@ -17,6 +17,7 @@ use crate::disk::fs;
 use crate::disk::plain::PlainDisk;
 use crate::format::loss_report::{Loss, LossKind};
 use crate::format::names::Suffix;
+use crate::format::remote::CATALOG_NAME;
 use crate::log::journal::Conflict;
 use crate::log::recovery::ReplicaOpening;
 use crate::log::{LogSpec, OpenError, OpenOptions, PartitionLog, RecoveryReport};
@@ -44,6 +45,8 @@ pub(super) struct ReplicaLoader {
     pub registration: Registration,
     /// The topic's own configs.
     pub overrides: Overrides,
+    /// Whether the leader uses this broker's bucket.
+    pub shares_bucket: bool,
 }
 
 /// The state in which a replica was found.
@@ -75,10 +78,25 @@ impl ReplicaLoader {
                 .into());
         }
         match occupant {
+            Occupant::Own if self.can_replace_lost_catalog()? => {
+                let (topic, partition) = key;
+                tracing::error!(
+                    "replica {topic}-{partition} lacks {CATALOG_NAME}, and is fetched anew"
+                );
+                self.replace(disk, spec)
+            }
             Occupant::Own => self.open(disk, spec),
             Occupant::Nothing => self.create(disk, spec),
             Occupant::Stray => self.replace(disk, spec),
         }
+    }
+
+    /// Whether the folder lacks its first records, and the leader and the bucket have them.
+    fn can_replace_lost_catalog(&self) -> Result<bool, LoadFailure> {
+        let (log_dir, key) = (self.loader.log_dir(), &self.loader.key);
+        Ok(self.shares_bucket
+            && self.has_other_leader()
+            && log_loader::remote_records(log_dir, key, &self.overrides)?.is_some())
     }
 
     /// The leader has every acknowledged record, so both sides of a conflict become strays.

@@ -19,6 +19,7 @@ use crate::broker::metadata::registration::Role;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::openings::{Id, Pending};
 use crate::broker::state::replicas::Past;
+use crate::broker::tiering::shares_bucket;
 use crate::shard::{Partition, runtime};
 use crate::units::PartitionId;
 
@@ -234,8 +235,9 @@ async fn load_with_reserve(
         let Some(known) = past() else { return Err("it is being retired".to_owned().into()) };
         let registration = topic.registration(number).expect("it is of the topic").clone();
         let overrides = topic.overrides.clone();
-        let loaded = log_loader::load(broker, topic, number, known, |loader, disk, spec| {
-            ReplicaLoader { loader, registration, overrides }.run(disk, spec)
+        let shares_bucket = registration.leader().is_some_and(|it| shares_bucket(broker, it));
+        let loaded = log_loader::load(broker, topic, number, known, move |loader, disk, spec| {
+            ReplicaLoader { loader, registration, overrides, shares_bucket }.run(disk, spec)
         })
         .await;
         let has_failed = !matches!(loaded, Ok(_) | Err(LoadFailure::Stopped));

@@ -11,6 +11,7 @@ use crate::broker::metadata::registration::{Registration, Role};
 use crate::broker::state::BrokerShard;
 use crate::broker::state::membership::Membership;
 use crate::broker::state::openings::Id;
+use crate::broker::tiering::shares_bucket;
 use crate::config::{ClusterConfig, TopicConfigs};
 use crate::replica::{follower, leader};
 use crate::shard::Partition;
@@ -155,6 +156,7 @@ impl Roles<'_> {
             leader: registration.leader(),
             leader_epoch: registration.leader_epoch,
             has_address: endpoint.is_some(),
+            shares_bucket: leader.is_some_and(|it| shares_bucket(self.broker, it.id)),
             is_in_isr: registration.isr().contains(&self.broker.shared.node),
             is_offline: self.broker.replicas.is_failed(id)
                 || self.membership.disk.is_hung()

@@ -53,8 +53,13 @@ pub(super) fn refute(folder: &Path, bases: &BTreeSet<Offset>, claim: Claim) -> O
 
 /// Where the folder's leader epochs begin. Blocks.
 pub(crate) fn noted_start(folder: &Path) -> Option<Offset> {
+    Some(noted_epochs(folder)?.first()?.start)
+}
+
+/// The folder's leader epochs, unless their file is missing, empty or damaged. Blocks.
+pub(super) fn noted_epochs(folder: &Path) -> Option<Vec<checkpoint::EpochStart>> {
     let text = read(&folder.join(checkpoint::EPOCHS_NAME), 0, READ_BYTES_MAX)?;
-    Some(checkpoint::parse_epochs(&text).ok()?.first()?.start)
+    checkpoint::parse_epochs(&text).ok().filter(|_| !text.is_empty())
 }
 
 /// The offset after the last batch of a segment; `None` if damage or a torn write hides it.

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use crate::broker::files::checkpoints::Lines;
 use crate::broker::files::directory::DirectoryError;
-use crate::broker::files::foreign_start::noted_start;
+use crate::broker::files::foreign_start::noted_epochs;
 use crate::broker::files::offset_copies::first_segment;
 use crate::broker::metadata::image::Overrides;
 use crate::disk::fs;
@@ -55,7 +55,9 @@ pub(crate) fn remote_records(
     }
     // Kafka checkpoints the true start of every tiered partition. This server's retention deletes
     // segments between two checkpoints, but only after it has cut the leader epochs.
-    let retained_from = lines.is_start_confirmed.then(|| noted_start(folder)).flatten();
+    let epochs = lines.is_start_confirmed.then(|| noted_epochs(folder)).flatten();
+    // A replica without epochs has just been emptied, and its line may still be the old log's.
+    let retained_from = epochs.map(|it| it.first().map_or(Offset::MAX, |first| first.start));
     let start = lines.log_start.max(retained_from).unwrap_or_default();
     let local_start = first_segment(folder)?;
     Ok((start < local_start).then_some(RemoteRecords { switch, start, local_start }))

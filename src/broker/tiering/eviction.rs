@@ -3,7 +3,9 @@
 
 use futures_util::future::join_all;
 
-use super::Job;
+use super::adoption::Adoption;
+use super::{Job, has_evicted, replicas};
+use crate::config::Tiering;
 use crate::format::remote::Span;
 use crate::log::PartitionLog;
 use crate::shard::now;
@@ -13,12 +15,21 @@ use crate::tiered::status::count;
 use crate::units::{Offset, u64_of};
 
 /// Evicts the segments that are due now.
-pub(super) async fn run(job: &Job) -> Result<(), String> {
+pub(super) async fn run(job: &Job, adoption: &Adoption) -> Result<(), String> {
     // Some programs leave empty folders out when they copy a directory.
-    if job.look(|log| log.cursors().log_start < log.local_start()) {
+    if has_evicted(&job.partition) {
         super::place_guard(&job.broker).await?;
     }
-    let due = job.look(|log| log.locally_expired_end(job.retention, now()));
+    let Tiering::On(retention) = job.tiering else {
+        return if has_evicted(&job.partition) { replicas::check(job) } else { Ok(()) };
+    };
+    replicas::check(job)?;
+    let due = job.look(|log| log.locally_expired_end(retention, now()));
+    evict_before(job, due).await?;
+    adoption.follow(job, due).await
+}
+
+async fn evict_before(job: &Job, due: Offset) -> Result<(), String> {
     while let Some(end) = job.look(|log| next_end(log, due)).filter(|_| job.is_current()) {
         super::ownership::check(&job.broker, &job.tier).await?;
         let spans = job.look(|log| spans_before(log, end));
@@ -27,6 +38,7 @@ pub(super) async fn run(job: &Job) -> Result<(), String> {
         if !job.is_current() || spans != job.look(|log| spans_before(log, end)) {
             break;
         }
+        replicas::check(job)?;
         let failed = spans.iter().zip(outcomes).find_map(|(span, it)| Some((span, it.err()?)));
         let checked_end = failed.as_ref().map_or(end, |(span, _)| span.segment.base);
         count(&job.tier.status.evicted_segments, u64_of(job.partition.evict(checked_end)));

@@ -11,6 +11,12 @@ mod ownership;
 
 mod deletion;
 
+mod replicas;
+
+mod adoption;
+
+mod restart;
+
 use std::cell::Cell;
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -19,11 +25,13 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 pub use self::guard::place_guard;
+pub use self::replicas::{feature_of, shares_bucket};
+pub use self::restart::Restart;
 use crate::broker::metadata::image::Topic;
 use crate::broker::state::BrokerShard;
 use crate::config::{Tiering, TopicConfigs};
 use crate::format::remote::RemotePartition;
-use crate::log::{LocalRetention, PartitionLog};
+use crate::log::PartitionLog;
 use crate::shard::{Partition, now, runtime};
 use crate::tiered::Tier;
 use crate::tiered::status::Work;
@@ -39,7 +47,7 @@ struct Job {
     tier: Arc<Tier>,
     partition: Partition,
     name: RemotePartition,
-    retention: LocalRetention,
+    tiering: Tiering,
     /// The count of the partition's truncations when the job began.
     cuts: u64,
 }
@@ -49,6 +57,7 @@ struct Schedules {
     name: RemotePartition,
     upload: Rc<Schedule>,
     eviction: Rc<Schedule>,
+    adoption: Rc<adoption::Adoption>,
 }
 
 /// Keeps one kind of work from running twice at a time, and from failing in a tight loop.
@@ -77,8 +86,8 @@ pub async fn run(broker: Rc<BrokerShard>) {
         for job in broker.image().topics().flat_map(|topic| jobs_of(&broker, &tier, topic)) {
             let id = (job.name.topic_id, job.name.partition);
             let schedules = earlier.remove(&id).unwrap_or_else(|| Schedules::new(&job.name));
-            if rolls {
-                job.change(|log| log.roll_for_upload(job.retention, now()));
+            if rolls && let Tiering::On(retention) = job.tiering {
+                job.change(|log| log.roll_for_upload(retention, now()));
             }
             schedules.start(&job);
             scheduled.insert(id, schedules);
@@ -95,15 +104,15 @@ pub async fn run(broker: Rc<BrokerShard>) {
     }
 }
 
-/// Returns a job for each of the topic's open partitions on this shard, if the topic uploads. Ends
+/// Returns a job for each of the topic's open partitions on this shard, if the topic is tiered. Ends
 /// the tiering of those that have switched it off.
 fn jobs_of(broker: &Rc<BrokerShard>, tier: &Arc<Tier>, topic: &Topic) -> Vec<Job> {
     let Some(open) = broker.open_partitions(topic.id) else { return Vec::new() };
-    let retention = match tiering_of(broker, topic) {
-        Tiering::On(retention) => retention,
-        Tiering::ReadOnly | Tiering::Off => return Vec::new(),
+    let tiering = match tiering_of(broker, topic) {
+        tiering @ (Tiering::On(_) | Tiering::ReadOnly) => tiering,
+        Tiering::Off => return Vec::new(),
         Tiering::Deleted => {
-            for partition in open.values().filter(|it| it.cell.log().catalog().is_some()) {
+            for partition in open.values().filter(|it| may_end_tiering(it)) {
                 partition.change_remote(PartitionLog::end_tiering);
             }
             return Vec::new();
@@ -114,10 +123,21 @@ fn jobs_of(broker: &Rc<BrokerShard>, tier: &Arc<Tier>, topic: &Topic) -> Vec<Job
         tier: tier.clone(),
         partition: partition.clone(),
         name: RemotePartition { topic: topic.name.clone(), topic_id: topic.id, partition: *number },
-        retention,
+        tiering,
         cuts: partition.cell.cuts_begun(),
     };
     open.iter().map(job).collect()
+}
+
+/// Only a leader gives up records. A follower's image may be older than the segments in its
+/// catalog, so it waits until the leader's log start has reached its local start.
+fn may_end_tiering(partition: &Partition) -> bool {
+    let has_catalog = partition.cell.log().catalog().is_some();
+    has_catalog && (partition.leadership().is_some() || !has_evicted(partition))
+}
+
+fn has_evicted(partition: &Partition) -> bool {
+    partition.cursors().log_start < partition.cell.log().local_start()
 }
 
 /// Whether the partition belongs on this shard, and has no records before `end` here any more.
@@ -137,12 +157,21 @@ pub fn tiering_of(broker: &BrokerShard, topic: &Topic) -> Tiering {
 
 impl Schedules {
     fn new(name: &RemotePartition) -> Schedules {
-        Schedules { name: name.clone(), upload: Rc::default(), eviction: Rc::default() }
+        Schedules {
+            name: name.clone(),
+            upload: Rc::default(),
+            eviction: Rc::default(),
+            adoption: Rc::default(),
+        }
     }
 
     fn start(&self, job: &Job) {
-        self.upload.start(job, Work::Upload, upload::run);
-        self.eviction.start(job, Work::Eviction, eviction::run);
+        let adoption = self.adoption.clone();
+        self.upload
+            .start(job, Work::Upload, async move |job: &Job| upload::run(job, &adoption).await);
+        let adoption = self.adoption.clone();
+        self.eviction
+            .start(job, Work::Eviction, async move |job: &Job| eviction::run(job, &adoption).await);
     }
 }
 
@@ -181,7 +210,7 @@ impl Job {
         let (broker, cell) = (&self.broker, &self.partition.cell);
         let tiering =
             broker.image().topic_by_id(self.name.topic_id).map(|it| tiering_of(broker, it));
-        tiering == Some(Tiering::On(self.retention))
+        tiering == Some(self.tiering)
             && !broker.shared.is_stopping.load(Ordering::Relaxed)
             && !cell.is_removed()
             && cell.cuts_begun() == self.cuts

@@ -3,9 +3,11 @@
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 
+use super::adoption::Adoption;
 use super::{Job, deletion, ownership};
 use crate::broker::background::scrubber;
 use crate::bucket::BucketError;
+use crate::config::Tiering;
 use crate::format::names::{FileKind, SegmentFile};
 use crate::format::remote::{RemoteSegment, SEGMENTS_MAX};
 use crate::log::SegmentInfo;
@@ -26,7 +28,7 @@ enum Failure {
 }
 
 /// Uploads until nothing is left.
-pub(super) async fn run(job: &Job) -> Result<(), String> {
+pub(super) async fn run(job: &Job, adoption: &Adoption) -> Result<(), String> {
     while let Some(first) = next(job, Offset(0)) {
         ownership::check(&job.broker, &job.tier).await?;
         let Some(_uploading) = job.tier.activity.begin(&job.name, Change::Upload(first.base))
@@ -34,6 +36,7 @@ pub(super) async fn run(job: &Job) -> Result<(), String> {
             break;
         };
         deletion::enter(&job.broker, &job.tier, &job.name).await;
+        adoption.before_upload(job).await?;
         if !round(job).await? {
             break;
         }
@@ -44,7 +47,8 @@ pub(super) async fn run(job: &Job) -> Result<(), String> {
 /// The first segment from `base` on that this broker is to upload.
 fn next(job: &Job, base: Offset) -> Option<SegmentInfo> {
     let segment = job.look(|log| log.uploadable().find(|it| base <= it.base))?;
-    (job.partition.leadership().is_some() && job.is_current()).then_some(segment)
+    let uploads = matches!(job.tiering, Tiering::On(_));
+    (uploads && job.partition.leadership().is_some() && job.is_current()).then_some(segment)
 }
 
 /// Returns whether another round can follow at once.

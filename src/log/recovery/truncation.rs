@@ -10,7 +10,7 @@ use super::report::OpenError;
 use super::walk::{WINDOW_BYTES, Window};
 use super::{Opening, Recovery, Start};
 use crate::disk::{Disk, errors};
-use crate::format::checkpoint::EPOCHS_NAME;
+use crate::format::checkpoint::{EPOCHS_NAME, print_epochs};
 use crate::format::durable_points::RecoveryCheckpoint;
 use crate::format::names::{FileKind, SegmentFile};
 use crate::format::remote::CATALOG_NAME;
@@ -18,6 +18,7 @@ use crate::log::corrupt_ranges::Boundary;
 use crate::log::cursors::Cursors;
 use crate::log::epochs::LeaderEpochs;
 use crate::log::partition::{Cause, FileName, LogSpec, PartitionLog};
+use crate::log::remote::RemoteStart;
 use crate::units::{ByteCount, Offset, Position, Timestamp};
 
 /// The file operations of a truncation. The job does not borrow the log, so any thread can run it.
@@ -30,6 +31,8 @@ pub struct TruncationJob {
     pub(in crate::log) log_start: Offset,
     /// The part of the log that remains; `None` if the log becomes empty.
     pub(in crate::log) kept: Option<KeptPart>,
+    /// The segments in the bucket after which the emptied log continues.
+    pub(in crate::log) remote: Option<RemoteStart>,
 }
 
 /// The part of a log that a truncation keeps, and the log's state before the truncation.
@@ -68,6 +71,16 @@ pub struct CutError {
 }
 
 impl TruncationJob {
+    /// Has the emptied log continue after the segments in the bucket.
+    ///
+    /// # Panics
+    /// Unless the job restarts the log at the catalog's log start.
+    pub fn continue_after(&mut self, remote: RemoteStart) {
+        assert!(self.kept.is_none(), "the log is emptied");
+        assert_eq!(self.log_start, remote.catalog.log_start);
+        self.remote = Some(remote);
+    }
+
     /// Truncates the files and recovers the log, blocking for several syncs. Without a durable
     /// point before the cut, it reads that segment's batch headers. For a cut below the high
     /// watermark, it copies the part of the segment that is kept.
@@ -77,9 +90,10 @@ impl TruncationJob {
     pub fn run(self, disk: &mut dyn Disk, now: Timestamp) -> Result<TruncatedLog, CutError> {
         let mut files = Files::new(disk, self.spec.directory.clone(), self.spec.number);
         files.count = self.files;
-        let recovered = match &self.kept {
-            Some(kept) => kept.cut(&mut files),
-            None => empty(&mut files, self.log_start),
+        let recovered = match (&self.kept, &self.remote) {
+            (Some(kept), _) => kept.cut(&mut files),
+            (None, Some(remote)) => restart_after(&mut files, remote),
+            (None, None) => empty(&mut files, self.log_start),
         };
         match recovered.and_then(|end| self.recover(&mut files, end, now)) {
             Ok(log) => {
@@ -173,6 +187,21 @@ fn empty(files: &mut Files<'_>, log_start: Offset) -> Result<Offset, OpenError> 
     files.remove(CATALOG_NAME)?;
     files.replace(EPOCHS_NAME, LeaderEpochs::default().to_text().into_bytes())?;
     Ok(log_start)
+}
+
+/// Each step is durable before the next. Until the segment exists, recovery finds an empty log at
+/// the log start and drops the other files. So no crash leaves the segment without the catalog,
+/// which would make its base offset the log start.
+fn restart_after(files: &mut Files<'_>, remote: &RemoteStart) -> Result<Offset, OpenError> {
+    let RemoteStart { catalog, snapshot } = remote;
+    let name = |kind| SegmentFile::new(catalog.end, kind).to_string();
+    empty(files, catalog.log_start)?;
+    files.replace(&name(FileKind::Snapshot), snapshot.clone())?;
+    files.replace(EPOCHS_NAME, print_epochs(&catalog.epochs).into_bytes())?;
+    files.replace(CATALOG_NAME, catalog.encode())?;
+    let segment = files.create(&name(FileKind::Log))?;
+    files.close(segment)?;
+    files.sync_directory().map(|()| catalog.end)
 }
 
 impl CutError {

@@ -372,7 +372,8 @@ impl Fetcher {
 
     fn start(&mut self, key: Key, action: Action, context: &mut Context) {
         let holds_answer = matches!(&action, Action::Append(it) if !it.batches.is_empty());
-        let ticket = Ticket { key, serial: context.next_serial(), holds_answer };
+        let reads_bucket = matches!(action, Action::RestartFromBucket(_));
+        let ticket = Ticket { key, serial: context.next_serial(), holds_answer, reads_bucket };
         self.replicas.get_mut(&key).expect("a task is for a followed replica").task = Some(ticket);
         self.tasks.begin(ticket);
         self.changed.insert(key);

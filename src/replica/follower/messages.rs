@@ -200,6 +200,8 @@ pub struct Ticket {
     pub(super) serial: u64,
     /// Whether the task has batches, which keep the whole answer in memory.
     pub(super) holds_answer: bool,
+    /// Whether the task is an [`Action::RestartFromBucket`].
+    pub(super) reads_bucket: bool,
 }
 
 /// What a task does.
@@ -211,6 +213,8 @@ pub enum Action {
     Truncate(Offset),
     /// Empty the log and begin at this offset.
     Restart(Offset),
+    /// Empty the log, and continue after the segments that the leader of this epoch has evicted.
+    RestartFromBucket(LeaderEpoch),
 }
 
 /// The usable part of an answer, to be applied in the order of the fields.

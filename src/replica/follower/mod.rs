@@ -244,7 +244,8 @@ impl Follower {
             replica.finish(ticket);
         }
         let leader = *self.leaders.get(&ticket.key)?;
-        let (fetcher, failure) = (self.fetchers.get_mut(&leader)?, outcome.err().map(Reason::Log));
+        let reason = if ticket.reads_bucket { Reason::Bucket } else { Reason::Log };
+        let (fetcher, failure) = (self.fetchers.get_mut(&leader)?, outcome.err().map(reason));
         fetcher.end_task(ticket, failure, now, &mut self.context).then_some(leader)
     }
 

@@ -38,6 +38,9 @@ pub(super) fn of_row(row: Row, asked: Asked, logs: &impl Logs) -> Reaction {
         }
         (code::NONE, None) => of_records(row, asked),
         (code::OFFSET_OUT_OF_RANGE, _) => Reaction::List(Bound::Latest),
+        (code::OFFSET_MOVED_TO_TIERED_STORAGE, _) if asked.facts.shares_bucket => {
+            Reaction::Cut(Action::RestartFromBucket(asked.facts.leader_epoch))
+        }
         (error, _) => of_error(error),
     }
 }

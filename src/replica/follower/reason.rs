@@ -30,12 +30,16 @@ pub enum Reason {
     /// FENCED_LEADER_EPOCH.
     #[error("the leader has a newer epoch; waiting for the controller's metadata")]
     Fenced,
-    /// OFFSET_MOVED_TO_TIERED_STORAGE.
+    /// OFFSET_MOVED_TO_TIERED_STORAGE from a leader that does not use this broker's bucket.
     #[error(
-        "the leader has moved the records to tiered storage, which uringlog cannot read; \
-         reassign the partition to Apache Kafka brokers"
+        "the leader has moved the records to tiered storage, which this broker cannot read; if the \
+         leader is uringlog, start this broker with the same --remote, and otherwise reassign the \
+         partition to Apache Kafka brokers"
     )]
     TieredStorage,
+    /// A restart from the bucket has failed.
+    #[error("it cannot continue after the records in the bucket: {0}")]
+    Bucket(String),
     /// Any other error of the partition.
     #[error("the leader answers with error {0}")]
     Error(i16),
@@ -77,7 +81,7 @@ impl Reason {
             Reason::NoAddress(_) => "no_address",
             Reason::Unreachable(_) => "unreachable",
             Reason::Fenced => "fenced",
-            Reason::TieredStorage => "tiered_storage",
+            Reason::TieredStorage | Reason::Bucket(_) => "tiered_storage",
             Reason::Error(_) | Reason::OutOfRange { .. } => "leader_error",
             Reason::NoDivergence { .. } | Reason::Refused(_) => "bad_answer",
             Reason::NotStored | Reason::Log(_) => "storage",

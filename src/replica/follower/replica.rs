@@ -19,6 +19,8 @@ pub struct Facts {
     pub leader_epoch: LeaderEpoch,
     /// Whether the leader is registered with the inter-broker listener.
     pub has_address: bool,
+    /// Whether the leader is registered with this broker's bucket.
+    pub shares_bucket: bool,
     /// Whether this broker is in the ISR.
     pub is_in_isr: bool,
     /// Whether its log is failed or not open.

@@ -22,7 +22,7 @@ pub(super) struct Tasks {
     awaited_until: Timestamp,
     /// Appends that took longer, for each answer that has some.
     late: Vec<BTreeSet<Key>>,
-    /// Truncations that took longer, and tasks from another leader's answer.
+    /// Truncations that took longer, restarts from the bucket, and tasks from another leader's answer.
     others: BTreeSet<Key>,
 }
 
@@ -32,7 +32,12 @@ impl Tasks {
     }
 
     pub fn begin(&mut self, ticket: Ticket) {
-        self.awaited.insert(ticket.key, ticket);
+        // No fetch waits for the bucket.
+        if ticket.reads_bucket {
+            self.others.insert(ticket.key);
+        } else {
+            self.awaited.insert(ticket.key, ticket);
+        }
     }
 
     /// A replica has come from another fetcher with this task.

@@ -66,6 +66,7 @@ impl Leadership {
         match fetch.offset {
             offset if offset > end => Err(code::OFFSET_OUT_OF_RANGE),
             offset if offset > log.ends.stored_end => Err(code::NOT_LEADER_OR_FOLLOWER),
+            offset if offset < log.local_start => Err(code::OFFSET_MOVED_TO_TIERED_STORAGE),
             _ => Ok(FetchDecision::Read),
         }
     }

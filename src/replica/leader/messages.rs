@@ -6,7 +6,9 @@ use crate::units::{BrokerId, LeaderEpoch, Offset};
 
 /// Kafka's error codes that a leader gives or tells apart.
 pub mod code {
-    pub use crate::replica::follower::code::{FENCED_LEADER_EPOCH, OFFSET_OUT_OF_RANGE};
+    pub use crate::replica::follower::code::{
+        FENCED_LEADER_EPOCH, OFFSET_MOVED_TO_TIERED_STORAGE, OFFSET_OUT_OF_RANGE,
+    };
 
     /// The controller does not know the partition.
     pub const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
@@ -102,6 +104,8 @@ pub struct FollowerFetch {
 pub struct LogView {
     /// The log's offsets and last epoch.
     pub ends: Ends,
+    /// The first offset on the disk.
+    pub local_start: Offset,
     /// What [`end_offset_for`](crate::log::epochs::LeaderEpochs::end_offset_for) says about
     /// [`FollowerFetch::last_epoch`].
     pub end_of_last_epoch: (LeaderEpoch, Option<Offset>),
@@ -111,7 +115,7 @@ impl LogView {
     /// Reads from the log all that the checks of this fetch need.
     pub fn of(log: &PartitionLog, fetch: &FollowerFetch) -> LogView {
         let end_of_last_epoch = log.end_offset_for_epoch(fetch.last_epoch);
-        LogView { ends: Ends::in_any_state(log), end_of_last_epoch }
+        LogView { ends: Ends::in_any_state(log), local_start: log.local_start(), end_of_last_epoch }
     }
 }
 

@@ -1,4 +1,4 @@
-//! ListOffsets as a follower, after OFFSET_OUT_OF_RANGE: where the leader's log starts or ends.
+//! ListOffsets as a follower: where the leader's log, or a tier of it, starts or ends.
 
 use super::{Body, Call, api};
 use crate::units::{BrokerId, LeaderEpoch, Offset, PartitionId};
@@ -10,13 +10,17 @@ const TIMEOUT_FROM: i16 = 10;
 /// Only a lookup in remote storage waits.
 const TIMEOUT_MS: i32 = 30_000;
 
-/// Either end of a log.
+/// An end of a log, or of one of its tiers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LogEdge {
     /// The log start offset.
     Start,
     /// The log end offset, not the high watermark.
     End,
+    /// The first offset on the disk. It needs version 8.
+    LocalStart,
+    /// The last offset in the bucket. It needs version 9.
+    LastUploaded,
 }
 
 /// Asks for one end of one partition.
@@ -34,8 +38,17 @@ pub struct ReplicaListOffsets<'a> {
     pub edge: LogEdge,
 }
 
+/// An offset of the leader's log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct EpochOffset {
+    /// The offset.
+    pub offset: Offset,
+    /// Its leader epoch.
+    pub epoch: LeaderEpoch,
+}
+
 /// The offset, or why there is none.
-pub type ListedOffset = Result<Offset, ErrorCode>;
+pub type ListedOffset = Result<EpochOffset, ErrorCode>;
 
 impl Call for ReplicaListOffsets<'_> {
     type Answer = ListedOffset;
@@ -53,6 +66,8 @@ impl Call for ReplicaListOffsets<'_> {
         writer.i64(match self.edge {
             LogEdge::Start => -2,
             LogEdge::End => -1,
+            LogEdge::LocalStart => -4,
+            LogEdge::LastUploaded => -5,
         });
         writer.no_tags();
         writer.no_tags();
@@ -78,6 +93,7 @@ fn decode_partition(body: &mut Body) -> Result<ListedOffset, WireError> {
     let error = body.error_code()?;
     body.i64("timestamp")?;
     let offset = body.offset("offset")?;
-    body.i32("leader epoch")?;
+    let epoch = LeaderEpoch(body.i32("leader epoch")?);
+    let offset = offset.map(|offset| EpochOffset { offset, epoch });
     Ok(if error.is_none() { offset.ok_or(ErrorCode::OffsetNotAvailable) } else { Err(error) })
 }

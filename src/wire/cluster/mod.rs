@@ -29,7 +29,7 @@ pub use fetch::{FetchedPartition, ReplicaFetch, ReplicaFetched, WantedPartition}
 pub use forwarding::{
     CreateTopics, CreatedTopic, Envelope, EnvelopeAnswer, OnBehalf, Origin, WantedTopic,
 };
-pub use list_offsets::{ListedOffset, LogEdge, ReplicaListOffsets};
+pub use list_offsets::{EpochOffset, ListedOffset, LogEdge, ReplicaListOffsets};
 pub use quorum::{DescribeQuorum, DescribedQuorum, QuorumReplica};
 pub use registration::{
     AllocateProducerIds, BrokerHeartbeat, BrokerRegistration, HeartbeatAnswer, Listener,

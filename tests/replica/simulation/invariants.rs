@@ -179,7 +179,9 @@ fn no_committed_record_lost(node: &Node, key: Key, truth: &Truth) {
     for (_, action) in node.tasks.iter().filter(|it| it.0.key == key) {
         let from = match action {
             Some(Action::Truncate(to)) => *to,
-            Some(Action::Restart(_) | Action::Append(_)) => Offset(0),
+            Some(Action::Restart(_) | Action::RestartFromBucket(_) | Action::Append(_)) => {
+                Offset(0)
+            }
             None => continue,
         };
         let cut = log::from(&node.stores.0[&key].batches, from.max(truth.deleted)).first();

@@ -85,6 +85,10 @@ impl Follower {
             };
             // Meanwhile another leader's records may have taken these offsets (KAFKA-18723).
             check_leading(&partition, epoch)?;
+            // An eviction during the read must not look like a move of the log start.
+            if fetch.offset < partition.cell.log().local_start() {
+                broker.check_follower_fetch(*location, &fetch)?;
+            }
             reading.take(located.map_err(|error| unreadable(broker, *location, error))?);
         }
         Ok(reading)

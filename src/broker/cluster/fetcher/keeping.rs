@@ -21,7 +21,7 @@ const READ_BYTES: ByteCount = ByteCount(1 << 20);
 /// How soon monitoring shows that the operator has removed files.
 const COUNT_EVERY: Duration = Duration::from_secs(5);
 
-/// Keeps the batches from offset `from` on, durably, and returns the file that has them.
+/// Keeps the local batches from offset `from` on, durably, and returns the file that has them.
 pub(super) async fn keep(
     driver: &Driver,
     (topic_id, number): Key,
@@ -31,7 +31,7 @@ pub(super) async fn keep(
     let _copying = driver.membership.truncated.copying.lock().await;
     let name = driver.broker.image().topic_by_id(topic_id).map(|it| it.name.clone());
     let key = (name.ok_or_else(|| io::Error::other("its topic is gone"))?, number);
-    let offsets = from.max(partition.cursors().log_start)..partition.stored_end();
+    let offsets = from.max(partition.cell.log().local_start())..partition.stored_end();
     let epoch = partition.last_epoch().unwrap_or(LeaderEpoch::NONE);
     let root = driver.broker.shared.log_dir().path();
     let path = truncated::path_of(root, (&key, topic_id), &offsets, epoch);

@@ -172,7 +172,7 @@ impl Requester {
                         Bound::Earliest => LogEdge::Start,
                     },
                 };
-                self.call(&request).await?
+                self.call(&request).await?.map(|it| it.offset)
             }
             None => Err(ErrorCode::UnknownTopicId),
         };

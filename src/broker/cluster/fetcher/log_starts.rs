@@ -72,7 +72,7 @@ async fn ask(
             leader_epoch: topic.leader_epoch(key.1)?,
             edge: LogEdge::Start,
         };
-        let listed = peer.call(&request, ANSWER_WAIT_MAX).await.ok()?;
+        let listed = peer.call(&request, ANSWER_WAIT_MAX).await.ok()?.map(|it| it.offset);
         let current = read_only(driver, key).filter(|it| it.leader_epoch() == request.leader_epoch);
         if let (Ok(start), Some(partition)) = (listed, current) {
             // The log start stops at the high watermark, and a leader deletes only below its own.

@@ -11,6 +11,8 @@ mod link;
 
 mod tasks;
 
+mod remote;
+
 mod log_starts;
 
 mod reports;
@@ -19,6 +21,8 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
+
+use tokio::sync::Semaphore;
 
 use crate::broker::control::roles;
 use crate::broker::metadata::image::Image;
@@ -42,6 +46,8 @@ struct Driver {
     metadata_version: Cell<i16>,
     /// Without a rate no round takes the throttle's lock, which all shards share.
     has_rate: Cell<bool>,
+    /// Limits the restarts from the bucket, which each hold a partition's manifests in memory.
+    restarts: Semaphore,
 }
 
 /// Follows until the shard ends. In standalone mode it returns at once.
@@ -79,6 +85,7 @@ impl Driver {
             links: RefCell::default(),
             metadata_version: Cell::new(0),
             has_rate: Cell::new(false),
+            restarts: Semaphore::new(remote::RESTARTS_MAX),
         }))
     }
 

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use super::reports::report_all;
-use super::{Driver, keeping};
+use super::{Driver, keeping, remote};
 use crate::broker::control::roles;
 use crate::replica::follower::{Action, Append, Key, Task, Ticket};
 use crate::shard::{Partition, runtime};
@@ -79,6 +79,10 @@ async fn cut(
     let cut = match &action {
         Action::Truncate(to) => partition.truncate_to(*to).await,
         Action::Restart(at) => partition.restart_at(*at).await,
+        Action::RestartFromBucket(leader_epoch) => {
+            let (partition, leader_epoch) = (&partition, *leader_epoch);
+            return Box::pin(remote::Attempt { driver, key, partition, leader_epoch }.run()).await;
+        }
         Action::Append(append) => {
             partition.restart_at(append.restart_at.unwrap_or(before.next)).await
         }
@@ -120,6 +124,12 @@ async fn cut_committed(
              this broker and remove the folder {name}"
         )
     })?;
+    let evicted = match partition.cell.log().local_start() {
+        start if to.max(before.log_start) < start => {
+            format!("; those before offset {start} are only in the bucket, until they expire")
+        }
+        _ => String::new(),
+    };
     let cut = match to < before.log_start {
         true => partition.restart_at(to).await,
         false => partition.truncate_committed(to).await,
@@ -129,7 +139,7 @@ async fn cut_committed(
     tracing::error!(
         "truncated {name} from offset {from} to {to}, below the high watermark {high_watermark}: \
          its leader lacks committed records, as after an unclean election. They are kept in {}, \
-         which `uringlog dump` reads",
+         which `uringlog dump` reads{evicted}",
         kept.display()
     );
     Ok(())

@@ -78,6 +78,7 @@ impl Node {
         match action {
             Some(Action::Truncate(to)) => store.truncate(to),
             Some(Action::Restart(at)) => store.restart_at(at),
+            Some(Action::RestartFromBucket(_)) => unreachable!("no node has a bucket"),
             Some(Action::Append(append)) => {
                 store.restart_at(append.restart_at.expect("it would have begun otherwise"));
                 self.throttle.record(append.throttled_bytes, now);

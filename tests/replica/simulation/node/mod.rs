@@ -218,6 +218,7 @@ impl Node {
         Facts {
             leader: partition.leader,
             leader_epoch: partition.leader_epoch,
+            shares_bucket: false,
             has_address: true,
             is_in_isr: partition.isr.contains(&self.id),
             is_offline: self.failed.contains_key(&key),

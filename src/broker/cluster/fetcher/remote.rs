@@ -1,0 +1,106 @@
+//! Restarts a follower after the segments in the bucket, when its leader has answered with
+//! OFFSET_MOVED_TO_TIERED_STORAGE. The other partitions are fetched meanwhile.
+
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use super::Driver;
+use super::link::Target;
+use crate::broker::tiering::{Restart, place_guard};
+use crate::format::remote::RemotePartition;
+use crate::log::RemoteStart;
+use crate::replica::follower::Key;
+use crate::shard::Partition;
+use crate::units::LeaderEpoch;
+use crate::wire::cluster::{EpochOffset, LogEdge, ReplicaListOffsets};
+
+/// The most restarts that a shard prepares at a time.
+pub(super) const RESTARTS_MAX: usize = 2;
+
+/// An election or a healing waits for a restart at most so long, even if the store hangs.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// The pause after a failed attempt is as long as the attempt, up to this limit.
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+
+/// A follower's restart in one leader epoch.
+pub(super) struct Attempt<'a> {
+    pub driver: &'a Driver,
+    pub key: Key,
+    pub partition: &'a Partition,
+    pub leader_epoch: LeaderEpoch,
+}
+
+impl Attempt<'_> {
+    /// Succeeds without a change if the leader or the replica's health changes first.
+    pub async fn run(self) -> Result<(), String> {
+        let outdated = async {
+            while self.is_current() {
+                tokio::time::sleep(LOOK_EVERY).await;
+            }
+        };
+        let start = tokio::select! {
+            () = outdated => return Ok(()),
+            start = self.prepare_in_turn() => start,
+        };
+        if !self.is_current() {
+            return Ok(());
+        }
+        let end = self.partition.restart_after(start?).await.map_err(|error| error.to_string())?;
+        let name = self.driver.broker.partition_name(self.key);
+        tracing::info!("{name} continues at offset {end}; the earlier records are in the bucket");
+        Ok(())
+    }
+
+    fn is_current(&self) -> bool {
+        let (broker, (topic, number)) = (&self.driver.broker, self.key);
+        let epoch = broker.image().topic_by_id(topic).and_then(|it| it.leader_epoch(number));
+        epoch == Some(self.leader_epoch)
+            && !broker.shared.is_stopping.load(Ordering::Relaxed)
+            && !broker.replicas.is_failed(self.key)
+            && !self.partition.cell.is_removed()
+    }
+
+    async fn prepare_in_turn(&self) -> Result<RemoteStart, String> {
+        let (permit, began) = (self.driver.restarts.acquire().await, Instant::now());
+        let start = self.prepare().await;
+        drop(permit);
+        if start.is_err() {
+            tokio::time::sleep(began.elapsed().min(PAUSE_MAX)).await;
+        }
+        start
+    }
+
+    async fn prepare(&self) -> Result<RemoteStart, String> {
+        let (broker, (topic_id, partition)) = (&self.driver.broker, self.key);
+        let tier = broker.shared.tier.clone().expect("the follower shares its leader's bucket");
+        let topic = broker.image().topic_by_id(topic_id).ok_or("its topic is gone")?.name.clone();
+        let name = RemotePartition { topic, topic_id, partition };
+        let mut restart = Restart::new(tier, name, &self.partition.cell.log());
+        let (start, last) = self.log_start_and(LogEdge::LastUploaded).await?;
+        restart.advance_log_start(start.offset);
+        let uploads = restart.search(last.offset, last.epoch).await?;
+        // The search may have taken long, and retention may have deleted objects meanwhile.
+        let (start, local_start) = self.log_start_and(LogEdge::LocalStart).await?;
+        restart.advance_log_start(start.offset);
+        let start = restart.finish(uploads, local_start.offset).await?;
+        place_guard(broker).await.map(|()| start)
+    }
+
+    /// Asks the leader on a connection of its own, where no fetch is waiting.
+    async fn log_start_and(&self, edge: LogEdge) -> Result<(EpochOffset, EpochOffset), String> {
+        let Attempt { driver, key: (topic, partition), leader_epoch, .. } = *self;
+        let (image, replica) = (driver.broker.image(), driver.broker.shared.node);
+        let topic = image.topic_by_id(topic).ok_or("its topic is gone")?;
+        let leader = topic.registration(partition).and_then(|it| image.broker(it.leader()?));
+        let target = leader.and_then(|it| Target::of(it, &driver.config.inter_broker_listener));
+        let peer = target.ok_or("it has no leader")?.connect(driver).await?;
+        let limit = Duration::from_millis(driver.config.fetch.socket_timeout_ms);
+        let ask = async |edge| {
+            let topic = topic.name.as_str();
+            let request = ReplicaListOffsets { replica, topic, partition, leader_epoch, edge };
+            let listed = peer.call(&request, limit).await.map_err(|error| error.to_string())?;
+            listed.map_err(|code| format!("its leader answers ListOffsets with {}", code.name()))
+        };
+        Ok((ask(LogEdge::Start).await?, ask(edge).await?))
+    }
+}

@@ -1,0 +1,116 @@
+//! Finds the segments that other brokers have uploaded.
+
+use std::ops::Range;
+
+use super::objects::{ObjectError, Objects};
+use crate::bucket::{BucketError, Object};
+use crate::format::remote::{IndexPart, Manifest, ObjectKind, ObjectName, RemoteSegment};
+use crate::sorting::DynSort;
+use crate::units::{Offset, u64_of, usize_of};
+
+/// A key does not tell where its segment ends. Of the segments that begin before an offset, so many
+/// of the nearest and so many of the newest are tried for it.
+const EARLIER_MAX: usize = 4;
+/// The digits of the base offset in a key.
+const DIGITS: u32 = 20;
+/// The size of the ranges in which an `.indexes` is read.
+const RANGE_BYTES: u64 = 1 << 20;
+
+/// The manifests of the listed segments that have all their objects.
+pub struct Candidates {
+    /// The segments that begin before the wanted offsets, and may reach into them.
+    pub earlier: Vec<ObjectName>,
+    /// The segments that begin within the wanted offsets, oldest first.
+    pub within: Vec<ObjectName>,
+}
+
+impl Objects<'_> {
+    /// Lists the segments whose base offsets are in `bases`, and some of their neighbours.
+    ///
+    /// # Errors
+    /// The store did not answer.
+    pub fn list_around(self, bases: Range<Offset>) -> Result<Vec<Object>, BucketError> {
+        let mut listing = Vec::new();
+        for digits in prefixes(bases) {
+            listing.extend(self.bucket.list(&(self.partition.prefix() + &digits))?);
+        }
+        Ok(listing)
+    }
+
+    /// Downloads manifests, and leaves out those that are missing or damaged.
+    ///
+    /// # Errors
+    /// The store did not answer.
+    pub fn sound_manifests(self, names: &[ObjectName]) -> Result<Vec<Manifest>, BucketError> {
+        let read = names.iter().filter_map(|name| match self.manifest(*name) {
+            Ok(manifest) => Some(Ok(manifest)),
+            Err(ObjectError::Store(error)) => Some(Err(error)),
+            Err(ObjectError::Damaged(..)) => None,
+        });
+        read.collect()
+    }
+
+    /// Downloads one part of an `.indexes`. The checksum needs the whole object to be read.
+    ///
+    /// # Errors
+    /// The first fault.
+    pub fn index_part(
+        self,
+        segment: &RemoteSegment,
+        part: IndexPart,
+    ) -> Result<Vec<u8>, ObjectError> {
+        let (range, mut at, mut kept) = (segment.range_of(part), 0, Vec::new());
+        self.read(segment, ObjectKind::Indexes, RANGE_BYTES, &mut |bytes| {
+            let place = |it: u64| usize_of(it.saturating_sub(at)).min(bytes.len());
+            kept.extend_from_slice(&bytes[place(range.start)..place(range.end)]);
+            at += u64_of(bytes.len());
+        })?;
+        Ok(kept)
+    }
+}
+
+impl Candidates {
+    /// Picks from a partition's listing the segments that may have some of `offsets`.
+    pub fn of(listing: &[Object], offsets: &Range<Offset>) -> Candidates {
+        let name = |it: &Object| ObjectName::parse(it.key.rsplit_once('/')?.1);
+        let is_listed = |key: String| listing.binary_search_by(|it| it.key.cmp(&key)).is_ok();
+        let (mut before, mut within) = (Vec::new(), Vec::new());
+        for object in listing {
+            let stem = object.key.strip_suffix(ObjectKind::Manifest.extension()).filter(|stem| {
+                ObjectKind::ALL.iter().all(|kind| is_listed(format!("{stem}{}", kind.extension())))
+            });
+            match stem.and_then(|_| name(object)) {
+                Some(name) if name.base < offsets.start => before.push((object.modified_ms, name)),
+                Some(name) if name.base < offsets.end => within.push(name),
+                Some(_) | None => {}
+            }
+        }
+        let nearest = before.split_off(before.len().saturating_sub(EARLIER_MAX));
+        before.dyn_sort();
+        let earlier = before.into_iter().rev().take(EARLIER_MAX).chain(nearest);
+        Candidates { earlier: earlier.map(|(_, name)| name).collect(), within }
+    }
+}
+
+/// The leading digits of the offsets in `bases`: one or two prefixes, which stand for at most
+/// twenty times as many offsets. Unlike `start-after`, a prefix works with every store.
+fn prefixes(bases: Range<Offset>) -> impl Iterator<Item = String> {
+    let (first, last) = (bases.start.0, bases.end.0.saturating_sub(1));
+    let dropped = last.saturating_sub(first).checked_ilog10().map_or(0, |it| it + 1);
+    let (unit, width) = (10_u64.pow(dropped), usize_of(u64::from(DIGITS - dropped)));
+    (first / unit..=last / unit).map(move |it| format!("{it:0width$}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_listing_covers_its_offsets_and_few_others() {
+        let check = |start, end| Vec::from_iter(prefixes(Offset(start)..Offset(end)));
+        assert_eq!(check(7, 8), ["00000000000000000007"]);
+        assert_eq!(check(123_400, 123_500), ["000000000000001234"]);
+        assert_eq!(check(999_990, 1_000_020), ["000000000000009999", "000000000000010000"]);
+        assert_eq!(check(0, Offset::MAX.0), ["0"]);
+    }
+}

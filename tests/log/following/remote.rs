@@ -1,0 +1,77 @@
+//! A replica's restart after the segments in a bucket.
+
+use uringlog::disk::Disk;
+use uringlog::disk::sim::SimDisk;
+use uringlog::format::names::TopicName;
+use uringlog::format::remote::{Catalog, RemotePartition, RemoteSegment, SegmentId};
+use uringlog::log::{Durability, LogConfig, Logs, RemoteStart, Truncation};
+use uringlog::units::{ByteCount, LeaderEpoch, Offset, PartitionId, TopicId};
+
+use super::truncation::{committed, pairs};
+use super::{open, stamped};
+use crate::support::{KILLED, OWNER, START, Store, config, idempotent};
+
+const END: Offset = Offset(100);
+
+fn small_segments() -> LogConfig {
+    LogConfig { segment_bytes: ByteCount(1_000), ..config(Durability::Device) }
+}
+
+/// The state after one segment that ends with a producer's batch in epoch 5.
+fn remote_start() -> RemoteStart {
+    let mut last = idempotent(42, 0, 1);
+    last.assign(Offset(END.0 - 1), LeaderEpoch(5));
+    let leader = committed(config(Durability::Device), vec![stamped(0, 0, 2), last]).log;
+    let (topic, topic_id) = (TopicName::new("topic").expect("a valid name"), TopicId([7; 16]));
+    let partition = RemotePartition { topic, topic_id, partition: PartitionId(0) };
+    let mut catalog = Catalog::new(partition, Offset(0));
+    catalog.push(RemoteSegment {
+        id: SegmentId::default(),
+        base: Offset(0),
+        end: END,
+        size: ByteCount(1_000),
+        max_timestamp: START,
+        index_bytes: [0; 5],
+    });
+    catalog.epochs = leader.epochs_before(END).entries().to_vec();
+    RemoteStart { catalog, snapshot: leader.producers().snapshot() }
+}
+
+/// Returns the disk after so many steps of the restart of a replica that has ten records.
+fn interrupted(steps: u64) -> SimDisk {
+    let Store { log, mut disk, now } = committed(small_segments(), pairs(5));
+    let (mut logs, mut plans) = (Logs::new(None), Vec::new());
+    logs.insert(log);
+    logs.begin_truncation(OWNER).expect("it serves");
+    while !logs.prepare_cut(OWNER, now).expect("it serves") {
+        logs.end(now, &mut plans);
+        plans.drain(..).for_each(|plan| drop(logs.complete(disk.run(plan), now)));
+    }
+    let mut job = logs.start_cut(OWNER, Truncation::RestartAt(Offset(0)));
+    job.continue_after(remote_start());
+    disk.crash_after_steps(steps);
+    assert!(job.run(&mut disk, now).is_ok() || disk.is_crashed());
+    disk
+}
+
+#[test]
+fn a_crash_during_a_restart_leaves_a_prefix_or_the_whole_new_state() {
+    for steps in 0.. {
+        let disk = interrupted(steps);
+        let is_complete = !disk.is_crashed();
+        let log = open(disk.crash(), small_segments(), KILLED, Offset(0)).log;
+        assert_eq!(log.cursors().log_start, Offset(0), "after {steps} steps");
+        let found = (log.catalog().map(|it| it.end), log.producers().is_empty());
+        if is_complete || Offset(10) < log.cursors().next {
+            assert_eq!(found, (Some(END), false), "after {steps} steps");
+            assert_eq!((log.local_start(), log.cursors().high_watermark), (END, END));
+            assert_eq!(log.epochs_before(END).entries(), remote_start().catalog.epochs);
+        } else {
+            assert_eq!(found, (None, true), "after {steps} steps");
+            assert!(log.last_epoch() <= Some(LeaderEpoch(0)), "after {steps} steps");
+        }
+        if is_complete {
+            break;
+        }
+    }
+}

@@ -73,7 +73,8 @@ fn a_gap_ends_an_adoption_and_gets_a_placeholder_in_a_restart() {
     let uploads: &[Upload] = &[(&[(1, 5)], 10), (&[(1, 10)], 25), (&[(3, 20)], 30)];
     assert_eq!(ends(&before_gap(spans(uploads, 5..50), Offset(5))), [(5, 10)]);
     let all = spans(uploads, 2..50);
-    let placeholders = with_placeholders(&all, Offset(2)).filter(|it| it.id == SegmentId::default());
+    let placeholders =
+        with_placeholders(&all, Offset(2)).filter(|it| it.id == SegmentId::default());
     assert_eq!(Vec::from_iter(placeholders.map(|it| (it.base.0, it.end.0))), [(2, 5), (15, 20)]);
     assert!(before_gap(all, Offset(2)).is_empty());
 }

@@ -38,6 +38,7 @@ pub struct Uploads {
 }
 
 impl Restart {
+    /// Begins with the follower's own catalog, if it has one.
     pub fn new(tier: Arc<Tier>, name: RemotePartition, log: &PartitionLog) -> Restart {
         let own = log.catalog().map(|it| Catalog::clone(it));
         let catalog = own.unwrap_or_else(|| Catalog::new(name, Offset(0)));

@@ -12,9 +12,7 @@ def contents(folder):
 
 @case(needs=NOTHING)
 def a_replica_with_remote_records_neither_leads_nor_changes(outer):
-    tiering = ("remote.log.storage.system.enable=true",)
-    layout = {"brokers": 0, "uringlogs": 2, "controller_settings": tiering}
-    with outer.another("tiered", **layout) as cluster:
+    with outer.another("tiered", brokers=0, uringlogs=2) as cluster:
         node = cluster.start().node(1)
         configs = SEGMENTS | {"remote.storage.enable": "true", "min.insync.replicas": 1}
         topic = cluster.topic([[1, 2]], configs)

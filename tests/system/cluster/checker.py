@@ -14,7 +14,7 @@ from collections import Counter, defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from system.cluster import compaction, faults, replicas, secured
+from system.cluster import compaction, faults, replicas, secured, tiering
 from system.cluster.admin import checked, patiently
 from system.cluster.clients import RETRIABLE, name_of
 from system.cluster.cluster import FIRST_CONTROLLER, OFFSETS, TRANSACTIONS, Layout
@@ -34,6 +34,7 @@ ALARMING = re.compile(f"{faults.BELOW_HIGH_WATERMARK}|panicked|below high waterm
 COUNTED = {
     "truncations": re.compile(r"to match its leader|Truncating to offset"),
     "replicas given up": re.compile("leaves the ISR"),
+    "restarts from the bucket": re.compile(tiering.RESTARTED),
 }
 SKIPPED_MARKER = re.compile(r"^.*Couldn't find leader endpoint for partitions.*$", re.MULTILINE)
 CLEANED = "cleaned from"
@@ -87,6 +88,7 @@ class Run:
         self.cluster, self.admin, self.given = cluster, cluster.admin, given
         self.began = time.monotonic()
         self.workload = self.rounds = None
+        self.configs = {"segment.bytes": 1 << 20}
         self.counts = Counter()
         self.scanned = Counter()
         self.across_rolls = set()
@@ -135,9 +137,9 @@ class Run:
     def lap(self, end):
         ids = itertools.cycle(it.id for it in self.cluster.brokers)
         assignment = [list(itertools.islice(ids, faults.FACTOR)) for _ in range(3)]
-        topic = self.cluster.topic(assignment, {"segment.bytes": 1 << 20})
+        topic = self.cluster.topic(assignment, self.configs)
         compacted = self.cluster.topic(assignment, compaction.CONFIGS)
-        self.workload = Workload(self.cluster, topic, compacted, self.given.seed)
+        self.workload = self.new_workload(topic, compacted)
         self.heal()
         if faults.LOSSES.intersection(self.given.faults):
             self.age()
@@ -156,6 +158,9 @@ class Run:
         self.check()
         self.admin.delete_topic(topic)
         self.admin.delete_topic(compacted)
+
+    def new_workload(self, topic, compacted):
+        return Workload(self.cluster, topic, compacted, self.given.seed)
 
     def age(self):
         """It takes some seconds, and matters only to replicas that are cut or copied."""
@@ -294,13 +299,14 @@ class Run:
     def check(self):
         """What needs no waiting comes first, so that a loss is not reported as a time limit."""
         seen, topic = self.workload.history, self.workload.topic
-        self.cluster.wait_until_equal(topic)
+        self.compare_plain()
         require_none(history.lost_or_repeated(seen, self.final_logs()[0]))
         is_open = lambda: self.has_transactions(["Ongoing", *ENDING_STATES])
         self.until(lambda: not is_open(), "every transaction to end")
         self.compare_stable_offsets()
         self.compare_compacted()
-        for it in (topic, OFFSETS, TRANSACTIONS):
+        self.compare_plain()
+        for it in (OFFSETS, TRANSACTIONS):
             self.cluster.wait_until_equal(it)
         logs, ends = self.final_logs()
         self.workload.read_to_the_end(ends)
@@ -317,10 +323,16 @@ class Run:
         self.counts["leader epochs"] += sum(it.epoch for it in self.workload.known[topic])
         print(f"  {time.strftime('%T')} all rules hold; so far {self.summary()}", flush=True)
 
+    def compare_plain(self):
+        self.cluster.wait_until_equal(self.workload.topic)
+
+    def batches_at(self, node, index):
+        return replicas.batches(node.folder(self.workload.topic, index))
+
     def final_logs(self):
         logs, ends, topic = {}, [], self.workload.topic
         for index, partition in enumerate(self.admin.partitions(topic)):
-            log = replicas.batches(self.cluster.node(partition.isr[0]).folder(topic, index))
+            log = self.batches_at(self.cluster.node(partition.isr[0]), index)
             records = (it for batch in log if not batch.is_control for it in batch.records())
             logs[index] = {offset: name_of(value) for offset, _, value in records}
             ends.append(log[-1].last + 1 if log else 0)
@@ -390,7 +402,7 @@ def is_planted_loss(error, given):
     return bool(lost)
 
 
-def passes(given, work):
+def passes(given, work, kind):
     lib.DEADLINE_S = given.patience
     print(f"The history of a cluster: {given.history}, seed {given.seed}, in {work}", flush=True)
     ids = [*range(1, 5), *range(FIRST_CONTROLLER, FIRST_CONTROLLER + given.controllers)]
@@ -400,7 +412,7 @@ def passes(given, work):
         cluster = HostedCluster(work, given.binary, layout_of(given), "full_disk" in given.faults)
         is_passed = False
         stack.callback(lambda: cluster.release(is_kept=given.keep or not is_passed))
-        run = Run(stack.enter_context(cluster), given)
+        run = kind(stack.enter_context(cluster), given)
         try:
             run.go()
             assert not given.plant, "the planted loss was not found"

@@ -17,6 +17,7 @@ HEARTBEAT = "broker.heartbeat.interval.ms=1000"
 CONTROLLER_SETTINGS = (
     f"broker.session.timeout.ms={SESSION_MS}",
     "auto.leader.rebalance.enable=false",
+    "remote.log.storage.system.enable=true",
 )
 BROKER_SETTINGS = (
     HEARTBEAT,

@@ -5,13 +5,16 @@ the host sees no link, rule or mount, and the kernel takes all away with the las
 """
 
 import contextlib
+import ctypes
 import itertools
 import os
 import random
 import shutil
+import socket
 import subprocess
 import sys
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 from system.cluster.admin import Admin
 from system.cluster.cluster import Cluster
@@ -73,6 +76,17 @@ class Network:
     def inside(self, node_id):
         """What a command begins with to run on that node's host."""
         return [] if node_id == CLIENTS else ["nsenter", f"--net={self.folder}/net-{node_id}"]
+
+    def socket(self, node_id):
+        """A new socket on that node's host."""
+
+        def make():
+            with open(self.folder / f"net-{node_id}") as namespace:
+                assert ctypes.CDLL(None).setns(namespace.fileno(), 0) == 0
+            return socket.socket()
+
+        with ThreadPoolExecutor(1) as thread:
+            return thread.submit(make).result()
 
     def add_host(self, node_id):
         file = self.folder / f"net-{node_id}"
@@ -169,6 +183,7 @@ class HostedCluster(Cluster):
         run("mount", "-t", "tmpfs", "tmpfs", self.memory)
         self.network = Network(self.memory)
         self.disks = {}
+        self.prepare_broker = lambda _: None
         self.threads = threading.local()
         self.admin = Admin(self.any_broker, self.send)
 
@@ -195,6 +210,7 @@ class HostedCluster(Cluster):
             image = self.memory / f"disk-{node.id}"
             self.disks[node] = Disk(image, node.data) if self.fills_disks else Folder(node.data)
             self.wipe(node)
+            self.prepare_broker(node)
 
     def wipe(self, node):
         """As an operator replaces a disk."""

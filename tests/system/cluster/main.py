@@ -12,6 +12,7 @@ from pathlib import Path
 
 from system.cluster import benchmark, cases, checker, faults, hosts, samples
 from system.cluster.cluster import Cluster, Layout
+from system.cluster.tiered_history import TieredRun
 from system.support import lib
 from system.support.nodes import Uringlog
 
@@ -35,6 +36,7 @@ def options():
     add("--keep", action="store_true", help="keep the directories, as after a failure")
     add("--minutes", type=float, help="of the history checker (10), or of the benchmark (4)")
     add("--history", choices=checker.KINDS, help="run the history checker on such a cluster")
+    add("--tiered", action="store_true", help="tier its plain topic, in a store with faults")
     add("--seed", type=int, default=int(time.time()), help="of its faults (the time)")
     add("--faults", type=faults_of, default=faults.ALL, help=f"some of {','.join(faults.ALL)}")
     add("--rounds", type=int, default=1, help="of faults, at least, before each check (1)")
@@ -47,7 +49,10 @@ def options():
     add("--benchmark", action="store_true", help="compare the cost of following")
     add("--rate", type=float, default=20, metavar="MB", help="a second, in the benchmark (20)")
     add("--sample", action="store_true", help="make the sample of KAFKA_VERSION's metadata log")
-    return parser.parse_args()
+    given = parser.parse_args()
+    if given.tiered and given.history != "uringlog":
+        parser.error("--tiered needs --history uringlog")
+    return given
 
 
 def chosen(given):
@@ -123,7 +128,7 @@ def run_cases(given, work):
 
 def run_checker(given, work):
     given.minutes = given.minutes or 10
-    yield checker.passes(given, work)
+    yield checker.passes(given, work, TieredRun if given.tiered else checker.Run)
 
 
 def run_benchmark(given, work):

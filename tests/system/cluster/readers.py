@@ -17,10 +17,10 @@ class Reader:
         self.offset = 0
         self.connections = Connections()
 
-    def poll(self, node):
+    def poll(self, node, wait_ms=0):
         """(offset, value) of the next records. Raises OSError or `lib.Refused`."""
         fields = fetch_request(self.topic, self.partition, self.offset)
-        fields["IsolationLevel"] = self.is_committed
+        fields |= {"IsolationLevel": self.is_committed, "MinBytes": 1, "MaxWaitMs": wait_ms}
         answer = self.connections.ask(node.address, "Fetch", 12, **fields)
         part = checked(answer.Responses[0].Partitions[0])
         return list(self.deliver(part))
@@ -47,7 +47,7 @@ class Reader:
         found = []
 
         def is_at_end():
-            found.extend(patiently(lambda: self.poll(node)))
+            found.extend(patiently(lambda: self.poll(node, wait_ms=50)))
             return self.offset >= end
 
         lib.wait_until(is_at_end, f"offset {end} of {self.topic}-{self.partition} at {node}")

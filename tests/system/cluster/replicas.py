@@ -53,7 +53,11 @@ def damage(folder, chance):
 
 def extent(folder):
     """Orders replicas by how much they have: the last batch's leader epoch, and then its offset."""
-    return max(((it.epoch, it.last) for it in batches(folder)), default=(-1, -1))
+    found = [(it.epoch, it.last) for it in batches(folder)]
+    # A tiered replica may have no batch on its disk.
+    if base := max((int(it.stem) for it in folder.glob("*.log")), default=0):
+        found += [(epoch, base - 1) for epoch, start in epoch_entries(folder) if start < base]
+    return max(found, default=(-1, -1))
 
 
 def difference(ours, theirs):

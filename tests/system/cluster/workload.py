@@ -55,11 +55,16 @@ class Workload:
         self.consumers = [Consumer(self, it) for it in ("leader", "replica", "replica, committed")]
         self.clients = [*self.writers, *self.committers, *self.consumers]
         self.clients += [self.updater, self.watcher]
+        self.threads = []
+
+    def add_consumer(self, consumer):
+        self.consumers.append(consumer)
+        self.clients.append(consumer)
+
+    def start(self):
         self.threads = [
             threading.Thread(target=self.drive, args=[it], daemon=True) for it in self.clients
         ]
-
-    def start(self):
         for thread in self.threads:
             thread.start()
 

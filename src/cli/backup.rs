@@ -145,7 +145,7 @@ fn listing(backups: &[Listed], is_json: bool) -> String {
 }
 
 /// The work is done by now, so a summary that can't be written does not change the exit status.
-fn print(out: &mut impl Write, text: &str) {
+pub(super) fn print(out: &mut impl Write, text: &str) {
     // Whoever has closed a pipe has seen enough.
     if let Err(error) = writeln!(out, "{text}").and_then(|()| out.flush())
         && error.kind() != ErrorKind::BrokenPipe
@@ -154,7 +154,7 @@ fn print(out: &mut impl Write, text: &str) {
     }
 }
 
-fn bytes(count: u64) -> String {
+pub(super) fn bytes(count: u64) -> String {
     output::bytes(i64::try_from(count).unwrap_or(i64::MAX))
 }
 

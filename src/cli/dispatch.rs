@@ -55,6 +55,7 @@ fn run_command(command: Command, version: Version, log_levels: LogLevels) -> Exi
         Command::Recover(own) => exit(recover::run(&own, &mut io::stdout().lock())),
         Command::Backup(own) => exit(super::backup::run(&own, &mut io::stdout().lock())),
         Command::Restore(own) => exit(super::backup::restore(&own, &mut io::stdout().lock())),
+        Command::Remote(own) => exit(super::remote::run(&own, &mut io::stdout().lock())),
         Command::Topic(own) => run_client(topic::run(&own, &mut out())),
         Command::Group(own) => run_client(group::run(&own, &mut out())),
         Command::Transaction(own) => run_client(transaction::run(&own, &mut out())),
@@ -171,16 +172,20 @@ fn run_dump(dump: &args::Dump) -> ExitCode {
 
 fn run_verify(verify: &args::Verify) -> ExitCode {
     let mut out = io::BufWriter::new(io::stdout().lock());
-    let outcome = verify::run(&verify.options(), &mut out);
+    let unseen = |why: String| {
+        eprintln!("uringlog: {why}");
+        ExitCode::from(verify::VerifyOutcome::Unseen.exit_status())
+    };
+    let outcome = match super::remote::bucket_to_verify(verify) {
+        Ok(bucket) => verify::run_with_bucket(&verify.options(), bucket.as_ref(), &mut out),
+        Err(why) => return unseen(why),
+    };
     match outcome.and_then(|verdict| Ok(io::Write::flush(&mut out).map(|()| verdict)?)) {
         Ok(verdict) => ExitCode::from(verdict.exit_status()),
         Err(verify::VerifyError::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => {
             ExitCode::SUCCESS
         }
-        Err(error) => {
-            eprintln!("uringlog: {error}");
-            ExitCode::from(verify::VerifyOutcome::Unseen.exit_status())
-        }
+        Err(error) => unseen(error.to_string()),
     }
 }
 

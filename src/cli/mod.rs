@@ -12,6 +12,8 @@ pub mod recover;
 
 pub mod backup;
 
+pub mod remote;
+
 pub mod doctor;
 
 pub mod command;

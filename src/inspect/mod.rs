@@ -1,5 +1,5 @@
-//! The offline tools `dump`, `verify`, `explain`, `repair`, and `cluster image`, `found`, `seed`
-//! and `leave`. They work on the files of a log directory, ours or Kafka's, and need no server.
+//! The offline tools `dump`, `verify`, `explain`, `repair`, `remote`, and `cluster image`, `found`,
+//! `seed` and `leave`. They work on a log directory, ours or Kafka's, and need no server.
 //!
 //! This module is not a stable interface.
 
@@ -8,6 +8,8 @@ pub(crate) mod words;
 mod object;
 
 mod holder;
+
+mod progress;
 
 pub mod flat;
 
@@ -23,6 +25,10 @@ pub mod image;
 
 pub mod convert;
 
-mod places;
+pub mod remote;
+
+mod lost_catalog;
+
+pub(crate) mod places;
 
 mod reached;

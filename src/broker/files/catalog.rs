@@ -68,7 +68,7 @@ pub fn read(folder: &Path) -> Result<Option<StoredCatalog>, CatalogFault> {
     if catalog.end < local_base && Some(local_base) <= noted_start(folder) {
         catalog.advance_log_start(local_base);
     }
-    if catalog.end < local_base && !catalog.segments.is_empty() {
+    if catalog.end.max(catalog.log_start) < local_base {
         return Err(CatalogError::Gap(catalog.end, local_base).into());
     }
     Ok(Some(StoredCatalog { catalog, local_base }))

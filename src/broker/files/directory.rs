@@ -363,6 +363,21 @@ impl DataDirectory {
         if ends.iter().filter(|(key, end)| all.cut(key, **end)).count() == 0 {
             return Ok(());
         }
+        self.rewrite_checkpoints(all)
+    }
+
+    /// Changes the line of a partition whose folder has a copy of this log start.
+    pub(crate) fn set_log_start(
+        &self,
+        key: &PartitionKey,
+        start: Offset,
+    ) -> Result<(), DirectoryError> {
+        let mut all = self.checkpoints();
+        all.log_starts.insert(key.clone(), start);
+        self.rewrite_checkpoints(all)
+    }
+
+    fn rewrite_checkpoints(&self, all: Checkpoints) -> Result<(), DirectoryError> {
         self.written.forget();
         if let Some(lines) = all.high_watermarks {
             replace(&self.path.join(HIGH_WATERMARKS), print_lines(lines).as_bytes())?;

@@ -4,6 +4,7 @@
 //!
 //! A folder that this server has tiered looks the same once it has lost its catalog.
 
+use std::ops::Range;
 use std::path::Path;
 
 use crate::broker::files::checkpoints::Lines;
@@ -53,12 +54,17 @@ pub(crate) fn remote_records(
     if fs::exists(folder.join(CATALOG_NAME)) {
         return Ok(None);
     }
+    let Range { start, end: local_start } = absent_offsets(folder, lines)?;
+    Ok((start < local_start).then_some(RemoteRecords { switch, start, local_start }))
+}
+
+/// The offsets between the recorded log start and the folder's first segment.
+pub(crate) fn absent_offsets(folder: &Path, lines: Lines) -> Result<Range<Offset>, DirectoryError> {
     // Kafka checkpoints the true start of every tiered partition. This server's retention deletes
     // segments between two checkpoints, but only after it has cut the leader epochs.
     let epochs = lines.is_start_confirmed.then(|| noted_epochs(folder)).flatten();
     // A replica without epochs has just been emptied, and its line may still be the old log's.
     let retained_from = epochs.map(|it| it.first().map_or(Offset::MAX, |first| first.start));
     let start = lines.log_start.max(retained_from).unwrap_or_default();
-    let local_start = first_segment(folder)?;
-    Ok((start < local_start).then_some(RemoteRecords { switch, start, local_start }))
+    Ok(start..first_segment(folder)?)
 }

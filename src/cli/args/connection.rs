@@ -146,6 +146,7 @@ impl Command {
             | Command::Recover(_)
             | Command::Backup(_)
             | Command::Restore(_)
+            | Command::Remote(_)
             | Command::Profile(_)
             | Command::Completions(_)
             | Command::Man(_)

@@ -15,6 +15,8 @@ pub mod maintenance;
 
 pub mod backup;
 
+pub mod remote;
+
 pub mod bench;
 
 pub mod connection;
@@ -141,6 +143,9 @@ pub enum Command {
     /// The backup stays as it is. Serve DIR with the configuration of the server that was backed
     /// up.
     Restore(Restore),
+    /// Claim a bucket; download or repair its tiered topics.
+    #[command(subcommand)]
+    Remote(remote::Remote),
     /// List, create, describe, alter and delete topics.
     #[command(subcommand, alias = "topics")]
     Topic(Topic),

@@ -6,7 +6,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Topics and records", &["topic", "produce", "consume", "group", "offsets", "transaction"]),
     ("Monitoring", &["health", "top", "bench"]),
     ("Access control", &["user", "acl", "quota"]),
-    ("Backup and repair", &["backup", "restore", "recover", "verify", "repair"]),
+    ("Backup and repair", &["backup", "restore", "recover", "verify", "repair", "remote"]),
     ("Inspect files", &["explain", "dump", "decode-flat"]),
     ("Set up the command line", &["profile", "completions", "man"]),
 ];

@@ -20,6 +20,8 @@ use crate::units::{ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp, Topic
 
 /// The file's name in the partition's folder.
 pub const CATALOG_NAME: &str = "uringlog-remote";
+/// A repair keeps the catalog that it replaces under this name, followed by a number.
+pub const OLD_CATALOG_PREFIX: &str = "uringlog-remote.old-";
 /// The most segments that one partition has in the bucket. Each change rewrites the catalog.
 pub const SEGMENTS_MAX: usize = 100_000;
 /// A longer file is no catalog.

@@ -17,7 +17,9 @@ use std::fmt;
 use std::ops::Range;
 
 pub use blocks::{BLOCK_BYTES_MAX, Block, BlockTable};
-pub use catalog::{CATALOG_BYTES_MAX, CATALOG_NAME, Catalog, CatalogError, SEGMENTS_MAX, Span};
+pub use catalog::{
+    CATALOG_BYTES_MAX, CATALOG_NAME, Catalog, CatalogError, OLD_CATALOG_PREFIX, SEGMENTS_MAX, Span,
+};
 pub use manifest::{MANIFEST_BYTES_MAX, Manifest};
 
 use super::id;
@@ -130,7 +132,7 @@ impl SegmentId {
         SegmentId { log, indexes: [a, b, c, d], manifest: [e, f, g, h] }
     }
 
-    fn to_bytes(self) -> [u8; 16] {
+    pub(crate) fn to_bytes(self) -> [u8; 16] {
         let bytes = [&self.log[..], &self.indexes, &self.manifest].concat();
         bytes.try_into().expect("the parts have 16 bytes")
     }

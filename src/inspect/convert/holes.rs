@@ -8,14 +8,17 @@ use std::path::Path;
 use bytes::BytesMut;
 
 use super::root::Root;
+use crate::broker::files::catalog;
 use crate::broker::files::directory::{PartitionKey, is_of_topic, look_into};
 use crate::broker::files::log_files::is_unwritten;
 use crate::broker::metadata::image::Topic;
 use crate::disk::log_file::{LogFile, LogFileError, read_whole};
 use crate::format::batch::RecordBatch;
 use crate::format::checkpoint::{self, LOG_STARTS, RECOVERY_POINTS};
-use crate::format::loss_report;
+use crate::format::loss_report::{self, Loss, LossKind};
 use crate::inspect::image::segments_of;
+use crate::inspect::lost_catalog;
+use crate::shard::losses::LossReport;
 use crate::units::Offset;
 
 type Lines = std::collections::HashMap<PartitionKey, Offset>;
@@ -63,7 +66,11 @@ fn hole(folder: &Path, topic: &Topic, key: &PartitionKey, start: Offset) -> Opti
     let has_loss = folder.join(loss_report::FILE_NAME).exists();
     let is_compacted =
         topic.overrides.get("cleanup.policy").is_some_and(|it| it.contains("compact"));
-    match last_gap_end(folder, start) {
+    let in_bucket = match last_remote_gap_end(folder) {
+        Ok(end) => end,
+        Err(why) => return Some(format!("can't be opened: {why}")),
+    };
+    match last_gap_end(folder, start).map(|local| local.max(in_bucket)) {
         Err(error) => Some(format!("is damaged ({error}); run `uringlog repair`")),
         Ok(Some(end)) if start < end && has_loss && !is_compacted => Some(format!(
             "lacks records before offset {end}; serve it standalone, copy what you need of the \
@@ -73,6 +80,17 @@ fn hole(folder: &Path, topic: &Topic, key: &PartitionKey, start: Offset) -> Opti
         )),
         Ok(_) => None,
     }
+}
+
+/// Only the report shows a gap inside a segment that is in the bucket.
+fn last_remote_gap_end(folder: &Path) -> Result<Option<Offset>, String> {
+    let Some(stored) = catalog::read(folder).map_err(|it| it.to_string())? else {
+        return lost_catalog::find(folder).map_or(Ok(None), |it| Err(it.to_string()));
+    };
+    let is_gap = |it: &&Loss| matches!(it.kind, LossKind::Missing | LossKind::Quarantined);
+    let report = LossReport::load(folder);
+    let ends = report.losses().filter(is_gap).filter_map(|it| it.to);
+    Ok(ends.filter(|it| *it <= stored.local_base).max())
 }
 
 /// Checks all batches of the segments that reach beyond `start`.

@@ -7,7 +7,7 @@
 
 mod error;
 
-mod root;
+pub(super) mod root;
 
 mod records;
 

@@ -21,7 +21,7 @@ use crate::units::PartitionId;
 pub(super) const PRIVATE: u32 = 0o600;
 
 /// The mode of any other, before the umask.
-pub(super) const PUBLIC: u32 = 0o666;
+pub const PUBLIC: u32 = 0o666;
 
 /// Locked until it is dropped.
 pub(super) struct Root {
@@ -101,7 +101,7 @@ pub(super) fn rename(from: &Path, to: &Path) -> Result<(), ConvertError> {
 }
 
 /// Replaces a file as a whole.
-pub(super) fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<(), ConvertError> {
+pub fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<(), ConvertError> {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(".tmp");
     let temporary = PathBuf::from(temporary);
@@ -117,7 +117,7 @@ pub(super) fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<(), ConvertE
 }
 
 /// Root may run the command, and the server must be able to use what it leaves.
-pub(super) fn give_to_owner(path: &Path) -> io::Result<()> {
+pub fn give_to_owner(path: &Path) -> io::Result<()> {
     if !rustix::process::geteuid().is_root() {
         return Ok(());
     }

@@ -13,6 +13,7 @@ const MAX_MESSAGE_DEFAULT: i32 = 5 << 20;
 #[command(version, args_override_self = true)]
 pub struct Dump {
     /// Files of a Kafka log directory: .log, .checkpoint, .index, .timeindex, .snapshot, .txnindex.
+    /// Also a .log object from a bucket, or the catalog uringlog-remote.
     #[arg(value_name = "FILE", required_unless_present = "files")]
     pub paths: Vec<PathBuf>,
     /// The files as one list, as kafka-dump-log takes them.

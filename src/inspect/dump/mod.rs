@@ -5,6 +5,7 @@
 //! line on standard error is ours: it names the file and the place.
 
 pub mod args;
+mod catalog;
 mod contents;
 mod decimal;
 mod indexes;
@@ -28,6 +29,7 @@ use std::path::{Path, PathBuf};
 use items::Item;
 
 use crate::disk::log_file::LogFileError;
+use crate::format::remote::{CATALOG_NAME, OLD_CATALOG_PREFIX, ObjectName};
 use crate::inspect::holder;
 
 /// What the command line says.
@@ -185,7 +187,11 @@ fn dump(
     complaints: &mut dyn Write,
 ) -> Result<(), DumpError> {
     printer.print(&Item::File(path))?;
+    let name = path.file_name().and_then(|it| it.to_str()).unwrap_or_default();
     match path.extension().and_then(|it| it.to_str()) {
+        _ if name == CATALOG_NAME || name.starts_with(OLD_CATALOG_PREFIX) => {
+            catalog::dump(path, printer)
+        }
         Some("log" | "checkpoint" | "truncated") => log::dump(path, options, printer, findings),
         Some("index") => indexes::dump_offsets(path, options, printer, findings),
         Some("timeindex") => indexes::dump_times(path, options, printer, findings),
@@ -205,9 +211,12 @@ fn bytes_of(path: &Path, name: &str, number: i64) -> Result<u64, LogFileError> {
     u64::try_from(number).map_err(|_| LogFileError::corrupt(path, what()))
 }
 
-/// The base offset in a file's name, which is what stands before the first point.
+/// The base offset in a file's name, which stands before the first point or an object's id.
 fn base_of(path: &Path) -> Result<i64, LogFileError> {
     let name = path.file_name().and_then(|it| it.to_str()).unwrap_or_default();
+    if let Some(object) = ObjectName::parse(name) {
+        return Ok(object.base.to_wire());
+    }
     let number = name.split('.').next().unwrap_or_default();
     number.parse().map_err(|_| {
         LogFileError::corrupt(

@@ -6,6 +6,7 @@ mod config;
 mod lookup;
 mod outlook;
 mod picture;
+mod remote;
 mod segments;
 pub(crate) mod time;
 
@@ -16,9 +17,11 @@ use std::path::{Path, PathBuf};
 pub use config::of_topic as configs;
 use segments::Segment;
 
+use crate::broker::files::catalog;
 use crate::config::{ConfigError, ServerConfig, TopicConfigError, TopicConfigs};
 use crate::disk::log_file::LogFileError;
 use crate::format::names::{PartitionDirectory, SegmentFile};
+use crate::format::remote::Span;
 use crate::inspect::holder;
 use crate::inspect::words::plural;
 use crate::sorting::DynSort;
@@ -100,16 +103,28 @@ pub fn run(options: &ExplainOptions, out: &mut dyn Write) -> Result<(), ExplainE
     }
     writeln!(out)?;
     picture::settings(&config, known.is_some(), &options.configs, out)?;
+    let read = catalog::read(&folder);
+    let stored = read.as_ref().ok().and_then(Option::as_ref);
     if let Some(offset) = options.offset {
         writeln!(out)?;
-        lookup::offset(&segments, offset, out)?;
+        let has_it = |it: &Span| (it.segment.base.to_wire()..it.end.to_wire()).contains(&offset);
+        if !remote::lookup(stored, &format!("offset {offset}"), &has_it, out)? {
+            lookup::offset(&segments, offset, out)?;
+        }
     }
     if let Some(timestamp) = options.timestamp {
         writeln!(out)?;
-        lookup::timestamp(&segments, timestamp, out)?;
+        let has_it = |it: &Span| timestamp <= it.segment.max_timestamp.0;
+        if !remote::lookup(stored, &format!("time {timestamp}"), &has_it, out)? {
+            lookup::timestamp(&segments, timestamp, out)?;
+        }
     }
     writeln!(out)?;
-    outlook::retention(&folder, &segments, &config, options.now, out)?;
+    match &read {
+        Ok(None) => outlook::retention(&folder, &segments, &config, options.now, out)?,
+        Ok(Some(stored)) => remote::describe(stored, out)?,
+        Err(fault) => writeln!(out, "Bucket\n  {fault}")?,
+    }
     writeln!(out)?;
     outlook::roll(&segments, &config, options.now, out)?;
     Ok(())

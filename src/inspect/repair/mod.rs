@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use checkpoints::Repaired;
 
-use crate::broker::files::{member, metadata_segments, tiered};
+use crate::broker::files::{catalog, member, metadata_segments, tiered};
 use crate::config::{ServerConfig, TopicConfigs};
 use crate::disk::lock::{DirectoryLock, LockError};
 use crate::disk::log_file::read_whole;
@@ -29,6 +29,7 @@ use crate::format::names::{CLUSTER_METADATA, DirectoryState};
 use crate::format::{clean_shutdown, partition_metadata, root_files};
 use crate::inspect::explain;
 use crate::inspect::holder;
+use crate::inspect::lost_catalog;
 use crate::inspect::places::{backup_of, named, parent, partition_of, root_of};
 use crate::inspect::reached::{Reached, topic_id_of};
 use crate::log::epochs::LeaderEpochs;
@@ -275,6 +276,12 @@ fn repair(
             writeln!(out, "{name}: {} {}", it.file, it.finding)?;
         }
     }
+    // Recovery would remove the snapshot and the epochs that stand for the records in the bucket.
+    if let Some(records) = lost_catalog::find(folder) {
+        outcome.failed += 1;
+        writeln!(out, "{name}: not repaired: {records}")?;
+        return Ok(None);
+    }
     let coordinator = coordinator_log::of(root, &named(folder));
     match open_and_close(folder, reached, &coordinator, Timestamp(options.now)) {
         Ok((report, former_end)) => {
@@ -311,7 +318,8 @@ fn open_and_close(
     let server = ServerConfig::defaults();
     let overrides = explain::configs(folder).unwrap_or_default();
     let config = TopicConfigs::new(&server).resolve(&overrides);
-    let topic_id = topic_id_of(folder);
+    let listed_id = || Some(catalog::read(folder).ok()??.catalog.partition.topic_id);
+    let topic_id = topic_id_of(folder).or_else(listed_id);
     let directory: Arc<Path> =
         std::path::absolute(folder).unwrap_or_else(|_| folder.to_owned()).into();
     let spec = LogSpec {

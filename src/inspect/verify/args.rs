@@ -19,6 +19,13 @@ pub struct Verify {
     /// Also decompress and check the records in every batch.
     #[arg(long)]
     pub deep: bool,
+    /// Also download and check the objects of the tiered topics, from s3://BUCKET/PREFIX [default:
+    /// the bucket that the directory last used].
+    #[arg(long, alias = "bucket", value_name = "URL")]
+    pub remote: Option<Option<PathBuf>>,
+    /// The server's configuration file, for the endpoint and the keys of --remote.
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
     /// One JSON object a line instead of text.
     #[arg(long)]
     pub json: bool,

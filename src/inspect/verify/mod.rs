@@ -14,6 +14,7 @@ mod index;
 mod journals;
 mod look;
 mod partition;
+mod remote;
 mod root;
 mod segment;
 mod transactions;
@@ -22,17 +23,17 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use indicatif::{ProgressBar, ProgressStyle};
-
 use committed::Committed;
 use finding::{Finding, Kind};
 use look::Look;
 
 use crate::broker::files::member;
+use crate::bucket::Bucket;
 use crate::disk::parallel;
 use crate::format::properties;
 use crate::format::schema::Value;
 use crate::inspect::object::{long, object};
+use crate::inspect::progress;
 use crate::inspect::words::plural;
 use crate::sorting::DynSort;
 use crate::units::u64_of;
@@ -102,6 +103,7 @@ struct Counts {
     segments: usize,
     batches: u64,
     bytes: u64,
+    remote: Option<remote::Counts>,
 }
 
 /// Verifies, and writes findings to `out`.
@@ -109,6 +111,18 @@ struct Counts {
 /// # Errors
 /// [`VerifyError`].
 pub fn run(options: &VerifyOptions, out: &mut dyn Write) -> Result<VerifyOutcome, VerifyError> {
+    run_with_bucket(options, None, out)
+}
+
+/// Like [`run`], and also checks the objects that the catalogs list.
+///
+/// # Errors
+/// [`VerifyError`].
+pub fn run_with_bucket(
+    options: &VerifyOptions,
+    bucket: Option<&Bucket>,
+    out: &mut dyn Write,
+) -> Result<VerifyOutcome, VerifyError> {
     let started = Instant::now();
     let mut findings = Vec::new();
     // Before the logs are listed, which may roll meanwhile: what it promises must be there.
@@ -141,6 +155,11 @@ pub fn run(options: &VerifyOptions, out: &mut dyn Write) -> Result<VerifyOutcome
     }
     if let Some(committed) = committed {
         findings.extend(committed.check(looks.iter().map(|it| &it.partition)));
+    }
+    if let Some(bucket) = bucket {
+        let live = looks.iter().map(|it| &it.partition).filter(|it| it.is_live());
+        let folders = Vec::from_iter(live.map(|it| it.path.as_path()));
+        counts.remote = Some(remote::check(bucket, &folders, &mut findings));
     }
     findings.dyn_sort_by(|a, b| (&a.path, a.position).cmp(&(&b.path, b.position)));
     report(options, &findings, counts, started.elapsed().as_secs_f64(), out)?;
@@ -195,7 +214,7 @@ fn walk(looks: &mut [Look], options: &VerifyOptions) {
         .flat_map(|(number, look)| (0..segments(look)).map(move |it| (number, it)))
         .collect();
     let total = looks.iter().flat_map(|it| &it.partition.segments).map(|it| it.bytes).sum();
-    let progress = bar(total);
+    let progress = progress::bar("verify", total);
     let walked = parallel::map(jobs.iter(), options.threads, |&(look, segment)| {
         segment::walk(&looks[look].partition, segment, options.is_deep, &progress)
     });
@@ -203,14 +222,6 @@ fn walk(looks: &mut [Look], options: &VerifyOptions) {
     for ((look, segment), outcome) in jobs.into_iter().zip(walked) {
         looks[look].partition.segments[segment].walked = Some(outcome);
     }
-}
-
-fn bar(total: u64) -> ProgressBar {
-    // Nothing is drawn where standard error is no terminal.
-    let bar = ProgressBar::new(total);
-    let form = "verify {bar:30} {bytes} of {total_bytes}, {bytes_per_sec}, {eta} left";
-    bar.set_style(ProgressStyle::with_template(form).expect("a template of its own words"));
-    bar
 }
 
 fn report(
@@ -240,7 +251,13 @@ fn report(
             ("notes", long(u64_of(notes))),
             ("unseen", long(u64_of(unseen))),
         ];
-        return writeln!(out, "{}", object("summary", figures).to_json());
+        let remote = counts.remote.into_iter().flat_map(|it| {
+            [("remote_segments", long(u64_of(it.segments))), ("remote_bytes", long(it.bytes))]
+        });
+        return writeln!(out, "{}", object("summary", figures.into_iter().chain(remote)).to_json());
+    }
+    if let Some(remote::Counts { segments, bytes }) = counts.remote {
+        writeln!(out, "checked in the bucket: {}, {bytes} bytes", plural(segments, "segment"))?;
     }
     writeln!(
         out,
@@ -271,7 +288,7 @@ mod tests {
         let mut findings = Vec::new();
         let mut partition = Partition::list(&folder, &mut findings);
         std::fs::remove_dir_all(&folder).expect("removed");
-        let walked = segment::walk(&partition, 0, false, &ProgressBar::hidden());
+        let walked = segment::walk(&partition, 0, false, &indicatif::ProgressBar::hidden());
         partition.segments[0].walked = Some(walked);
         partition.check(None, &mut findings);
         Partition::list(&folder, &mut findings);

@@ -9,19 +9,22 @@ use super::finding::{Finding, Limited};
 use super::index::{self, Paths};
 use super::root;
 use super::transactions::{self, Event};
+use crate::broker::files::catalog::{self, CatalogFault};
 use crate::disk::Listed;
 use crate::disk::log_file::{LogFile, LogFileError};
 use crate::disk::plain::list_directory;
 use crate::format::checkpoint::EPOCHS_NAME;
 use crate::format::checksums::{COPY_NAME, OffsetCopy};
 use crate::format::names::{DirectoryState, FileKind, SegmentFile, Suffix};
-use crate::format::{kraft_snapshot, partition_metadata, producer_snapshot};
+use crate::format::remote::{CATALOG_NAME, OLD_CATALOG_PREFIX};
+use crate::format::{kraft_snapshot, loss_report, partition_metadata, producer_snapshot};
+use crate::inspect::lost_catalog;
 use crate::log::recovery::{QUARANTINE_SUFFIX, packed_segments};
 use crate::sorting::DynSort;
 use crate::units::u64_of;
 
 /// Files of a partition that belong to no segment; `quorum-state` is KRaft's.
-const KNOWN: &[&str] = &[EPOCHS_NAME, partition_metadata::FILE_NAME, "quorum-state"];
+const KNOWN: &[&str] = &[EPOCHS_NAME, CATALOG_NAME, partition_metadata::FILE_NAME, "quorum-state"];
 
 /// What reading a segment gave.
 #[derive(Debug, Default)]
@@ -73,6 +76,8 @@ pub struct Partition {
     pub segments: Vec<Segment>,
     /// Whether all of it could be read: what is missing from a part says nothing.
     pub is_seen: bool,
+    /// Whether it has a catalog of segments in a bucket, or should have one.
+    pub is_tiered: bool,
     /// Producer snapshots by the offset in their names.
     snapshots: Vec<(i64, PathBuf)>,
     /// Snapshots of KRaft's metadata.
@@ -86,6 +91,7 @@ impl Partition {
             path: path.to_owned(),
             segments: Vec::new(),
             is_seen: true,
+            is_tiered: false,
             snapshots: Vec::new(),
             checkpoints: Vec::new(),
         };
@@ -120,12 +126,6 @@ impl Partition {
                     };
                     findings.push(Finding::note(&file, what));
                 }
-                None if name == crate::format::loss_report::FILE_NAME => {
-                    findings.push(Finding::note(&file, "it lists records that were found lost"))
-                }
-                None if name.ends_with(QUARANTINE_SUFFIX) => {
-                    findings.push(Finding::note(&file, "bytes that a recovery has set aside"));
-                }
                 None if name == COPY_NAME => findings.extend(check_copy(&file)),
                 None if KNOWN.contains(&name.as_str()) => {}
                 None if name.ends_with(kraft_snapshot::SUFFIX) => partition.checkpoints.push(file),
@@ -139,7 +139,7 @@ impl Partition {
                 None if packed.contains(&name) => {
                     findings.push(Finding::damage(&file, None, "a compressed segment: unpack it"));
                 }
-                None => findings.push(Finding::note(&file, "no file of a partition log")),
+                None => findings.push(Finding::note(&file, describe(&name))),
             }
         }
         for (base, file) in others {
@@ -154,6 +154,11 @@ impl Partition {
     pub fn is_doomed(&self) -> bool {
         let state = root::partition_of(&self.path).map(|it| it.state);
         matches!(state, Some(DirectoryState::Deleted(_)))
+    }
+
+    /// Whether the folder is not named as a deleted partition, a stray or a copy.
+    pub fn is_live(&self) -> bool {
+        root::partition_of(&self.path).is_none_or(|it| it.state == DirectoryState::Live)
     }
 
     /// Whether it is a log in use, so that each segment has its indexes.
@@ -185,6 +190,7 @@ impl Partition {
             return;
         }
         self.check_metadata(findings);
+        findings.extend(self.check_catalog());
         self.check_gaps(cleaned, findings);
         let entries = epochs::read(&self.path.join(EPOCHS_NAME), findings);
         let mut newest = epochs::NONE;
@@ -218,6 +224,18 @@ impl Partition {
             }
             Err(finding) => findings.push(finding),
         }
+    }
+
+    fn check_catalog(&mut self) -> Option<Finding> {
+        let path = self.path.join(CATALOG_NAME);
+        let finding = match self.is_live().then(|| catalog::read(&self.path))? {
+            Ok(Some(_)) => None,
+            Ok(None) => Some(Finding::damage(&self.path, None, lost_catalog::find(&self.path)?)),
+            Err(CatalogFault::Unreadable(error)) => Some(Finding::unread(&path, &error)),
+            Err(CatalogFault::Refused(error)) => Some(Finding::damage(&path, None, error)),
+        };
+        self.is_tiered = true;
+        finding
     }
 
     /// Only the cleaner makes gaps, and never in the last segment.
@@ -294,6 +312,18 @@ impl Partition {
             }
         }
         open
+    }
+}
+
+/// Describes a file that the log does not read.
+fn describe(name: &str) -> &'static str {
+    match name {
+        loss_report::FILE_NAME | loss_report::REMOTE_FILE_NAME => {
+            "it lists records that were found lost"
+        }
+        _ if name.ends_with(QUARANTINE_SUFFIX) => "bytes that a recovery has set aside",
+        _ if name.starts_with(OLD_CATALOG_PREFIX) => "a catalog that a repair has replaced",
+        _ => "no file of a partition log",
     }
 }
 

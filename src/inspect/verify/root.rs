@@ -145,7 +145,10 @@ fn is_of(line: &PartitionOffset, partition: &PartitionDirectory) -> bool {
 /// Whether segments were deleted behind a log start: Kafka writes its file every minute, and
 /// deletes meanwhile.
 fn is_passed(name: &str, line: &PartitionOffset, partition: &Partition) -> bool {
-    name == LOG_STARTS && partition.is_seen && line.offset.to_wire() < partition.range().0
+    name == LOG_STARTS
+        && partition.is_seen
+        && !partition.is_tiered
+        && line.offset.to_wire() < partition.range().0
 }
 
 /// A recovery point, a start or a high watermark behind the log's end can't be, unless the end was

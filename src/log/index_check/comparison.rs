@@ -167,6 +167,12 @@ impl IndexComparison {
         (self.largest, self.rebuilt)
     }
 
+    /// Returns the `.index` and the `.timeindex` of a sealed segment with the batches so far.
+    pub fn into_sealed(mut self) -> [Vec<u8>; 2] {
+        self.rebuilt.push_time(self.base, self.largest);
+        [self.rebuilt.offsets, self.rebuilt.times]
+    }
+
     fn pass_offset_entries(&mut self, at: Position, last: Offset) {
         while let Some((_, entry)) = self.existing.next_offset(at.0) {
             let is_usable = u64::from(entry.position) == at.0

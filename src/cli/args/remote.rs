@@ -1,0 +1,76 @@
+//! The arguments of `uringlog remote`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+
+use super::clients::parse_topic;
+use crate::format::names::TopicName;
+use crate::format::remote::{ObjectName, SegmentId};
+
+/// `uringlog remote`.
+#[derive(Clone, PartialEq, Debug, Subcommand)]
+pub enum Remote {
+    /// Make a restored or copied directory the owner of its bucket.
+    ///
+    /// Only the owner uploads and deletes objects. The previous owner then only reads, so claim the
+    /// bucket only if that server is gone for good. The directory's server may be running.
+    Claim(Target),
+    /// Bring the records that are only in the bucket back to the disk.
+    ///
+    /// Stop the server first. The command checks the free space, never changes the bucket, and can
+    /// be run again after an interruption. On a standalone server it also switches the topics'
+    /// tiering off, so that Apache Kafka can serve the directory.
+    Download {
+        /// The directory and its bucket.
+        #[command(flatten)]
+        target: Target,
+        /// Download only this topic; may be repeated [default: all].
+        #[arg(long, short, value_name = "NAME", value_parser = parse_topic, value_delimiter = ',')]
+        topic: Vec<TopicName>,
+        /// Show no progress.
+        #[arg(short, long, alias = "no-progress")]
+        quiet: bool,
+    },
+    /// Rebuild damaged or missing catalogs from the bucket.
+    ///
+    /// Stop the server first. The command never changes the bucket, and keeps each old catalog
+    /// under another name. The exit status is 1 if a fault remains.
+    Repair {
+        /// The directory and its bucket.
+        #[command(flatten)]
+        target: Target,
+        /// Repair only this topic; may be repeated [default: all].
+        #[arg(long, short, value_name = "NAME", value_parser = parse_topic, value_delimiter = ',')]
+        topic: Vec<TopicName>,
+        /// Read every segment that is only in the bucket, and give up the records of those that are
+        /// missing or damaged. Consumers then skip their offsets.
+        #[arg(long)]
+        accept_loss: bool,
+        /// Take this object's segment where the bucket has two histories; may be repeated.
+        #[arg(long, value_name = "KEY", value_parser = parse_key)]
+        prefer: Vec<SegmentId>,
+    },
+}
+
+/// The arguments that the three commands share.
+#[derive(Clone, PartialEq, Debug, Args)]
+pub struct Target {
+    /// The server's data directory.
+    #[arg(value_name = "DIR")]
+    pub dir: PathBuf,
+    /// The bucket, as s3://BUCKET/PREFIX [default: the one that the directory last used].
+    #[arg(long, alias = "bucket", value_name = "URL")]
+    pub remote: Option<PathBuf>,
+    /// The server's configuration file, for the bucket's endpoint and keys.
+    #[arg(long, value_name = "FILE", env = "URINGLOG_CONFIG")]
+    pub config: Option<PathBuf>,
+    /// Print the result as JSON.
+    #[arg(long)]
+    pub json: bool,
+}
+
+fn parse_key(text: &str) -> Result<SegmentId, &'static str> {
+    let name = text.trim().rsplit('/').next().and_then(ObjectName::parse);
+    name.map(|it| it.id).ok_or("write the key of a segment's object, which ends in OFFSET-ID.log")
+}

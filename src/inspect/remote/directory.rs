@@ -1,0 +1,176 @@
+//! A stopped data directory, and the files beside the catalogs that describe its logs.
+
+use std::path::{Path, PathBuf};
+
+use super::{RemoteError, failed};
+use crate::broker::files::catalog::offset_copy;
+use crate::broker::files::checkpoints::{Checkpoints, Lines, PartitionKey};
+use crate::broker::files::directory::{
+    DataDirectory, DirectoryError, read_identity, subdirectories, sync_directory,
+};
+use crate::broker::files::foreign_start::noted_start;
+use crate::broker::files::recovery_checkpoints::RecoveryCheckpoints;
+use crate::broker::files::{member, offset_copies};
+use crate::broker::metadata::image::Image;
+use crate::disk::lock::DirectoryLock;
+use crate::disk::log_file::read_whole;
+use crate::format::checkpoint::{EPOCHS_NAME, FIRST_DIRTY, LOG_STARTS, RECOVERY_POINTS};
+use crate::format::checksums::{CHECKSUMS_NAME, COPY_NAME, OffsetCopy};
+use crate::format::journal::PartitionName;
+use crate::format::names::{CLUSTER_METADATA, DirectoryState, PartitionDirectory, TopicName};
+use crate::format::remote::{CATALOG_NAME, RemotePartition};
+use crate::format::{durable_points, properties, root_files};
+use crate::inspect::convert::ConvertError;
+use crate::inspect::convert::root::{self, PUBLIC, give_to_owner};
+use crate::inspect::image;
+use crate::log::epochs::LeaderEpochs;
+use crate::shard::now;
+use crate::units::{ByteCount, Offset, TopicId};
+
+/// The files at the root that the server's own code writes for these commands.
+const ROOT_FILES: [&str; 7] = [
+    root_files::LOCK,
+    root_files::LOG_STARTS_MARKER,
+    durable_points::FILE_NAME,
+    CHECKSUMS_NAME,
+    LOG_STARTS,
+    RECOVERY_POINTS,
+    FIRST_DIRTY,
+];
+
+/// The directory, which is locked until this is dropped.
+pub(super) struct Stopped {
+    pub root: DataDirectory,
+    pub image: Image,
+    pub is_member: bool,
+    checkpoints: Checkpoints,
+}
+
+/// The folder of a partition.
+pub(super) struct Folder {
+    pub key: PartitionKey,
+    pub name: String,
+    pub path: PathBuf,
+}
+
+impl Stopped {
+    pub fn open(path: &Path) -> Result<Stopped, RemoteError> {
+        let Some((identity, _)) = read_identity(path)? else {
+            let (path, name) = (path.display(), properties::FILE_NAME);
+            let reason = format!("{path} has no {name}; name a server's data directory");
+            return Err(RemoteError::Refused(reason));
+        };
+        let lock = DirectoryLock::acquire(path).map_err(DirectoryError::from)?;
+        keep_owners(path)?;
+        let root = DataDirectory::open_locked(path, lock, identity.node_id, None, now())?;
+        let (is_member, folder) = (member::is_member(path), metadata_folder(path));
+        let image = match (!is_member).then(|| image::read_standalone(&folder)) {
+            Some(read) if read.is_ok() || root.was_clean => read,
+            Some(_) | None => image::read(&folder).map(|it| it.image),
+        };
+        let image = image.map_err(ConvertError::from)?;
+        Ok(Stopped { checkpoints: root.checkpoints(), root, image, is_member })
+    }
+
+    /// The folders of these topics, or of all if none is named.
+    pub fn folders(&self, topics: &[TopicName]) -> Result<Vec<Folder>, RemoteError> {
+        let root = self.root.path();
+        if let Some(topic) = topics.iter().find(|it| self.image.topic(it.as_str()).is_none()) {
+            return Err(RemoteError::Refused(format!(
+                "{} has no topic {topic}; `uringlog explain` on it lists its partitions",
+                root.display()
+            )));
+        }
+        let folder = |name: String| {
+            let it = PartitionDirectory::parse(&name).ok()?;
+            let is_chosen = topics.is_empty() || topics.contains(&it.topic);
+            (is_chosen && it.state == DirectoryState::Live).then(|| Folder {
+                key: (it.topic, it.partition),
+                path: root.join(&name),
+                name,
+            })
+        };
+        Ok(subdirectories(root)?.into_iter().filter_map(folder).collect())
+    }
+
+    pub fn lines(&self, folder: &Folder) -> Lines {
+        self.checkpoints.lines(&folder.key)
+    }
+
+    /// The checkpointed log start, as far as the folder's copy or its leader epochs confirm it.
+    pub fn log_start(&self, folder: &Folder, topic: TopicId) -> Result<Offset, RemoteError> {
+        let lines = self.lines(folder);
+        let confirmed = offset_copies::confirmed(&folder.path, topic, lines, self.root.was_clean)?;
+        let noted = lines.log_start.min(noted_start(&folder.path));
+        Ok(confirmed.log_start.max(noted).unwrap_or_default())
+    }
+
+    /// Records a log start that holds without a catalog, for this server and for Kafka.
+    pub fn set_log_start(
+        &self,
+        folder: &Folder,
+        topic: TopicId,
+        log_start: Offset,
+    ) -> Result<(), RemoteError> {
+        let old = offset_copy(&folder.path).filter(|it| it.topic == topic);
+        let first_dirty = old.map(|it| it.first_dirty).unwrap_or_default();
+        // A start would otherwise take downloaded segments for a restore, and ignore the offsets.
+        let (first_segment, clean_bytes) = (Offset(0), ByteCount(u64::MAX));
+        let copy = OffsetCopy { topic, log_start, first_segment, first_dirty, clean_bytes };
+        if !copy.is_none() {
+            folder.write(COPY_NAME, copy.print().as_bytes())?;
+        }
+        if self.lines(folder).log_start.unwrap_or_default() != log_start {
+            self.root.set_log_start(&folder.key, log_start)?;
+        }
+        keep_owners(self.root.path())
+    }
+
+    /// A durable point has a checksum of the sealed segments. A replica with other segments than
+    /// its point would count as damaged.
+    pub fn void_points(&self, partitions: &[&RemotePartition]) -> Result<(), RemoteError> {
+        let points = RecoveryCheckpoints::load(self.root.path());
+        let name =
+            |it: &&RemotePartition| PartitionName { topic: it.topic_id, partition: it.partition };
+        for name in partitions.iter().map(name).filter(|it| points.has(*it)) {
+            points.void(name).map_err(|error| RemoteError::Refused(error.to_string()))?;
+        }
+        keep_owners(self.root.path())
+    }
+}
+
+impl Folder {
+    /// Replaces a file durably.
+    pub fn write(&self, name: &str, bytes: &[u8]) -> Result<(), RemoteError> {
+        Ok(root::write(&self.path.join(name), bytes, PUBLIC)?)
+    }
+
+    pub fn remove_catalog(&self) -> Result<(), RemoteError> {
+        remove(&self.path.join(CATALOG_NAME))?;
+        Ok(sync_directory(&self.path)?)
+    }
+
+    /// The leader epochs, if their file is intact.
+    pub fn epochs(&self) -> Option<LeaderEpochs> {
+        let text = read_whole(&self.path.join(EPOCHS_NAME)).ok().filter(|it| !it.is_empty())?;
+        LeaderEpochs::from_text(&text).ok()
+    }
+}
+
+pub(super) fn metadata_folder(root: &Path) -> PathBuf {
+    root.join(format!("{CLUSTER_METADATA}-0"))
+}
+
+/// The file need not exist.
+pub(super) fn remove(path: &Path) -> Result<(), RemoteError> {
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        removed => removed.map_err(failed(path)),
+    }
+}
+
+fn keep_owners(root: &Path) -> Result<(), RemoteError> {
+    let paths = ROOT_FILES.iter().map(|name| root.join(name));
+    let mut files = paths.filter(|it| it.symlink_metadata().is_ok_and(|it| it.is_file()));
+    files.try_for_each(|path| give_to_owner(&path).map_err(failed(&path)))
+}

@@ -1,0 +1,279 @@
+//! Brings the records that are only in the bucket back to the disk.
+//!
+//! ```text
+//! check the space -> for each partition: stage its files, record its log start, rename the files
+//!     -> standalone: remove the catalogs, switch tiering off -> remove the guard against Kafka
+//! ```
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+
+use indicatif::{HumanBytes, ProgressBar};
+
+use super::directory::{Folder, Stopped};
+use super::side_files::SideFiles;
+use super::{READS_MAX, RemoteError, failed, staging, switch_off};
+use crate::broker::files::catalog::{self, StoredCatalog};
+use crate::broker::files::{remote_guard, tiered};
+use crate::bucket::Bucket;
+use crate::config::{ServerConfig, Tiering, TopicConfigs};
+use crate::disk::parallel;
+use crate::format::checkpoint::EPOCHS_NAME;
+use crate::format::names::TopicName;
+use crate::format::remote::{ObjectKind, Span};
+use crate::inspect::progress;
+use crate::log::epochs::LeaderEpochs;
+use crate::shard::journals::are_journals_retired;
+use crate::tiered::objects::Objects;
+
+/// Each of a segment's five files may leave a block partly empty.
+const SLACK_BYTES_PER_SEGMENT: u64 = 5 * 4096;
+/// This space stays free for the small files that end a download.
+const FREE_BYTES_MIN: u64 = 2 << 20;
+
+/// The options of [`download`].
+pub struct DownloadOptions<'a> {
+    /// The data directory.
+    pub directory: PathBuf,
+    /// Its bucket, if one is known.
+    pub bucket: Option<&'a Bucket>,
+    /// The server's settings.
+    pub config: &'a ServerConfig,
+    /// The topics to download; all if it is empty.
+    pub topics: Vec<TopicName>,
+    /// Whether a terminal shows a progress bar.
+    pub shows_progress: bool,
+}
+
+/// The result of a download.
+#[derive(Clone, Default, Debug)]
+pub struct Downloaded {
+    /// The number of partitions that got segments.
+    pub partitions: usize,
+    /// The number of segments.
+    pub segments: usize,
+    /// The size of their `.log` objects.
+    pub bytes: u64,
+    /// The topics whose tiering was switched off.
+    pub switched_off: Vec<TopicName>,
+    /// The topics that are still tiered, which Apache Kafka refuses.
+    pub still_tiered: Vec<TopicName>,
+    /// Whether the directory belongs to a broker of a cluster.
+    pub is_member: bool,
+    /// Whether Apache Kafka can start on the directory.
+    pub is_ready_for_kafka: bool,
+    /// One line for each thing that the operator should know.
+    pub warnings: Vec<String>,
+}
+
+/// A folder with a catalog, and the spans that it lacks.
+struct Partition {
+    folder: Folder,
+    stored: StoredCatalog,
+    spans: Vec<Span>,
+}
+
+/// Downloads, or finishes an earlier run.
+///
+/// # Errors
+/// [`RemoteError`]. A second run keeps the segments that this one has completed.
+pub fn download(options: &DownloadOptions<'_>) -> Result<Downloaded, RemoteError> {
+    let stopped = Stopped::open(&options.directory)?;
+    let folders = stopped.folders(&options.topics)?.into_iter();
+    let partitions = folders.filter_map(|it| Partition::read(&stopped, it).transpose());
+    let partitions = partitions.collect::<Result<Vec<_>, _>>()?;
+    check_recovered(&stopped)?;
+    let lacking = Vec::from_iter(partitions.iter().filter(|it| !it.spans.is_empty()));
+    check_space(&lacking)?;
+    let sizes = lacking.iter().flat_map(|it| &it.spans).map(|it| it.segment.size.0);
+    let mut done = Downloaded {
+        partitions: lacking.len(),
+        segments: sizes.clone().count(),
+        bytes: sizes.sum(),
+        is_member: stopped.is_member,
+        ..Downloaded::default()
+    };
+    let bar = match options.shows_progress {
+        true => progress::bar("download", done.bytes),
+        false => ProgressBar::hidden(),
+    };
+    if stopped.is_member {
+        stopped
+            .void_points(&Vec::from_iter(lacking.iter().map(|it| &it.stored.catalog.partition)))?;
+    }
+    for partition in &partitions {
+        done.warnings.extend(partition.download(&stopped, options, &bar)?);
+    }
+    bar.finish_and_clear();
+    end_tiering(&stopped, options, &mut done)?;
+    Ok(done)
+}
+
+impl Partition {
+    fn read(stopped: &Stopped, folder: Folder) -> Result<Option<Partition>, RemoteError> {
+        let refused = |why: String| RemoteError::Refused(format!("{}: {why}", folder.name));
+        let read = catalog::read(&folder.path).map_err(|it| refused(it.to_string()))?;
+        let Some(mut stored) = read else {
+            let Some(topic) = stopped.image.topic(folder.key.0.as_str()) else { return Ok(None) };
+            let lines = stopped.lines(&folder);
+            let unlisted = tiered::remote_records(&folder.path, &topic.overrides, lines)?;
+            return unlisted.map_or(Ok(None), |it| Err(refused(it.to_string())));
+        };
+        let start = stopped.log_start(&folder, stored.catalog.partition.topic_id)?;
+        stored.catalog.advance_log_start(start);
+        let spans = Vec::from_iter(stored.evicted());
+        let mut bases = spans.iter().map(|it| it.segment.base).chain([stored.local_base]);
+        // A log without a catalog cannot begin with a gap.
+        stored.catalog.advance_log_start(bases.next().expect("the local base is there"));
+        let gap = spans.iter().zip(bases).filter(|(span, next)| span.end < *next).last();
+        if let (Some((_, end)), true, (topic, number)) = (gap, stopped.is_member, &folder.key) {
+            return Err(refused(format!(
+                "records before offset {end} are lost, and a replica's segments can have no gap; \
+                 start the broker, copy what you need of the earlier records, and delete them with \
+                 `uringlog topic trim {topic} --partition {number} --before {end}`"
+            )));
+        }
+        Ok(Some(Partition { folder, stored, spans }))
+    }
+
+    /// Returns the warnings.
+    fn download(
+        &self,
+        stopped: &Stopped,
+        options: &DownloadOptions<'_>,
+        bar: &ProgressBar,
+    ) -> Result<Vec<String>, RemoteError> {
+        let (folder, catalog) = (&self.folder, &self.stored.catalog);
+        let warnings = match self.spans.is_empty() {
+            true => Vec::new(),
+            false => self.stage(stopped, options, bar)?,
+        };
+        stopped.set_log_start(folder, catalog.partition.topic_id, catalog.log_start)?;
+        self.extend_epochs()?;
+        // The local log grows backwards, so it has no gap at any time.
+        self.spans.iter().rev().try_for_each(|it| staging::publish(&folder.path, *it))?;
+        // The other replicas of a member still use the objects, so its catalog stays true.
+        if !stopped.is_member {
+            folder.remove_catalog()?;
+        }
+        Ok(warnings)
+    }
+
+    fn stage(
+        &self,
+        stopped: &Stopped,
+        options: &DownloadOptions<'_>,
+        bar: &ProgressBar,
+    ) -> Result<Vec<String>, RemoteError> {
+        let (folder, partition) = (&self.folder.path, &self.stored.catalog.partition);
+        let objects = Objects { bucket: options.bucket.ok_or(RemoteError::NoBucket)?, partition };
+        let fetch = |span: &Span| staging::fetch_log(objects, folder, &span.segment, bar);
+        parallel::try_map(self.spans.iter(), READS_MAX, fetch)?;
+        let topic = stopped.image.topic_by_id(partition.topic_id);
+        let overrides = topic.map(|it| it.overrides.clone()).unwrap_or_default();
+        let config = TopicConfigs::new(options.config).resolve(&overrides);
+        let (mut warnings, mut previous) = (Vec::new(), None::<SideFiles>);
+        for span in &self.spans {
+            let before = previous.filter(|it| it.end == span.segment.base).map(|it| it.snapshot);
+            let uploaded = SideFiles::download(objects, &span.segment)?;
+            if uploaded.is_none() {
+                let key = partition.key(&span.segment, ObjectKind::Indexes);
+                warnings.push(format!("{key} is missing or damaged, so its files were rebuilt"));
+            }
+            let log = staging::log_path(folder, &span.segment);
+            let files = SideFiles::of_span(&log, *span, uploaded, before.as_deref(), &config)?;
+            staging::complete(folder, &span.segment, &files)?;
+            previous = Some(files);
+        }
+        Ok(warnings)
+    }
+
+    /// Makes the leader epochs begin at the log start. A start rebuilds a damaged file.
+    fn extend_epochs(&self) -> Result<(), RemoteError> {
+        let StoredCatalog { catalog, local_base } = &self.stored;
+        let Some(mut local) = self.folder.epochs() else { return Ok(()) };
+        local.truncate_from_start(*local_base);
+        let mut all = LeaderEpochs::default();
+        let remote = catalog.epochs.iter().filter(|it| it.start < *local_base);
+        for entry in remote.chain(local.entries()) {
+            all.assign(entry.epoch, entry.start);
+        }
+        all.truncate_from_start(catalog.log_start);
+        self.folder.write(EPOCHS_NAME, all.to_text().as_bytes())
+    }
+}
+
+/// Journals name positions in segments, and a standalone server's metadata log must have no torn
+/// end. `recover` claims no clean stop for a member.
+fn check_recovered(stopped: &Stopped) -> Result<(), RemoteError> {
+    let root = &stopped.root;
+    let are_retired = are_journals_retired(root.path(), root.id()).unwrap_or(false);
+    if are_retired && (root.was_clean || stopped.is_member) {
+        return Ok(());
+    }
+    Err(RemoteError::Refused(format!(
+        "{}: the last stop was not in order; run `uringlog recover` on it first, with the server's \
+         --config",
+        root.path().display()
+    )))
+}
+
+/// Folders may be links to other file systems.
+fn check_space(partitions: &[&Partition]) -> Result<(), RemoteError> {
+    let mut by_device = BTreeMap::new();
+    for Partition { folder: Folder { path, .. }, spans, .. } in partitions {
+        let device = path.metadata().map_err(failed(path))?.dev();
+        let (_, needed) = by_device.entry(device).or_insert((path, FREE_BYTES_MIN));
+        for Span { segment, .. } in spans {
+            let staged = staging::log_path(path, segment).metadata().map_or(0, |it| it.len());
+            *needed += segment.size.0.saturating_sub(staged);
+            *needed += segment.indexes_size() + SLACK_BYTES_PER_SEGMENT;
+        }
+    }
+    for (path, needed) in by_device.into_values() {
+        let found = rustix::fs::statvfs(path).map_err(|it| failed(path)(it.into()))?;
+        let free = found.f_bavail.saturating_mul(found.f_frsize);
+        if 0 < found.f_blocks && free < needed {
+            return Err(RemoteError::Refused(format!(
+                "the download needs {}, and the disk of {} has {} free; move the directory to a \
+                 larger disk, or choose topics with --topic",
+                HumanBytes(needed),
+                path.display(),
+                HumanBytes(free)
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Only the controllers can change the configs of a cluster's topics.
+fn end_tiering(
+    stopped: &Stopped,
+    options: &DownloadOptions<'_>,
+    done: &mut Downloaded,
+) -> Result<(), RemoteError> {
+    let (configs, root) = (TopicConfigs::new(options.config), stopped.root.path());
+    for topic in stopped.image.topics() {
+        let (name, tiering) = (topic.name.clone(), configs.tiering(&topic.overrides));
+        let is_chosen = options.topics.is_empty() || options.topics.contains(&name);
+        if is_chosen && stopped.is_member && matches!(tiering, Tiering::On(_)) {
+            done.warnings.push(format!(
+                "the next start evicts the segments of {name} again; before it, run `uringlog \
+                 topic alter {name} -c remote.log.copy.disable=true -c local.retention.ms=-2 -c \
+                 local.retention.bytes=-2` on another broker"
+            ));
+        }
+        match tiering {
+            Tiering::Off | Tiering::Deleted => {}
+            _ if is_chosen && !stopped.is_member => done.switched_off.push(name),
+            Tiering::On(_) | Tiering::ReadOnly => done.still_tiered.push(name),
+        }
+    }
+    if !done.switched_off.is_empty() {
+        switch_off::run(root, &done.switched_off)?;
+    }
+    remote_guard::update(root)?;
+    done.is_ready_for_kafka = done.still_tiered.is_empty() && !remote_guard::exists(root);
+    Ok(())
+}

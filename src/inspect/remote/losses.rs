@@ -1,0 +1,100 @@
+//! Reports the offsets that a repair gives up, before the catalog changes.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::ops::Range;
+
+use super::directory::Folder;
+use super::{RemoteError, evidence, failed};
+use crate::broker::files::catalog::StoredCatalog;
+use crate::disk::log_file::read_whole;
+use crate::format::loss_report::{self, Entry, Loss, LossKind};
+use crate::shard::now;
+use crate::tiered::objects::Objects;
+use crate::units::Offset;
+
+/// The report of a partition's losses.
+pub(super) struct Report<'a> {
+    folder: &'a Folder,
+    name: &'static str,
+    text: Vec<u8>,
+    /// The first offset of each reported gap, by its end.
+    gaps: BTreeMap<Offset, Offset>,
+}
+
+/// The offsets of the log that are neither in a listed segment nor on the disk.
+pub(super) fn gaps(stored: &StoredCatalog) -> Vec<Range<Offset>> {
+    let starts = [stored.catalog.log_start].into_iter().chain(stored.evicted().map(|it| it.end));
+    let ends = stored.evicted().map(|it| it.segment.base).chain([stored.local_base]);
+    starts.zip(ends).map(|(start, end)| start..end).filter(|it| !it.is_empty()).collect()
+}
+
+impl<'a> Report<'a> {
+    pub fn load(folder: &'a Folder, is_member: bool) -> Result<Report<'a>, RemoteError> {
+        let name = if is_member { loss_report::REMOTE_FILE_NAME } else { loss_report::FILE_NAME };
+        let path = folder.path.join(name);
+        let mut text = match read_whole(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+            read => read.map_err(failed(&path))?,
+        };
+        if text.last().is_some_and(|it| *it != b'\n') {
+            text.push(b'\n');
+        }
+        let lines = String::from_utf8_lossy(&text);
+        let losses = lines.lines().filter_map(Entry::parse).map(|it| it.loss);
+        let missing = losses.filter(|it| it.kind == LossKind::Missing && it.from < it.to);
+        let gaps = missing.filter_map(|it| it.to.zip(it.from)).collect();
+        Ok(Report { folder, name, text, gaps })
+    }
+
+    /// The start of the reported gap that ends at this offset.
+    pub fn gap_before(&self, end: Offset) -> Option<Offset> {
+        self.gaps.get(&end).copied()
+    }
+
+    /// The parts of these gaps that the report lacks.
+    pub fn unreported(&self, gaps: Vec<Range<Offset>>) -> Vec<Range<Offset>> {
+        let mut parts = Vec::new();
+        for Range { mut start, end } in gaps {
+            for (to, from) in self.gaps.range(start..).take_while(|(_, from)| **from < end) {
+                parts.push(start..*from);
+                start = *to;
+            }
+            parts.push(start..end);
+        }
+        parts.retain(|it| !it.is_empty());
+        parts
+    }
+
+    /// Adds gaps durably, and returns the lines for the operator.
+    pub fn add(
+        &mut self,
+        objects: Option<Objects<'_>>,
+        stored: &StoredCatalog,
+        gaps: &[Range<Offset>],
+    ) -> Result<Vec<String>, RemoteError> {
+        let (mut lines, name, (topic, partition)) = (Vec::new(), self.name, &self.folder.key);
+        for &Range { start, end } in gaps {
+            let loss = Loss { from: Some(start), to: Some(end), ..Loss::default() };
+            self.text.extend(Entry { loss, time: now(), epoch: None }.print().bytes());
+            lines.push(format!("the offsets {start} to before {end} are lost, as {name} records"));
+            let before = start.0.checked_sub(1).map(Offset);
+            let before = before.and_then(|it| stored.catalog.spans_from(it).next());
+            let Some((objects, span)) = objects.zip(before.filter(|it| it.end == start)) else {
+                continue;
+            };
+            let producers = evidence::snapshot(objects, &span.segment)?.unwrap_or_default();
+            if let Some(first) = producers.iter().filter_map(|it| it.transaction).min() {
+                lines.push(format!(
+                    "transactions from offset {first} on may have lost their markers, so consumers \
+                     with read_committed may get aborted records; `uringlog topic trim {topic} \
+                     --partition {partition} --before {end}` deletes all records before the gap"
+                ));
+            }
+        }
+        if !gaps.is_empty() {
+            self.folder.write(name, &self.text)?;
+        }
+        Ok(lines)
+    }
+}

@@ -1,0 +1,67 @@
+//! `uringlog remote download` and `uringlog remote repair`. Both change a stopped data directory,
+//! and only read the bucket. After a kill the directory can be served, and a second run finishes.
+
+mod directory;
+
+mod download;
+
+mod staging;
+
+mod side_files;
+
+mod switch_off;
+
+mod repair;
+
+mod rebuild;
+
+mod evidence;
+
+mod losses;
+
+use std::io;
+use std::path::Path;
+
+pub use download::{DownloadOptions, Downloaded, download};
+pub use repair::{RepairOptions, Repaired, repair};
+
+use crate::broker::files::directory::DirectoryError;
+use crate::bucket::BucketError;
+use crate::disk::log_file::LogFileError;
+use crate::inspect::convert::ConvertError;
+
+/// The most objects that a tool reads at a time.
+pub const READS_MAX: usize = 4;
+/// A tool reads an object in ranges of this size.
+pub const RANGE_BYTES: u64 = 8 << 20;
+
+/// The remedy for an object whose records are nowhere else.
+pub(super) const RESTORE_OR_ACCEPT: &str = "put the object back, or stop the server and give its \
+    records up with `uringlog remote repair --accept-loss`";
+
+/// Why a command fails, with the remedy.
+#[derive(Debug, thiserror::Error)]
+pub enum RemoteError {
+    /// The directory is in use, or a file cannot be read or written.
+    #[error(transparent)]
+    Directory(#[from] DirectoryError),
+    /// The metadata cannot be read, or a file cannot be replaced.
+    #[error(transparent)]
+    Root(#[from] ConvertError),
+    /// A segment cannot be read.
+    #[error(transparent)]
+    Log(#[from] LogFileError),
+    /// The store did not answer.
+    #[error(transparent)]
+    Store(#[from] BucketError),
+    /// Nothing names a bucket.
+    #[error("the directory records no bucket; name it with --remote s3://BUCKET/PREFIX")]
+    NoBucket,
+    /// A check has failed.
+    #[error("{0}")]
+    Refused(String),
+}
+
+fn failed(path: &Path) -> impl Fn(io::Error) -> RemoteError {
+    |error| DirectoryError::File { path: path.to_owned(), error }.into()
+}

@@ -1,0 +1,153 @@
+//! Rebuilds a catalog from the manifests, backwards from the first local segment.
+//!
+//! A restored server gives offsets a second time, so the bucket may have two histories. Once they
+//! differ they never agree again, so one batch that a segment shares with the log vouches for all
+//! earlier ones.
+
+use super::evidence::{self, Evidence, Fit};
+use super::losses::Report;
+use super::{READS_MAX, RemoteError};
+use crate::broker::files::catalog::StoredCatalog;
+use crate::bucket::Object;
+use crate::disk::parallel;
+use crate::format::remote::{Catalog, Manifest, ObjectKind, RemoteSegment};
+use crate::log::epochs::LeaderEpochs;
+use crate::query::time::utc;
+use crate::sorting::DynSort;
+use crate::tiered::objects::{ObjectError, Objects};
+use crate::units::Offset;
+
+/// Returns the manifests of the log between `start` and its first local segment, oldest first.
+/// Each segment's end is lowered to that of its span.
+pub(super) fn chain(
+    objects: Objects<'_>,
+    listing: &[Object],
+    evidence: &Evidence,
+    start: Offset,
+    report: &Report<'_>,
+) -> Result<Vec<Manifest>, RemoteError> {
+    let mut end = evidence.local_base.unwrap_or(Offset::MAX);
+    let (mut left, mut chain) = (manifests(objects, listing, end)?, Vec::<Manifest>::new());
+    left.retain(|it| start < it.segment.end);
+    left.dyn_sort_by(|a, b| a.segment.end.cmp(&b.segment.end));
+    let (mut candidates, mut is_after_gap) = (Vec::new(), false);
+    while start < end {
+        if let Some(from) = report.gap_before(end) {
+            end = from;
+            continue;
+        }
+        // After a gap nothing says where the log's segment ended, so overlapping ones compete.
+        let beyond = match left.last().filter(|_| is_after_gap) {
+            Some(latest) => latest.segment.base,
+            None => Offset(end.0 - 1),
+        };
+        candidates.extend(left.drain(left.partition_point(|it| it.segment.end <= beyond)..));
+        candidates.retain(|it| it.segment.base < end);
+        let next = chain.last().map(|it| &it.segment).filter(|it| it.base == end);
+        let chosen = choose(objects, evidence, &candidates, end, next)?.cloned();
+        is_after_gap = chosen.is_none();
+        if let Some(mut manifest) = chosen {
+            manifest.segment.end = manifest.segment.end.min(end);
+            end = manifest.segment.base;
+            chain.push(manifest);
+        } else {
+            candidates.clear();
+            end = left.last().map_or(start, |it| it.segment.end);
+        }
+    }
+    chain.reverse();
+    Ok(chain)
+}
+
+/// Fills an empty catalog. It ends at the first local segment, so the server uploads the rest.
+pub(super) fn catalog(
+    mut catalog: Catalog,
+    chain: &[Manifest],
+    evidence: &Evidence,
+) -> StoredCatalog {
+    let mut epochs = LeaderEpochs::default();
+    for Manifest { segment, epochs: within, .. } in chain {
+        catalog.push(*segment);
+        for entry in within.iter().filter(|it| it.start < segment.end) {
+            epochs.assign(entry.epoch, entry.start);
+        }
+    }
+    let local_base = evidence.local_base.unwrap_or(catalog.end);
+    (catalog.end, catalog.epochs) = (local_base, epochs.entries().to_vec());
+    // Retention cuts the leader epochs before the checkpoint follows. Offsets before those epochs
+    // have expired, and their absence is no loss.
+    let first = chain.first().map_or(local_base, |it| it.segment.base);
+    catalog.advance_log_start(evidence.noted_start().min(first));
+    StoredCatalog { catalog, local_base }
+}
+
+/// The intact manifests of the segments that begin before `end`.
+fn manifests(
+    objects: Objects<'_>,
+    listing: &[Object],
+    end: Offset,
+) -> Result<Vec<Manifest>, RemoteError> {
+    let names = evidence::names(listing).filter(|it| it.kind == ObjectKind::Manifest);
+    let names = Vec::from_iter(names.filter(|it| it.base < end));
+    let read = parallel::try_map(names.into_iter(), READS_MAX, |name| {
+        match objects.manifest(name).or_else(|_| objects.manifest(name)) {
+            Ok(manifest) => Ok(Some(manifest)),
+            Err(ObjectError::Damaged(..)) => Ok(None),
+            Err(ObjectError::Store(error)) => Err(error),
+        }
+    })?;
+    Ok(read.into_iter().flatten().collect())
+}
+
+/// Chooses the segment that has the log's last offsets before `end`. `next` begins at `end`.
+fn choose<'a>(
+    objects: Objects<'_>,
+    evidence: &Evidence,
+    candidates: &'a [Manifest],
+    end: Offset,
+    next: Option<&RemoteSegment>,
+) -> Result<Option<&'a Manifest>, RemoteError> {
+    let mut fits = Vec::new();
+    for candidate in candidates {
+        fits.push((evidence.fit(objects, candidate, end, next)?, candidate));
+    }
+    let best = fits.iter().map(|it| it.0).max().filter(|it| Fit::Refuted < *it);
+    let equals = fits.iter().filter(|it| Some(it.0) == best).map(|it| it.1);
+    let Some(chosen) = equals.clone().min_by_key(|it| it.segment.base) else { return Ok(None) };
+    let key = |it: &Manifest| {
+        let key = objects.partition.key(&it.segment, ObjectKind::Log);
+        format!("{key} (uploaded {} UTC)", utc(it.uploaded.0))
+    };
+    let mut rival = None;
+    for other in equals {
+        if !have_same_records(objects, &chosen.segment, &other.segment, end)? {
+            rival = Some(key(other));
+        }
+    }
+    if rival.is_none() && best < Some(Fit::Confirmed) {
+        rival = evidence.rival_without_manifest(&chosen.segment).map(|it| it.to_string());
+    }
+    match rival {
+        None => Ok(Some(chosen)),
+        Some(rival) => Err(RemoteError::Refused(format!(
+            "the bucket has two histories before offset {end}, and nothing shows whether {} or \
+             {rival} belongs to this log; compare them with `uringlog dump`, and name the right \
+             one with --prefer",
+            key(chosen)
+        ))),
+    }
+}
+
+/// Replicas roll at different offsets, so different segments may still have one history.
+fn have_same_records(
+    objects: Objects<'_>,
+    one: &RemoteSegment,
+    other: &RemoteSegment,
+    end: Offset,
+) -> Result<bool, RemoteError> {
+    if one.id.log == other.id.log || (one.base, one.end) == (other.base, other.end) {
+        return Ok(one.id.log == other.id.log);
+    }
+    let last = |segment| evidence::batch_from(objects, segment, Offset(end.0 - 1));
+    Ok(last(one)?.zip(last(other)?).is_some_and(|(one, other)| one == other))
+}

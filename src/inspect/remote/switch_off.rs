@@ -1,0 +1,65 @@
+//! Removes `remote.storage.enable` from topics of a standalone server that has stopped in order.
+//!
+//! The records go into a new segment of the metadata log. One rename adds it, so no kill leaves a
+//! torn end, and the stop stays a clean one.
+
+use std::path::Path;
+
+use super::directory::metadata_folder;
+use super::{RemoteError, failed};
+use crate::broker::files::log_files::{LogFiles, SegmentReader};
+use crate::disk::log_file::{LogFile, read_whole};
+use crate::format::batch::Codec;
+use crate::format::checkpoint::EPOCHS_NAME;
+use crate::format::kraft::{ConfigResource, MetadataRecord};
+use crate::format::kraft_snapshot::SnapshotId;
+use crate::format::names::{FileKind, SegmentFile, TopicName};
+use crate::format::record::{BatchBuilder, NewRecord};
+use crate::inspect::convert::root::{self, PUBLIC};
+use crate::log::epochs::LeaderEpochs;
+use crate::shard::now;
+use crate::units::ByteCount;
+
+/// Keeps a batch far below the size that a controller reads.
+const BATCH_RECORDS_MAX: usize = 1000;
+
+pub(super) fn run(root: &Path, topics: &[TopicName]) -> Result<(), RemoteError> {
+    let folder = metadata_folder(root);
+    let SnapshotId { end: base, epoch } = log_end(&folder)?;
+    let (mut bytes, mut next, time) = (Vec::new(), base, now());
+    for group in topics.chunks(BATCH_RECORDS_MAX) {
+        let mut builder = BatchBuilder::new(Codec::None);
+        for topic in group {
+            let resource = ConfigResource::Topic(topic.clone());
+            let name = "remote.storage.enable".to_owned();
+            let record = MetadataRecord::Config { resource, name, value: None };
+            builder.push(&NewRecord::value(time, &record.encode()));
+        }
+        let mut batch = builder.build();
+        batch.assign(next, epoch);
+        next = next + batch.offsets();
+        bytes.extend_from_slice(batch.as_bytes());
+    }
+    let path = |kind| folder.join(SegmentFile::new(base, kind).to_string());
+    root::write(&path(FileKind::Index), &[], PUBLIC)?;
+    root::write(&path(FileKind::TimeIndex), &[], PUBLIC)?;
+    Ok(root::write(&path(FileKind::Log), &bytes, PUBLIC)?)
+}
+
+/// The next offset of the log, and its newest epoch.
+fn log_end(folder: &Path) -> Result<SnapshotId, RemoteError> {
+    let files = LogFiles::list(folder).map_err(failed(folder))?;
+    let mut found = files.snapshots.last().map(|it| it.0).unwrap_or_default();
+    let epochs = read_whole(&folder.join(EPOCHS_NAME)).unwrap_or_default();
+    if let Some(latest) = LeaderEpochs::from_text(&epochs).ok().and_then(|it| it.latest()) {
+        found.epoch = found.epoch.max(latest.epoch);
+    }
+    let Some((base, path)) = files.segments.last() else { return Ok(found) };
+    found.end = found.end.max(*base);
+    let mut reader = SegmentReader::new(LogFile::open(path)?, ByteCount(u64::MAX));
+    while let Some(batch) = reader.next_batch()? {
+        found.end = found.end.max(batch.header().last_offset().map_or(*base, |it| it + 1));
+        found.epoch = found.epoch.max(batch.header().leader_epoch);
+    }
+    Ok(found)
+}

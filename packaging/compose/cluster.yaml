@@ -36,6 +36,11 @@ x-broker-settings: &broker-settings
   URINGLOG_HTTP: 0.0.0.0:9644
   # The container's host counts as another host, which otherwise gets no status page.
   URINGLOG_METRICS_PUBLIC: "true"
+  # Tiered topics need a bucket. Compose takes the values from the shell or from .env.
+  # URINGLOG_REMOTE: ${URINGLOG_REMOTE:?}
+  # AWS_ACCESS_KEY_ID: ${AWS_ACCESS_KEY_ID:?}
+  # AWS_SECRET_ACCESS_KEY: ${AWS_SECRET_ACCESS_KEY:?}
+  # AWS_ENDPOINT_URL: ${AWS_ENDPOINT_URL:-}
 
 # The image's own command would format any empty volume as a new cluster. Here only the first controller
 # does so, and only while the volume `cluster-id` is empty. Any other empty controller joins the quorum.
@@ -60,6 +65,8 @@ x-controller: &controller
       log.dirs=$$data
       default.replication.factor=3
       min.insync.replicas=2
+      # Tiered topics need this, as well as a bucket on the brokers.
+      # remote.log.storage.system.enable=true
       END
       printf '%s\n' rootLogger=INFO,out appender.out.{type=Console,name=out} \
         appender.out.layout.{type=PatternLayout,pattern='%d %p %m%n'} >/tmp/log4j2.properties

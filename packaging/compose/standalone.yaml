@@ -13,6 +13,11 @@ services:
       URINGLOG_HTTP: 0.0.0.0:9644
       # The container's host counts as another host, which otherwise gets no status page.
       URINGLOG_METRICS_PUBLIC: "true"
+      # Tiered topics need a bucket. Compose takes the values from the shell or from .env.
+      # URINGLOG_REMOTE: ${URINGLOG_REMOTE:?}
+      # AWS_ACCESS_KEY_ID: ${AWS_ACCESS_KEY_ID:?}
+      # AWS_SECRET_ACCESS_KEY: ${AWS_SECRET_ACCESS_KEY:?}
+      # AWS_ENDPOINT_URL: ${AWS_ENDPOINT_URL:-}
     ports: ["127.0.0.1:9092:9092", "127.0.0.1:9644:9644"]
     volumes: ["data:/var/lib/uringlog"]
     healthcheck:

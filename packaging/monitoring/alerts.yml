@@ -161,3 +161,34 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.listener }} on {{ $labels.instance }} has {{ $value | humanizeDuration }} left"
           description: Replace its file; no restart is needed. If you have, the log says why it was not taken.
+
+      - alert: UringlogBucketFails
+        expr: uringlog_remote_problems{work!="integrity"} > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Tiered storage on {{ $labels.instance }} has a problem with {{ $labels.work }}"
+          description: The status page and the log give the cause and the remedy. The disk fills while uploads fail.
+
+      - alert: UringlogBucketObjectsDamaged
+        expr: uringlog_remote_problems{work="integrity"} > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Partitions on {{ $labels.instance }} with missing or damaged objects: {{ $value }}"
+          description: The status page names them. Check the bucket's lifecycle rules, and run uringlog verify --remote.
+
+      - alert: UringlogUploadsFallBehind
+        expr: uringlog_remote_upload_lag_seconds > 1800 and delta(uringlog_remote_upload_lag_bytes[15m]) >= 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Uploads of {{ $labels.instance }} are {{ $value | humanizeDuration }} behind and not catching up"
+          description: Look for a failure or an open transaction on the status page. Otherwise the link or the rate limit is too slow.
+
+      - alert: UringlogTieringMisconfigured
+        expr: uringlog_remote_misconfigured_partitions > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Tiered partitions on {{ $labels.instance }} that can't use a bucket: {{ $value }}"
+          description: The broker runs without --remote, or the topics are compacted. The status page says which.

@@ -72,8 +72,8 @@ impl ServerConfig {
             }
             (None, None, Some(true)) => {
                 let why = format!(
-                    "no bucket is named; set {LOCATION}=s3://BUCKET/PREFIX, or remove this setting. \
-                     In both cases, {NO_TAKEOVER}"
+                    "no bucket is named; set {LOCATION}=s3://BUCKET/PREFIX, or remove this \
+                     setting. In both cases, {NO_TAKEOVER}"
                 );
                 return Some(self.fault(ENABLE, &why));
             }

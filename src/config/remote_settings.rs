@@ -124,7 +124,7 @@ pub(super) const RULES: &[Rule] = &[
     unless(
         "rsm.config.storage.backend.class",
         &["*.S3Storage"],
-        "only stores with the S3 API are supported; remove it, and name such a bucket with --remote",
+        "only stores with the S3 API are supported; remove it, and name a bucket with --remote",
     ),
     unless(
         "rsm.config.storage.aws.credentials.provider.class",

@@ -275,3 +275,23 @@ fn every_way_to_write_a_share_is_read() {
     let shares = ["-0", "-0.0", "-1e-400", "0", "+.5", "5e-1", "1."];
     assert_eq!(shares.map(super::topic::millionths), [0, 0, 0, 0, 500_000, 500_000, 1_000_000]);
 }
+
+#[test]
+fn an_internal_topic_is_not_tiered() {
+    let server = set(&["uringlog.remote=s3://logs"]).expect("valid");
+    let (before, after) = (overrides(&[]), overrides(&[("remote.storage.enable", " TRUE")]));
+    let topics = TopicConfigs::new(&server);
+    assert_eq!(topics.validate_tiering(false, &before, &after), Ok(()));
+    assert_eq!(topics.validate_tiering(true, &before, &after), Err(TieringError::Internal));
+}
+
+#[test]
+fn only_a_bucket_takes_a_share_of_the_memory() {
+    for (budget, mebibytes) in [("0", 128), ("8GiB", 128), ("256MiB", 24), ("32MiB", 8)] {
+        let budget = format!("uringlog.memory.bytes.max={budget}");
+        let server = set(&[budget.as_str(), "uringlog.remote=s3://logs"]).expect("valid");
+        assert_eq!(server.tier_options().memory_bytes, mebibytes << 20);
+        let server = set(&[budget.as_str()]).expect("valid");
+        assert!(server.fitted_to_memory().all(|(name, _)| !name.contains("remote")));
+    }
+}

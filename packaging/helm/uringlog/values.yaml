@@ -47,6 +47,8 @@ broker:
   tolerations: []
   topologySpreadConstraints: []
   priorityClassName: ""
+  # An existing ServiceAccount, such as one whose web identity may use the bucket of tiered topics.
+  serviceAccountName: ""
   podAnnotations: {}
   podLabels: {}
   env: []

@@ -15,7 +15,7 @@ pub fn amend(message: &str) -> String {
     if message.contains(REFUSAL) { format!("{message} {REMEDY}") } else { message.to_owned() }
 }
 
-/// The same for a CreateTopics response with its header; `None` if it is to stay as it is.
+/// Amends a CreateTopics response with its header; `None` if it is to stay as it is.
 pub fn amend_creation(answer: &[u8], version: i16) -> Option<BytesMut> {
     answer.windows(REFUSAL.len()).find(|it| *it == REFUSAL.as_bytes())?;
     let mut body = Bytes::copy_from_slice(answer);

@@ -118,6 +118,14 @@ fn a_slow_member_is_not_taken_for_stalled_in_the_partitions_that_it_has_not_come
 }
 
 #[test]
+fn only_a_stall_before_the_local_start_is_blamed_on_the_bucket() {
+    for (from, cause) in [(1, Cause::UnreadableBucket), (0, Cause::StalledPartition)] {
+        let readable_from = Some(from);
+        check(Some(cause), |ms| vec![Partition { readable_from, ..partition(ms, steady, |_| 0) }]);
+    }
+}
+
+#[test]
 fn a_long_time_between_two_looks_is_no_stall() {
     let mut history = History::default();
     for now_ms in (0..=30_000).step_by(2_000).chain([56_000]) {

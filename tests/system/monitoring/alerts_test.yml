@@ -214,3 +214,41 @@ tests:
       - expr: *fired
         eval_time: 1h
         exp_samples: [{labels: '{alertname="UringlogTransactionOpenTooLong", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_remote_problems{instance="ill", work="upload"}', values: 1x60}
+      - {series: 'uringlog_remote_problems{instance="well", work="upload"}', values: 1x5 0x54}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogBucketFails", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_remote_problems{instance="ill", work="integrity"}', values: 1x60}
+      - {series: 'uringlog_remote_problems{instance="well", work="integrity"}', values: 0x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogBucketObjectsDamaged", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_remote_upload_lag_seconds{instance="ill"}', values: 2000+60x60}
+      - {series: 'uringlog_remote_upload_lag_seconds{instance="well"}', values: 9000x60}
+      - {series: 'uringlog_remote_upload_lag_bytes{instance="ill"}', values: 500x60}
+      - {series: 'uringlog_remote_upload_lag_bytes{instance="well"}', values: 9000-100x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogUploadsFallBehind", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_remote_misconfigured_partitions{instance="ill"}', values: 1x60}
+      - {series: 'uringlog_remote_misconfigured_partitions{instance="well"}', values: 0x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogTieringMisconfigured", instance="ill"}', value: 1}]

@@ -43,7 +43,7 @@ spec:
       imagePullSecrets: {{ toJson . }}
       {{- end }}
       {{- range $field := list "affinity" "nodeSelector" "tolerations"
-        "topologySpreadConstraints" "priorityClassName" }}
+        "topologySpreadConstraints" "priorityClassName" "serviceAccountName" }}
       {{- with get $values $field }}
       {{ $field }}: {{ toJson . }}
       {{- end }}

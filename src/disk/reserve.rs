@@ -34,6 +34,9 @@ const PIECE_BYTES: u64 = 512 << 10;
 /// With less free space the disk counts as full.
 const FREE_BYTES_MIN: u64 = 2 << 20;
 
+/// The disk is nearly full if less than this fraction of it is free, and less than these bytes.
+const AMPLE_FRACTION: u64 = 8;
+const AMPLE_BYTES: u64 = 4 << 30;
 /// The unit of `st_blocks`.
 const BLOCK_BYTES: u64 = 512;
 
@@ -58,6 +61,7 @@ pub struct Reserve {
     /// Whether `State::given_up` is not 0, for those who must not wait for the lock.
     is_given_up: AtomicBool,
     is_disk_full: AtomicBool,
+    is_disk_nearly_full: AtomicBool,
     /// Whether a write has found no space since the last [`Reserve::look`].
     has_run_out: AtomicBool,
 }
@@ -90,6 +94,7 @@ impl Reserve {
             state: Mutex::default(),
             is_given_up: AtomicBool::new(false),
             is_disk_full: AtomicBool::new(false),
+            is_disk_nearly_full: AtomicBool::new(false),
             has_run_out: AtomicBool::new(false),
         })
     }
@@ -174,17 +179,26 @@ impl Reserve {
 
     /// Finds out whether the disk is full. It asks the file system, so no shard calls it.
     pub fn look(&self) -> bool {
-        let is_short = fs::statvfs(&self.root)
-            .is_ok_and(|it| 0 < it.f_blocks && available_bytes(&it) < FREE_BYTES_MIN);
+        let space = fs::statvfs(&self.root).ok().filter(|it| 0 < it.f_blocks);
+        let free = space.as_ref().map_or(u64::MAX, available_bytes);
+        let size = space.map_or(0, |it| it.f_blocks.saturating_mul(it.f_frsize));
+        let (is_short, ample) = (free < FREE_BYTES_MIN, AMPLE_BYTES.min(size / AMPLE_FRACTION));
         let is_full =
             self.has_run_out.swap(false, Ordering::Relaxed) || is_short || !self.take_back();
         self.is_disk_full.store(is_full, Ordering::Relaxed);
+        self.is_disk_nearly_full.store(is_full || free < ample, Ordering::Relaxed);
         is_full
     }
 
     /// What the last [`Reserve::look`] found.
     pub fn is_disk_full(&self) -> bool {
         self.is_disk_full.load(Ordering::Relaxed)
+    }
+
+    /// Whether the last [`Reserve::look`] found the disk full, or so nearly full that tiered topics
+    /// should make room.
+    pub fn is_disk_nearly_full(&self) -> bool {
+        self.is_disk_nearly_full.load(Ordering::Relaxed)
     }
 
     /// Removes the file, for a stop.

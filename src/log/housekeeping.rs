@@ -107,7 +107,7 @@ pub(super) struct Housekeeping {
     pub deleted: VecDeque<SealedSegment>,
     renamed: VecDeque<PendingDelete>,
     /// Whether those are unlinked without their delay, because the disk is full.
-    pub skips_delay: bool,
+    skips_delay: bool,
     to_close: Vec<FileId>,
     not_before: Option<Timestamp>,
     /// Whether segments keep their names for now, because a backup opens them.

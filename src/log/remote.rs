@@ -45,6 +45,8 @@ pub(super) struct Remote {
     pub listed_end: Offset,
     /// The value of `listed_end` once the write in flight has succeeded.
     pub writing_end: Option<Offset>,
+    /// The end of the last local segment that was opened with fewer batches than its copy has.
+    pub incomplete_end: Offset,
     /// Whether the file has to be written.
     pub is_dirty: bool,
     /// Whether the last write found no space. Deletions, which free some, then go first.
@@ -68,6 +70,15 @@ impl PartitionLog {
             Some(_) => self.first_base().max(self.cursors.log_start),
             None => self.cursors.log_start,
         }
+    }
+
+    /// The offset before which consumers read from the bucket. That is the local start, unless a
+    /// segment was damaged after its upload.
+    pub fn remote_read_end(&self) -> Offset {
+        let Some(catalog) = self.catalog() else { return self.cursors.log_start };
+        let damaged = self.corrupt_ranges.iter().filter_map(|it| self.resting_segment(it.segment));
+        let ends = damaged.map(|it| it.next_base).chain([self.remote.incomplete_end]);
+        ends.filter(|it| *it <= catalog.end).fold(self.local_start(), Offset::max)
     }
 
     /// The first offset that is still to be uploaded.
@@ -134,9 +145,8 @@ impl PartitionLog {
         self.forget_remote_from(Offset(0));
     }
 
-    /// The offset before which the local segments have outlived `retention`, uploaded or not. On a
-    /// full disk that includes the oldest one. It also includes a segment that was damaged after its
-    /// upload, so that readers get the intact copy.
+    /// The offset before which the local segments have outlived `retention`, uploaded or not, or
+    /// are not read any more.
     pub fn locally_expired_end(&self, retention: LocalRetention, now: Timestamp) -> Offset {
         // An eviction loses nothing, so a timestamp that is unread or in the future holds up none.
         let segments = Vec::from_iter(self.segments().map(|it| match now < it.largest_timestamp {
@@ -147,13 +157,10 @@ impl PartitionLog {
         let mut config = LogConfig { retention_ms, retention_bytes, ..self.config.clone() };
         config.cleanup_policy.delete = true;
         let count = retention::expired(self.retention_view(&segments), &config, now).count();
-        let least = usize::from(self.housekeeping.skips_delay && !self.sealed.is_empty());
-        let damaged = self.corrupt_ranges.iter().rfind(|it| it.to.offset <= self.uploaded_end());
-        let damaged =
-            damaged.map_or(0, |at| self.sealed.partition_point(|it| it.base <= at.segment));
-        segments[..count.max(least).max(damaged)]
-            .last()
-            .map_or(self.first_base(), |it| it.next_base)
+        let end = segments[..count].last().map_or(self.first_base(), |it| it.next_base);
+        Some(self.remote_read_end())
+            .filter(|it| self.local_start() < *it)
+            .map_or(end, |it| it.max(end))
     }
 
     /// Rolls the active segment if it is the only one still to upload, and has outlived `retention`

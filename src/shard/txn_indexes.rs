@@ -53,8 +53,8 @@ impl Partition {
         }
     }
 
-    /// The aborted transactions that begin before `to` and end in a local segment. Returns `None`
-    /// unless those still start at `local_start`.
+    /// The aborted transactions that begin before `to` and end in the segment at `local_start` or
+    /// later. Returns `None` if that segment was evicted meanwhile.
     #[cfg(feature = "server")]
     pub(crate) async fn aborted_from_local_start(
         &self,
@@ -67,7 +67,7 @@ impl Partition {
             confirmed.await.expect("the task lives as long as its runtime")?;
         }
         let log = self.cell.log();
-        let is_same = log.local_start() == local_start;
+        let is_same = log.local_start() <= local_start;
         Ok(is_same.then(|| log.confirmed_aborted(local_start, local_start, to)))
     }
 

@@ -113,11 +113,7 @@ impl<D, V: Clone, E: Clone> Cache<D, V, E> {
             if Some(now) < self.search_not_before {
                 return None;
             }
-            // A batch may be larger than the cache, and its reader needs a table besides.
-            let is_in_the_way = |(key, it): (&Key, &Entry<V, E>)| {
-                matches!(it.stage, Stage::Loading) || (key.1.is_some() && 0 < it.held_bytes())
-            };
-            if !self.make_room(bytes, now) && self.entries.iter().any(is_in_the_way) {
+            if !self.make_room(bytes, now) && !self.may_exceed_limit(bytes) {
                 self.search_not_before = Some(now + SEARCH_EVERY);
                 return None;
             }
@@ -168,6 +164,17 @@ impl<D, V: Clone, E: Clone> Cache<D, V, E> {
         self.queue.retain(|(key, _)| self.entries.contains_key(key));
         self.bytes = self.entries.values().map(Entry::held_bytes).sum();
         had_entries && self.entries.is_empty()
+    }
+
+    /// A reader needs its tables and a block at once, so waiting for the memory of tables could last
+    /// for ever. Blocks therefore always get half of the limit, and a single one any size.
+    fn may_exceed_limit(&self, bytes: u64) -> bool {
+        let passing = self
+            .entries
+            .iter()
+            .filter(|(key, it)| key.1.is_some() || matches!(it.stage, Stage::Loading));
+        let held: u64 = passing.map(|(_, it)| it.held_bytes()).sum();
+        held == 0 || held + bytes <= self.bytes_max / 2
     }
 
     /// Drops unprotected entries, the oldest first, and returns whether so many more bytes fit.

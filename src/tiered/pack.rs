@@ -123,6 +123,13 @@ impl LocalSegment {
         Ok(Packed { manifest, log, log_md5, indexes })
     }
 
+    /// The snapshot at the segment's end, if its file is missing or damaged and the batches are not.
+    pub fn rebuild_lost_snapshot(&self, now: Timestamp) -> Option<Vec<u8>> {
+        let stored = self.read(SegmentFile::new(self.info.next_base, FileKind::Snapshot)).ok()?;
+        producer_snapshot::decode(&stored).err()?;
+        if let Err(Unfit::Snapshot(bytes)) = self.pack(now) { Some(bytes) } else { None }
+    }
+
     fn describe(
         &self,
         log_md5: [u8; 16],
@@ -204,16 +211,16 @@ impl Pass {
 
     fn finish(mut self, info: SegmentInfo) -> Result<([u8; 16], BlockTable), Unfit> {
         let wrong = self.indexes.wrong().ok_or(Unfit::Damaged(Position(0)))?;
+        if let Some(producers) = self.producers {
+            return Err(Unfit::Snapshot(producers.snapshot()));
+        }
         if !wrong.is_empty() {
             return Err(Unfit::Indexes(wrong));
         }
         if !self.tracker.finish(info.next_base) {
             return Err(Unfit::Transactions);
         }
-        match self.producers {
-            Some(producers) => Err(Unfit::Snapshot(producers.snapshot())),
-            None => Ok((self.md5.finalize().into(), self.table)),
-        }
+        Ok((self.md5.finalize().into(), self.table))
     }
 }
 

@@ -22,7 +22,7 @@ pub struct RemoteReader<'a> {
     tier: &'a Arc<Tier>,
     partition: &'a Partition,
     catalog: Arc<Catalog>,
-    /// The offsets from the log start to the local start.
+    /// The offsets that are read from the bucket.
     pub offsets: Range<Offset>,
 }
 
@@ -60,7 +60,7 @@ impl<'a> RemoteReader<'a> {
     /// Returns `None` if all records of the partition are on the disk.
     pub fn new(tier: &'a Arc<Tier>, partition: &'a Partition) -> Option<RemoteReader<'a>> {
         let log = partition.cell.log();
-        let offsets = log.cursors().log_start..log.local_start();
+        let offsets = log.cursors().log_start..log.remote_read_end();
         let catalog = log.catalog().filter(|_| !offsets.is_empty())?.clone();
         Some(RemoteReader { tier, partition, catalog, offsets })
     }
@@ -156,9 +156,13 @@ impl<'a> RemoteReader<'a> {
                 continue;
             }
             let table = self.source(span).table()?;
-            let entries = aborted::whole_entries(&table.transactions);
+            let (all, _) = table.transactions.as_chunks::<{ aborted::ENTRY_BYTES }>();
+            let passed = all.partition_point(|entry| {
+                aborted::whole_entries(entry).all(|it| it.last_offset < offsets.start.to_wire())
+            });
+            let entries = aborted::whole_entries(all[passed..].as_flattened());
             let entries = entries.filter_map(|it| Ended::of_entry(&it));
-            for ended in entries.filter(|it| (offsets.start..span.end).contains(&it.last_offset)) {
+            for ended in entries.take_while(|it| it.last_offset < span.end) {
                 found.extend(Some(ended).filter(|it| it.first_offset < offsets.end));
                 if offsets.end <= ended.last_stable_offset {
                     return Ok(found);

@@ -3,7 +3,7 @@
 //! apply. The tests in this folder are those that no other file was the place for; each names its
 //! item.
 
-mod fixture;
+pub mod fixture;
 mod indexes;
 mod reads;
 mod records;

@@ -9,6 +9,7 @@ use uringlog::log::{Durability, LocalRetention, LogConfig, LogSpec, OpenError, S
 use uringlog::units::{ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp};
 use uringlog::{TopicId, TopicName};
 
+use crate::checklist::fixture::{marker, transactional};
 use crate::support::{self, KILLED, START, Store, batch, config, idempotent};
 
 const DIRECTORY: &str = "/topic-0";
@@ -155,6 +156,32 @@ fn an_idle_partition_rolls_once_its_other_segments_are_uploaded() {
         store.settle();
         assert_eq!(store.log.segments().count(), segments);
     }
+}
+
+#[test]
+fn a_lost_segment_that_was_uploaded_is_read_from_the_bucket() {
+    let names = [3, 4, 5].map(|base| format!("{base:020}.log"));
+    for (lost, end) in [(1, 4), (3, 5)] {
+        let mut store = filled(1, Durability::Device);
+        list_before(&mut store, 5);
+        store.settle();
+        let names = Vec::from_iter(names[..lost].iter().map(String::as_str));
+        let store = reopened_without(store, &names).expect("it opens");
+        assert_eq!((borders(&store), store.log.remote_read_end()), ([0, 0, 5], Offset(end)));
+    }
+}
+
+#[test]
+fn an_abort_of_evicted_records_survives_the_loss_of_the_first_snapshot() {
+    let mut store = filled(1, Durability::Device);
+    store.append(transactional(8, 0, 1));
+    store.append(batch(1, 3000, START));
+    store.log.append_marker(&marker(8, false), START).expect("the transaction is open");
+    store.settle();
+    evict_before(&mut store, 7);
+    let store = reopened_without(store, &["00000000000000000007.snapshot"]).expect("it opens");
+    let aborted = store.log.aborted(Offset(7), Offset(7)).map(|it| it.first_offset);
+    assert_eq!((borders(&store), Vec::from_iter(aborted)), ([0, 7, 7], vec![Offset(6)]));
 }
 
 #[test]

@@ -4,6 +4,7 @@
 use futures_util::future::join_all;
 
 use super::adoption::Adoption;
+use super::disk_space::crowded_end;
 use super::{Job, has_evicted, replicas};
 use crate::config::Tiering;
 use crate::format::remote::Span;
@@ -24,7 +25,7 @@ pub(super) async fn run(job: &Job, adoption: &Adoption) -> Result<(), String> {
         return if has_evicted(&job.partition) { replicas::check(job) } else { Ok(()) };
     };
     replicas::check(job)?;
-    let due = job.look(|log| log.locally_expired_end(retention, now()));
+    let due = job.look(|log| log.locally_expired_end(retention, now())).max(crowded_end(job));
     evict_before(job, due).await?;
     adoption.follow(job, due).await
 }
@@ -32,6 +33,7 @@ pub(super) async fn run(job: &Job, adoption: &Adoption) -> Result<(), String> {
 async fn evict_before(job: &Job, due: Offset) -> Result<(), String> {
     while let Some(end) = job.look(|log| next_end(log, due)).filter(|_| job.is_current()) {
         super::ownership::check(&job.broker, &job.tier).await?;
+        restore_snapshots(job, end).await?;
         let spans = job.look(|log| spans_before(log, end));
         super::place_guard(&job.broker).await?;
         let outcomes = join_all(spans.iter().map(|span| check(job, *span))).await;
@@ -52,6 +54,19 @@ async fn evict_before(job: &Job, due: Offset) -> Result<(), String> {
                      program or lifecycle rule changes this prefix"
                 ));
             }
+        }
+    }
+    Ok(())
+}
+
+/// The snapshot at the local start is all that recovery knows of the earlier records, so a lost one
+/// is rebuilt while those are still on the disk.
+async fn restore_snapshots(job: &Job, end: Offset) -> Result<(), String> {
+    for info in job.look(|log| Vec::from_iter(log.segments().take_while(|it| it.base < end))) {
+        let local = job.local_segment(info);
+        let rebuilt = job.tier.request(move |_| local.rebuild_lost_snapshot(now())).await;
+        if let Some(bytes) = rebuilt.filter(|_| job.is_current()) {
+            job.partition.restore_snapshot(info.next_base, bytes).map_err(|it| it.to_string())?;
         }
     }
     Ok(())

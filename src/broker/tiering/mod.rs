@@ -7,6 +7,8 @@ mod guard;
 
 mod eviction;
 
+mod disk_space;
+
 mod ownership;
 
 mod deletion;
@@ -29,11 +31,13 @@ pub use self::replicas::{feature_of, shares_bucket};
 pub use self::restart::Restart;
 use crate::broker::metadata::image::Topic;
 use crate::broker::state::BrokerShard;
+use crate::broker::state::openings::Priority;
 use crate::config::{Tiering, TopicConfigs};
 use crate::format::remote::RemotePartition;
-use crate::log::PartitionLog;
+use crate::log::{PartitionLog, SegmentInfo};
 use crate::shard::{Partition, now, runtime};
 use crate::tiered::Tier;
+use crate::tiered::pack::LocalSegment;
 use crate::tiered::status::Work;
 use crate::units::{Offset, PartitionId, TopicId};
 
@@ -78,18 +82,21 @@ pub async fn run(broker: Rc<BrokerShard>) {
         runtime::spawn(ownership::watch(broker.clone(), tier.clone()));
         runtime::spawn(deletion::run(broker.clone(), tier.clone()));
     }
+    open_tiered(&broker);
     // Idle partitions roll at the pace of retention, or a slow producer would make tiny objects.
     let roll_every = Duration::from_millis(broker.engine.core.options.retention_check_ms);
     let (mut scheduled, mut rolled) = (Scheduled::new(), Instant::now());
     while !broker.shared.is_stopping.load(Ordering::Relaxed) {
         let (mut earlier, rolls) = (std::mem::take(&mut scheduled), roll_every <= rolled.elapsed());
-        for job in broker.image().topics().flat_map(|topic| jobs_of(&broker, &tier, topic)) {
+        let jobs =
+            Vec::from_iter(broker.image().topics().flat_map(|it| jobs_of(&broker, &tier, it)));
+        for job in &jobs {
             let id = (job.name.topic_id, job.name.partition);
             let schedules = earlier.remove(&id).unwrap_or_else(|| Schedules::new(&job.name));
             if rolls && let Tiering::On(retention) = job.tiering {
                 job.change(|log| log.roll_for_upload(retention, now()));
             }
-            schedules.start(&job);
+            schedules.start(job);
             scheduled.insert(id, schedules);
         }
         for gone in earlier.values() {
@@ -99,8 +106,18 @@ pub async fn run(broker: Rc<BrokerShard>) {
         if rolls {
             rolled = Instant::now();
         }
+        disk_space::roll_largest(&broker, &jobs).await;
+        drop(jobs);
         tier.tidy_reads(|partition, end| has_deleted(&broker, partition, end));
         tokio::time::sleep(tier.options.interval).await;
+    }
+}
+
+/// After a clean stop a partition opens only when somebody needs it, and uploads do.
+fn open_tiered(broker: &BrokerShard) {
+    for topic in broker.image().topics().filter(|it| tiering_of(broker, it) != Tiering::Off) {
+        let pending = topic.partitions().filter(|it| broker.is_pending(topic.id, *it));
+        pending.for_each(|number| broker.openings.enqueue(Priority::Upkeep, (topic.id, number)));
     }
 }
 
@@ -215,6 +232,17 @@ impl Job {
             && !cell.is_removed()
             && cell.cuts_begun() == self.cuts
             && self.partition.is_intact()
+    }
+
+    fn local_segment(&self, info: SegmentInfo) -> LocalSegment {
+        self.look(|log| LocalSegment {
+            partition: self.name.clone(),
+            directory: log.directory().clone(),
+            info,
+            config: log.config().clone(),
+            epochs: log.epochs_before(info.next_base),
+            broker: self.broker.shared.node,
+        })
     }
 
     fn look<T>(&self, look: impl FnOnce(&PartitionLog) -> T) -> T {

@@ -95,14 +95,7 @@ async fn upload(job: &Job, info: SegmentInfo) -> Result<RemoteSegment, Failure> 
     if let Some(at) = job.look(|log| log.corrupt_ranges_of(info.base).next().map(|it| it.from.at)) {
         return Err(Failure::Local(Unfit::Damaged(at)));
     }
-    let local = job.look(|log| LocalSegment {
-        partition: job.name.clone(),
-        directory: log.directory().clone(),
-        info,
-        config: log.config().clone(),
-        epochs: log.epochs_before(info.next_base),
-        broker: job.broker.shared.node,
-    });
+    let local = job.local_segment(info);
     job.tier.upload(move |tier| store(tier, &local)).await
 }
 

@@ -3,13 +3,15 @@
 use std::sync::Arc;
 
 use super::files::Files;
+use super::transactions::replace_lost_snapshot;
 use super::{OpenError, Recovery};
 use crate::disk::{Disk, Listed};
 use crate::format::names::{FileKind, PartitionDirectory, SegmentFile};
 use crate::format::remote::{CATALOG_BYTES_MAX, CATALOG_NAME, Catalog, CatalogError};
 use crate::log::epochs::LeaderEpochs;
 use crate::log::partition::PartitionLog;
-use crate::units::Offset;
+use crate::log::segment::SealedSegment;
+use crate::units::{ByteCount, Offset};
 
 impl Recovery<'_> {
     /// Reads the catalog, if there is one, and makes its log start and the checkpointed one agree.
@@ -30,17 +32,39 @@ impl Recovery<'_> {
         }
         catalog.advance_log_start(self.how.log_start.unwrap_or_default());
         self.how.log_start = Some(catalog.log_start);
-        let log_of = |base| SegmentFile::new(base, FileKind::Log);
-        let is_log =
-            |it: &Listed| SegmentFile::parse(&it.name).is_some_and(|it| it == log_of(it.base));
-        // A standalone log that has lost all its files continues after its uploaded records.
-        if self.start.replica.is_none() && !listed.iter().any(is_log) {
-            let file = files.create(&log_of(catalog.end.max(catalog.log_start)).to_string())?;
+        if self.start.replica.is_none() && lacks_last_segment(&catalog, listed) {
+            let base = catalog.end.max(catalog.log_start);
+            let file = files.create(&SegmentFile::new(base, FileKind::Log).to_string())?;
             files.close(file)?;
+            *listed = files.list()?;
+        }
+        let first = logs(listed).next().filter(|(base, _)| catalog.log_start < *base);
+        if let Some((base, _)) = first
+            && replace_lost_snapshot(files, base, self.now)?
+        {
             *listed = files.list()?;
         }
         Ok(Some(catalog))
     }
+}
+
+/// Whether the segment after the uploaded ones is lost. The log then continues after those, and
+/// does not give their offsets to other records.
+fn lacks_last_segment(catalog: &Catalog, listed: &[Listed]) -> bool {
+    logs(listed).next_back().is_none_or(|(base, size)| {
+        let copy = catalog.spans_from(base).next();
+        copy.is_some_and(|it| {
+            (it.segment.base, it.segment.end) == (base, it.end) && size <= it.segment.size
+        })
+    })
+}
+
+/// The base offset and the size of each `.log`.
+fn logs(listed: &[Listed]) -> impl DoubleEndedIterator<Item = (Offset, ByteCount)> {
+    listed.iter().filter_map(|it| {
+        let file = SegmentFile::parse(&it.name)?;
+        (file == SegmentFile::new(file.base, FileKind::Log)).then_some((file.base, it.length))
+    })
 }
 
 impl PartitionLog {
@@ -56,8 +80,9 @@ impl PartitionLog {
         if catalog.end < local_start && Some(local_start) <= noted {
             catalog.advance_log_start(local_start);
         }
-        if catalog.end < local_start && !catalog.segments.is_empty() {
-            return Err(CatalogError::Gap(catalog.end, local_start).into());
+        let covered = catalog.end.max(catalog.log_start);
+        if covered < local_start {
+            return Err(CatalogError::Gap(covered, local_start).into());
         }
         // The offsets after the log end will be given to other records.
         catalog.truncate(self.cursors.log_end);
@@ -74,6 +99,17 @@ impl PartitionLog {
         }
         self.files = files.count;
         self.cursors = self.cursors.starting_at(catalog.log_start);
+        let lacks_batches = |local: &&SealedSegment| {
+            let copy = catalog.spans_from(local.base).next().map(|it| it.segment);
+            copy.filter(|it| it.base == local.base && local.next_base <= catalog.end).is_some_and(
+                |it| {
+                    let is_same = (it.end, it.size) == (local.next_base, local.size);
+                    it.end <= local.next_base && local.size <= it.size && !is_same
+                },
+            )
+        };
+        let incomplete = self.sealed.iter().rfind(lacks_batches);
+        self.remote.incomplete_end = incomplete.map_or(Offset(0), |it| it.next_base);
         (self.remote.listed_end, self.remote.catalog) = (catalog.end, Some(Arc::new(catalog)));
         let epochs = self.with_remote_epochs(self.epochs.clone());
         self.housekeeping.has_new_epochs |= epochs != self.epochs;

@@ -243,11 +243,11 @@ impl Consumer {
         if bytes_max.0 == 0 && !at_least_one {
             return Ok(reading);
         }
-        let local_start = || partition.cell.log().local_start();
-        if end <= offset && offset < local_start() {
+        let remote_end = || partition.cell.log().remote_read_end();
+        if end <= offset && offset < remote_end() {
             return Ok(reading);
         }
-        if offset < local_start() {
+        if offset < remote_end() {
             let is_committed = self.is_committed;
             let wanted = RemoteRead { offset, end, bytes_max, at_least_one, is_committed };
             match Box::pin(remote::read(broker, &partition, wanted, &mut reading)).await {
@@ -265,8 +265,8 @@ impl Consumer {
             }
             None => Box::pin(partition.locate(offset, bytes_max, at_least_one)).await,
         };
-        // An eviction during the search has taken the segment, or its aborted transactions.
-        if offset < local_start() && partition.cursors().log_start <= offset {
+        // The segment was evicted during the search, or found damaged.
+        if offset < remote_end() && partition.cursors().log_start <= offset {
             return Ok(Reading { download: Some(Progress::default()), ..reading });
         }
         let slice = located.map_err(|error| unreadable(broker, *location, error))?;

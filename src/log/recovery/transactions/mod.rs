@@ -24,12 +24,15 @@ mod restore;
 
 mod log_end;
 
+mod local_start;
+
 pub use batches::BatchKind;
 pub(super) use batches::{is_marker_like, kind_of};
 pub(super) use confirm::confirm_active;
 pub use confirm::{Confirmation, TxnIndexCheck};
 pub(super) use folder::read_whole;
 pub use inquiry::Inquiry;
+pub(super) use local_start::replace_lost_snapshot;
 pub use log_end::EndLoss;
 pub use lost::{Basis, CoordinatorLog, Decision, LostMarker, Question, ReportDoubts};
 pub use tracker::{OpenTransactions, Tracker};

@@ -1,0 +1,53 @@
+//! Frees space ahead of the local retention when the disk is nearly full. That costs no record, and
+//! a disk that only active segments fill would otherwise stay full.
+
+use std::time::Duration;
+
+use super::Job;
+use crate::broker::state::BrokerShard;
+use crate::config::Tiering;
+use crate::disk::reserve::Need;
+use crate::log::{LocalRetention, LogState, PartitionLog};
+use crate::shard::now;
+use crate::units::{ByteCount, Offset};
+
+/// A partition gives up a quarter of its local bytes at a time, but no more than this.
+const STEP_BYTES_MAX: u64 = 256 << 20;
+/// Only a full disk is worth rolling a smaller segment, since the catalog has a limit.
+const ROLLED_BYTES_MIN: u64 = 16 << 20;
+/// The roll of a smaller segment may take more space than it frees.
+const ROLLED_BYTES_MIN_IF_FULL: u64 = 256 << 10;
+/// The time for which the reserve leaves its space to a roll.
+const ROLL_TIME: Duration = Duration::from_millis(200);
+
+/// The offset before which the partition's segments should leave the disk for lack of space.
+pub(super) fn crowded_end(job: &Job) -> Offset {
+    if !job.broker.shared.log_dir().reserve.is_disk_nearly_full() {
+        return Offset(0);
+    }
+    job.look(|log| {
+        let kept = ByteCount(log.size().0 - (log.size().0 / 4).min(STEP_BYTES_MAX));
+        let end = log.locally_expired_end(LocalRetention { ms: None, bytes: Some(kept) }, now());
+        log.segments().nth(1).map_or(Offset(0), |second| second.base.max(end))
+    })
+}
+
+/// Rolls the largest of the partitions that have no sealed segment to upload or to evict.
+pub(super) async fn roll_largest(broker: &BrokerShard, jobs: &[Job]) {
+    let reserve = &broker.shared.log_dir().reserve;
+    let least = if reserve.is_disk_full() { ROLLED_BYTES_MIN_IF_FULL } else { ROLLED_BYTES_MIN };
+    let is_worth =
+        |log: &PartitionLog| log.resting_segment(Offset(0)).is_none() && least <= log.size().0;
+    let jobs = jobs.iter().filter(|it| reserve.is_disk_nearly_full() && it.look(is_worth));
+    let jobs = jobs.filter(|it| matches!(it.tiering, Tiering::On(_)));
+    let Some(job) = jobs.max_by_key(|it| it.look(PartitionLog::size)) else { return };
+    let mut loan = reserve.loan(Need::Freeing, "the upload of an active segment");
+    if matches!(job.partition.state(), LogState::ReadOnly(_)) {
+        job.partition.make_room(ByteCount(0), &mut loan).await;
+    }
+    if job.is_current() && (!reserve.is_disk_full() || loan.extend()) {
+        let nothing = LocalRetention { ms: None, bytes: Some(ByteCount(0)) };
+        job.change(|log| log.roll_for_upload(nothing, now()));
+        tokio::time::sleep(ROLL_TIME).await;
+    }
+}

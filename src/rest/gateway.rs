@@ -104,6 +104,10 @@ impl Gateway {
         self.shared.to_brokers.is_some()
     }
 
+    pub(super) fn has_bucket(&self) -> bool {
+        self.shared.broker.config().remote().is_some()
+    }
+
     /// Returns an empty reservation of memory for a write request.
     pub(super) fn reserve_for_writing(&self) -> Reservation {
         Reservation::empty(self.shared.traffic.clone(), None, self.limits.in_flight_bytes_max)

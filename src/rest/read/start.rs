@@ -1,5 +1,7 @@
 //! Finds the offsets at which a read begins and ends.
 
+use std::time::{Duration, Instant};
+
 use super::backlog::Context;
 use super::progress::{Cursor, Progress};
 use super::reader::check_count;
@@ -10,6 +12,10 @@ use crate::query::bounds::{From, Until, end_offset, in_range, offset_hint, unit_
 use crate::query::time::{self, When};
 use crate::rest::error::RestError;
 use crate::rest::place::find_topic;
+
+/// A lookup by time may have to wait for downloads from the bucket, so it is repeated for so long.
+const BUCKET_WAIT_MAX: Duration = Duration::from_secs(30);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Resolves the request's bounds to offsets, and returns the reader's initial progress.
 pub async fn locate(
@@ -30,7 +36,7 @@ pub async fn locate(
         Begin::Each(From::Latest) | Begin::Last(_) => ends.clone(),
         Begin::Each(From::Offset(offset)) => lookups.checked(|_| Some(*offset)).await?,
         Begin::Each(From::Time(_)) => {
-            let found = lookups.offsets(since.unwrap_or(0), reader).await?;
+            let found = lookups.by_time(context, since.unwrap_or(0), reader).await?;
             found.into_iter().zip(&ends).map(|(it, end)| if it < 0 { *end } else { it }).collect()
         }
         Begin::Offsets(offsets) => lookups.checked(|it| offsets.get(&it).copied()).await?,
@@ -122,6 +128,18 @@ impl Lookups<'_> {
     async fn offsets(&self, target: i64, asker: Asker) -> Result<Vec<i64>, RestError> {
         let found = self.client.lookup_offsets(self.partitions, target, asker).await?;
         found.into_iter().map(|(_, it)| Ok(it?.offset)).collect()
+    }
+
+    async fn by_time(&self, context: &Context, ms: i64, asker: Asker) -> Result<Vec<i64>, RestError> {
+        let began = Instant::now();
+        let may_retry = || context.gateway.has_bucket() && began.elapsed() < BUCKET_WAIT_MAX;
+        loop {
+            match self.offsets(ms, asker).await {
+                Err(error) if refusal::may_pass(&error) && may_retry() => {}
+                found => return found,
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
     }
 
     /// Returns each partition's `named` offset, or its log start offset if none is named. Fails for

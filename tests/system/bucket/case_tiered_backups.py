@@ -35,7 +35,8 @@ def a_restore_gives_the_instant_of_the_backup_and_no_later_history(trial):
 
 @full_case
 def each_state_of_the_source_keeps_the_start_and_the_producers(trial):
-    source, folder = TieredServer(trial).start().create_tiered().fill(2), trial.work / "backup"
+    source, folder = TieredServer(trial).start(), trial.work / "backup"
+    source.create_tiered(configs={"segment.ms": 2**50}).fill(2)
     producer = source.insist(raw.init_producer, None)
     # A producer expires a day after the time of its last batch.
     batch = record_batch.single(value(2), int(1000 * time.time()), *producer, 0)

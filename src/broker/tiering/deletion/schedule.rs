@@ -20,24 +20,24 @@ use crate::units::TopicId;
 pub(super) type Due = BTreeMap<RemotePartition, Option<Expired>>;
 
 /// Enters a partition before its first upload, so that the deletion of its topic finds the objects.
-/// All other tiered partitions share that write. A failure holds up no upload, since uploads free a
+/// The topic's partitions share that write. A failure holds up no upload, since uploads free a
 /// full disk; [`update`] repeats and reports it.
 pub(in crate::broker::tiering) async fn enter(
     broker: &BrokerShard,
     tier: &Arc<Tier>,
     name: &RemotePartition,
 ) {
-    let own = name.clone();
-    let is_known =
-        with_file(broker, tier, move |file, _, _| Ok(file.partitions.contains_key(&own)));
-    if is_known.await == Ok(false) {
-        let names = [survey::assigned(broker), vec![name.clone()]].concat();
-        let entered = with_file(broker, tier, move |file, shared, clock| {
-            names.into_iter().for_each(|it| file.add(it));
-            file.save(shared.log_dir().remote_root(), clock)
-        });
-        let _ = entered.await;
-    }
+    let (name, image) = (name.clone(), broker.image());
+    let entered = with_file(broker, tier, move |file, shared, clock| {
+        if file.partitions.contains_key(&name) {
+            return Ok(());
+        }
+        if let Some(topic) = image.topic_by_id(name.topic_id) {
+            survey::of_topic(&image, topic, shared.node).for_each(|it| file.add(it));
+        }
+        file.save(shared.log_dir().remote_root(), clock)
+    });
+    let _ = entered.await;
 }
 
 /// Notes the state of all partitions. Deleted topics take a look at the directory's folders, and

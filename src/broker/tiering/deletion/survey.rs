@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::future::ready;
 
-use crate::broker::metadata::image::Topic;
+use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::metadata::registration::Role;
 use crate::broker::state::BrokerShard;
 use crate::broker::tiering::tiering_of;
 use crate::config::Tiering;
 use crate::format::remote::RemotePartition;
 use crate::tiered::deletion::Expired;
-use crate::units::{Offset, PartitionId};
+use crate::units::{BrokerId, Offset};
 
 /// The selection for a deleted topic.
 pub(super) const ALL: Expired =
@@ -28,12 +28,23 @@ pub(super) struct Finding {
 
 /// The partitions of this broker whose topics have the configs of tiering.
 pub(super) fn assigned(broker: &BrokerShard) -> Vec<RemotePartition> {
-    let (image, mut names) = (broker.image(), Vec::new());
-    for topic in image.topics().filter(|it| tiering_of(broker, it) != Tiering::Off) {
-        let is_own = |it: &PartitionId| image.role(topic, *it, broker.shared.node) != Role::None;
-        names.extend(topic.partitions().filter(is_own).map(|it| name_of(topic, it)));
-    }
-    names
+    let image = broker.image();
+    let tiered = image.topics().filter(|it| tiering_of(broker, it) != Tiering::Off);
+    tiered.flat_map(|it| of_topic(&image, it, broker.shared.node)).collect()
+}
+
+/// The partitions of a topic that have a replica on `node`.
+pub(super) fn of_topic(
+    image: &Image,
+    topic: &Topic,
+    node: BrokerId,
+) -> impl Iterator<Item = RemotePartition> {
+    let own = topic.partitions().filter(move |it| image.role(topic, *it, node) != Role::None);
+    own.map(move |partition| RemotePartition {
+        topic: topic.name.clone(),
+        topic_id: topic.id,
+        partition,
+    })
 }
 
 /// The findings for those of `names` that are open, and whose shards answer.
@@ -86,8 +97,4 @@ fn finding(broker: &BrokerShard, name: &RemotePartition) -> Option<Finding> {
         is_all: has_ended,
     });
     Some(Finding { log_start, has_ended, unneeded: unneeded.unwrap_or_default() })
-}
-
-fn name_of(topic: &Topic, partition: PartitionId) -> RemotePartition {
-    RemotePartition { topic: topic.name.clone(), topic_id: topic.id, partition }
 }

@@ -199,6 +199,9 @@ fn partition(
     partition.take_others(&folder, &names, end)?;
     let start = Offset(point.log_start);
     tiered::take_catalog(job, &mut partition, &folder, start)?;
+    if point.offline.is_some() {
+        tiered::keep_true_start(job, &mut partition);
+    }
     if point.log_start < point.local_start && partition.remote.bases.is_none() {
         tiered::lack_catalog(job, &mut partition, start, &format!("{CATALOG_NAME} is missing"))?;
     }

@@ -4,7 +4,7 @@
 //! After a kill, the journals and the segments that recovery would read are copied to a scratch
 //! directory and recovered there. Those then stand in for the source's.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fs::{self, File, Metadata};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -16,7 +16,7 @@ use rustix::io::Errno;
 use super::error::{BackupError, failed};
 use super::reuse::Known;
 use super::source::{self, Partition, ROOT_NAMES, SmallFile, Source, SourceState};
-use super::tiered::{take_catalog, write_placeholder};
+use super::tiered::{keep_true_start, take_catalog, write_placeholder};
 use super::{Job, THREADS, files, live};
 use crate::broker::files::checkpoints::{Checkpoints, PartitionKey};
 use crate::broker::files::directory::{DataDirectory, folder_in, topic_id_in};
@@ -74,7 +74,7 @@ fn read(job: &Job<'_>) -> Result<Source, BackupError> {
     let open = || DataDirectory::open(&scratch, job.identity.node_id, None, now());
     let read_checkpoints = || open().map(|it| it.checkpoints());
     let (checkpoints, keys) = (read_checkpoints()?, keys(root, |name| job.warn(left_out(name)))?);
-    check_tiered(job, &keys, &checkpoints)?;
+    let refused = check_tiered(job, &keys, &checkpoints)?;
     let has = |name: &str| root.join(name).exists();
     let mut partitions = Vec::new();
     let state = if has(clean_shutdown::FILE_NAME) && !has(journal_count::FILE_NAME) {
@@ -100,6 +100,9 @@ fn read(job: &Job<'_>) -> Result<Source, BackupError> {
         partitions.iter_mut().for_each(|it| it.source_end = ends.get(&it.key).copied());
         SourceState::Killed
     };
+    for partition in partitions.iter_mut().filter(|it| refused.contains(&it.key)) {
+        keep_true_start(job, partition);
+    }
     // The marker has the epoch that Kafka stopped with. In a cluster that would promise the
     // controllers that the copy lacks nothing, whenever it is restored.
     let mut names = ROOT_NAMES.to_vec();
@@ -116,22 +119,23 @@ fn read(job: &Job<'_>) -> Result<Source, BackupError> {
     })
 }
 
-/// The copy of a folder with remote records would pass for the whole partition.
+/// Finds the folders with remote records and no catalog, whose copies would pass for whole logs.
 fn check_tiered(
     job: &Job<'_>,
     keys: &[PartitionKey],
     checkpoints: &Checkpoints,
-) -> Result<(), BackupError> {
-    let root = &job.options.directory;
-    let Some(image) = super::inventory::image_in(root) else { return Ok(()) };
+) -> Result<HashSet<PartitionKey>, BackupError> {
+    let (root, mut refused) = (&job.options.directory, HashSet::new());
+    let Some(image) = super::inventory::image_in(root) else { return Ok(refused) };
     for key in keys {
         let Some(topic) = image.topic(key.0.as_str()) else { continue };
         let folder = folder_in(root, key);
         if tiered::remote_records(&folder, &topic.overrides, checkpoints.lines(key))?.is_some() {
             job.damage(format!("the first records of {} are in tiered storage", folder.display()))?;
+            refused.insert(key.clone());
         }
     }
-    Ok(())
+    Ok(refused)
 }
 
 fn left_out(name: &str) -> String {

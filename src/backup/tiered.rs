@@ -9,7 +9,7 @@ use super::{Job, inventory};
 use crate::broker::files::checkpoints::{PartitionKey, PartitionReport};
 use crate::broker::files::directory::topic_id_in;
 use crate::broker::files::foreign_start::noted_start;
-use crate::broker::files::{remote, tiered};
+use crate::broker::files::{remote, remote_guard, tiered};
 use crate::bucket::Location;
 use crate::format::checkpoint::{self, EPOCHS_NAME};
 use crate::format::names::{FileKind, SegmentFile};
@@ -94,6 +94,19 @@ pub fn lack_catalog(
 ) -> Result<(), BackupError> {
     (partition.log_start, partition.remote.bases) = (start, Some(0..partition.segments[0].base.0));
     job.damage(format!("{}: {why}", partition.folder.display()))
+}
+
+/// Keeps the true start of a refused partition whose catalog is gone. A restored server would
+/// otherwise start at the first local segment, and delete the objects before it.
+pub fn keep_true_start(job: &Job<'_>, partition: &mut Partition) {
+    let first = partition.segments[0].base;
+    let start = noted_start(&partition.folder).unwrap_or_default();
+    if partition.remote.bases.is_none()
+        && start < first
+        && remote_guard::exists(&job.options.directory)
+    {
+        (partition.log_start, partition.remote.bases) = (start, Some(0..first.0));
+    }
 }
 
 /// The copy of a killed server's folder lacks the segments before `first`, for which a tiered log

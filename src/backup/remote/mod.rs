@@ -44,7 +44,7 @@ use super::comparison::{self, Regression};
 use super::error::BackupError;
 use super::job::Setup;
 use super::{BackupOptions, Summary, accept};
-use crate::broker::files::{member, remote};
+use crate::broker::files::member;
 use crate::bucket::Location;
 use crate::format::properties::MetaProperties;
 
@@ -64,11 +64,10 @@ pub fn run(
     location: &Location,
 ) -> Result<Summary, BackupError> {
     let (repository, work) = (&Repository::open(location)?, &WorkFolder::lock(options, location)?);
-    let is_tiered = remote::location(&options.directory).as_ref() == Some(location);
-    if !is_tiered && repository.is_foreign()? {
+    if repository.is_foreign()? {
         return Err(BackupError::Foreign(repository.path()));
     }
-    let opened = Pinning::open(&options.directory, location, &work.holder);
+    let opened = Pinning::open(&options.directory, location, &work.holder)?;
     let pinning = opened.as_ref().ok();
     let mut summary = lease::hold(repository, pinning, &work.holder, |lease| {
         let run = Run { options, identity, repository, work, lease, pinning };

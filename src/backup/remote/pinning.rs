@@ -32,25 +32,29 @@ pub struct Pinning {
 }
 
 impl Pinning {
-    /// Fails with the reason why nothing can be pinned. Another bucket than that of the backups may
-    /// be in another store, or need other keys.
-    pub fn open(source: &Path, backups: &Location, holder: &str) -> Result<Pinning, String> {
-        let tiered = remote::location(source).ok_or("the source does not name its bucket")?;
-        let bucket = Bucket::open(&tiered).map_err(|it| it.to_string())?;
-        if tiered.bucket() != backups.bucket()
-            && Owner::read(&bucket).map_err(|it| it.to_string())?.is_none()
-        {
-            return Err(format!("this store has no {tiered}/{}", owner::KEY));
-        }
-        let destination = (tiered != *backups).then(|| backups.to_string());
+    /// The inner error says why nothing can be pinned: the tiered prefix may be in another store,
+    /// and another bucket may need other keys.
+    pub fn open(
+        source: &Path,
+        backups: &Location,
+        holder: &str,
+    ) -> Result<Result<Pinning, String>, BackupError> {
+        let Some(tiered) = remote::location(source) else {
+            return Ok(Err("the source does not name its bucket".to_owned()));
+        };
+        Ok(match Bucket::open(&tiered).and_then(|it| Ok(Owner::read(&it)?.map(|_| it))) {
+            Ok(Some(bucket)) => Ok(Pinning::new(bucket, backups, holder)),
+            Ok(None) => Err(format!("this store has no {tiered}/{}", owner::KEY)),
+            Err(error) if tiered.bucket() == backups.bucket() => return Err(error.into()),
+            Err(error) => Err(error.to_string()),
+        })
+    }
+
+    fn new(bucket: Bucket, backups: &Location, holder: &str) -> Pinning {
+        let destination = (bucket.location() != backups).then(|| backups.to_string());
         let hash = hash_of(destination.as_deref().unwrap_or_default().as_bytes());
         let stem = format!("{PREFIX}{hash:016x}-");
-        Ok(Pinning {
-            running: format!("{stem}{holder}{RUNNING_SUFFIX}"),
-            bucket,
-            destination,
-            stem,
-        })
+        Pinning { running: format!("{stem}{holder}{RUNNING_SUFFIX}"), bucket, destination, stem }
     }
 
     /// Pins all segments for the next minutes.

@@ -43,6 +43,12 @@ impl Leadership {
         candidates.max_by_key(|it| (it.end(), it.caught_up_at)).map(|it| it.broker)
     }
 
+    /// Like [`Leadership::low_watermark`] for the ISR, so a stuck replica does not hold it back.
+    pub fn isr_log_start(&self, log_start: Offset) -> Option<Offset> {
+        let mut in_sync = self.followers.iter().filter(|it| self.is_in_maximal_isr(it));
+        in_sync.try_fold(log_start, |least, it| Some(least.min(it.last_fetch?.log_start?)))
+    }
+
     /// The least log start of the replicas that are online, for which DeleteRecords waits. `None`
     /// while one of them has not told its own.
     pub fn low_watermark(&self, log_start: Offset) -> Option<Offset> {

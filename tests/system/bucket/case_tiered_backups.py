@@ -4,6 +4,7 @@ import json
 import shutil
 import time
 
+from system.bucket import proxy
 from system.bucket.case_tiered_deletion import comes_to, trim
 from system.bucket.case_tiered_owner import NO_DELAY
 from system.bucket.source import equal
@@ -90,3 +91,25 @@ def a_damaged_catalog_is_refused_or_left_to_the_repair(trial):
     trial.try_restore(target).ends(0)
     trial.run("remote", "repair", target.data).ends(0)
     equal(target.start().read_all(), records(0, 13))
+
+
+@full_case
+def a_missing_catalog_is_left_to_the_repair(trial):
+    source = evicted(trial)
+    source.stop()
+    (source.folder("events") / CATALOG).unlink()
+    for _ in ("stopped", "running"):
+        trial.try_backup(source).ends(1, "--allow-damage")
+        trial.backup(source, "--allow-damage")
+        target = TieredServer(trial)
+        trial.try_restore(target).ends(0)
+        trial.run("remote", "repair", target.data).ends(0)
+        equal(target.start().read_all(), records(0, 13))
+        source.restart()
+
+
+@full_case
+def a_backup_to_a_store_without_the_tiered_prefix_warns(trial):
+    source = evicted(trial)
+    rule = proxy.only(["GET uringlog-owner"], proxy.error(404, "NoSuchKey"))
+    trial.run("backup", source.data, f"{trial.url}-backups", rule=rule).ends(0, "not protected")

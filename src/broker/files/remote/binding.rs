@@ -12,8 +12,9 @@ use crate::format::root_files::{BACKUP_MANIFEST, REMOTE_LOCATION, REMOTE_OWNER};
 use crate::tiered::document;
 use crate::tiered::owner::Owner;
 
-/// Earlier tokens stay valid, because a renewal may not reach the store, or reach it late.
-const TOKENS_MAX: usize = 16;
+/// Earlier tokens stay valid, because a renewal may not reach the store, or reach it late. These
+/// last a day, so a prefix that was copied to another bucket in that time needs no claim.
+const TOKENS_MAX: usize = 144;
 
 /// The device number is left out, because it can change with each mount.
 #[derive(Serialize, Deserialize, Clone)]
@@ -100,8 +101,8 @@ mod tests {
     fn failed_renewals_never_displace_the_token_in_the_bucket() {
         let owner = |it: usize| Owner { cluster_id: "c".into(), token: Some(it.to_string()) };
         let mut binding = binding(2, None);
-        (0..100).for_each(|it| binding.add(&owner(it), Some(&owner(0))));
-        assert_eq!([0, 1, 99].map(|it| binding.has_token_of(&owner(it))), [true, false, true]);
+        (0..200).for_each(|it| binding.add(&owner(it), Some(&owner(0))));
+        assert_eq!([0, 1, 199].map(|it| binding.has_token_of(&owner(it))), [true, false, true]);
         assert_eq!(binding.tokens.len(), TOKENS_MAX);
     }
 }

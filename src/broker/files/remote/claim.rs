@@ -43,7 +43,10 @@ pub fn claim(root: &Path, bucket: &Bucket) -> Result<String, String> {
     root.note_owned(bucket, &found.as_ref().unwrap_or(&own).cluster_id)?;
     own.write(bucket)?;
     Ok(match is_member {
-        true => format!("{name} now owns {url}, together with the other brokers of its cluster"),
+        true => format!(
+            "{name} now owns {url}, together with all other brokers that have its cluster id; if \
+             the whole cluster is a copy, the original must not run"
+        ),
         false => format!("{name} now owns {url}; any other server only reads from there"),
     })
 }

@@ -10,12 +10,15 @@ use crate::coordinator::group::beyond_end::shell_word;
 use crate::tiered::owner::{self, Owner};
 use crate::units::TopicId;
 
+/// A snapshot of the disk has the same inode and birth time, and only a new token outdates it.
+const RENEW_EVERY: Duration = Duration::from_secs(600);
+
 /// A running server's checks.
 #[derive(Default)]
 pub(crate) struct Ownership {
-    /// The object that this run writes. Its new token outdates all earlier copies of the directory.
+    /// The object of the current renewal, which keeps its token until it has succeeded.
     own: Option<Owner>,
-    is_renewed: bool,
+    renewed: Option<Instant>,
     last: Option<(Instant, Result<(), String>)>,
 }
 
@@ -34,7 +37,7 @@ impl Ownership {
         self.last.as_ref().filter(|it| it.0.elapsed() < age).map(|it| it.1.clone())
     }
 
-    /// Asks the store, takes a prefix without an owner, and renews the token once.
+    /// Asks the store, takes a prefix without an owner, and renews the token if that is due.
     pub fn check(&mut self, claimant: Claimant<'_>) -> Result<(), String> {
         let outcome = self.confirm(claimant);
         self.last = Some((Instant::now(), outcome.clone()));
@@ -50,8 +53,11 @@ impl Ownership {
         let found = Owner::read(bucket).map_err(|it| it.to_string())?.transpose();
         let found = found.map_err(|why| claimant.refusal(&format!("{} {why}", owner::KEY)))?;
         let mut binding = claimant.admit(found.as_ref())?;
+        if self.renewed.take_if(|it| RENEW_EVERY <= it.elapsed()).is_some() {
+            self.own = None;
+        }
         let own = &*self.own.get_or_insert_with(|| claimant.new_owner());
-        let is_done = self.is_renewed && found.is_some() && !claimant.is_member;
+        let is_done = self.renewed.is_some() && found.is_some() && !claimant.is_member;
         if !is_done && found.as_ref() != Some(own) {
             if own.token.is_some() && !binding.has_token_of(own) {
                 binding.add(own, found.as_ref());
@@ -63,7 +69,7 @@ impl Ownership {
             }
             own.write(bucket)?;
         }
-        self.is_renewed = true;
+        self.renewed.get_or_insert_with(Instant::now);
         root.note_owned(bucket, cluster_id)
     }
 }
@@ -138,9 +144,13 @@ impl Claimant<'_> {
 
     fn refusal(self, why: &str) -> String {
         let url = self.bucket.location().to_string();
+        let purpose = match self.is_member {
+            true => "To let it write, stop any other cluster with the same id, and",
+            false => "To make it the owner in place of any other server,",
+        };
         format!(
-            "this server only reads from {url}, because {why}. To make it the owner in place of \
-             any other server, run `uringlog remote claim {} --remote {}`",
+            "this server only reads from {url}, because {why}. {purpose} \
+             run `uringlog remote claim {} --remote {}`",
             shell_word(&self.root.path.to_string_lossy()),
             shell_word(&url)
         )

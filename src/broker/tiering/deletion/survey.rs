@@ -85,7 +85,7 @@ fn finding(broker: &BrokerShard, name: &RemotePartition) -> Option<Finding> {
     let has_ended = gives_up && log.catalog().is_none() && uploading.is_none();
     let location = broker.location_of(name.topic_id, name.partition);
     let least_start = match broker.is_member() {
-        true => broker.with_leadership(location, |it| it.low_watermark(log_start)).flatten(),
+        true => broker.with_leadership(location, |it| it.isr_log_start(log_start)).flatten(),
         false => Some(log_start),
     };
     // The segment that contains the log start begins before it, and may lack its manifest.

@@ -117,6 +117,8 @@ impl TopicConfigs<'_> {
         match (self.is_tiered(before), self.is_tiered(after)) {
             (false, true) if self.server.remote().is_none() => Err(TieringError::NoBucket),
             (false, true) if is_internal => Err(TieringError::Internal),
+            // A server without a bucket deletes nothing there, and its catalogs stay.
+            (true, false) if self.server.remote().is_none() => Ok(()),
             (true, false) if !resolved.flag(DELETE_ON_DISABLE) => Err(TieringError::SwitchedOff),
             (_, false) => Ok(()),
             (_, true) if resolved.cleanup_policy().compact => Err(TieringError::Compacted),

@@ -1,10 +1,14 @@
-//! Finds the segments that other brokers have uploaded.
+//! Finds the segments that other brokers have uploaded, and reads the parts that identify them.
 
 use std::ops::Range;
 
-use super::objects::{ObjectError, Objects};
+use super::objects::{Damage, ObjectError, Objects};
 use crate::bucket::{BucketError, Object};
-use crate::format::remote::{IndexPart, Manifest, ObjectKind, ObjectName, RemoteSegment};
+use crate::format::batch::BatchHeader;
+use crate::format::remote::{
+    BlockTable, IndexPart, Manifest, ObjectKind, ObjectName, RemoteSegment,
+};
+use crate::format::stored;
 use crate::sorting::DynSort;
 use crate::units::{Offset, u64_of, usize_of};
 
@@ -48,6 +52,44 @@ impl Objects<'_> {
             Err(ObjectError::Damaged(..)) => None,
         });
         read.collect()
+    }
+
+    /// The header of a segment's first batch that reaches `offset`; `None` if it cannot be read.
+    ///
+    /// # Errors
+    /// The store did not answer.
+    pub fn batch_from(
+        self,
+        segment: &RemoteSegment,
+        offset: Offset,
+    ) -> Result<Option<BatchHeader>, BucketError> {
+        let blocks = match self.block_table(segment) {
+            Ok(table) => table.blocks,
+            Err(ObjectError::Damaged(..)) => Vec::new(),
+            Err(ObjectError::Store(error)) => return Err(error),
+        };
+        let Some(block) = blocks.iter().find(|it| offset < it.end) else { return Ok(None) };
+        let key = self.partition.key(segment, ObjectKind::Log);
+        let bytes = self.bucket.get_range(&key, block.at.0..block.at.0 + block.size.0)?;
+        let bytes = bytes.filter(|it| crc32c::crc32c(it) == block.crc).unwrap_or_default();
+        let mut rest = bytes.as_slice();
+        let mut headers = std::iter::from_fn(|| {
+            let header = stored::header(rest).ok()?;
+            rest = rest.get(usize_of(header.size.0)..)?;
+            Some(header)
+        });
+        Ok(headers.find(|it| Some(offset) <= it.last_offset()))
+    }
+
+    /// Downloads a segment's block table.
+    ///
+    /// # Errors
+    /// The first fault.
+    pub fn block_table(self, segment: &RemoteSegment) -> Result<BlockTable, ObjectError> {
+        let key = self.partition.key(segment, ObjectKind::Indexes);
+        let bytes = self.bucket.get_range(&key, segment.table_range())?;
+        let bytes = bytes.ok_or_else(|| self.damaged(&key, Damage::Missing))?;
+        BlockTable::decode(segment, &bytes).ok_or_else(|| self.damaged(&key, Damage::Changed))
     }
 
     /// Downloads one part of an `.indexes`. The checksum needs the whole object to be read.

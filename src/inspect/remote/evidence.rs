@@ -11,12 +11,11 @@ use crate::format::batch::BatchHeader;
 use crate::format::names::{FileKind, SegmentFile};
 use crate::format::producer_snapshot::{self, ProducerEntry};
 use crate::format::remote::{
-    BlockTable, CATALOG_NAME, IndexPart, Manifest, ObjectKind, ObjectName, RemoteSegment, SegmentId,
+    CATALOG_NAME, IndexPart, Manifest, ObjectKind, ObjectName, RemoteSegment, SegmentId,
 };
-use crate::format::stored;
 use crate::log::epochs::LeaderEpochs;
-use crate::tiered::objects::{Damage, ObjectError, Objects};
-use crate::units::{Offset, usize_of};
+use crate::tiered::objects::Objects;
+use crate::units::Offset;
 
 /// How well a segment fits the log, from worst to best.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -113,10 +112,10 @@ impl Evidence {
         }
         if end < segment.end && listed != Some(true) {
             let own = match next {
-                Some(next) => batch_from(objects, next, end)?,
+                Some(next) => objects.batch_from(next, end)?,
                 None => self.first_batch.filter(|_| self.local_base == Some(end)),
             };
-            if let Some((own, other)) = own.zip(batch_from(objects, segment, end)?) {
+            if let Some((own, other)) = own.zip(objects.batch_from(segment, end)?) {
                 return Ok(if own == other { Fit::Confirmed } else { Fit::Refuted });
             }
         }
@@ -181,16 +180,6 @@ pub(super) fn names(listing: &[Object]) -> impl Iterator<Item = ObjectName> {
     listing.iter().filter_map(|it| ObjectName::parse(it.key.rsplit('/').next()?))
 }
 
-pub(super) fn block_table(
-    objects: Objects<'_>,
-    segment: &RemoteSegment,
-) -> Result<BlockTable, ObjectError> {
-    let key = objects.partition.key(segment, ObjectKind::Indexes);
-    let bytes = objects.bucket.get_range(&key, segment.table_range())?;
-    let bytes = bytes.ok_or_else(|| objects.damaged(&key, Damage::Missing))?;
-    BlockTable::decode(segment, &bytes).ok_or_else(|| objects.damaged(&key, Damage::Changed))
-}
-
 /// The producers at a segment's end; `None` if their snapshot is damaged.
 pub(super) fn snapshot(
     objects: Objects<'_>,
@@ -200,28 +189,4 @@ pub(super) fn snapshot(
     let range = Some(segment.range_of(IndexPart::Snapshot)).filter(|it| !it.is_empty());
     let bytes = range.map(|it| objects.bucket.get_range(&key, it)).transpose()?.flatten();
     Ok(bytes.and_then(|it| producer_snapshot::decode(&it).ok()))
-}
-
-/// The header of a segment's first batch that reaches `offset`; `None` if it cannot be read.
-pub(super) fn batch_from(
-    objects: Objects<'_>,
-    segment: &RemoteSegment,
-    offset: Offset,
-) -> Result<Option<BatchHeader>, RemoteError> {
-    let blocks = match block_table(objects, segment) {
-        Ok(table) => table.blocks,
-        Err(ObjectError::Damaged(..)) => Vec::new(),
-        Err(ObjectError::Store(error)) => return Err(error.into()),
-    };
-    let Some(block) = blocks.iter().find(|it| offset < it.end) else { return Ok(None) };
-    let key = objects.partition.key(segment, ObjectKind::Log);
-    let bytes = objects.bucket.get_range(&key, block.at.0..block.at.0 + block.size.0)?;
-    let bytes = bytes.filter(|it| crc32c::crc32c(it) == block.crc).unwrap_or_default();
-    let mut rest = bytes.as_slice();
-    let mut headers = std::iter::from_fn(|| {
-        let header = stored::header(rest).ok()?;
-        rest = rest.get(usize_of(header.size.0)..)?;
-        Some(header)
-    });
-    Ok(headers.find(|it| Some(offset) <= it.last_offset()))
 }

@@ -15,6 +15,8 @@ mod repair;
 
 mod rebuild;
 
+mod substitutes;
+
 mod evidence;
 
 mod losses;

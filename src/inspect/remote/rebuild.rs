@@ -148,6 +148,6 @@ fn have_same_records(
     if one.id.log == other.id.log || (one.base, one.end) == (other.base, other.end) {
         return Ok(one.id.log == other.id.log);
     }
-    let last = |segment| evidence::batch_from(objects, segment, Offset(end.0 - 1));
+    let last = |segment| objects.batch_from(segment, Offset(end.0 - 1));
     Ok(last(one)?.zip(last(other)?).is_some_and(|(one, other)| one == other))
 }

@@ -4,9 +4,9 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use super::directory::{Folder, Stopped};
-use super::evidence::{self, Evidence};
+use super::evidence::Evidence;
 use super::losses::{self, Report};
-use super::{RANGE_BYTES, READS_MAX, RESTORE_OR_ACCEPT, RemoteError, failed, rebuild};
+use super::{RANGE_BYTES, READS_MAX, RESTORE_OR_ACCEPT, RemoteError, failed, rebuild, substitutes};
 use crate::broker::files::catalog::{self, CatalogFault, StoredCatalog};
 use crate::broker::files::directory::{is_of_topic, topic_id_in};
 use crate::broker::files::{remote, remote_guard, tiered};
@@ -119,6 +119,9 @@ impl Repair<'_> {
         stored.catalog.advance_log_start(start);
         let before = stored.catalog.clone();
         if let Some(objects) = objects {
+            if self.stopped.is_member {
+                substitutes::replace_missing(objects, &listing, &mut stored)?;
+            }
             done.faults = self.drop_unusable(objects, &listing, &mut stored)?;
         }
         if !is_rebuilt && stored.catalog == before {
@@ -251,7 +254,7 @@ fn check(
     let attempt = || {
         let log = objects.read(segment, ObjectKind::Log, RANGE_BYTES, &mut |_| {});
         log.map_err(|error| (error, false))?;
-        evidence::block_table(objects, segment).map_err(|error| (error, true))
+        objects.block_table(segment).map_err(|error| (error, true))
     };
     // One wrong answer of the store is no reason to give records up.
     match attempt().or_else(|_| attempt()) {

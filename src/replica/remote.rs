@@ -6,6 +6,7 @@
 
 use std::ops::Range;
 
+use crate::format::batch::BatchHeader;
 use crate::format::checkpoint::EpochStart;
 use crate::format::remote::{Manifest, RemoteSegment, SegmentId, Span};
 use crate::log::epochs::LeaderEpochs;
@@ -27,7 +28,7 @@ pub fn cover(manifests: &[Manifest], epochs: &LeaderEpochs, offsets: Range<Offse
     loop {
         candidates.extend(std::iter::from_fn(|| later.next_if(|it| it.0.segment.base <= at)));
         candidates.retain(|(span, _)| at < span.end);
-        // A later upload of the same offsets may have replaced a damaged object.
+        // A later upload of the same offsets replaces a damaged one, or one from before a restore.
         let best = candidates.iter().max_by_key(|(span, uploaded)| (is_whole(span), *uploaded));
         spans.extend(best.map(|(span, _)| *span));
         at = match (best, later.peek()) {
@@ -71,6 +72,19 @@ pub fn up_to_restart(spans: &[Span], local_start: Offset) -> &[Span] {
 pub fn has_record(manifest: &Manifest, offset: Offset, epoch: LeaderEpoch) -> bool {
     let entry = manifest.epochs.iter().rfind(|it| it.start <= offset);
     offset < manifest.segment.end && entry.is_some_and(|it| it.epoch == epoch)
+}
+
+/// Whether two batches show that their logs differ. Epochs alone do not, if a restored standalone
+/// server has given offsets a second time.
+pub fn contradict(one: &BatchHeader, other: &BatchHeader) -> bool {
+    let offsets = |it: &BatchHeader| (it.base(), it.last_offset());
+    // Replicas of a topic that once was compacted have kept different records.
+    let is_cleaned =
+        |it: &BatchHeader| it.record_count <= it.last_offset_delta || it.has_delete_horizon();
+    match offsets(one) == offsets(other) {
+        true => one.crc != other.crc && !is_cleaned(one) && !is_cleaned(other),
+        false => one.base() <= other.last_offset() && other.base() <= one.last_offset(),
+    }
 }
 
 /// The end of the segment's last epoch that the log has too. An epoch that is older than all of

@@ -7,13 +7,14 @@ use std::time::Instant;
 
 use super::Job;
 use crate::bucket::{BucketError, Object};
-use crate::format::remote::{Manifest, RemoteSegment, Span};
+use crate::format::remote::{Manifest, SegmentId, Span};
+use crate::format::stored;
 use crate::log::PartitionLog;
 use crate::log::epochs::LeaderEpochs;
-use crate::replica::remote::{before_gap, cover};
+use crate::replica::remote::{before_gap, contradict, cover};
 use crate::tiered::objects::{ObjectError, Objects};
 use crate::tiered::search::Candidates;
-use crate::units::{LeaderEpoch, Offset};
+use crate::units::{ByteCount, LeaderEpoch, Offset};
 
 /// The most segments that one search adopts.
 const SEARCH_SEGMENTS_MAX: usize = 64;
@@ -44,14 +45,15 @@ struct Wait {
 }
 
 /// The input of one search.
+#[derive(Clone)]
 struct Search {
     /// The committed offsets after the catalog.
     offsets: Range<Offset>,
     /// The base offsets to list.
     bases: Range<Offset>,
     epochs: LeaderEpochs,
-    /// The listed segments that the catalog has up to their ends.
-    known: Vec<RemoteSegment>,
+    /// The segments that the catalog has up to their ends, and those of another history.
+    excluded: Vec<SegmentId>,
 }
 
 impl Adoption {
@@ -106,13 +108,44 @@ fn is_overdue(job: &Job, due: Offset) -> bool {
 
 /// Returns whether the catalog has grown.
 async fn adopt(job: &Job, lists_all: bool) -> Result<bool, String> {
-    let search = job.look(|log| Search::of(log, lists_all)).filter(|_| job.is_current());
-    let (Some(search), partition) = (search, job.name.clone()) else { return Ok(false) };
-    let run = move |bucket: &_| search.run(Objects { bucket, partition: &partition });
-    let spans = job.tier.request(move |tier| run(&tier.bucket)).await;
-    let spans = spans.map_err(|error| error.to_string())?;
-    let segments = Vec::from_iter(spans.iter().map(|it| it.segment));
-    Ok(job.is_current() && job.change(|log| log.add_all_remote(&job.name, &segments)))
+    let Some(mut search) = job.look(|log| Search::of(log, lists_all)) else { return Ok(false) };
+    let mut has_grown = false;
+    'search: while job.is_current() && !has_grown {
+        let (own, mut pending) = (search.clone(), Vec::new());
+        for span in request(job, move |objects| own.run(objects)).await? {
+            if !has_local_batch(job, span).await? {
+                search.excluded.push(span.segment.id);
+                continue 'search;
+            }
+            pending.push(span.segment);
+            if span.end == span.segment.end && job.is_current() {
+                has_grown |= job.change(|log| log.add_all_remote(&job.name, &pending));
+                pending.clear();
+            }
+        }
+        break;
+    }
+    Ok(has_grown)
+}
+
+/// Whether the span's last batch agrees with the one on the disk.
+async fn has_local_batch(job: &Job, span: Span) -> Result<bool, String> {
+    let last = Offset(span.end.0 - 1);
+    let remote = request(job, move |objects| objects.batch_from(&span.segment, last)).await?;
+    if !job.is_current() || last < job.look(PartitionLog::local_start) {
+        return Ok(false);
+    }
+    let local = job.partition.read_stored(last, ByteCount(1)).await.map_err(|it| it.to_string())?;
+    Ok(remote.zip(stored::header(&local).ok()).is_none_or(|(one, other)| !contradict(&one, &other)))
+}
+
+async fn request<T: Send + 'static>(
+    job: &Job,
+    work: impl FnOnce(Objects<'_>) -> Result<T, BucketError> + Send + 'static,
+) -> Result<T, String> {
+    let name = job.name.clone();
+    let done = job.tier.request(move |it| work(Objects { bucket: &it.bucket, partition: &name }));
+    done.await.map_err(|error| error.to_string())
 }
 
 impl Wait {
@@ -150,7 +183,7 @@ impl Search {
         Some(Search {
             bases: Offset(if lists_all { 0 } else { near })..last.next_base,
             epochs: log.epochs_before(offsets.end),
-            known: listed.into_iter().filter(|it| it.end <= offsets.start).collect(),
+            excluded: listed.iter().filter(|it| it.end <= offsets.start).map(|it| it.id).collect(),
             offsets,
         })
     }
@@ -158,13 +191,14 @@ impl Search {
     fn run(&self, objects: Objects<'_>) -> Result<Vec<Span>, BucketError> {
         let listing = objects.list_around(self.bases.clone())?;
         let Candidates { mut earlier, mut within } = Candidates::of(&listing, &self.offsets);
+        within.retain(|name| !self.excluded.contains(&name.id));
         within.truncate(SEARCH_SEGMENTS_MAX);
         let mut manifests = objects.sound_manifests(&within)?;
         let spans = self.choose(objects, &listing, &mut manifests)?;
         if !spans.is_empty() {
             return Ok(spans);
         }
-        earlier.retain(|name| self.known.iter().all(|it| it.id != name.id));
+        earlier.retain(|name| !self.excluded.contains(&name.id));
         manifests.extend(objects.sound_manifests(&earlier)?);
         self.choose(objects, &listing, &mut manifests)
     }

@@ -1,4 +1,4 @@
-//! Tiered topics: each shard uploads its partitions' sealed segments, and evicts them from the disk.
+//! Tiered topics: each shard uploads its sealed segments, and evicts them from the disk.
 //! The shard only decides; the threads of [`Tier`] talk to the bucket.
 
 mod upload;
@@ -121,8 +121,8 @@ fn open_tiered(broker: &BrokerShard) {
     }
 }
 
-/// Returns a job for each of the topic's open partitions on this shard, if the topic is tiered. Ends
-/// the tiering of those that have switched it off.
+/// Returns a job for each of the topic's open partitions on this shard, if the topic is tiered.
+/// Ends the tiering of those that have switched it off.
 fn jobs_of(broker: &Rc<BrokerShard>, tier: &Arc<Tier>, topic: &Topic) -> Vec<Job> {
     let Some(open) = broker.open_partitions(topic.id) else { return Vec::new() };
     let tiering = match tiering_of(broker, topic) {

@@ -22,7 +22,7 @@ pub(super) struct Tasks {
     awaited_until: Timestamp,
     /// Appends that took longer, for each answer that has some.
     late: Vec<BTreeSet<Key>>,
-    /// Truncations that took longer, restarts from the bucket, and tasks from another leader's answer.
+    /// Truncations that took longer, restarts from the bucket, and tasks from another leader.
     others: BTreeSet<Key>,
 }
 

@@ -6,6 +6,7 @@ import shutil
 from system.bucket import proxy, tiered
 from system.cluster import replicas, tiering
 from system.cluster.admin import EARLIEST, TOPIC, fetch
+from system.cluster.case_founding import make_standalone
 from system.cluster.cases import LEADING, RUNNING, case
 from system.cluster.cluster import URINGLOG_SETTINGS
 from system.cluster.coordination import Transactor
@@ -73,6 +74,11 @@ class Scene:
         self.admin.wait_for_isr(self.topic)
         for node in nodes:
             assert values_at(node, self.topic, len(values)) == values, f"at {node}"
+
+
+def command(node, *words):
+    done = lib.run([*node.wrapper, node.binary, *words, node.data])
+    assert done.returncode == 0, (done.stdout, done.stderr)
 
 
 def tiered_case(quick=False, needs=LEADING):
@@ -200,6 +206,27 @@ def no_replica_serves_the_uploads_that_an_unclean_election_has_lost(scene, first
 
 
 @tiered_case()
+def other_records_with_the_same_offsets_and_epochs_are_not_adopted(scene, leader, former):
+    topic, store = scene.create(leader, former), scene.bucket.store
+    values = scene.fill(0, 2)
+    former.stop()
+    command(former, "cluster", "leave", "--accept-loss")
+    former.flags["remote"] += "-former"
+    alone = scene.admin.through(make_standalone(former).start().address)
+    for number in range(102, 109):
+        alone.produce(topic, 0, [tiered.value(number)])
+    scene.wait_until_evicted(8, former)
+    for key in store.objects(f"cluster-former/{topic}"):
+        store.put(key.replace("-former", ""), store.get(key))
+    values += scene.fill(2, 9)
+    scene.wait_until_evicted(8, leader)
+    assert [replicas.epoch_entries(it.folder(topic)) for it in (leader, former)] == [[(0, 0)]] * 2
+    [new] = scene.join(1)
+    scene.lead(leader, new)
+    scene.require(values, leader, new)
+
+
+@tiered_case()
 def a_lost_segment_is_not_skipped_and_its_last_copy_is_uploaded(scene, leader, follower):
     own = scene.bucket.proxies[follower]
     own.rule = proxy.only(["LIST"], proxy.error(403, "AccessDenied"))
@@ -217,8 +244,7 @@ def a_lost_segment_is_not_skipped_and_its_last_copy_is_uploaded(scene, leader, f
     scene.lead(follower, leader, new)
     scene.wait_until_evicted(12, follower)
     new.stop()
-    done = lib.run([*new.wrapper, new.binary, "remote", "repair", new.data])
-    assert done.returncode == 0, done
+    command(new, "remote", "repair")
     scene.require(values, new.start(), follower, leader)
 
 
@@ -255,7 +281,5 @@ def no_segment_goes_while_apache_kafka_or_another_prefix_has_a_replica(scene, le
     leader.wait_to_say("The offsets 0 to before 12 have left this disk")
     other.wait_to_say("start this broker with the same --remote")
     leader.stop()
-    command = [leader.binary, "remote", "download", leader.data, "--topic", topic]
-    done = lib.run([*leader.wrapper, *command])
-    assert done.returncode == 0, done
+    command(leader, "remote", "download", "--topic", topic)
     scene.require(values, leader.start(), apache, other)

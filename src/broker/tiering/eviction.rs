@@ -1,6 +1,9 @@
 //! Deletes the local segments that have outlived the local retention. Their objects are checked
 //! just before, because the upload may be long ago, or another broker's.
 
+use std::cell::Cell;
+use std::time::Instant;
+
 use futures_util::future::join_all;
 
 use super::adoption::Adoption;
@@ -15,8 +18,16 @@ use crate::tiered::objects::{ObjectError, Objects};
 use crate::tiered::status::count;
 use crate::units::{Offset, u64_of};
 
-/// Evicts the segments that are due now.
-pub(super) async fn run(job: &Job, adoption: &Adoption) -> Result<(), String> {
+/// While a follower catches up, its leader evicts only once in so many intervals. Each eviction may
+/// take the follower's next records, and make it restart from the bucket again.
+const HOLD_INTERVALS_MAX: u32 = 120;
+
+/// Evicts the segments that are due now. `held_since` is when the wait for a follower began.
+pub(super) async fn run(
+    job: &Job,
+    adoption: &Adoption,
+    held_since: &Cell<Option<Instant>>,
+) -> Result<(), String> {
     // Some programs leave empty folders out when they copy a directory.
     if has_evicted(&job.partition) {
         super::place_guard(&job.broker).await?;
@@ -26,7 +37,14 @@ pub(super) async fn run(job: &Job, adoption: &Adoption) -> Result<(), String> {
     };
     replicas::check(job)?;
     let due = job.look(|log| log.locally_expired_end(retention, now())).max(crowded_end(job));
+    let since = held_since.get().unwrap_or_else(Instant::now);
+    let may_hold = since.elapsed() < job.tier.options.interval * HOLD_INTERVALS_MAX;
+    if may_hold && replicas::has_follower_catching_up(job) {
+        held_since.set(Some(since));
+        return evict_before(job, crowded_end(job)).await;
+    }
     evict_before(job, due).await?;
+    held_since.set(None);
     adoption.follow(job, due).await
 }
 

@@ -62,6 +62,7 @@ struct Schedules {
     upload: Rc<Schedule>,
     eviction: Rc<Schedule>,
     adoption: Rc<adoption::Adoption>,
+    held_since: Rc<Cell<Option<Instant>>>,
 }
 
 /// Keeps one kind of work from running twice at a time, and from failing in a tight loop.
@@ -179,6 +180,7 @@ impl Schedules {
             upload: Rc::default(),
             eviction: Rc::default(),
             adoption: Rc::default(),
+            held_since: Rc::default(),
         }
     }
 
@@ -186,9 +188,10 @@ impl Schedules {
         let adoption = self.adoption.clone();
         self.upload
             .start(job, Work::Upload, async move |job: &Job| upload::run(job, &adoption).await);
-        let adoption = self.adoption.clone();
-        self.eviction
-            .start(job, Work::Eviction, async move |job: &Job| eviction::run(job, &adoption).await);
+        let (adoption, held_since) = (self.adoption.clone(), self.held_since.clone());
+        self.eviction.start(job, Work::Eviction, async move |job: &Job| {
+            eviction::run(job, &adoption, &held_since).await
+        });
     }
 }
 

@@ -40,6 +40,17 @@ pub(super) fn check(job: &Job) -> Result<(), String> {
     })
 }
 
+/// Whether this broker leads, and a replica on a running broker is outside the ISR.
+pub(super) fn has_follower_catching_up(job: &Job) -> bool {
+    let image = job.broker.image();
+    let topic = image.topic_by_id(job.name.topic_id).filter(|_| job.broker.is_member());
+    let is_running = |id: &BrokerId| image.broker(*id).is_some_and(|it| !it.is_fenced);
+    job.partition.leadership().is_some()
+        && topic.and_then(|it| it.registration(job.name.partition)).is_some_and(|it| {
+            it.replicas().iter().any(|id| !it.isr().contains(id) && is_running(id))
+        })
+}
+
 fn first_without_bucket(job: &Job) -> Option<BrokerId> {
     let (broker, image) = (&job.broker, job.broker.image());
     let topic = image.topic_by_id(job.name.topic_id).filter(|_| broker.is_member())?;

@@ -1,4 +1,4 @@
-"""Backs up to a real object store on loopback, and restores from it."""
+"""Tests backups and tiered topics against a real object store on loopback."""
 
 import argparse
 import importlib
@@ -9,7 +9,7 @@ import traceback
 from collections import Counter
 from pathlib import Path
 
-from system.bucket import sample
+from system.bucket import benchmark, sample
 from system.bucket.proxy import Proxy
 from system.bucket.store import Store
 from system.bucket.trial import CASES, ONLY_IN_FULL, Skipped, Trial
@@ -25,12 +25,20 @@ def options():
     parser.add_argument("--store", choices=("minio", "rclone"), default="minio")
     parser.add_argument("--quick", action="store_true", help="run only the cases of CI")
     parser.add_argument("--sample", type=Path, metavar="FILE", help="only write a new sample")
+    parser.add_argument("--benchmark", action="store_true", help="only compare speeds with rclone")
+    add = parser.add_argument_group("sizes of the benchmark and of the largest case").add_argument
+    add("--total-mb", type=int, default=2000, help="the size of the topic (2000)")
+    add("--segment-mib", type=int, default=64, help="the size of a segment (64)")
+    add("--disk-mb", type=int, default=1000, help="the size of the case's disk (1000)")
+    add("--rounds", type=int, default=5, help="the benchmark's rounds (5)")
     return parser.parse_args()
 
 
 def chosen_cases(arguments):
     if arguments.sample:
         return {"sample": lambda trial: sample.make(trial, arguments.sample)}
+    if arguments.benchmark:
+        return {"benchmark": benchmark.run}
     for file in sorted(Path(__file__).parent.glob("case_*.py")):
         importlib.import_module(f".{file.stem}", __package__)
     words = arguments.filter or [""]
@@ -66,7 +74,7 @@ def body():
         proxy = Proxy(store.start())
         for name, case in cases.items():
             began, folder = time.monotonic(), work / name.replace("::", "-")
-            outcome = play(case, Trial(folder, arguments.binary.resolve(), proxy))
+            outcome = play(case, Trial(folder, arguments, proxy))
             outcomes[outcome] += 1
             print(f"test {name} ... {outcome} <{time.monotonic() - began:.1f}s>", flush=True)
     if outcomes["FAILED"]:

@@ -6,7 +6,7 @@ import re
 import time
 from contextlib import closing
 
-from system.bucket.proxy import Proxy
+from system.bucket.proxy import Hold, Proxy
 from system.bucket.source import FIRST_DAY_MS, Server, equal
 from system.bucket.store import ACCESS_KEY, REGION, SECRET_KEY
 from system.bucket.trial import SECRETS
@@ -19,6 +19,7 @@ SETTINGS = (
     "log.initial.task.delay.ms=0",
     "log.segment.delete.delay.ms=0",
 )
+NO_DELAY = "uringlog.remote.delete.delay.ms=0"
 # A segment holds four records of `value`, and every sealed segment is due for eviction.
 PER_SEGMENT = 4
 TIERED = {
@@ -28,6 +29,8 @@ TIERED = {
 }
 # With this config, segments are uploaded and stay on the disk.
 KEPT = {"local.retention.bytes": -2}
+# With this config, nothing is uploaded until `evict`.
+LOCAL = {"remote.storage.enable": "false"}
 # This prefix of a command keeps the developer's credentials from it.
 WITHOUT_AWS = ["env", *(f"--unset={it}" for it in os.environ if it.startswith("AWS_"))]
 
@@ -56,13 +59,16 @@ def records(start, end):
 
 class TieredServer(Server):
     """Has no data directory yet, and ends with the trial. Its requests go through a `proxy` of its
-    own, so the trial's commands neither see them nor change its rule."""
+    own, so the trial's commands neither see them nor change its rule. `attempts` limits its
+    attempts at each request."""
 
-    def __init__(self, trial, *settings, is_direct=False, **flags):
+    def __init__(self, trial, *settings, is_direct=False, attempts=None, **flags):
         super().__init__(trial.work / str(next(trial.numbers)), trial.binary)
-        self.store, self.prefix = trial.store, trial.prefix
+        self.trial, self.store, self.prefix = trial, trial.store, trial.prefix
         self.proxy = None if is_direct else trial.enter_context(Proxy(trial.store))
         self.wrapper = wrapper(f"http://{self.store.address}" if is_direct else self.proxy.url())
+        if attempts:
+            self.wrapper.append(f"AWS_MAX_ATTEMPTS={attempts}")
         if "shards" in flags:
             self.port = lib.free_port(flags["shards"])
             self.address = f"127.0.0.1:{self.port}"
@@ -127,6 +133,28 @@ class TieredServer(Server):
         what = f"the eviction of {topic}-{partition}"
         self.wait_until(lambda: len(self.bases(topic, partition)) == 1, what)
         return self
+
+    def evict(self, partitions=1):
+        """Undoes `KEPT` or `LOCAL`, and waits for the effect."""
+        self.alter({"remote.storage.enable": "true", "local.retention.bytes": 1})
+        for partition in range(partitions):
+            self.wait_until_evicted(partition=partition)
+        return self
+
+    def check_evicted(self, end):
+        """Checks all records, and that each sealed segment has three objects and no others."""
+        equal(self.wait_until_evicted().read_all(), records(0, end))
+        bases = range(0, self.bases()[0], PER_SEGMENT)
+        equal(list(map(base_of, self.objects())), sorted(3 * list(bases)))
+
+    def hold(self, kind, is_applied=True):
+        self.proxy.rule = hold = Hold(kind, is_applied)
+        self.trial.callback(hold.released.set)
+        return hold
+
+    def wait_for_requests(self, kind, count):
+        total = self.proxy.kinds[kind] + count
+        self.wait_until(lambda: self.proxy.kinds[kind] >= total, f"{count} more of {kind}")
 
     def wait_for_rounds(self):
         """Returns after a new topic was uploaded and evicted. By then the server has had the

@@ -82,9 +82,10 @@ class Run:
 
 
 class Trial(ExitStack):
-    def __init__(self, work, binary, proxy):
+    def __init__(self, work, options, proxy):
         super().__init__()
-        self.work, self.binary, self.proxy, self.store = work, binary, proxy, proxy.store
+        self.options, self.binary = options, options.binary.resolve()
+        self.work, self.proxy, self.store = work, proxy, proxy.store
         self.prefix, self.wrapper, self.numbers = f"cases/{work.name}", [], itertools.count()
         self.tmp = work / "tmp"
         self.tmp.mkdir(parents=True)

@@ -34,10 +34,11 @@ from confluent_kafka import (
 )
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from system.chaos import small_memory
+from system.chaos import small_memory, tiering
 from system.support import full_load, history, lib, reading, server
 
 PARTITIONS = 6
+PLACES = [(topic, it) for it in range(PARTITIONS) for topic in ("in", "out")]
 PRODUCERS, COPIERS, READERS = 2, 3, 3
 KEYS = 100
 # Records in one transaction, at most, and records a second of one producer.
@@ -174,7 +175,7 @@ def copied(reader, writer, messages):
 def rewind(reader):
     """Back to what is committed, since the messages in hand were not copied."""
     for place in reader.committed(reader.assignment(), 30):
-        at = place.offset if place.offset >= 0 else 0
+        at = max(place.offset, 0)
         reader.seek(TopicPartition(place.topic, place.partition, at))
 
 
@@ -200,6 +201,7 @@ class Chaos:
         self.broker, self.work = broker, work
         self.minutes, self.random = arguments.minutes, random.Random(arguments.seed)
         self.bootstrap = broker.bootstrap
+        self.configs = tiering.CONFIGS if arguments.tiered else {}
         self.clients, self.kills = {}, {"server": 0, "client": 0, "stuck client": 0}
         self.stop_share, self.stops = 0 if arguments.stock else arguments.stops, 0
         # A disk that stalls for longer than a stop responds leaves other producers in doubt.
@@ -212,7 +214,7 @@ class Chaos:
 
     def start(self):
         admin = AdminClient({"bootstrap.servers": self.bootstrap, **QUIET})
-        topics = [NewTopic(it, PARTITIONS, 1) for it in ("in", "out")]
+        topics = [NewTopic(it, PARTITIONS, 1, config=self.configs) for it in ("in", "out")]
         for made in admin.create_topics(topics).values():
             made.result(30)
         self.ends_at = time.time() + 60 * self.minutes
@@ -319,7 +321,8 @@ class Chaos:
         for topic in ("in", "out"):
             # A key stays in one partition.
             found = {key: [] for key in sent}
-            for it in reading.committed(self.bootstrap, {topic: PARTITIONS}, DRAIN_S):
+            seconds = DRAIN_S + 10 * self.minutes
+            for it in reading.committed(self.bootstrap, {topic: PARTITIONS}, seconds):
                 found[it.key().decode()].append(int(it.value()))
                 report.moved += 1
             rules = (history.wrong_sequence(key, found[key], range(sent[key])) for key in sent)
@@ -331,7 +334,9 @@ def main():
         prog="scripts/test chaos", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--binary")
-    parser.add_argument("--stock", action="store_true")
+    kind = parser.add_mutually_exclusive_group()
+    kind.add_argument("--stock", action="store_true")
+    kind.add_argument("--tiered", action="store_true", help="tier the topics to a faulty store")
     parser.add_argument("--memory", type=int, metavar="MIB", help="in a cgroup of this size; needs root")
     parser.add_argument("--minutes", type=float, default=60)
     parser.add_argument("--seed", type=int, default=1)
@@ -348,13 +353,18 @@ def main():
             broker = server.Broker(work / "uringlog", arguments.binary, "auto", "device",
                                    arguments.shards, settings)
         pressure = arguments.memory and small_memory.Pressure(broker, arguments.memory, undo)
+        tier = arguments.tiered and tiering.Tiering(broker, PLACES, arguments.seed, undo)
         broker.start()
         if pressure:
             pressure.start()
         chaos = Chaos(broker, arguments, work)
         try:
             chaos.start()
+            if tier:
+                tier.start()
             chaos.kill_until_the_end()
+            if tier:
+                tier.check(report)
             if pressure:
                 pressure.check(report)
             report.equal("records that the copiers have not copied", chaos.drain(), 0)

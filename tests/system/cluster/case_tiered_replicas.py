@@ -210,6 +210,8 @@ def other_records_with_the_same_offsets_and_epochs_are_not_adopted(scene, leader
     topic, store = scene.create(leader, former), scene.bucket.store
     values = scene.fill(0, 2)
     former.stop()
+    # Both steps begin leader epoch 1.
+    scene.lead(leader)
     command(former, "cluster", "leave", "--accept-loss")
     former.flags["remote"] += "-former"
     alone = scene.admin.through(make_standalone(former).start().address)
@@ -220,7 +222,8 @@ def other_records_with_the_same_offsets_and_epochs_are_not_adopted(scene, leader
         store.put(key.replace("-former", ""), store.get(key))
     values += scene.fill(2, 9)
     scene.wait_until_evicted(8, leader)
-    assert [replicas.epoch_entries(it.folder(topic)) for it in (leader, former)] == [[(0, 0)]] * 2
+    for node in (leader, former):
+        assert replicas.epoch_entries(node.folder(topic)) == [(0, 0), (1, 2)]
     [new] = scene.join(1)
     scene.lead(leader, new)
     scene.require(values, leader, new)

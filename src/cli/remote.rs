@@ -104,6 +104,7 @@ fn download_lines(directory: &Path, done: &Downloaded) -> Vec<String> {
     )];
     if !done.switched_off.is_empty() {
         lines.push(format!("tiering is now off for {}", names(&done.switched_off).join(", ")));
+        lines.push("a topic's objects stay until you set remote.log.delete.on.disable=true".into());
     }
     let tiered = names(&done.still_tiered).join(", ");
     lines.push(match (done.is_ready_for_kafka, tiered.is_empty() || !done.is_member) {

@@ -10,7 +10,7 @@ use crate::format::remote::CATALOG_NAME;
 use crate::inspect::explain;
 use crate::inspect::places::root_of;
 
-/// The records that the folder lacks. A directory that only Apache Kafka has tiered needs no catalog.
+/// The records that the folder lacks. A directory that only Kafka has tiered needs no catalog.
 pub(super) fn find(folder: &Path) -> Option<RemoteRecords> {
     let root = root_of(folder);
     let has_bucket = remote_guard::exists(&root) || remote::location(&root).is_some();

@@ -11,6 +11,7 @@ use crate::broker::files::log_files::{LogFiles, SegmentReader};
 use crate::disk::log_file::{LogFile, read_whole};
 use crate::format::batch::Codec;
 use crate::format::checkpoint::EPOCHS_NAME;
+use crate::format::index::TimeEntry;
 use crate::format::kraft::{ConfigResource, MetadataRecord};
 use crate::format::kraft_snapshot::SnapshotId;
 use crate::format::names::{FileKind, SegmentFile, TopicName};
@@ -23,6 +24,7 @@ use crate::units::ByteCount;
 /// Keeps a batch far below the size that a controller reads.
 const BATCH_RECORDS_MAX: usize = 1000;
 
+/// `topics` must not be empty.
 pub(super) fn run(root: &Path, topics: &[TopicName]) -> Result<(), RemoteError> {
     let folder = metadata_folder(root);
     let SnapshotId { end: base, epoch } = log_end(&folder)?;
@@ -42,7 +44,10 @@ pub(super) fn run(root: &Path, topics: &[TopicName]) -> Result<(), RemoteError> 
     }
     let path = |kind| folder.join(SegmentFile::new(base, kind).to_string());
     root::write(&path(FileKind::Index), &[], PUBLIC)?;
-    root::write(&path(FileKind::TimeIndex), &[], PUBLIC)?;
+    // A closed time index ends with the largest timestamp, which the first batch has already.
+    let last = u32::try_from(topics.len().min(BATCH_RECORDS_MAX) - 1).expect("a batch is small");
+    let closing = TimeEntry { timestamp: time.0, relative_offset: last };
+    root::write(&path(FileKind::TimeIndex), &closing.encode(), PUBLIC)?;
     Ok(root::write(&path(FileKind::Log), &bytes, PUBLIC)?)
 }
 

@@ -42,7 +42,7 @@ def serves_without_bucket(trial, server, wanted):
         equal(server.read_all(), wanted)
         [topic] = server.cli("topic", "describe", "events")
         assert "remote.storage.enable" not in topic["configs"]
-    equal([it for it in ("not clean", "events-0") if it in server.said()], [])
+    equal([it for it in ("not clean", "events-0", "__cluster_metadata") if it in server.said()], [])
 
 
 @case
@@ -101,7 +101,9 @@ def a_download_cuts_a_segment_that_overlaps_the_local_ones(trial):
     remote(trial, "repair", server).ends(0, "lists 2 segments")
     remote(trial, "download", server).ends(0)
     equal([it.base for it in record_batch.split(server.segments()[1].read_bytes())], [4, 5])
-    stopped(server.start())
+    # The opening of the partition gives the segment 6 its indexes.
+    with server.running():
+        equal(server.starts(), (0, 0))
     serves_without_bucket(trial, server, COMMITTED)
 
 

@@ -166,8 +166,8 @@ impl<D, V: Clone, E: Clone> Cache<D, V, E> {
         had_entries && self.entries.is_empty()
     }
 
-    /// A reader needs its tables and a block at once, so waiting for the memory of tables could last
-    /// for ever. Blocks therefore always get half of the limit, and a single one any size.
+    /// A reader needs its tables and a block at once, so waiting for the memory of tables could
+    /// last for ever. Blocks therefore always get half of the limit, and a single one any size.
     fn may_exceed_limit(&self, bytes: u64) -> bool {
         let passing = self
             .entries

@@ -33,7 +33,8 @@ const AHEAD_BLOCKS_MAX: usize = 20;
 const POLL_EVERY: Duration = Duration::from_millis(50);
 
 const REMEDY: &str = "put the object back, for example from the bucket's versions. To give up its \
-    records instead, stop the server and run `uringlog remote repair --accept-loss` on its directory";
+    records instead, stop the server and run `uringlog remote repair --accept-loss` on its \
+    directory";
 
 /// The state of all reads from the bucket.
 pub(super) struct Downloads {

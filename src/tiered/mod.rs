@@ -1,5 +1,6 @@
 //! The bucket of the tiered topics: how a segment is packed, stored, checked and read. Requests to
-//! the store block, and run on this layer's threads or in a command. `broker::tiering` decides when.
+//! the store block, and run on this layer's threads or in a command. `broker::tiering` decides
+//! when.
 //!
 //! This module is not a stable interface.
 

@@ -123,7 +123,8 @@ impl LocalSegment {
         Ok(Packed { manifest, log, log_md5, indexes })
     }
 
-    /// The snapshot at the segment's end, if its file is missing or damaged and the batches are not.
+    /// The snapshot at the segment's end, if its file is missing or damaged and the batches are
+    /// not.
     pub fn rebuild_lost_snapshot(&self, now: Timestamp) -> Option<Vec<u8>> {
         let stored = self.read(SegmentFile::new(self.info.next_base, FileKind::Snapshot)).ok()?;
         producer_snapshot::decode(&stored).err()?;

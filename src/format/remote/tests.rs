@@ -16,7 +16,7 @@ fn segment(base: u64, end: u64) -> RemoteSegment {
 }
 
 fn catalog(segments: &[(u64, u64)]) -> Catalog {
-    let (topic, topic_id) = (TopicName::new("a-b").unwrap(), TopicId([7; 16]));
+    let (topic, topic_id) = (TopicName::new("a-b").expect("a valid name"), TopicId([7; 16]));
     let partition = RemotePartition { topic, topic_id, partition: PartitionId(3) };
     let mut catalog = Catalog::new(partition, Offset(0));
     segments.iter().for_each(|it| catalog.push(segment(it.0, it.1)));

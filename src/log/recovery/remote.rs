@@ -68,8 +68,8 @@ fn logs(listed: &[Listed]) -> impl DoubleEndedIterator<Item = (Offset, ByteCount
 }
 
 impl PartitionLog {
-    /// Lowers the log start to the catalog's. `noted` is where the file of epochs began, which shows
-    /// how far Kafka's retention has come if Kafka has had the folder.
+    /// Lowers the log start to the catalog's. `noted` is where the file of epochs began, which
+    /// shows how far Kafka's retention has come if Kafka has had the folder.
     pub(super) fn attach_catalog(
         &mut self,
         files: &mut Files<'_>,

@@ -130,7 +130,12 @@ impl Lookups<'_> {
         found.into_iter().map(|(_, it)| Ok(it?.offset)).collect()
     }
 
-    async fn by_time(&self, context: &Context, ms: i64, asker: Asker) -> Result<Vec<i64>, RestError> {
+    async fn by_time(
+        &self,
+        context: &Context,
+        ms: i64,
+        asker: Asker,
+    ) -> Result<Vec<i64>, RestError> {
         let began = Instant::now();
         let may_retry = || context.gateway.has_bucket() && began.elapsed() < BUCKET_WAIT_MAX;
         loop {

@@ -311,10 +311,11 @@ impl PartitionLog {
         }
     }
 
-    /// Whether no file name says the log start, because it lies in the bucket or inside a segment,
-    /// or deleted ones still have their names. Such logs need a line in the checkpoint file.
+    /// Whether no file name says the log start, because it lies inside a segment, deleted ones
+    /// still have their names, or a catalog may list earlier ones. Such logs need a checkpoint.
     pub fn needs_log_start_checkpoint(&self) -> bool {
-        self.cursors.log_start != self.first_base() || self.housekeeping.is_renaming()
+        let has_catalog = self.catalog().is_some() || !self.is_catalog_stored();
+        has_catalog || self.first_base() < self.cursors.log_start || self.housekeeping.is_renaming()
     }
 
     /// Where the log of `epoch` ended: the largest known epoch at or below it, and the offset after

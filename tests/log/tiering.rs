@@ -185,6 +185,14 @@ fn an_abort_of_evicted_records_survives_the_loss_of_the_first_snapshot() {
 }
 
 #[test]
+fn a_deletion_up_to_the_local_start_is_checkpointed() {
+    let mut store = filled(1, Durability::Device);
+    evict_before(&mut store, 4);
+    store.log.advance_log_start(Offset(4)).expect("it is below the high watermark");
+    assert_eq!(store.log.offset_copy().log_start, Offset(4), "the stored catalog starts at 0");
+}
+
+#[test]
 fn lost_local_files_never_hide_the_records_in_the_bucket() {
     let (fourth, fifth) = ("00000000000000000004.log", "00000000000000000005.log");
     let without = |names: &[&str]| {

@@ -73,7 +73,8 @@ impl Described {
     }
 
     fn without_secret(mut self) -> Described {
-        if self.is_sensitive() {
+        let has_keys = |value: &String| super::remote::may_hold_keys(self.name, value);
+        if self.is_sensitive() || self.value.as_ref().is_some_and(has_keys) {
             self.value = None;
             self.synonyms.iter_mut().for_each(|synonym| synonym.value = None);
         }

@@ -121,14 +121,17 @@ impl ServerConfig {
     }
 }
 
-/// Whether a setting was written for Kafka's plugin while nothing switches tiered storage on. Such
-/// a setting never keeps the server from starting.
+/// Whether a setting was written for Kafka's tiered storage while nothing switches that on. Such a
+/// setting never keeps the server from starting.
 pub(super) fn is_left_over(setting: &Given, all: &[Given]) -> bool {
     let switches_on = |it: &Given| match it.name.as_str() {
         ENABLE => it.value.eq_ignore_ascii_case("true"),
         name => matches!(name, LOCATION | "remote"),
     };
-    setting.is_kafkas && setting.name.starts_with("rsm.config.") && !all.iter().any(switches_on)
+    let families = ["rsm.config.", "remote.log.manager.", "log.local.retention."];
+    let is_of_tiering = families.iter().any(|it| setting.name.starts_with(it))
+        || (setting.name == ENABLE && setting.value.is_empty());
+    setting.is_kafkas && is_of_tiering && !all.iter().any(switches_on)
 }
 
 /// Whether a value looks like a URL with a login or a signature, and so must not be shown.

@@ -9,8 +9,8 @@ use super::source::{Given, Origin};
 use super::unread::Protection;
 use super::value::Kind;
 use super::{
-    ConfigFault, LISTEN, Notes, Providers, cluster_security, durability_setting, listeners,
-    not_a_setting, prefixed, refusals, remote, table,
+    ConfigFault, LISTEN, Notes, Providers, check_one, cluster_security, durability_setting,
+    listeners, not_a_setting, prefixed, refusals, remote, table,
 };
 use crate::log::config::Durability;
 use crate::security::PEM_AS_PATH;
@@ -50,7 +50,16 @@ pub(super) fn sift(
     let (mut obeyed, mut faults) = (Vec::new(), Vec::new());
     for setting in &given {
         let Given { name, value, origin, .. } = setting;
-        match judge(setting, &given, mode, providers) {
+        let judged = judge(setting, &given, mode, providers);
+        let is_faulty = || match &judged {
+            Ok(Treatment::Obeyed(own)) => check_one(own.clone(), mode).is_err(),
+            other => other.is_err(),
+        };
+        if remote::is_left_over(setting, &given) && is_faulty() {
+            notes.ignored.push((origin.clone(), name.clone(), "tiered storage is off"));
+            continue;
+        }
+        match judged {
             Ok(Treatment::Obeyed(own)) => obeyed.push(own),
             Ok(Treatment::Ignored(why)) => {
                 let base = prefixed::split(name).map_or(name.as_str(), |it| it.base);
@@ -67,9 +76,6 @@ pub(super) fn sift(
                 notes.not_read(protection.or(Protection::of(name, value)), fault, warning);
             }
             Ok(Treatment::ReadElsewhere) => {}
-            Err(_) if remote::is_left_over(setting, &given) => {
-                notes.ignored.push((origin.clone(), name.clone(), "tiered storage is off"));
-            }
             Err(fault) => faults.push(fault),
         }
     }

@@ -21,7 +21,12 @@ pub struct Remote {
 pub(super) fn examine(config: &ServerConfig, location: &Location) -> Remote {
     let mut out = Lines(String::new());
     out.line("bucket", &location.to_string());
-    let tried = config.open_bucket(location).map_err(Box::from).and_then(|bucket| {
+    // Without tiered storage only backups use the bucket, and they read no server's settings.
+    let opened = match config.remote() {
+        Some(_) => config.open_bucket(location),
+        None => Bucket::open(location),
+    };
+    let tried = opened.map_err(Box::from).and_then(|bucket| {
         let tried = probe(&bucket);
         out.line("  endpoint", &bucket.endpoint());
         out.line("  credentials", &format!("from {}", bucket.credentials_source()));

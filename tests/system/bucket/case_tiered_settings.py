@@ -184,6 +184,8 @@ def config_check_judges_the_bucket_without_a_request(trial):
         (aiven.replace("s3.S3Storage", "gcs.GcsStorage"), 1, "only stores with the S3 API"),
         (aiven + keys(""), 1, "set both"),
         (unused + "rsm.config.encryption.enabled=true", 0, "bucket.name has no effect"),
+        (unused + "remote.log.manager.copy.max.bytes.per.second=5", 0, "has no effect"),
+        (unused + "remote.log.storage.system.enable=", 0, "has no effect"),
     ):
         file.write_text(text)
         equal(trial.run("config", "check", file).ends(code, words).requests, [])

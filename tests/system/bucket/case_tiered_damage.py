@@ -14,7 +14,7 @@ from system.bucket.trial import case, flipped, full_case
 from system.support import fetching, record_batch
 
 
-@case
+@full_case
 def a_damaged_segment_is_neither_uploaded_nor_evicted(trial):
     server = TieredServer(trial).start().create_tiered(configs=LOCAL).fill(13)
     equal(server.stop(), 0)
@@ -39,7 +39,7 @@ def a_segment_that_is_damaged_after_its_upload_is_read_from_the_bucket(trial):
     assert server.proxy.kinds["GET log"]
 
 
-@case
+@full_case
 def damaged_indexes_are_rebuilt_before_the_upload(trial):
     server = TieredServer(trial).start()
     server.create_tiered(configs=LOCAL | {"index.interval.bytes": 100}).fill(13)
@@ -67,7 +67,7 @@ def change_before_eviction(trial, change):
         assert trial.store.get(key) != changed, key
 
 
-@case
+@full_case
 def an_object_that_changes_before_the_eviction_is_uploaded_again(trial):
     change_before_eviction(trial, flipped)
 
@@ -112,7 +112,7 @@ def each_kind_of_damage_to_an_object_is_named(trial):
     damage_after_eviction(trial, changes)
 
 
-@case
+@full_case
 def a_damaged_missing_or_outdated_catalog_takes_only_its_partition_offline(trial):
     server = evicted(trial, NO_DELAY, count=5)
     catalog = server.folder("events") / CATALOG

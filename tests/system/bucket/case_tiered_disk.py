@@ -12,7 +12,7 @@ from confluent_kafka import Producer
 from system.bucket import proxy
 from system.bucket.source import equal
 from system.bucket.tiered import KEPT, TieredServer, time_of
-from system.bucket.trial import Skipped, case, full_case
+from system.bucket.trial import Skipped, full_case
 from system.support import fetching, lib, raw, reading, record_batch
 
 RECORD_BYTES = 50_000
@@ -87,7 +87,7 @@ def fill_and_drain(trial, configs, restarts, **flags):
         compare(server.restart(), range(2 * count))
 
 
-@case
+@full_case
 def a_disk_fills_while_the_store_is_away_and_drains_when_it_is_back(trial):
     fill_and_drain(trial, {}, restarts=False)
 

@@ -56,7 +56,7 @@ def a_hanging_download_holds_up_no_local_partition_and_no_stop(trial):
         equal(server.stop(), 0)
 
 
-@case
+@full_case
 def a_download_wakes_the_fetch_that_waits_for_it(trial):
     server = evicted(trial, shards=2)
     hold = server.hold("GET log")
@@ -70,12 +70,12 @@ def a_download_wakes_the_fetch_that_waits_for_it(trial):
         equal(next(record_batch.split(answer.records)).base, 5)
 
 
-@case
+@full_case
 def a_fetch_for_more_bytes_than_a_cold_segment_has_does_not_wait(trial):
     assert evicted(trial).fetch(3, bytes_min=5000, wait_ms=600_000).records
 
 
-@case
+@full_case
 def consumers_that_retry_at_once_do_not_flood_a_failing_store(trial):
     server = evicted(trial, attempts=1)
     server.proxy.rule, before = (proxy.error(500, "InternalError"), len(server.proxy.requests))

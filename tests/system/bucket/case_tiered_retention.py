@@ -60,7 +60,7 @@ def delete_records_works_inside_remote_and_local_segments(trial):
     check_start(server.fill(6).wait_until_evicted().restart(), 13, 21)
 
 
-@case
+@full_case
 def delete_records_overtakes_an_upload_and_a_download(trial):
     server = evicted(trial, NO_DELAY)
     hold = server.hold("GET log")
@@ -126,7 +126,7 @@ def records_expire_while_the_store_is_away(trial):
     check_start(server.wait_until_evicted().restart(), 16, 25)
 
 
-@case
+@full_case
 def tiering_is_paused_switched_off_and_switched_on_again(trial):
     server = evicted(trial, NO_DELAY)
     refused = (
@@ -162,7 +162,7 @@ def the_deletion_after_a_switch_off_spares_the_objects_of_the_next_switch_on(tri
     server.start().check_evicted(13)
 
 
-@case
+@full_case
 def a_fetch_in_a_gap_of_a_formerly_compacted_topic_finds_the_next_record(trial):
     server = TieredServer(trial).start()
     compacted = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": 0.01}

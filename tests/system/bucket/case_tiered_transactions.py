@@ -91,7 +91,7 @@ def no_record_is_served_while_the_outcome_of_its_transaction_cannot_be_read(tria
     assert server.fetch(0).records
 
 
-@case
+@full_case
 def a_committed_read_does_not_download_the_indexes_of_all_later_segments(trial):
     server = started(trial)
     for _ in range(20):
@@ -120,7 +120,7 @@ def interleaved_transactions_read_the_same_wherever_the_border_is(trial):
         check_aborted(server.restart(), ended[False])
 
 
-@case
+@full_case
 def lost_snapshots_and_a_damaged_transaction_index_are_rebuilt_for_the_upload(trial):
     server = started(trial, LOCAL)
     aborted = [Transaction(server, "aborted").write(6).end(commits=False) for _ in range(2)]

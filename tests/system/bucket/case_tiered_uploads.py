@@ -61,7 +61,7 @@ def kills_at_random_moments_behind_a_faulty_proxy_leave_no_gap(trial):
     check_after_kills(server, 481)
 
 
-@case
+@full_case
 def segments_that_a_crash_brings_back_are_evicted_again(trial):
     server = TieredServer(trial).start().create_tiered(configs=KEPT).fill(13).wait_until_uploaded()
     saved = {it: it.read_bytes() for it in server.folder("events").glob("*0[48].log")}
@@ -71,7 +71,7 @@ def segments_that_a_crash_brings_back_are_evicted_again(trial):
     server.start().check_evicted(13)
 
 
-@case
+@full_case
 def lost_answers_cut_bodies_and_throttling_are_retried(trial):
     server = evicted(trial, count=1)
     faults = (proxy.lose_response, proxy.cut_body, proxy.error(503, "SlowDown"))
@@ -80,7 +80,7 @@ def lost_answers_cut_bodies_and_throttling_are_retried(trial):
         server.fill(4).check_evicted(5 + 4 * number)
 
 
-@case
+@full_case
 def a_hanging_upload_holds_up_no_producer_no_other_topic_and_no_stop(trial):
     server = evicted(trial, count=1)
     hold = server.hold("PUT log", is_applied=False)
@@ -145,7 +145,7 @@ def a_server_works_while_the_store_is_away_and_resets_no_consumer(trial):
     server.check_evicted(21)
 
 
-@case
+@full_case
 def a_start_without_the_bucket_forgets_nothing(trial):
     server = evicted(trial)
     server.flags["remote"] = None
@@ -156,7 +156,7 @@ def a_start_without_the_bucket_forgets_nothing(trial):
     server.start().check_evicted(17)
 
 
-@case
+@full_case
 def an_upload_that_the_catalog_does_not_list_is_repeated_under_the_same_keys(trial):
     server = TieredServer(trial).start().create_tiered(configs=KEPT).fill(13).wait_until_uploaded()
     catalog = server.folder("events") / CATALOG

@@ -1,6 +1,7 @@
 """Tiered topics whose replicas are on uringlog brokers with one bucket."""
 
 import functools
+import random
 import shutil
 
 from system.bucket import proxy, tiered
@@ -265,6 +266,36 @@ def switching_off_moves_every_replica_to_the_local_start_of_the_leader(scene, le
     scene.fill(9, 13)
     scene.wait_until_evicted(12, leader, follower)
     assert fetch(follower.address, topic, 0, 12).LogStartOffset == 8
+
+
+@tiered_case()
+def switching_off_after_a_download_on_each_replica_keeps_all_records(scene, leader, follower):
+    topic, values = scene.create(leader, follower), scene.fill(0, 9)
+    scene.wait_until_evicted(8, leader, follower)
+    scene.configure({"remote.log.copy.disable": "true", **tiered.KEPT})
+    for node in (follower, leader):
+        node.stop()
+        command(node, "remote", "download")
+        scene.require(values, node.start())
+    scene.configure({"remote.storage.enable": "false", "remote.log.delete.on.disable": "true"})
+    catalogs = [it.folder(topic) / tiered.CATALOG for it in (leader, follower)]
+    lib.wait_until(lambda: not any(it.exists() for it in catalogs), "the catalogs to go")
+    scene.require(values, leader, follower)
+
+
+@tiered_case()
+def damage_at_the_local_start_is_healed_and_not_uploaded(scene, leader, follower):
+    topic, values = scene.create(leader, follower), scene.fill(0, 12)
+    scene.wait_until_evicted(8, leader, follower)
+    scene.cluster.wait_until_equal(topic)
+    follower.stop()
+    assert replicas.damage(follower.folder(topic), random.Random(1))
+    follower.start()
+    scene.lead(follower, leader)
+    values += scene.fill(12, 13)
+    scene.wait_until_evicted(12, leader, follower)
+    assert "damage" in follower.said()
+    scene.require(values, leader, follower)
 
 
 @tiered_case(needs=RUNNING)

@@ -179,6 +179,7 @@ impl Partition {
     ) -> Result<(), BackupError> {
         for name in names {
             let is_extra = [loss_report::FILE_NAME, "quorum-state"].contains(&name.as_str())
+                || name == loss_report::REMOTE_FILE_NAME
                 || name.ends_with(QUARANTINE_SUFFIX)
                 || SnapshotId::parse(name).is_some_and(|it| it.end <= end);
             if is_extra {

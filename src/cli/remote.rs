@@ -79,7 +79,7 @@ fn load_config(file: Option<&Path>) -> Result<ServerConfig, String> {
     ServerConfig::load(&sources).map_err(|it| it.to_string())
 }
 
-/// The bucket that the option names, or else the directory's, or else that of the settings.
+/// The bucket that the option names, or else the one of the directory and the settings.
 fn open_bucket(
     root: &Path,
     url: Option<&Path>,
@@ -89,7 +89,15 @@ fn open_bucket(
     let location = match url.map(Location::of).transpose().map_err(|it| it.to_string())? {
         Some(None) => return Err("write --remote as s3://BUCKET/PREFIX".to_owned()),
         Some(named) => named,
-        None => location(root).or_else(|| config.remote()),
+        None => match (location(root), config.remote()) {
+            (Some(used), Some(set)) if used != set => {
+                return Err(format!(
+                    "the directory last used {used}, but the settings name {set}; choose one with \
+                     --remote"
+                ));
+            }
+            (used, set) => used.or(set),
+        },
     };
     location.map(|it| config.open_bucket(&it)).transpose().map_err(|it| it.to_string())
 }

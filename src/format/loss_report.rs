@@ -19,8 +19,8 @@ use crate::units::{ByteCount, LeaderEpoch, Offset, Position, ProducerId, Timesta
 
 /// Its name in a partition's directory; for a journal, in the data directory.
 pub const FILE_NAME: &str = "lost.jsonl";
-/// A replica's report of the records that its bucket has lost. It would try to fetch those in
-/// [`FILE_NAME`] from its leader.
+/// The report of the tiered records that the operator has given up. A replica has them only here,
+/// because it would try to fetch those in [`FILE_NAME`] from its leader.
 pub const REMOTE_FILE_NAME: &str = "lost-remote.jsonl";
 
 const VERSION: u64 = 1;

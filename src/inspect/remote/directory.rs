@@ -10,8 +10,9 @@ use crate::broker::files::directory::{
 };
 use crate::broker::files::foreign_start::noted_start;
 use crate::broker::files::recovery_checkpoints::RecoveryCheckpoints;
-use crate::broker::files::{member, offset_copies};
+use crate::broker::files::{member, offset_copies, remote};
 use crate::broker::metadata::image::Image;
+use crate::bucket::Bucket;
 use crate::disk::lock::DirectoryLock;
 use crate::disk::log_file::read_whole;
 use crate::format::checkpoint::{EPOCHS_NAME, FIRST_DIRTY, LOG_STARTS, RECOVERY_POINTS};
@@ -25,6 +26,7 @@ use crate::inspect::convert::root::{self, PUBLIC, give_to_owner};
 use crate::inspect::image;
 use crate::log::epochs::LeaderEpochs;
 use crate::shard::now;
+use crate::tiered::owner::{self, Owner};
 use crate::units::{ByteCount, Offset, TopicId};
 
 /// The files at the root that the server's own code writes for these commands.
@@ -43,6 +45,7 @@ pub(super) struct Stopped {
     pub root: DataDirectory,
     pub image: Image,
     pub is_member: bool,
+    cluster_id: String,
     checkpoints: Checkpoints,
 }
 
@@ -69,7 +72,25 @@ impl Stopped {
             Some(_) | None => image::read(&folder).map(|it| it.image),
         };
         let image = image.map_err(ConvertError::from)?;
-        Ok(Stopped { checkpoints: root.checkpoints(), root, image, is_member })
+        let cluster_id = identity.cluster_id;
+        Ok(Stopped { checkpoints: root.checkpoints(), root, image, is_member, cluster_id })
+    }
+
+    /// Fails unless the prefix is this cluster's. Another store may have a bucket of the same name,
+    /// and the absence of objects there is no loss.
+    pub fn check_prefix(&self, bucket: &Bucket) -> Result<(), RemoteError> {
+        let found = Owner::read(bucket)?.and_then(Result::ok).map(|it| it.cluster_id);
+        let last = remote::last_cluster_id(self.root.path());
+        if found.is_some_and(|it| it == self.cluster_id || Some(it) == last) {
+            return Ok(());
+        }
+        Err(RemoteError::Refused(format!(
+            "{} has neither the partition's objects nor this cluster's {}; check --remote and the \
+             store's endpoint. If the whole prefix is lost, run `uringlog remote claim` on the \
+             directory first",
+            bucket.location(),
+            owner::KEY
+        )))
     }
 
     /// The folders of these topics, or of all if none is named.

@@ -13,14 +13,15 @@ use indicatif::{HumanBytes, ProgressBar};
 
 use super::directory::{Folder, Stopped};
 use super::side_files::SideFiles;
-use super::{READS_MAX, RemoteError, failed, staging, switch_off};
+use super::{READS_MAX, RemoteError, failed, local_damage, staging, switch_off};
 use crate::broker::files::catalog::{self, StoredCatalog};
 use crate::broker::files::{remote_guard, tiered};
 use crate::bucket::Bucket;
 use crate::config::{ServerConfig, Tiering, TopicConfigs};
+use crate::disk::log_file::read_whole;
 use crate::disk::parallel;
 use crate::format::checkpoint::EPOCHS_NAME;
-use crate::format::names::TopicName;
+use crate::format::names::{FileKind, SegmentFile, TopicName};
 use crate::format::remote::{ObjectKind, Span};
 use crate::inspect::progress;
 use crate::log::epochs::LeaderEpochs;
@@ -72,6 +73,8 @@ struct Partition {
     folder: Folder,
     stored: StoredCatalog,
     spans: Vec<Span>,
+    /// The spans for each local segment that is damaged or gone.
+    replacements: Vec<Vec<Span>>,
 }
 
 /// Downloads, or finishes an earlier run.
@@ -84,9 +87,9 @@ pub fn download(options: &DownloadOptions<'_>) -> Result<Downloaded, RemoteError
     let partitions = folders.filter_map(|it| Partition::read(&stopped, it).transpose());
     let partitions = partitions.collect::<Result<Vec<_>, _>>()?;
     check_recovered(&stopped)?;
-    let lacking = Vec::from_iter(partitions.iter().filter(|it| !it.spans.is_empty()));
+    let lacking = Vec::from_iter(partitions.iter().filter(|it| it.lacking().next().is_some()));
     check_space(&lacking)?;
-    let sizes = lacking.iter().flat_map(|it| &it.spans).map(|it| it.segment.size.0);
+    let sizes = lacking.iter().flat_map(|it| it.lacking()).map(|it| it.segment.size.0);
     let mut done = Downloaded {
         partitions: lacking.len(),
         segments: sizes.clone().count(),
@@ -134,7 +137,12 @@ impl Partition {
                  `uringlog topic trim {topic} --partition {number} --before {end}`"
             )));
         }
-        Ok(Some(Partition { folder, stored, spans }))
+        let replacements = local_damage::replacements(&folder, &stored.catalog)?;
+        Ok(Some(Partition { folder, stored, spans, replacements }))
+    }
+
+    fn lacking(&self) -> impl Iterator<Item = &Span> + Clone {
+        self.spans.iter().chain(self.replacements.iter().flatten())
     }
 
     /// Returns the warnings.
@@ -145,10 +153,13 @@ impl Partition {
         bar: &ProgressBar,
     ) -> Result<Vec<String>, RemoteError> {
         let (folder, catalog) = (&self.folder, &self.stored.catalog);
-        let warnings = match self.spans.is_empty() {
+        let mut warnings = match self.spans.is_empty() {
             true => Vec::new(),
-            false => self.stage(stopped, options, bar)?,
+            false => self.stage(&self.spans, stopped, options, bar)?,
         };
+        for spans in &self.replacements {
+            warnings.extend(self.replace(spans, stopped, options, bar)?);
+        }
         stopped.set_log_start(folder, catalog.partition.topic_id, catalog.log_start)?;
         self.extend_epochs()?;
         // The local log grows backwards, so it has no gap at any time.
@@ -160,8 +171,38 @@ impl Partition {
         Ok(warnings)
     }
 
+    /// Replaces a local segment, and returns the warnings.
+    fn replace(
+        &self,
+        spans: &[Span],
+        stopped: &Stopped,
+        options: &DownloadOptions<'_>,
+        bar: &ProgressBar,
+    ) -> Result<Vec<String>, RemoteError> {
+        let (Folder { name, path, .. }, base) = (&self.folder, spans[0].segment.base);
+        let damage = format!("{name}: the local segment {base} was damaged or missing");
+        let stage = || self.stage(spans, stopped, options, bar);
+        // One wrong answer of the store is no reason to do without the copy.
+        let staged = match stage() {
+            Err(RemoteError::Refused(_)) => stage(),
+            staged => staged,
+        };
+        if let (Err(RemoteError::Refused(_)), Some(bucket)) = (&staged, options.bucket) {
+            stopped.check_prefix(bucket)?;
+            let remedy = "`uringlog repair` keeps the intact records";
+            return Ok(vec![format!("{damage}, and so is its copy in the bucket; {remedy}")]);
+        }
+        let mut warnings = staged?;
+        // In this order a kill leaves no overlap, but only a gap that the next run fills.
+        spans.iter().try_for_each(|it| staging::publish(path, *it))?;
+        warnings.push(format!("{damage}, so its copy in the bucket has replaced it"));
+        Ok(warnings)
+    }
+
+    /// Fails with [`RemoteError::Refused`] only if a `.log` object is missing or damaged.
     fn stage(
         &self,
+        spans: &[Span],
         stopped: &Stopped,
         options: &DownloadOptions<'_>,
         bar: &ProgressBar,
@@ -169,13 +210,15 @@ impl Partition {
         let (folder, partition) = (&self.folder.path, &self.stored.catalog.partition);
         let objects = Objects { bucket: options.bucket.ok_or(RemoteError::NoBucket)?, partition };
         let fetch = |span: &Span| staging::fetch_log(objects, folder, &span.segment, bar);
-        parallel::try_map(self.spans.iter(), READS_MAX, fetch)?;
+        parallel::try_map(spans.iter(), READS_MAX, fetch)?;
         let topic = stopped.image.topic_by_id(partition.topic_id);
         let overrides = topic.map(|it| it.overrides.clone()).unwrap_or_default();
         let config = TopicConfigs::new(options.config).resolve(&overrides);
         let (mut warnings, mut previous) = (Vec::new(), None::<SideFiles>);
-        for span in &self.spans {
+        for span in spans {
             let before = previous.filter(|it| it.end == span.segment.base).map(|it| it.snapshot);
+            let snapshot = SegmentFile::new(span.segment.base, FileKind::Snapshot).to_string();
+            let before = before.or_else(|| read_whole(&folder.join(snapshot)).ok());
             let uploaded = SideFiles::download(objects, &span.segment)?;
             if uploaded.is_none() {
                 let key = partition.key(&span.segment, ObjectKind::Indexes);
@@ -222,10 +265,11 @@ fn check_recovered(stopped: &Stopped) -> Result<(), RemoteError> {
 /// Folders may be links to other file systems.
 fn check_space(partitions: &[&Partition]) -> Result<(), RemoteError> {
     let mut by_device = BTreeMap::new();
-    for Partition { folder: Folder { path, .. }, spans, .. } in partitions {
+    for partition in partitions {
+        let path = &partition.folder.path;
         let device = path.metadata().map_err(failed(path))?.dev();
         let (_, needed) = by_device.entry(device).or_insert((path, FREE_BYTES_MIN));
-        for Span { segment, .. } in spans {
+        for Span { segment, .. } in partition.lacking() {
             let staged = staging::log_path(path, segment).metadata().map_or(0, |it| it.len());
             *needed += segment.size.0.saturating_sub(staged);
             *needed += segment.indexes_size() + SLACK_BYTES_PER_SEGMENT;

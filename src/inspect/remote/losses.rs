@@ -8,16 +8,16 @@ use super::directory::Folder;
 use super::{RemoteError, evidence, failed};
 use crate::broker::files::catalog::StoredCatalog;
 use crate::disk::log_file::read_whole;
-use crate::format::loss_report::{self, Entry, Loss, LossKind};
+use crate::format::loss_report::{Entry, FILE_NAME, Loss, LossKind, REMOTE_FILE_NAME};
 use crate::shard::now;
 use crate::tiered::objects::Objects;
 use crate::units::Offset;
 
-/// The report of a partition's losses.
+/// The losses that the operator has accepted. Those in `lost.jsonl` do not count, because the
+/// server also reports local segments there whose records the bucket still has.
 pub(super) struct Report<'a> {
     folder: &'a Folder,
-    name: &'static str,
-    text: Vec<u8>,
+    is_member: bool,
     /// The first offset of each reported gap, by its end.
     gaps: BTreeMap<Offset, Offset>,
 }
@@ -31,20 +31,12 @@ pub(super) fn gaps(stored: &StoredCatalog) -> Vec<Range<Offset>> {
 
 impl<'a> Report<'a> {
     pub fn load(folder: &'a Folder, is_member: bool) -> Result<Report<'a>, RemoteError> {
-        let name = if is_member { loss_report::REMOTE_FILE_NAME } else { loss_report::FILE_NAME };
-        let path = folder.path.join(name);
-        let mut text = match read_whole(&path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
-            read => read.map_err(failed(&path))?,
-        };
-        if text.last().is_some_and(|it| *it != b'\n') {
-            text.push(b'\n');
-        }
+        let text = read_lines(folder, REMOTE_FILE_NAME)?;
         let lines = String::from_utf8_lossy(&text);
         let losses = lines.lines().filter_map(Entry::parse).map(|it| it.loss);
         let missing = losses.filter(|it| it.kind == LossKind::Missing && it.from < it.to);
         let gaps = missing.filter_map(|it| it.to.zip(it.from)).collect();
-        Ok(Report { folder, name, text, gaps })
+        Ok(Report { folder, is_member, gaps })
     }
 
     /// The start of the reported gap that ends at this offset.
@@ -68,15 +60,18 @@ impl<'a> Report<'a> {
 
     /// Adds gaps durably, and returns the lines for the operator.
     pub fn add(
-        &mut self,
+        &self,
         objects: Option<Objects<'_>>,
         stored: &StoredCatalog,
         gaps: &[Range<Offset>],
     ) -> Result<Vec<String>, RemoteError> {
-        let (mut lines, name, (topic, partition)) = (Vec::new(), self.name, &self.folder.key);
+        let (mut lines, mut added) = (Vec::new(), Vec::new());
+        let names: &[&str] =
+            if self.is_member { &[REMOTE_FILE_NAME] } else { &[FILE_NAME, REMOTE_FILE_NAME] };
+        let (name, (topic, partition)) = (names[0], &self.folder.key);
         for &Range { start, end } in gaps {
             let loss = Loss { from: Some(start), to: Some(end), ..Loss::default() };
-            self.text.extend(Entry { loss, time: now(), epoch: None }.print().bytes());
+            added.extend(Entry { loss, time: now(), epoch: None }.print().bytes());
             lines.push(format!("the offsets {start} to before {end} are lost, as {name} records"));
             let before = start.0.checked_sub(1).map(Offset);
             let before = before.and_then(|it| stored.catalog.spans_from(it).next());
@@ -93,8 +88,25 @@ impl<'a> Report<'a> {
             }
         }
         if !gaps.is_empty() {
-            self.folder.write(name, &self.text)?;
+            for name in names {
+                let mut text = read_lines(self.folder, name)?;
+                text.extend_from_slice(&added);
+                self.folder.write(name, &text)?;
+            }
         }
         Ok(lines)
     }
+}
+
+/// Reads a report, which need not exist, and ends its last line.
+fn read_lines(folder: &Folder, name: &str) -> Result<Vec<u8>, RemoteError> {
+    let path = folder.path.join(name);
+    let mut text = match read_whole(&path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+        read => read.map_err(failed(&path))?,
+    };
+    if text.last().is_some_and(|it| *it != b'\n') {
+        text.push(b'\n');
+    }
+    Ok(text)
 }

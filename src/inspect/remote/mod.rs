@@ -5,6 +5,8 @@ mod directory;
 
 mod download;
 
+mod local_damage;
+
 mod staging;
 
 mod side_files;

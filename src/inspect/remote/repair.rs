@@ -110,7 +110,7 @@ impl Repair<'_> {
         let objects = self.options.bucket.map(|bucket| Objects { bucket, partition: &partition });
         let listing = self.list(objects)?;
         let start = self.stopped.log_start(self.folder, self.topic.id)?;
-        let mut report = Report::load(self.folder, self.stopped.is_member)?;
+        let report = Report::load(self.folder, self.stopped.is_member)?;
         let is_rebuilt = found.is_none();
         let mut stored = match found {
             Some(stored) => stored,
@@ -148,7 +148,7 @@ impl Repair<'_> {
             || tiered::remote_records(path, &self.topic.overrides, lines)?.is_some())
     }
 
-    /// A mistyped or forgotten `--remote` must not pass for the loss of all objects.
+    /// A wrong endpoint, or a wrong or forgotten `--remote`, must not pass for a total loss.
     fn list(&self, objects: Option<Objects<'_>>) -> Result<Vec<Object>, RemoteError> {
         let root = self.stopped.root.path();
         let Some(Objects { bucket, partition }) = objects else {
@@ -163,6 +163,7 @@ impl Repair<'_> {
                  --remote, or leave it out",
                 bucket.location()
             ))),
+            None if listing.is_empty() => self.stopped.check_prefix(bucket).map(|()| listing),
             None => Ok(listing),
         }
     }
@@ -194,18 +195,12 @@ impl Repair<'_> {
         let listing = (!self.options.accepts_loss).then_some(listing);
         let spans = Vec::from_iter(stored.evicted()).into_iter();
         let checked = parallel::try_map(spans, READS_MAX, |it| check(objects, listing, it))?;
-        let unusable = Vec::from_iter(checked.into_iter().flatten());
-        // A download saves an intact `.log`, but only once the lost ones are out of its way.
-        let has_lost_log = unusable.iter().any(|it| !it.is_log_intact);
         let (mut faults, mut dropped) = (Vec::new(), Vec::new());
-        for Unusable { span, error, is_log_intact } in unusable {
-            if self.options.accepts_loss && !(is_log_intact && has_lost_log) {
+        for Unusable { span, error, is_log_intact } in checked.into_iter().flatten() {
+            if is_log_intact {
+                faults.push(format!("{error}; `uringlog remote download` gets its records back"));
+            } else if self.options.accepts_loss {
                 dropped.push(span.segment.base);
-            } else if is_log_intact {
-                faults.push(format!(
-                    "{error}; `uringlog remote download` gets its records back, and another run \
-                     with --accept-loss gives them up"
-                ));
             } else {
                 faults.push(format!("{error}; {RESTORE_OR_ACCEPT}"));
             }

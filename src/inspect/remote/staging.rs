@@ -33,7 +33,7 @@ pub(super) fn fetch_log(
     bar: &ProgressBar,
 ) -> Result<(), RemoteError> {
     let path = log_path(folder, segment);
-    if is_complete(&path, segment).unwrap_or(false) {
+    if !path.is_symlink() && has_bytes_of(&path, segment).unwrap_or(false) {
         bar.inc(segment.size.0);
         return Ok(());
     }
@@ -124,9 +124,10 @@ fn create(path: &Path) -> Result<File, RemoteError> {
     give_to_owner(path).map(|()| file).map_err(failed(path))
 }
 
-fn is_complete(path: &Path, segment: &RemoteSegment) -> io::Result<bool> {
+/// Whether a file equals the segment's `.log` object.
+pub(super) fn has_bytes_of(path: &Path, segment: &RemoteSegment) -> io::Result<bool> {
     let (mut file, length) = open_regular(path)?;
-    if length != segment.size.0 || path.is_symlink() {
+    if length != segment.size.0 {
         return Ok(false);
     }
     let (mut md5, mut buffer) = (Md5::new(), vec![0; usize_of(RANGE_BYTES.min(length))]);

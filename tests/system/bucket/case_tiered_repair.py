@@ -5,7 +5,7 @@ import json
 from system.bucket import tiered
 from system.bucket.case_tiered_tools import GUARD, remote, stopped
 from system.bucket.source import equal
-from system.bucket.tiered import CATALOG, TieredServer, records
+from system.bucket.tiered import CATALOG, KEPT, TieredServer, records
 from system.bucket.tiered_sample import evict, fill_with_transactions
 from system.bucket.trial import case, flipped, full_case
 from system.support import raw, record_batch
@@ -106,6 +106,55 @@ def an_intact_log_is_not_given_up_with_a_lost_one(trial):
 
 
 @full_case
+def an_intact_log_is_not_given_up_for_its_indexes(trial):
+    server = stopped(tiered.evicted(trial))
+    trial.store.delete(server.objects("indexes")[1])
+    remote(trial, "repair", server, "--accept-loss").ends(1, "remote download", "0 changed")
+    remote(trial, "download", server).ends(0)
+    equal(server.start().read_all(), records(0, 13))
+
+
+@full_case
+def only_a_loss_that_the_operator_has_accepted_stays_a_gap(trial):
+    server = TieredServer(trial).start().create_tiered(configs=KEPT).fill(17).wait_until_uploaded()
+    stopped(server).segments()[1].unlink()
+    equal(server.start().evict().read_all(), records(0, 17))
+    equal(losses(stopped(server)), [(4, 8)])
+    trial.store.delete(server.objects("log")[3])
+    remote(trial, "repair", server, "--accept-loss").ends(0)
+    trial.backup(server)
+    restored = TieredServer(trial)
+    trial.try_restore(restored).ends(0)
+    (restored.folder("events") / CATALOG).unlink()
+    remote(trial, "repair", restored).ends(0)
+    equal(restored.start().read_all(), records(0, 12) + records(16, 17))
+
+
+@full_case
+def an_empty_prefix_is_a_loss_only_after_a_claim(trial):
+    server = stopped(tiered.evicted(trial))
+    # A wrong endpoint with a bucket of the same name looks like this.
+    for key in trial.store.objects(f"{trial.prefix}/"):
+        trial.store.delete(key)
+    run = remote(trial, "repair", server, "--accept-loss")
+    run.ends(1, "endpoint", "uringlog remote claim", "0 changed")
+    trial.run("remote", "claim", server.data).ends(0)
+    remote(trial, "repair", server, "--accept-loss").ends(0, "starts at 12")
+
+
+@full_case
+def of_two_prefixes_none_is_guessed(trial):
+    server, file = stopped(tiered.evicted(trial)), trial.work / "server.properties"
+    for key in server.objects():
+        trial.store.put(key.replace(trial.prefix, f"{trial.prefix}-new", 1), trial.store.get(key))
+        trial.store.delete(key)
+    url, options = f"{trial.url}-new", ("--accept-loss", "--config", file)
+    file.write_text(f"uringlog.remote={url}\n")
+    remote(trial, "repair", server, *options).ends(1, url, "--remote")
+    remote(trial, "repair", server, *options, "--remote", url).ends(0, "0 changed")
+
+
+@full_case
 def a_partition_whose_objects_are_all_gone_serves_its_local_records(trial):
     server = stopped(tiered.evicted(trial))
     (server.folder("events") / CATALOG).unlink()
@@ -120,7 +169,7 @@ def a_partition_whose_objects_are_all_gone_serves_its_local_records(trial):
     # An older checkpoint claims those records again, although they no longer belong to the log.
     (server.data / "log-start-offset-checkpoint.tmp").unlink()
     (server.data / "log-start-offset-checkpoint").write_text("0\n1\nevents 0 0\n")
-    (server.folder("events") / "lost.jsonl").unlink()
+    (server.folder("events") / "lost-remote.jsonl").unlink()
     remote(trial, "repair", server).ends(0, "1 changed, 0 with losses")
     equal(server.start().read_all(), records(12, 13))
 

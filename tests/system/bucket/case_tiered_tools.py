@@ -8,7 +8,7 @@ import shutil
 from system.bucket import proxy, tiered, tiered_sample
 from system.bucket.source import equal
 from system.bucket.store import ACCESS_KEY, SECRET_KEY
-from system.bucket.tiered import CATALOG, TieredServer, records
+from system.bucket.tiered import CATALOG, KEPT, TieredServer, records
 from system.bucket.tiered_sample import COMMITTED, evict, fill_with_transactions
 from system.bucket.trial import Skipped, case, flipped, full_case
 from system.support import lib, raw, record_batch
@@ -105,6 +105,55 @@ def a_download_cuts_a_segment_that_overlaps_the_local_ones(trial):
     with server.running():
         equal(server.starts(), (0, 0))
     serves_without_bucket(trial, server, COMMITTED)
+
+
+def uploaded(trial, count):
+    server = TieredServer(trial).start().create_tiered(configs=KEPT)
+    return stopped(server.fill(count).wait_until_uploaded())
+
+
+@full_case
+def a_download_replaces_local_segments_that_were_damaged_after_their_upload(trial):
+    server = uploaded(trial, 29)
+    files, logs = sealed_files(server), server.segments()
+    logs[1].write_bytes(flipped(logs[1].read_bytes(), 1500))
+    os.truncate(logs[2], logs[2].stat().st_size // 2)
+    for number in (3, 5):
+        logs[number].unlink()
+    # A server that has reported the damage must serve those offsets afterwards too.
+    noticed = TieredServer(trial).copy_from(server)
+    with noticed.running():
+        equal(noticed.read_all(), records(0, 29))
+    for it in (server, noticed):
+        remote(trial, "download", it).ends(0, "4 segments", "has replaced it")
+        equal(sealed_files(it), files)
+    serves_without_bucket(trial, server, records(0, 29))
+    equal(noticed.start().read_all(), records(0, 29))
+
+
+@full_case
+def a_download_keeps_a_damaged_segment_whose_copy_is_lost(trial):
+    server = uploaded(trial, 9)
+    file = server.segments()[1]
+    file.write_bytes(flipped(file.read_bytes(), 1500))
+    trial.store.delete(server.objects("log")[1])
+    remote(trial, "download", server, "--remote", trial.url + "x").ends(1, "check --remote")
+    remote(trial, "download", server).ends(0, "and so is its copy")
+    equal(server.start().read_all(), records(0, 5) + records(6, 9))
+
+
+@full_case
+def a_download_refuses_a_damaged_segment_that_begins_inside_an_object(trial):
+    server = uploaded(trial, 9)
+    first, second = server.segments()[0], server.folder("events") / f"{2:020}.log"
+    batches = first.read_bytes()
+    os.truncate(first, len(batches) // 2)
+    second.write_bytes(flipped(batches[len(batches) // 2 :], 500))
+    remote(trial, "download", server).ends(1, second.name, "all earlier .log files")
+    first.unlink()
+    second.unlink()
+    remote(trial, "download", server).ends(0)
+    serves_without_bucket(trial, server, records(0, 9))
 
 
 @full_case

@@ -62,6 +62,11 @@ pub fn location(root: &Path) -> Option<Location> {
     Location::of(Path::new(&Root { path: root, reserve: None }.last_owned()?.url)).ok()?
 }
 
+/// The cluster id in the prefix that [`location`] names.
+pub(crate) fn last_cluster_id(root: &Path) -> Option<String> {
+    Root { path: root, reserve: None }.last_owned().map(|it| it.cluster_id)
+}
+
 impl Root<'_> {
     fn last_owned(self) -> Option<LastOwned> {
         self.read(REMOTE_LOCATION).ok()??.ok()

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use super::comparison::Regression;
 use crate::broker::files::directory::DirectoryError;
 use crate::bucket::{BucketError, Location};
+use crate::config::ConfigError;
 use crate::log::OpenError;
 use crate::server::RecoverError;
 
@@ -16,6 +17,9 @@ const LISTED_MAX: usize = 10;
 /// Why a backup ends early. The previous one is as it was.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
+    /// The file of `--config` is refused.
+    #[error(transparent)]
+    Config(#[from] ConfigError),
     /// A file or folder.
     #[error("cannot {what} {}: {error}", path.display())]
     Io {

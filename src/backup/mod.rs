@@ -70,6 +70,7 @@ pub use tiered::Dependency;
 
 use crate::broker::files::directory::DirectoryError;
 use crate::bucket::Location;
+use crate::config::ServerConfig;
 use crate::format::properties::{self, MetaProperties};
 use crate::units::{BrokerId, Timestamp};
 
@@ -77,7 +78,7 @@ use crate::units::{BrokerId, Timestamp};
 const THREADS: usize = 4;
 
 /// What the command line says.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct BackupOptions {
     /// The data directory.
     pub directory: PathBuf,
@@ -95,6 +96,8 @@ pub struct BackupOptions {
     pub allows_damage: bool,
     /// Whether the previous backup is replaced even by a worse one. Damage is then a warning too.
     pub accepts_loss: bool,
+    /// The settings with a bucket's endpoint and keys; by default those of the AWS tools.
+    pub config: Option<ServerConfig>,
     /// Whether progress goes to standard error.
     pub shows_progress: bool,
 }

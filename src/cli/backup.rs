@@ -2,6 +2,7 @@
 
 use std::io::{ErrorKind, Write};
 use std::num::NonZeroU64;
+use std::path::Path;
 use std::time::Instant;
 
 use serde_json::json;
@@ -9,7 +10,8 @@ use serde_json::json;
 use super::{args, output};
 use crate::backup::restore::{self, Listed, RestoreError, RestoreOptions, Restored};
 use crate::backup::{self, BackupError, BackupOptions, Dependency, Summary};
-use crate::config::{Access, Retention};
+use crate::config::{Access, Retention, ServerConfig};
+use crate::coordinator::group::beyond_end::shell_word;
 use crate::inspect::words::plural;
 use crate::query::time::utc;
 use crate::ring::limits;
@@ -31,6 +33,7 @@ pub fn run(options: &args::Backup, out: &mut impl Write) -> Result<(), BackupErr
         rechecks: options.recheck,
         allows_damage: options.allow_damage,
         accepts_loss: options.accept_loss,
+        config: load(options.config.as_deref())?,
         shows_progress: !options.quiet,
     })?;
     summary.warnings.iter().for_each(|it| output::say(&format!("warning: {it}")));
@@ -80,8 +83,9 @@ pub fn run(options: &args::Backup, out: &mut impl Write) -> Result<(), BackupErr
 /// # Errors
 /// [`RestoreError`].
 pub fn restore(options: &args::Restore, out: &mut impl Write) -> Result<(), RestoreError> {
+    let config = load(options.config.as_deref())?;
     let Some(directory) = options.dir.as_ref().filter(|_| !options.list) else {
-        print(out, &listing(&restore::backups(&options.backup)?, options.json));
+        print(out, &listing(&restore::backups(&options.backup, config.as_ref())?, options.json));
         return Ok(());
     };
     let began = Instant::now();
@@ -89,6 +93,7 @@ pub fn restore(options: &args::Restore, out: &mut impl Write) -> Result<(), Rest
         backup: options.backup.clone(),
         number: options.number,
         directory: directory.clone(),
+        config,
         allows_damage: options.allow_damage,
         shows_progress: !options.quiet,
     })?;
@@ -120,6 +125,11 @@ pub fn restore(options: &args::Restore, out: &mut impl Write) -> Result<(), Rest
     };
     print(out, &text);
     Ok(())
+}
+
+/// `URINGLOG_CONFIG` does not count, because backups may go to another store than tiered topics.
+fn load(file: Option<&Path>) -> Result<Option<ServerConfig>, BackupError> {
+    Ok(file.map(|it| super::doctor::settings(Some(it))).transpose()?)
 }
 
 fn listing(backups: &[Listed], is_json: bool) -> String {
@@ -184,8 +194,8 @@ fn next_steps(restored: &Restored) -> Vec<String> {
         lines.push(format!(
             "Its tiered topics need their bucket: serve it with --remote {}. It only reads from \
              there until you run `uringlog remote claim` on it, which takes the bucket from the \
-             original server.",
-            url(tiered).as_deref().unwrap_or("s3://BUCKET/PREFIX")
+             original server. `uringlog verify --remote` checks that the objects are still there.",
+            shell_word(url(tiered).as_deref().unwrap_or("s3://BUCKET/PREFIX"))
         ));
     }
     lines

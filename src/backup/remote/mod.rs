@@ -63,11 +63,12 @@ pub fn run(
     identity: &MetaProperties,
     location: &Location,
 ) -> Result<Summary, BackupError> {
-    let (repository, work) = (&Repository::open(location)?, &WorkFolder::lock(options, location)?);
+    let repository = &Repository::open(location, options.config.as_ref())?;
+    let work = &WorkFolder::lock(options, location)?;
     if repository.is_foreign()? {
         return Err(BackupError::Foreign(repository.path()));
     }
-    let opened = Pinning::open(&options.directory, location, &work.holder)?;
+    let opened = Pinning::open(options, location, &work.holder)?;
     let pinning = opened.as_ref().ok();
     let mut summary = lease::hold(repository, pinning, &work.holder, |lease| {
         let run = Run { options, identity, repository, work, lease, pinning };

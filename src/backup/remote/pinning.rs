@@ -1,10 +1,9 @@
 //! Writes and deletes the [pins](crate::tiered::pins) of the backups under one prefix.
 
-use std::path::Path;
-
 use super::lease::Lease;
 use super::list::{FileList, hash_of};
-use super::repository::{Repository, list_key};
+use super::repository::{Repository, list_key, open_bucket};
+use crate::backup::BackupOptions;
 use crate::backup::error::BackupError;
 use crate::backup::manifest::Entry;
 use crate::backup::source::Partition;
@@ -35,14 +34,15 @@ impl Pinning {
     /// The inner error says why nothing can be pinned: the tiered prefix may be in another store,
     /// and another bucket may need other keys.
     pub fn open(
-        source: &Path,
+        options: &BackupOptions,
         backups: &Location,
         holder: &str,
     ) -> Result<Result<Pinning, String>, BackupError> {
-        let Some(tiered) = remote::location(source) else {
+        let Some(tiered) = remote::location(&options.directory) else {
             return Ok(Err("the source does not name its bucket".to_owned()));
         };
-        Ok(match Bucket::open(&tiered).and_then(|it| Ok(Owner::read(&it)?.map(|_| it))) {
+        let opened = open_bucket(&tiered, options.config.as_ref());
+        Ok(match opened.and_then(|it| Ok(Owner::read(&it)?.map(|_| it))) {
             Ok(Some(bucket)) => Ok(Pinning::new(bucket, backups, holder)),
             Ok(None) => Err(format!("this store has no {tiered}/{}", owner::KEY)),
             Err(error) if tiered.bucket() == backups.bucket() => return Err(error.into()),

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 
 use super::list::{self, DATA, FileList, LIST_BYTES_MAX, ListError, Part};
 use crate::backup::error::BackupError;
-use crate::bucket::{Bucket, Location};
+use crate::bucket::{Bucket, BucketError, Location};
+use crate::config::ServerConfig;
 use crate::sorting::DynSort;
 use crate::tiered::owner::Owner;
 use crate::units::{u64_of, usize_of};
@@ -27,8 +28,11 @@ pub struct Fetched {
 }
 
 impl Repository {
-    pub fn open(location: &Location) -> Result<Repository, BackupError> {
-        Ok(Repository { bucket: Bucket::open(location)? })
+    pub fn open(
+        location: &Location,
+        config: Option<&ServerConfig>,
+    ) -> Result<Repository, BackupError> {
+        Ok(Repository { bucket: open_bucket(location, config)? })
     }
 
     /// The location, for the errors that name a destination.
@@ -118,6 +122,13 @@ impl Repository {
         bytes.resize(usize_of(part.bytes), 0);
         Ok(Fetched { bytes, damage: fault.map(|it| format!("{} {it}", self.url(&part.key))) })
     }
+}
+
+pub fn open_bucket(
+    location: &Location,
+    config: Option<&ServerConfig>,
+) -> Result<Bucket, BucketError> {
+    config.map_or_else(|| Bucket::open(location), |it| it.open_bucket(location))
 }
 
 pub fn list_key(number: u64) -> String {

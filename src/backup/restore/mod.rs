@@ -27,6 +27,7 @@ use crate::broker::files::directory::topic_id_in;
 use crate::broker::files::settings_record::{self, SettingsRecord};
 use crate::broker::files::{founding, member};
 use crate::bucket::Location;
+use crate::config::ServerConfig;
 use crate::disk::lock::LOCK_FILE;
 use crate::disk::parallel;
 use crate::format::names::{DirectoryState, FileKind, PartitionDirectory};
@@ -52,7 +53,7 @@ const NOT_COPIED: [&str; 8] = [
 ];
 
 /// The options of `uringlog restore`.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Debug)]
 pub struct RestoreOptions {
     /// The backup: a directory, or `s3://BUCKET/PREFIX`.
     pub backup: PathBuf,
@@ -62,6 +63,8 @@ pub struct RestoreOptions {
     pub directory: PathBuf,
     /// Whether damage in the backup is only a warning.
     pub allows_damage: bool,
+    /// The settings with a bucket's endpoint and keys; by default those of the AWS tools.
+    pub config: Option<ServerConfig>,
     /// Whether progress goes to standard error.
     pub shows_progress: bool,
 }

@@ -25,6 +25,7 @@ use crate::backup::tiered::{Dependency, Remote};
 use crate::backup::{BackupOptions, THREADS, destination, files};
 use crate::broker::files::member;
 use crate::bucket::Location;
+use crate::config::ServerConfig;
 use crate::disk::parallel;
 use crate::format::id;
 use crate::format::names::{FileKind, PartitionDirectory};
@@ -51,9 +52,10 @@ type Damage = BTreeMap<PathBuf, String>;
 ///
 /// # Errors
 /// [`RestoreError`], also if there is no backup.
-pub fn backups(url: &Path) -> Result<Vec<Listed>, RestoreError> {
+pub fn backups(url: &Path, config: Option<&ServerConfig>) -> Result<Vec<Listed>, RestoreError> {
     let location = Location::of(url).map_err(BackupError::from)?;
-    let repository = Repository::open(&location.ok_or(BackupError::OnlyForBuckets("--list"))?)?;
+    let location = location.ok_or(BackupError::OnlyForBuckets("--list"))?;
+    let repository = Repository::open(&location, config)?;
     parallel::try_map(numbers(&repository)?.into_iter(), THREADS, |number| {
         let list = repository.read_list(number)?;
         let time = list.as_ref().map(|it| Timestamp(it.manifest.time_ms));
@@ -64,7 +66,7 @@ pub fn backups(url: &Path) -> Result<Vec<Listed>, RestoreError> {
 
 pub fn run(options: &RestoreOptions, location: &Location) -> Result<Restored, RestoreError> {
     let target = Target::check(&options.directory, None)?;
-    let repository = Repository::open(location)?;
+    let repository = Repository::open(location, options.config.as_ref())?;
     let (number, list) = choose(&repository, options.number)?;
     let unfinished = target.begin(list.folders[ROOT].mode)?;
     let (root, work) = (unfinished.path(), unfinished.path().join(WORK_NAME));

@@ -41,6 +41,9 @@ pub struct Backup {
     /// --allow-damage. Meant for a single run, never for a scheduled one.
     #[arg(long)]
     pub accept_loss: bool,
+    /// A server's configuration file, for the bucket's endpoint and keys.
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
     /// Show no progress.
     #[arg(short, long, alias = "no-progress")]
     pub quiet: bool,
@@ -71,6 +74,9 @@ pub struct Restore {
     /// Copy a backup that fails its checks, and name the damage in warnings.
     #[arg(long)]
     pub allow_damage: bool,
+    /// A server's configuration file, for the bucket's endpoint and keys.
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
     /// Show no progress.
     #[arg(short, long, alias = "no-progress")]
     pub quiet: bool,

@@ -152,6 +152,8 @@ def check_new_keys(trial, settings, keys_name):
     trial.run("config", "describe", "broker/1", "--all", "-b", server.address).ends(0, trial.url)
     trial.run("config", "check", file).ends(0, f"remote: {trial.url}")
     assert ACCESS_KEY not in (server.data / "uringlog-settings.json").read_text()
+    for command in (["backup", server.data, trial.url], ["restore", trial.url, trial.work / "new"]):
+        equal(trial.run(*command, "--config", file).ends(0).requests, [])
     return file
 
 

@@ -72,6 +72,7 @@ pub fn advice(error: &CommandError) -> Option<String> {
         (40, "see the names and values with: uringlog config describe topic/NAME --all"),
         (53, DENIED),
         (54, "set authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+        (56, "the broker cannot use its disk or bucket; its log and status page name the remedy"),
         (58, "see security.protocol, sasl.mechanism, user and password in --command-config"),
         (68, "the group has members; stop them first: uringlog group members GROUP"),
         (69, "list groups with: uringlog group list"),

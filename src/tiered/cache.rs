@@ -16,8 +16,10 @@ use crate::units::Position;
 const UNREAD_FOR: Duration = Duration::from_secs(2);
 /// An entry or a request is dropped so long after its protection has ended.
 const IDLE_MAX: Duration = Duration::from_secs(15);
-/// The pause before a failed download is repeated.
+/// The pause before a failed download is repeated. It doubles up to the maximum, because stores
+/// charge for each download of a damaged block.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(15);
 /// The pause between two searches for room, each of which looks at all entries.
 const SEARCH_EVERY: Duration = Duration::from_millis(10);
 /// An entry counts as at least this large, which bounds their number.
@@ -43,6 +45,7 @@ struct Entry<V, E> {
     stage: Stage<V>,
     /// The last download's failure. Readers get it until a download succeeds.
     failure: Option<E>,
+    retry_after: Duration,
     protected_until: Instant,
     /// Whether it was requested before its reader needed it.
     is_ahead: bool,
@@ -149,7 +152,8 @@ impl<D, V: Clone, E: Clone> Cache<D, V, E> {
             Ok(value) => (Stage::Ready(value), None),
             Err(error) => {
                 self.bytes -= entry.bytes;
-                (Stage::Failed(now + RETRY_AFTER), Some(error))
+                entry.retry_after = (2 * entry.retry_after).clamp(RETRY_AFTER, RETRY_AFTER_MAX);
+                (Stage::Failed(now + entry.retry_after), Some(error))
             }
         };
         entry.protected_until = now + UNREAD_FOR;
@@ -200,7 +204,14 @@ impl<D, V: Clone, E: Clone> Cache<D, V, E> {
 impl<V, E> Entry<V, E> {
     fn new(bytes: u64, stage: Stage<V>, now: Instant) -> Self {
         let bytes = bytes.max(ENTRY_BYTES_MIN);
-        Entry { bytes, stage, failure: None, protected_until: now, is_ahead: false }
+        Entry {
+            bytes,
+            stage,
+            failure: None,
+            retry_after: Duration::ZERO,
+            protected_until: now,
+            is_ahead: false,
+        }
     }
 
     fn held_bytes(&self) -> u64 {
@@ -262,6 +273,11 @@ mod tests {
         cache.finish(key(0), Err("away"), now);
         for (now, download) in [(now, None), (now + RETRY_AFTER, Some(0))] {
             assert_eq!(cache.get(key(0), MIB, || 0, now), Err("away"));
+            assert_eq!(cache.next_download(now), download);
+        }
+        cache.finish(key(0), Err("away"), now);
+        for (pauses, download) in [(1, None), (2, Some(0))] {
+            assert_eq!(cache.get(key(0), MIB, || 0, now + pauses * RETRY_AFTER), Err("away"));
             assert_eq!(cache.next_download(now), download);
         }
         cache.finish(key(0), Ok(7), now);

@@ -32,9 +32,11 @@ const AHEAD_BLOCKS_MAX: usize = 20;
 /// Protections end without a notice, so a reader that waits for memory asks again at this interval.
 const POLL_EVERY: Duration = Duration::from_millis(50);
 
-const REMEDY: &str = "put the object back, for example from the bucket's versions. To give up its \
+const LOG_REMEDY: &str = "check --remote and the endpoint, or put the object back. To give up its \
     records instead, stop the server and run `uringlog remote repair --accept-loss` on its \
     directory";
+const TABLE_REMEDY: &str = "check --remote and the endpoint, or put the object back. Otherwise \
+    stop the server and run `uringlog remote download` on its directory, which needs only the .log";
 
 /// The state of all reads from the bucket.
 pub(super) struct Downloads {
@@ -184,7 +186,8 @@ impl Source {
             ObjectError::Store(error) => status.fail(Work::Read, partition, &error.to_string()),
             ObjectError::Damaged(..) => {
                 lock(&self.tier.downloads.damaged).insert(self.partition.clone(), (key, end));
-                let message = format!("{error}, so readers wait before offset {end}; {REMEDY}");
+                let remedy = if key.1.is_some() { LOG_REMEDY } else { TABLE_REMEDY };
+                let message = format!("{error}, so readers cannot get to offset {end}; {remedy}");
                 status.fail(Work::Integrity, partition, &message);
             }
         }

@@ -13,6 +13,7 @@ use crate::broker::files::directory::{DirectoryError, folder_in, sync_directory}
 use crate::broker::metadata::image::Overrides;
 use crate::broker::metadata::registration::Registration;
 use crate::broker::state::replicas::Past;
+use crate::config::{Tiering, TopicConfigs};
 use crate::disk::fs;
 use crate::disk::plain::PlainDisk;
 use crate::format::loss_report::{Loss, LossKind};
@@ -226,7 +227,8 @@ impl ReplicaLoader {
             return Some(loss(report.active));
         }
         // The start of a tiered log moves without a deleted file, and its catalog shows any gap.
-        if log.catalog().is_some() || self.overrides.keys().any(|it| it.starts_with("remote.")) {
+        let tiering = TopicConfigs::new(&self.loader.shared.config).tiering(&self.overrides);
+        if log.catalog().is_some() || tiering != Tiering::Off {
             return None;
         }
         // Retention may have been at it since the last checkpoint. It leaves `.deleted` files,

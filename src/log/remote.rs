@@ -164,13 +164,19 @@ impl PartitionLog {
     }
 
     /// Rolls the active segment if it is the only one still to upload, and has outlived `retention`
-    /// or is needed by new followers.
+    /// or is needed by new followers. For those, local records may be uploaded a second time.
     pub fn roll_for_upload(&mut self, retention: LocalRetention, now: Timestamp) {
         let is_free = self.state == LogState::Serving && !self.is_truncating();
-        if is_free
-            && self.not_uploaded().next().is_none()
-            && (self.active.base < self.locally_expired_end(retention, now)
-                || self.lacks_restart_point())
+        if !is_free || self.not_uploaded().next().is_some() {
+            return;
+        }
+        let (is_needed, committed) = (self.lacks_restart_point(), self.cursors.high_watermark);
+        // Without the follower, the leader may be unable to commit a record for a new segment.
+        if is_needed && committed <= self.uploaded_end() && self.first_damage().is_none() {
+            self.forget_remote_from(self.local_start());
+        }
+        if (is_needed && self.active.base < committed)
+            || self.active.base < self.locally_expired_end(retention, now)
         {
             self.roll(now);
         }
@@ -179,7 +185,11 @@ impl PartitionLog {
     /// The end of the last segment before `limit` that may be evicted, if there is one.
     pub fn evictable_end(&self, limit: Offset) -> Option<Offset> {
         let limit = limit.min(self.remote.listed_end).min(self.resting_end());
-        let count = self.sealed.partition_point(|it| it.next_base <= limit);
+        // No follower can restart inside an object, so a replica keeps a segment to upload for it.
+        let is_cut = |it: &Catalog| it.segments.last().is_some_and(|last| it.end < last.end);
+        let cut = self.catalog().filter(|it| self.is_replica() && is_cut(it)).map(|it| it.end);
+        let count =
+            self.sealed.partition_point(|it| it.next_base <= limit && Some(it.next_base) != cut);
         self.catalog().and(count.checked_sub(1)).map(|last| self.sealed[last].next_base)
     }
 
@@ -238,7 +248,7 @@ impl PartitionLog {
         Steps::from_iter([Step::Remove { place }, Step::SyncDirectory { directory }])
     }
 
-    /// Whether a follower needs the upload of the active segment. It restarts at the end of an
+    /// Whether a follower needs the upload of a local segment. It restarts at the end of an
     /// uploaded segment, and a truncation or a loss may have left none from the local start on.
     fn lacks_restart_point(&self) -> bool {
         let (start, is_leader) =
@@ -246,7 +256,7 @@ impl PartitionLog {
         let is_point = |it: &RemoteSegment| (start..=self.uploaded_end()).contains(&it.end);
         is_leader
             && self.cursors.log_start < start
-            && self.uploaded_end().max(self.active.base) < self.cursors.high_watermark
+            && start < self.cursors.high_watermark
             && self.catalog().is_some_and(|it| !it.segments.iter().rev().any(is_point))
     }
 

@@ -27,7 +27,10 @@ pub fn cover(manifests: &[Manifest], epochs: &LeaderEpochs, offsets: Range<Offse
     let (mut at, mut candidates, mut spans) = (offsets.start, Vec::new(), Vec::new());
     loop {
         candidates.extend(std::iter::from_fn(|| later.next_if(|it| it.0.segment.base <= at)));
-        candidates.retain(|(span, _)| at < span.end);
+        // A whole segment that ends with a cut one adds no offset, but a place to restart at.
+        let is_cut = spans.last().is_some_and(|it| !is_whole(it));
+        candidates
+            .retain(|(span, _)| at < span.end || (is_cut && at == span.end && is_whole(span)));
         // A later upload of the same offsets replaces a damaged one, or one from before a restore.
         let best = candidates.iter().max_by_key(|(span, uploaded)| (is_whole(span), *uploaded));
         spans.extend(best.map(|(span, _)| *span));

@@ -64,6 +64,12 @@ fn a_segment_of_a_lost_history_counts_only_up_to_the_divergence() {
 }
 
 #[test]
+fn a_second_upload_that_ends_at_the_divergence_is_a_place_to_restart() {
+    let uploads: &[Upload] = &[(&[(1, 0)], 30), (&[(1, 8)], 12), (&[(1, 12)], 15)];
+    assert_eq!(ends(up_to_restart(&spans(uploads, 0..15), Offset(8))), [(0, 15), (12, 15)]);
+}
+
+#[test]
 fn a_segment_of_a_later_leader_does_not_fit_a_stale_replica() {
     assert!(spans(&[(&[(4, 40), (5, 42)], 45), (&[(5, 45)], 50)], 40..50).is_empty());
 }

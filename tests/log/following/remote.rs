@@ -4,10 +4,10 @@ use uringlog::disk::Disk;
 use uringlog::disk::sim::SimDisk;
 use uringlog::format::names::TopicName;
 use uringlog::format::remote::{Catalog, RemotePartition, RemoteSegment, SegmentId};
-use uringlog::log::{Durability, LogConfig, Logs, RemoteStart, Truncation};
+use uringlog::log::{Durability, LocalRetention, LogConfig, Logs, RemoteStart, Truncation};
 use uringlog::units::{ByteCount, LeaderEpoch, Offset, PartitionId, TopicId};
 
-use super::truncation::{committed, pairs};
+use super::truncation::{committed, pairs, truncate_to};
 use super::{open, stamped};
 use crate::support::{KILLED, OWNER, START, Store, config, idempotent};
 
@@ -74,4 +74,37 @@ fn a_crash_during_a_restart_leaves_a_prefix_or_the_whole_new_state() {
             break;
         }
     }
+}
+
+/// A replica whose local offsets from 40 to before 50 lie inside its only object.
+fn cut_inside_an_object() -> Store<SimDisk> {
+    let one_batch_each = LogConfig { segment_bytes: stamped(0, 0, 2).size(), ..small_segments() };
+    let mut replica = committed(one_batch_each, pairs(END.0 / 2));
+    let Catalog { partition, segments, .. } = remote_start().catalog;
+    assert!(replica.log.add_remote(&partition, segments[0]));
+    replica.settle();
+    replica.log.evict(Offset(40));
+    replica.settle();
+    let replica = truncate_to(replica, 50);
+    assert_eq!((replica.log.local_start(), replica.log.uploaded_end()), (Offset(40), Offset(50)));
+    replica
+}
+
+#[test]
+fn a_leader_without_a_restart_point_uploads_its_local_records_again() {
+    let mut replica = cut_inside_an_object();
+    replica.log.lead(LeaderEpoch(20));
+    replica.log.roll_for_upload(LocalRetention::default(), START);
+    replica.settle();
+    assert_eq!(replica.log.uploadable().last().map(|it| it.next_base), Some(Offset(50)));
+    assert_eq!(replica.log.cursors().log_start, Offset(0));
+}
+
+#[test]
+fn a_replica_keeps_the_segment_that_ends_at_a_cut() {
+    let mut replica = cut_inside_an_object();
+    replica.log.roll_for_upload(LocalRetention { ms: None, bytes: Some(ByteCount(0)) }, START);
+    replica.settle();
+    assert_eq!(replica.log.segments().last().map(|it| it.base), Some(Offset(50)));
+    assert_eq!(replica.log.evictable_end(Offset::MAX), Some(Offset(48)));
 }

@@ -36,7 +36,7 @@ fn try_truncate(
     Ok(Store { log: logs.remove(OWNER).expect("it was inserted"), disk, now })
 }
 
-fn truncate_to(replica: Sim, offset: u64) -> Sim {
+pub fn truncate_to(replica: Sim, offset: u64) -> Sim {
     try_truncate(replica, Truncation::To(Offset(offset))).expect("nothing fails")
 }
 

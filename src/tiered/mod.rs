@@ -33,6 +33,8 @@ pub mod reader;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use tokio::sync::Semaphore;
+
 use self::activity::Activity;
 use self::downloads::Downloads;
 use self::status::Status;
@@ -45,6 +47,8 @@ use crate::units::{u64_of, usize_of};
 pub const UPLOADS_MAX: usize = 4;
 /// The most checks, listings and deletions that a server runs at a time.
 pub const REQUESTS_MAX: usize = 8;
+/// The most followers of a server that prepare a restart from the bucket at a time.
+const RESTARTS_MAX: usize = 1;
 /// A small budget allows one upload and two other requests for so many bytes.
 const MEMORY_BYTES_PER_UPLOAD: u64 = 16 << 20;
 
@@ -72,6 +76,8 @@ pub struct Tier {
     downloads: Downloads,
     /// The uploads and deletions that are under way.
     pub activity: Activity,
+    /// Limits the restarts, which each hold a partition's listing outside the memory budget.
+    pub restarts: Semaphore,
     uploads: Workers,
     requests: Workers,
     /// The time at which the rate limit allows the next byte.
@@ -87,6 +93,7 @@ impl Tier {
             bucket,
             status: Status::default(),
             activity: Activity::default(),
+            restarts: Semaphore::new(RESTARTS_MAX),
             downloads: Downloads::new(options.memory_bytes),
             uploads: Workers::new("remote-upload", uploads.min(UPLOADS_MAX)),
             requests: Workers::new("remote-request", (2 * uploads).min(REQUESTS_MAX)),

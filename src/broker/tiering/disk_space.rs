@@ -40,6 +40,10 @@ pub(super) async fn roll_largest(broker: &BrokerShard, jobs: &[Job]) {
         |log: &PartitionLog| log.resting_segment(Offset(0)).is_none() && least <= log.size().0;
     let jobs = jobs.iter().filter(|it| reserve.is_disk_nearly_full() && it.look(is_worth));
     let jobs = jobs.filter(|it| matches!(it.tiering, Tiering::On(_)));
+    // A resumed follower would fetch records into the reserve, which its restart needs.
+    let jobs = jobs.filter(|it| {
+        it.partition.leadership().is_some() || it.partition.state() == LogState::Serving
+    });
     let Some(job) = jobs.max_by_key(|it| it.look(PartitionLog::size)) else { return };
     let mut loan = reserve.loan(Need::Freeing, "the upload of an active segment");
     if matches!(job.partition.state(), LogState::ReadOnly(_)) {

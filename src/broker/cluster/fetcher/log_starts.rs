@@ -3,8 +3,13 @@
 //!
 //! Such a replica does not fetch, because a fetch could bring it back into the ISR. ListOffsets
 //! confirms nothing to the leader.
+//!
+//! A replica whose next record the leader has evicted is resumed with space from the reserve. Its
+//! fetch then brings no records, but a [restart from the bucket](super::remote), which frees its
+//! segments after the usual checks.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -12,11 +17,14 @@ use futures_util::future::join_all;
 
 use super::Driver;
 use super::link::Target;
+use crate::broker::tiering::{shares_bucket, tiering_of};
 use crate::client::Peer;
+use crate::config::Tiering;
+use crate::disk::reserve::Need;
 use crate::log::LogState;
 use crate::replica::follower::Key;
 use crate::shard::Partition;
-use crate::units::BrokerId;
+use crate::units::{BrokerId, ByteCount, Offset};
 use crate::wire::cluster::{LogEdge, ReplicaListOffsets};
 
 const ASK_EVERY: Duration = Duration::from_secs(1);
@@ -63,6 +71,8 @@ async fn ask(
         Some(peer) => peer,
         None => target.connect(driver).await.ok()?,
     };
+    // Each resumed replica takes some of the reserve until its restart, so a round resumes one.
+    let mut may_resume = shares_bucket(&driver.broker, leader);
     for key in keys {
         let topic = image.topic_by_id(key.0)?;
         let request = ReplicaListOffsets {
@@ -79,8 +89,24 @@ async fn ask(
             partition.follow_high_watermark(start.min(partition.stored_end()));
             partition.follow_log_start(start);
         }
+        if may_resume && tiering_of(&driver.broker, topic) != Tiering::Off {
+            let request = ReplicaListOffsets { edge: LogEdge::LocalStart, ..request };
+            let local_start = peer.call(&request, ANSWER_WAIT_MAX).await.ok()?;
+            if let (Ok(start), Ok(local_start)) = (listed, local_start) {
+                may_resume = !resume_within(driver, key, start..local_start.offset).await;
+            }
+        }
     }
     Some((leader, peer))
+}
+
+/// Resumes the replica if it ends within the offsets that its leader has evicted.
+async fn resume_within(driver: &Driver, key: Key, evicted: Range<Offset>) -> bool {
+    let behind = read_only(driver, key).filter(|it| evicted.contains(&it.stored_end()));
+    let Some(partition) = behind else { return false };
+    let reserve = &driver.broker.shared.log_dir().reserve;
+    let mut loan = reserve.loan(Need::Freeing, "a restart from the bucket");
+    partition.make_room(ByteCount(0), &mut loan).await
 }
 
 fn read_only(driver: &Driver, key: Key) -> Option<Partition> {

@@ -22,8 +22,6 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use tokio::sync::Semaphore;
-
 use crate::broker::control::roles;
 use crate::broker::metadata::image::Image;
 use crate::broker::state::BrokerShard;
@@ -46,8 +44,8 @@ struct Driver {
     metadata_version: Cell<i16>,
     /// Without a rate no round takes the throttle's lock, which all shards share.
     has_rate: Cell<bool>,
-    /// Limits the restarts from the bucket, which each hold a partition's manifests in memory.
-    restarts: Semaphore,
+    /// The restarts from the bucket that have failed lately.
+    failed_restarts: RefCell<BTreeMap<Key, remote::Failure>>,
 }
 
 /// Follows until the shard ends. In standalone mode it returns at once.
@@ -85,7 +83,7 @@ impl Driver {
             links: RefCell::default(),
             metadata_version: Cell::new(0),
             has_rate: Cell::new(false),
-            restarts: Semaphore::new(remote::RESTARTS_MAX),
+            failed_restarts: RefCell::default(),
         }))
     }
 

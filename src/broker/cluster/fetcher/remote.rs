@@ -1,26 +1,38 @@
 //! Restarts a follower after the segments in the bucket, when its leader has answered with
 //! OFFSET_MOVED_TO_TIERED_STORAGE. The other partitions are fetched meanwhile.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use super::Driver;
 use super::link::Target;
 use crate::broker::tiering::{Restart, place_guard};
+use crate::disk::reserve::Need;
 use crate::format::remote::RemotePartition;
 use crate::log::RemoteStart;
 use crate::replica::follower::Key;
 use crate::shard::Partition;
+use crate::tiered::Tier;
 use crate::units::LeaderEpoch;
 use crate::wire::cluster::{EpochOffset, LogEdge, ReplicaListOffsets};
-
-/// The most restarts that a shard prepares at a time.
-pub(super) const RESTARTS_MAX: usize = 2;
 
 /// An election or a healing waits for a restart at most so long, even if the store hangs.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// The pause after a failed attempt is as long as the attempt, up to this limit.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// While the leader's offsets stay the same, the time between attempts doubles within these limits.
+const REPEAT_AFTER_MIN: Duration = Duration::from_secs(1);
+const REPEAT_AFTER_MAX: Duration = Duration::from_secs(300);
+
+/// A failed attempt. Another would download all manifests again, and probably fail alike.
+pub(super) struct Failure {
+    /// The leader's epoch, log start, last uploaded offset and local start before the attempt.
+    leader: (LeaderEpoch, [EpochOffset; 3]),
+    message: String,
+    at: Instant,
+    pause: Duration,
+}
 
 /// A follower's restart in one leader epoch.
 pub(super) struct Attempt<'a> {
@@ -45,7 +57,13 @@ impl Attempt<'_> {
         if !self.is_current() {
             return Ok(());
         }
-        let end = self.partition.restart_after(start?).await.map_err(|error| error.to_string())?;
+        let (start, reserve) = (start?, &self.driver.broker.shared.log_dir().reserve);
+        // The old segments free their space only once they are closed, after the new files exist.
+        let mut loan = reserve.loan(Need::Freeing, "a restart from the bucket");
+        if reserve.is_disk_full() {
+            loan.extend();
+        }
+        let end = self.partition.restart_after(start).await.map_err(|error| error.to_string())?;
         let name = self.driver.broker.partition_name(self.key);
         tracing::info!("{name} continues at offset {end}; the earlier records are in the bucket");
         Ok(())
@@ -61,8 +79,10 @@ impl Attempt<'_> {
     }
 
     async fn prepare_in_turn(&self) -> Result<RemoteStart, String> {
-        let (permit, began) = (self.driver.restarts.acquire().await, Instant::now());
-        let start = self.prepare().await;
+        let tier = self.driver.broker.shared.tier.as_ref();
+        let tier = tier.expect("the follower shares its leader's bucket");
+        let (permit, began) = (tier.restarts.acquire().await, Instant::now());
+        let start = self.prepare_if_due(tier.clone()).await;
         drop(permit);
         if start.is_err() {
             tokio::time::sleep(began.elapsed().min(PAUSE_MAX)).await;
@@ -70,24 +90,45 @@ impl Attempt<'_> {
         start
     }
 
-    async fn prepare(&self) -> Result<RemoteStart, String> {
+    /// Repeats the last failure, without a request to the store, until its pause is over.
+    async fn prepare_if_due(&self, tier: Arc<Tier>) -> Result<RemoteStart, String> {
+        let edges = [LogEdge::Start, LogEdge::LastUploaded, LogEdge::LocalStart];
+        let leader = (self.leader_epoch, self.ask_leader(edges).await?);
+        let failures = &self.driver.failed_restarts;
+        let pause = match failures.borrow().get(&self.key).filter(|it| it.leader == leader) {
+            Some(last) if last.at.elapsed() < last.pause => return Err(last.message.clone()),
+            Some(last) => (2 * last.pause).min(REPEAT_AFTER_MAX),
+            None => REPEAT_AFTER_MIN,
+        };
+        let start = self.prepare(tier).await;
+        let mut failures = failures.borrow_mut();
+        failures.retain(|key, it| *key != self.key && it.at.elapsed() < 2 * REPEAT_AFTER_MAX);
+        start.inspect_err(|message| {
+            let (message, at) = (message.clone(), Instant::now());
+            failures.insert(self.key, Failure { leader, message, at, pause });
+        })
+    }
+
+    async fn prepare(&self, tier: Arc<Tier>) -> Result<RemoteStart, String> {
         let (broker, (topic_id, partition)) = (&self.driver.broker, self.key);
-        let tier = broker.shared.tier.clone().expect("the follower shares its leader's bucket");
         let topic = broker.image().topic_by_id(topic_id).ok_or("its topic is gone")?.name.clone();
         let name = RemotePartition { topic, topic_id, partition };
         let mut restart = Restart::new(tier, name, &self.partition.cell.log());
-        let (start, last) = self.log_start_and(LogEdge::LastUploaded).await?;
+        let [start, last] = self.ask_leader([LogEdge::Start, LogEdge::LastUploaded]).await?;
         restart.advance_log_start(start.offset);
         let uploads = restart.search(last.offset, last.epoch).await?;
         // The search may have taken long, and retention may have deleted objects meanwhile.
-        let (start, local_start) = self.log_start_and(LogEdge::LocalStart).await?;
+        let [start, local_start] = self.ask_leader([LogEdge::Start, LogEdge::LocalStart]).await?;
         restart.advance_log_start(start.offset);
         let start = restart.finish(uploads, local_start.offset).await?;
         place_guard(broker).await.map(|()| start)
     }
 
     /// Asks the leader on a connection of its own, where no fetch is waiting.
-    async fn log_start_and(&self, edge: LogEdge) -> Result<(EpochOffset, EpochOffset), String> {
+    async fn ask_leader<const N: usize>(
+        &self,
+        edges: [LogEdge; N],
+    ) -> Result<[EpochOffset; N], String> {
         let Attempt { driver, key: (topic, partition), leader_epoch, .. } = *self;
         let (image, replica) = (driver.broker.image(), driver.broker.shared.node);
         let topic = image.topic_by_id(topic).ok_or("its topic is gone")?;
@@ -101,6 +142,10 @@ impl Attempt<'_> {
             let listed = peer.call(&request, limit).await.map_err(|error| error.to_string())?;
             listed.map_err(|code| format!("its leader answers ListOffsets with {}", code.name()))
         };
-        Ok((ask(LogEdge::Start).await?, ask(edge).await?))
+        let mut offsets = Vec::new();
+        for edge in edges {
+            offsets.push(ask(edge).await?);
+        }
+        Ok(std::array::from_fn(|it| offsets[it]))
     }
 }

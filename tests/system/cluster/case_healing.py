@@ -73,7 +73,10 @@ def run_through(node, shell):
 
 
 def with_small_disk(cluster):
-    node = cluster.uringlog("uringlog.reserve.bytes=0")
+    return start_on_small_disk(cluster.uringlog("uringlog.reserve.bytes=0"))
+
+
+def start_on_small_disk(node):
     node.data.mkdir(parents=True)
     mount = f'mount -t tmpfs -o size=40m tmpfs {node.data} && exec "$@"'
     run_through(node, f"""exec unshare -rm sh -c '{mount}' sh "$@" """)

@@ -3,11 +3,13 @@
 import functools
 import random
 import shutil
+import time
 
 from system.bucket import proxy, tiered
 from system.cluster import replicas, tiering
 from system.cluster.admin import EARLIEST, TOPIC, fetch
 from system.cluster.case_founding import make_standalone
+from system.cluster.case_healing import full_disk, remove_segment, start_on_small_disk
 from system.cluster.cases import LEADING, RUNNING, case
 from system.cluster.cluster import URINGLOG_SETTINGS
 from system.cluster.coordination import Transactor
@@ -35,11 +37,11 @@ class Scene:
             lib.wait_until(lambda it=node: self.cluster.admin.is_unfenced(it.id), "a new broker")
         return nodes
 
-    def create(self, *nodes):
+    def create(self, *nodes, configs=None):
         self.topic = lib.topic_name("topic")
         self.cluster.topics.append(self.topic)
         admin = self.admin.through(nodes[0].address)
-        admin.create_topic(self.topic, [[it.id for it in nodes]], tiered.TIERED)
+        admin.create_topic(self.topic, [[it.id for it in nodes]], tiered.TIERED | (configs or {}))
         return self.topic
 
     def configure(self, configs):
@@ -296,6 +298,68 @@ def damage_at_the_local_start_is_healed_and_not_uploaded(scene, leader, follower
     scene.wait_until_evicted(12, leader, follower)
     assert "damage" in follower.said()
     scene.require(values, leader, follower)
+
+
+@tiered_case()
+def a_topic_that_declines_tiering_gets_its_first_segment_back(scene, leader, follower):
+    configs = tiered.LOCAL | {"file.delete.delay.ms": 60_000}
+    topic, values = scene.create(leader, follower, configs=configs), scene.fill(0, 9)
+    scene.cluster.wait_until_equal(topic)
+    follower.stop()
+    # After a kill, only the checkpointed log start shows the loss.
+    follower.start().kill()
+    remove_segment(min(follower.folder(topic).glob("*.log")))
+    follower.start()
+    scene.lead(follower, leader)
+    assert scene.admin.offset(topic, 0, EARLIEST) == 0
+    scene.require(values, follower, leader)
+
+
+@tiered_case()
+def a_restart_that_keeps_failing_is_repeated_ever_more_slowly(scene, leader, follower):
+    scene.create(leader)
+    values = scene.fill(0, 9)
+    scene.wait_until_evicted(8, leader)
+    [key] = [it for it in scene.keys(4) if it.endswith(".indexes")]
+    scene.bucket.store.put(key, bytes(len(scene.bucket.store.get(key))))
+    kinds, began = scene.bucket.proxies[follower].kinds, time.monotonic()
+    scene.assign(leader, follower)
+    lib.wait_until(lambda: kinds["GET indexes"] >= 5, "five attempts")
+    # A slow machine only adds to the pauses.
+    assert time.monotonic() - began >= 1 + 2 + 4 + 8
+    values += scene.fill(9, 13)
+    scene.admin.wait_for_isr(scene.topic)
+    reader = Reader(scene.topic, 0)
+    reader.offset = 8
+    assert [value for _, value in reader.read_to(follower, 13)] == values[8:]
+
+
+@tiered_case()
+def a_full_follower_gives_up_its_segment_once_the_bucket_has_a_sound_copy(scene, leader, _):
+    admin, store = scene.admin, scene.bucket.store
+    node = scene.cluster.uringlog(*URINGLOG_SETTINGS, "uringlog.reserve.bytes=4194304")
+    start_on_small_disk(scene.bucket.serve(node))
+    lib.wait_until(lambda: admin.is_unfenced(node.id), "a new broker")
+    topic = scene.create(leader, node, configs={"internal.segment.bytes": 12_100_000})
+    values = [tiered.value(it, 500_000) for it in range(25)]
+    for value in values[:16]:
+        admin.produce(topic, 0, [value])
+    scene.bucket.proxies[node].rule = hold = proxy.Hold("GET indexes")
+    with full_disk(node):
+        for value in values[16:]:
+            admin.produce(topic, 0, [value], acks=1)
+        scene.wait_until_evicted(24, leader)
+        [key] = [it for it in scene.keys(0) if it.endswith(".log")]
+        sound = store.get(key)
+        store.put(key, bytes(len(sound)))
+        hold.released.set()
+        node.wait_to_say("this replica may have the last copy")
+        assert scene.bases(node)[0] == 0
+        store.put(key, sound)
+        scene.lead(node, leader)
+        assert scene.bases(node)[0] >= 24
+        assert admin.offset(topic, 0, EARLIEST) == 0
+        scene.require(values, node)
 
 
 @tiered_case(needs=RUNNING)

@@ -26,6 +26,7 @@ mod follower;
 mod gap;
 
 mod leader;
+mod limits;
 
 mod quiet;
 
@@ -47,9 +48,10 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use self::asker::Asker;
 pub(super) use self::follower::{DEBUGGING_REPLICA, check_sound};
 use self::leader::Follower;
+use self::limits::Limits;
 use self::quiet::{Found, Seen};
 pub(super) use self::share::check_epoch;
-use self::share::{Consumer, Limits, Reader, Reading, Share, Transfer, Wanted};
+use self::share::{Consumer, Reader, Reading, Share, Transfer, Wanted};
 use crate::broker::api::caller::Caller;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::UNRESPONSIVE;

@@ -4,7 +4,8 @@
 //! A follower's offset acknowledges all that lies before it. It counts once, when the request
 //! arrives, and also for the partitions that an incremental request leaves to its session.
 
-use super::share::{ReadLimit, Reading, Wanted, check_epoch, unreadable};
+use super::limits::ReadLimit;
+use super::share::{Reading, Wanted, check_epoch, unreadable};
 use crate::broker::api::caller::Caller;
 use crate::broker::api::topology::Topology;
 use crate::broker::authorization::Resource;

@@ -7,7 +7,7 @@ use uringlog::disk::{Disk, Lane, Place, Plan, PlanTag, Step};
 use uringlog::format::remote::{CatalogError, RemotePartition, RemoteSegment, SegmentId};
 use uringlog::log::{Durability, LocalRetention, LogConfig, LogSpec, OpenError, SegmentInfo};
 use uringlog::units::{ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp};
-use uringlog::{TopicId, TopicName};
+use uringlog::{AppendOrigin, TopicId, TopicName};
 
 use crate::checklist::fixture::{marker, transactional};
 use crate::support::{self, KILLED, START, Store, batch, config, idempotent};
@@ -174,7 +174,7 @@ fn a_lost_segment_that_was_uploaded_is_read_from_the_bucket() {
 #[test]
 fn an_abort_of_evicted_records_survives_the_loss_of_the_first_snapshot() {
     let mut store = filled(1, Durability::Device);
-    store.append(transactional(8, 0, 1));
+    store.log.append(transactional(8, 0, 1), AppendOrigin::Verified, START).expect("it is valid");
     store.append(batch(1, 3000, START));
     store.log.append_marker(&marker(8, false), START).expect("the transaction is open");
     store.settle();

@@ -81,6 +81,19 @@ impl PartitionLog {
         ends.filter(|it| *it <= catalog.end).fold(self.local_start(), Offset::max)
     }
 
+    /// Whether a record that is read from the bucket may have this timestamp or a later one.
+    pub fn may_have_remote_time(&self, least: Timestamp) -> bool {
+        let (start, end) = (self.cursors.log_start, self.remote_read_end());
+        let spans = self.catalog().into_iter().flat_map(|it| it.spans_from(start));
+        let mut read = spans.take_while(|it| it.segment.base.max(start) < end);
+        read.any(|it| least <= it.segment.max_timestamp)
+    }
+
+    /// Whether the local segments from `offset` on have all that their copies have.
+    pub fn is_complete_from(&self, offset: Offset) -> bool {
+        self.remote_read_end() <= offset.max(self.local_start())
+    }
+
     /// The first offset that is still to be uploaded.
     pub fn uploaded_end(&self) -> Offset {
         self.catalog().map_or(self.cursors.log_start, |it| it.end)
@@ -172,7 +185,8 @@ impl PartitionLog {
         }
         let (is_needed, committed) = (self.lacks_restart_point(), self.cursors.high_watermark);
         // Without the follower, the leader may be unable to commit a record for a new segment.
-        if is_needed && committed <= self.uploaded_end() && self.first_damage().is_none() {
+        let is_whole = self.first_damage().is_none() && self.is_complete_from(Offset(0));
+        if is_needed && committed <= self.uploaded_end() && is_whole {
             self.forget_remote_from(self.local_start());
         }
         if (is_needed && self.active.base < committed)

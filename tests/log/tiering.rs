@@ -168,6 +168,7 @@ fn a_lost_segment_that_was_uploaded_is_read_from_the_bucket() {
         let names = Vec::from_iter(names[..lost].iter().map(String::as_str));
         let store = reopened_without(store, &names).expect("it opens");
         assert_eq!((borders(&store), store.log.remote_read_end()), ([0, 0, 5], Offset(end)));
+        assert!(store.log.may_have_remote_time(START), "a lookup by time must not pass over it");
     }
 }
 

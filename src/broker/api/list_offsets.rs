@@ -274,7 +274,7 @@ async fn search(
         errors::of_read(&error)
     })?;
     let least = time.or(local.map(|it| it.0)).unwrap_or(Timestamp::NONE);
-    if partition.cell.log().remote_segments().iter().all(|it| it.largest_timestamp < least) {
+    if !partition.cell.log().may_have_remote_time(least) {
         return Ok(Lookup::Done(local));
     }
     let tier = broker.shared.tier.clone().ok_or(ErrorCode::KafkaStorageError)?;

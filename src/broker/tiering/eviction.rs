@@ -65,6 +65,13 @@ async fn evict_before(job: &Job, due: Offset) -> Result<(), String> {
         match failed {
             None => {}
             Some((_, ObjectError::Store(error))) => return Err(error.to_string()),
+            // Another upload would replace intact objects with damaged segments.
+            Some((_, error)) if !job.look(|log| log.is_complete_from(checked_end)) => {
+                return Err(format!(
+                    "{error}, and a local segment is damaged too; put the object back, or stop the \
+                     server and run `uringlog remote download` on its directory"
+                ));
+            }
             Some((_, error @ ObjectError::Damaged(..))) => {
                 job.change(|log| log.forget_remote_from(checked_end));
                 return Err(format!(

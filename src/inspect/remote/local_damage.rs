@@ -48,7 +48,12 @@ pub(super) fn replacements(
                 path.display()
             )));
         }
-        all.push(spans.iter().map(|it| Span { end: it.end.min(end), ..*it }).collect());
+        let spans = spans.iter().map(|it| Span { end: it.end.min(end), ..*it });
+        // Segments that do not overlap are replaced one by one, so a bad object costs no other.
+        match is_copy && length <= first.segment.size.0 {
+            true => all.extend(spans.map(|it| vec![it])),
+            false => all.push(spans.collect()),
+        }
     }
     Ok(all)
 }

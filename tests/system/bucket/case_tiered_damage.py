@@ -40,6 +40,19 @@ def a_segment_that_is_damaged_after_its_upload_is_read_from_the_bucket(trial):
 
 
 @full_case
+def a_damaged_object_does_not_cost_the_copy_of_a_lost_segment(trial):
+    server = TieredServer(trial).start().create_tiered(configs=KEPT).fill(13).wait_until_uploaded()
+    equal(server.stop(), 0)
+    server.segments()[1].unlink()
+    trial.store.delete(min(server.objects("rsm-manifest")))
+    server.start().wait_until(lambda: "rsm-manifest is missing" in server.said(), "the check")
+    equal(server.read_all(), records(0, 13))
+    equal(server.stop(), 0)
+    trial.run("remote", "download", server.data).ends(0)
+    equal((server.start().read_all(), server.bases()), (records(0, 13), [0, 4, 8, 12]))
+
+
+@full_case
 def damaged_indexes_are_rebuilt_before_the_upload(trial):
     server = TieredServer(trial).start()
     server.create_tiered(configs=LOCAL | {"index.interval.bytes": 100}).fill(13)

@@ -2,7 +2,7 @@
 
 import json
 
-from system.bucket import tiered
+from system.bucket import proxy, tiered
 from system.bucket.case_tiered_tools import GUARD, remote, stopped
 from system.bucket.source import equal
 from system.bucket.tiered import CATALOG, KEPT, TieredServer, records
@@ -118,7 +118,11 @@ def an_intact_log_is_not_given_up_for_its_indexes(trial):
 def only_a_loss_that_the_operator_has_accepted_stays_a_gap(trial):
     server = TieredServer(trial).start().create_tiered(configs=KEPT).fill(17).wait_until_uploaded()
     stopped(server).segments()[1].unlink()
-    equal(server.start().evict().read_all(), records(0, 17))
+    # An eviction could remove the gap before the server has reported it.
+    server.proxy.rule = proxy.away
+    server.start().wait_until((server.folder("events") / "lost.jsonl").exists, "the report")
+    server.proxy.rule = proxy.forward
+    equal(server.evict().read_all(), records(0, 17))
     equal(losses(stopped(server)), [(4, 8)])
     trial.store.delete(server.objects("log")[3])
     remote(trial, "repair", server, "--accept-loss").ends(0)

@@ -102,6 +102,8 @@ class Network:
     def dropping(self, senders, receivers, only_requests=False):
         """Drops the packets between these ids without a word. With `only_requests`, the connections
         that the receivers have opened go on."""
+        # nft refuses an empty set, such as the peers of a single controller.
+        receivers = receivers if senders else []
         table = f"ip cut{next(self.tables)}"
         sources = ", ".join(map(host_of, senders))
         rule = f"ip saddr {{ {sources} }} {f'tcp dport {PORT}' if only_requests else ''} drop"

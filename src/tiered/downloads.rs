@@ -1,4 +1,4 @@
-//! Downloads tables and blocks into the [`Cache`], and checks them. A reader never blocks: a miss
+//! Downloads tables and blocks into the cache, and checks them. A reader never blocks: a miss
 //! starts a download, which outlives the request, and the reader asks again after [`Progress`].
 
 use std::collections::BTreeMap;

@@ -45,10 +45,16 @@ def a_hanging_download_holds_up_no_local_partition_and_no_stop(trial):
     hold = server.hold("GET log")
     both = {("events", 0): 0, ("local", 0): 0}
     with closing(raw.Connection(server.address)) as link:
-        for _ in range(20):
+
+        def fetch_and_look():
             cold, local = fetching.fetch(link, both, wait_ms=600_000).values()
             equal((cold.error, cold.records, bool(local.records)), (0, b"", True))
-        server.wait_until(hold.reached.is_set, "the download")
+            return hold.reached.is_set()
+
+        # Only a fetch that finds the segment's table downloaded asks for a block.
+        server.wait_until(fetch_and_look, "the download")
+        for _ in range(20):
+            fetch_and_look()
         server.fill(4).wait_until_evicted()
         downloads = [it.key for it in server.proxy.requests if it.kind == "GET log"]
         equal(len(downloads), len(set(downloads)))

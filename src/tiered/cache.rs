@@ -4,8 +4,11 @@
 //! A download gets its memory before it starts, in the order of the requests. An entry is then
 //! *protected* until its reader has had time to use it, so many readers slow each other down but
 //! never replace each other's entries unread. No reader can hold an entry longer than that.
+//!
+//! A reader needs its tables and a block at once, so readers whose tables fill the cache would wait
+//! for each other. They then take turns: the one with *priority* replaces the tables of the others.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use crate::format::remote::SegmentId;
@@ -36,8 +39,19 @@ pub struct Cache<D, V, E> {
     /// The memory of the entries that are loading or ready.
     bytes: u64,
     entries: BTreeMap<Key, Entry<V, E>>,
-    queue: VecDeque<(Key, D)>,
+    queue: VecDeque<(Key, Reader, D)>,
     search_not_before: Option<Instant>,
+    priority: Option<Priority>,
+}
+
+/// Readers are told apart by the segment whose records they want.
+pub type Reader = SegmentId;
+
+/// The reader that goes first, until it has a block or a failure, or stops asking.
+struct Priority {
+    reader: Reader,
+    wanted: BTreeSet<Key>,
+    until: Instant,
 }
 
 struct Entry<V, E> {
@@ -61,18 +75,25 @@ enum Stage<V> {
 impl<D, V: Clone, E: Clone> Cache<D, V, E> {
     pub fn new(bytes_max: u64) -> Self {
         let (entries, queue) = (BTreeMap::new(), VecDeque::new());
-        Cache { bytes_max, bytes: 0, entries, queue, search_not_before: None }
+        Cache { bytes_max, bytes: 0, entries, queue, search_not_before: None, priority: None }
     }
 
     /// Returns the value, and protects it. Otherwise its download is queued, unless it is already.
     pub fn get(
         &mut self,
-        key: Key,
-        bytes: u64,
+        reader: Reader,
+        (key, bytes): (Key, u64),
         download: impl FnOnce() -> D,
         now: Instant,
     ) -> Result<Option<V>, E> {
-        let may_queue = self.queue.len() < QUEUED_MAX;
+        let is_ready = |it: &Entry<V, E>| key.1.is_some() && matches!(it.stage, Stage::Ready(_));
+        let is_over = self.entries.get(&key).is_some_and(|it| is_ready(it) || it.failure.is_some());
+        self.priority.take_if(|it| it.reader == reader && is_over);
+        let mut may_queue = self.queue.len() < QUEUED_MAX;
+        if let Some(priority) = self.priority.as_mut().filter(|it| it.reader == reader) {
+            priority.wanted.insert(key);
+            (priority.until, may_queue) = (now + UNREAD_FOR, true);
+        }
         if !may_queue && !self.entries.contains_key(&key) {
             return Ok(None);
         }
@@ -82,7 +103,7 @@ impl<D, V: Clone, E: Clone> Cache<D, V, E> {
             Stage::Ready(value) => return Ok(Some(value.clone())),
             Stage::Failed(retry_at) if *retry_at <= now && may_queue => {
                 entry.stage = Stage::Queued;
-                self.queue.push_back((key, download()));
+                self.queue.push_back((key, reader, download()));
             }
             Stage::Queued | Stage::Loading | Stage::Failed(_) => {}
         }
@@ -110,20 +131,23 @@ impl<D, V: Clone, E: Clone> Cache<D, V, E> {
 
     /// The oldest queued download, if it has its memory now.
     pub fn next_download(&mut self, now: Instant) -> Option<D> {
-        let key = self.queue.front()?.0;
+        self.priority.take_if(|it| it.until <= now);
+        let first = |it: &Priority| self.queue.iter().position(|(key, ..)| it.wanted.contains(key));
+        let at = self.priority.as_ref().and_then(first).unwrap_or(0);
+        let &(key, reader, _) = self.queue.get(at)?;
         let bytes = self.entries[&key].bytes;
         if self.bytes_max < self.bytes + bytes {
             if Some(now) < self.search_not_before {
                 return None;
             }
-            if !self.make_room(bytes, now) && !self.may_exceed_limit(bytes) {
+            if !self.make_room(bytes, now) && !self.admit_anyway(reader, (key, bytes), now) {
                 self.search_not_before = Some(now + SEARCH_EVERY);
                 return None;
             }
         }
         self.bytes += bytes;
         self.entries.entry(key).and_modify(|it| it.stage = Stage::Loading);
-        self.queue.pop_front().map(|it| it.1)
+        self.queue.remove(at).map(|it| it.2)
     }
 
     /// Reserves memory for new entries that nobody waits for yet, and returns whether their
@@ -165,20 +189,34 @@ impl<D, V: Clone, E: Clone> Cache<D, V, E> {
         self.entries.retain(|_, it| {
             matches!(it.stage, Stage::Loading) || now < it.protected_until + IDLE_MAX
         });
-        self.queue.retain(|(key, _)| self.entries.contains_key(key));
+        self.queue.retain(|(key, ..)| self.entries.contains_key(key));
         self.bytes = self.entries.values().map(Entry::held_bytes).sum();
         had_entries && self.entries.is_empty()
     }
 
-    /// A reader needs its tables and a block at once, so waiting for the memory of tables could
-    /// last for ever. Blocks therefore always get half of the limit, and a single one any size.
-    fn may_exceed_limit(&self, bytes: u64) -> bool {
-        let passing = self
-            .entries
-            .iter()
-            .filter(|(key, it)| key.1.is_some() || matches!(it.stage, Stage::Loading));
-        let held: u64 = passing.map(|(_, it)| it.held_bytes()).sum();
-        held == 0 || held + bytes <= self.bytes_max / 2
+    /// Decides on a download for which no unprotected entry is left. It exceeds the limit only if
+    /// waiting cannot help, because one reader needs more than half of the cache.
+    fn admit_anyway(&mut self, reader: Reader, (key, bytes): (Key, u64), now: Instant) -> bool {
+        let is_table =
+            |key: &Key, it: &Entry<V, E>| key.1.is_none() && matches!(it.stage, Stage::Ready(_));
+        let tables = self.entries.iter().filter(|(key, it)| is_table(key, it));
+        let mut table_bytes: u64 = tables.map(|(_, it)| it.bytes).sum();
+        if self.bytes_max / 2 < table_bytes {
+            let (wanted, until) = (BTreeSet::from([(reader, None), key]), now + UNREAD_FOR);
+            let priority = self.priority.get_or_insert(Priority { reader, wanted, until });
+            if !priority.wanted.contains(&key) {
+                return false;
+            }
+            self.entries.retain(|key, it| {
+                let is_short = self.bytes_max < self.bytes + bytes;
+                let goes = is_short && is_table(key, it) && !priority.wanted.contains(key);
+                if goes {
+                    (self.bytes, table_bytes) = (self.bytes - it.bytes, table_bytes - it.bytes);
+                }
+                !goes
+            });
+        }
+        self.bytes + bytes <= self.bytes_max || self.bytes == table_bytes
     }
 
     /// Drops unprotected entries, the oldest first, and returns whether so many more bytes fit.
@@ -243,7 +281,9 @@ mod tests {
         let (mut cache, mut now) = (Numbers::new(4 * MIB), Instant::now());
         let (mut waiting, mut downloads) = (Vec::from_iter(0..100), Vec::new());
         for _ in 0..1000 {
-            waiting.retain(|&it| cache.get(key(it), MIB, || it, now) != Ok(Some(it)));
+            waiting.retain(|&it| {
+                cache.get(Reader::default(), (key(it), MIB), || it, now) != Ok(Some(it))
+            });
             while let Some(number) = cache.next_download(now) {
                 cache.finish(key(number), Ok(number), now);
                 downloads.push(number);
@@ -257,9 +297,33 @@ mod tests {
     }
 
     #[test]
+    fn readers_whose_tables_exceed_the_cache_take_turns_within_the_limit() {
+        let id = |number: u8| SegmentId { log: [number; 8], ..SegmentId::default() };
+        for (tables, peak) in [(1, 8), (3, 8), (9, 10)] {
+            let (mut cache, mut now) = (Cache::<Key, (), ()>::new(8 * MIB), Instant::now());
+            let mut waiting = Vec::from_iter(0..100);
+            for _ in 0..50_000 {
+                waiting.retain(|&it| {
+                    let tables = (it..it + tables).map(|it| (id(it), None));
+                    let mut keys = tables.chain([(id(it), Some(Position(0)))]);
+                    keys.any(|key| cache.get(id(it), (key, MIB), || key, now) == Ok(None))
+                });
+                while let Some(key) = cache.next_download(now) {
+                    cache.finish(key, Ok(()), now);
+                    assert!(cache.bytes <= peak * MIB, "{tables} tables for each reader");
+                }
+                now += Duration::from_millis(100);
+            }
+            assert_eq!(waiting.len(), 0, "{tables} tables for each reader");
+        }
+    }
+
+    #[test]
     fn a_block_above_the_limit_loads_alone() {
         let (mut cache, now) = (Numbers::new(4 * MIB), Instant::now());
-        (0..2).for_each(|it| assert_eq!(cache.get(key(it), 9 * MIB, || it, now), Ok(None)));
+        (0..2).for_each(|it| {
+            assert_eq!(cache.get(Reader::default(), (key(it), 9 * MIB), || it, now), Ok(None))
+        });
         assert_eq!([cache.next_download(now), cache.next_download(now)], [Some(0), None]);
         cache.finish(key(0), Ok(0), now);
         assert_eq!(cache.next_download(now + UNREAD_FOR), Some(1));
@@ -272,16 +336,19 @@ mod tests {
         assert!(cache.begin_ahead(&[(key(0), MIB)], now));
         cache.finish(key(0), Err("away"), now);
         for (now, download) in [(now, None), (now + RETRY_AFTER, Some(0))] {
-            assert_eq!(cache.get(key(0), MIB, || 0, now), Err("away"));
+            assert_eq!(cache.get(Reader::default(), (key(0), MIB), || 0, now), Err("away"));
             assert_eq!(cache.next_download(now), download);
         }
         cache.finish(key(0), Err("away"), now);
         for (pauses, download) in [(1, None), (2, Some(0))] {
-            assert_eq!(cache.get(key(0), MIB, || 0, now + pauses * RETRY_AFTER), Err("away"));
+            assert_eq!(
+                cache.get(Reader::default(), (key(0), MIB), || 0, now + pauses * RETRY_AFTER),
+                Err("away")
+            );
             assert_eq!(cache.next_download(now), download);
         }
         cache.finish(key(0), Ok(7), now);
-        assert_eq!(cache.get(key(0), MIB, || 0, now), Ok(Some(7)));
+        assert_eq!(cache.get(Reader::default(), (key(0), MIB), || 0, now), Ok(Some(7)));
     }
 
     #[test]

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use tokio::sync::watch;
 
 use super::Tier;
-use super::cache::{Cache, Key};
+use super::cache::{Cache, Key, Reader};
 use super::objects::{Damage, ObjectError, Objects};
 use super::status::{Work, count};
 use crate::disk::mmap::trim_heap;
@@ -108,7 +108,14 @@ impl Source {
     /// # Errors
     /// [`Miss`].
     pub fn table(&self) -> Result<Arc<BlockTable>, Miss> {
-        let Content::Table(table) = self.get(None)? else { unreachable!("the key is a table's") };
+        self.table_for(self.segment.id)
+    }
+
+    /// The segment's table, for the reader of this or an earlier segment.
+    pub(super) fn table_for(&self, reader: Reader) -> Result<Arc<BlockTable>, Miss> {
+        let Content::Table(table) = self.get(reader, None)? else {
+            unreachable!("the key is a table's")
+        };
         Ok(table)
     }
 
@@ -117,7 +124,7 @@ impl Source {
     /// # Errors
     /// [`Miss`].
     pub fn block(&self, block: Block) -> Result<Bytes, Miss> {
-        let content = self.get(Some(block))?;
+        let content = self.get(self.segment.id, Some(block))?;
         let Content::Block(bytes) = content else { unreachable!("the key is a block's") };
         Ok(bytes)
     }
@@ -160,14 +167,15 @@ impl Source {
         admitted.into_iter().for_each(|it| self.tier.start(it));
     }
 
-    fn get(&self, block: Option<Block>) -> Result<Content, Miss> {
+    fn get(&self, reader: Reader, block: Option<Block>) -> Result<Content, Miss> {
         let (segment, (key, bytes)) = (self.segment, entry_of(&self.segment, block));
         let download = || Download {
             partition: self.partition.clone(),
             segment,
             blocks: Vec::from_iter(block),
         };
-        let found = lock(&self.tier.downloads.cache).get(key, bytes, download, Instant::now());
+        let found =
+            lock(&self.tier.downloads.cache).get(reader, (key, bytes), download, Instant::now());
         self.tier.start_downloads();
         let failure = match found {
             Ok(found) => return found.ok_or(Miss::Pending),

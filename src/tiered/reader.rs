@@ -77,7 +77,7 @@ impl<'a> RemoteReader<'a> {
             let Some(block) = next(&source.table()?.blocks) else { continue };
             // The block comes last, so that it holds no memory while a table waits for some.
             let mut aborted = match read.is_committed {
-                true => self.aborted(offset..block.end.min(span.end)).await?,
+                true => self.aborted(span, offset..block.end.min(span.end)).await?,
                 false => Vec::new(),
             };
             let bytes = source.block(block)?;
@@ -149,13 +149,13 @@ impl<'a> RemoteReader<'a> {
 
     /// An abort is indexed in the segment of its marker, so the search goes on through later
     /// segments until all transactions of the range have ended.
-    async fn aborted(&self, offsets: Range<Offset>) -> Result<Vec<Ended>, Miss> {
+    async fn aborted(&self, first: Span, offsets: Range<Offset>) -> Result<Vec<Ended>, Miss> {
         let mut found = Vec::new();
         for (number, span) in self.spans_from(offsets.start).enumerate() {
             if 0 < number && span.segment.range_of(IndexPart::Transactions).is_empty() {
                 continue;
             }
-            let table = self.source(span).table()?;
+            let table = self.source(span).table_for(first.segment.id)?;
             let (all, _) = table.transactions.as_chunks::<{ aborted::ENTRY_BYTES }>();
             let passed = all.partition_point(|entry| {
                 aborted::whole_entries(entry).all(|it| it.last_offset < offsets.start.to_wire())

@@ -38,6 +38,7 @@ pub struct Listing {
     objects: BTreeMap<String, Object>,
     tokens: HashSet<String>,
     empty_pages: usize,
+    taken: usize,
 }
 
 impl Page {
@@ -86,11 +87,13 @@ impl Listing {
     }
 
     pub fn count(&self) -> usize {
-        self.objects.len()
+        self.taken + self.objects.len()
     }
 
-    pub fn into_objects(self) -> Vec<Object> {
-        self.objects.into_values().collect()
+    /// Takes the objects that have come since the last call, ordered by their keys.
+    pub fn take_objects(&mut self) -> Vec<Object> {
+        self.taken = self.count();
+        std::mem::take(&mut self.objects).into_values().collect()
     }
 }
 

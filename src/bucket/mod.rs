@@ -154,7 +154,20 @@ impl Bucket {
     /// # Errors
     /// The listing could not be read.
     pub fn list_first(&self, prefix: &str, count: usize) -> Result<Vec<Object>, BucketError> {
-        self.list_at_least(prefix, count).map_err(|why| self.error(prefix, &why))
+        let listing = self.list_until(prefix, &mut |it| count <= it.count());
+        Ok(listing.map_err(|why| self.error(prefix, &why))?.take_objects())
+    }
+
+    /// Like [`Bucket::list`], but holds only one page at a time. An object may come twice.
+    ///
+    /// # Errors
+    /// The listing could not be read.
+    pub fn list_each(&self, prefix: &str, take: &mut dyn FnMut(Object)) -> Result<(), BucketError> {
+        let listing = self.list_until(prefix, &mut |listing| {
+            listing.take_objects().into_iter().for_each(&mut *take);
+            false
+        });
+        listing.map(drop).map_err(|why| self.error(prefix, &why))
     }
 
     /// Whether the store confirms that a key does not exist at a location in the same bucket.
@@ -195,7 +208,11 @@ impl Bucket {
         sent.map_err(|why| self.error(key, &why))
     }
 
-    fn list_at_least(&self, prefix: &str, count: usize) -> Result<Vec<Object>, String> {
+    fn list_until(
+        &self,
+        prefix: &str,
+        is_enough: &mut dyn FnMut(&mut Listing) -> bool,
+    ) -> Result<Listing, String> {
         let root = self.location.root();
         let prefix = format!("{root}{prefix}");
         let parse = |body: Option<Vec<u8>>| -> Result<Page, Failure> {
@@ -205,8 +222,8 @@ impl Bucket {
         loop {
             let action = Action::List { prefix: &prefix, token: token.as_deref() };
             token = listing.add(self.client.send("", action, &parse)?)?;
-            if token.is_none() || count <= listing.count() {
-                return Ok(listing.into_objects());
+            if is_enough(&mut listing) || token.is_none() {
+                return Ok(listing);
             }
         }
     }

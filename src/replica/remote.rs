@@ -11,20 +11,27 @@ use crate::format::checkpoint::EpochStart;
 use crate::format::remote::{Manifest, RemoteSegment, SegmentId, Span};
 use crate::log::epochs::LeaderEpochs;
 use crate::sorting::DynSort;
-use crate::units::{ByteCount, LeaderEpoch, Offset};
+use crate::units::{ByteCount, LeaderEpoch, Offset, Timestamp};
 
 /// Covers committed `offsets` of the log that has these epochs. Each span replaces the offsets from
 /// its base on, and there is a gap where no segment fits. The last span is a whole segment, because
 /// a replica can restart only at a segment's end.
 pub fn cover(manifests: &[Manifest], epochs: &LeaderEpochs, offsets: Range<Offset>) -> Vec<Span> {
-    let fitting = manifests.iter().filter_map(|it| {
-        let span = Span { segment: it.segment, end: fitting_end(it, epochs, offsets.end)? };
-        Some((span, it.uploaded))
-    });
-    let mut fitting = Vec::from_iter(fitting);
+    let fitting = manifests.iter().filter_map(|it| fit(it, epochs, offsets.end));
+    cover_with(fitting.collect(), offsets.start)
+}
+
+/// The part of a segment before `end` that fits a log with these epochs, and the upload's time.
+pub fn fit(manifest: &Manifest, epochs: &LeaderEpochs, end: Offset) -> Option<(Span, Timestamp)> {
+    let end = fitting_end(manifest, epochs, end)?;
+    Some((Span { segment: manifest.segment, end }, manifest.uploaded))
+}
+
+/// Like [`cover`], from the results of [`fit`], which are much smaller than the manifests.
+pub fn cover_with(mut fitting: Vec<(Span, Timestamp)>, start: Offset) -> Vec<Span> {
     fitting.dyn_sort_by_key(|(span, _)| span.segment.base);
     let mut later = fitting.into_iter().peekable();
-    let (mut at, mut candidates, mut spans) = (offsets.start, Vec::new(), Vec::new());
+    let (mut at, mut candidates, mut spans) = (start, Vec::new(), Vec::new());
     loop {
         candidates.extend(std::iter::from_fn(|| later.next_if(|it| it.0.segment.base <= at)));
         // A whole segment that ends with a cut one adds no offset, but a place to restart at.

@@ -22,6 +22,8 @@ pub mod deletion;
 
 pub mod search;
 
+pub mod candidates;
+
 mod cache;
 
 pub mod downloads;
@@ -76,7 +78,7 @@ pub struct Tier {
     downloads: Downloads,
     /// The uploads and deletions that are under way.
     pub activity: Activity,
-    /// Limits the restarts, which each hold a partition's listing outside the memory budget.
+    /// Limits the restarts, which each build a partition's whole list of segments.
     pub restarts: Semaphore,
     uploads: Workers,
     requests: Workers,

@@ -9,36 +9,25 @@ use crate::format::remote::{
     BlockTable, IndexPart, Manifest, ObjectKind, ObjectName, RemoteSegment,
 };
 use crate::format::stored;
-use crate::sorting::DynSort;
 use crate::units::{Offset, u64_of, usize_of};
 
-/// A key does not tell where its segment ends. Of the segments that begin before an offset, so many
-/// of the nearest and so many of the newest are tried for it.
-const EARLIER_MAX: usize = 4;
 /// The digits of the base offset in a key.
 const DIGITS: u32 = 20;
 /// The size of the ranges in which an `.indexes` is read.
 const RANGE_BYTES: u64 = 1 << 20;
-
-/// The manifests of the listed segments that have all their objects.
-pub struct Candidates {
-    /// The segments that begin before the wanted offsets, and may reach into them.
-    pub earlier: Vec<ObjectName>,
-    /// The segments that begin within the wanted offsets, oldest first.
-    pub within: Vec<ObjectName>,
-}
 
 impl Objects<'_> {
     /// Lists the segments whose base offsets are in `bases`, and some of their neighbours.
     ///
     /// # Errors
     /// The store did not answer.
-    pub fn list_around(self, bases: Range<Offset>) -> Result<Vec<Object>, BucketError> {
-        let mut listing = Vec::new();
-        for digits in prefixes(bases) {
-            listing.extend(self.bucket.list(&(self.partition.prefix() + &digits))?);
-        }
-        Ok(listing)
+    pub fn list_around(
+        self,
+        bases: Range<Offset>,
+        take: &mut dyn FnMut(Object),
+    ) -> Result<(), BucketError> {
+        prefixes(bases)
+            .try_for_each(|it| self.bucket.list_each(&(self.partition.prefix() + &it), take))
     }
 
     /// Downloads manifests, and leaves out those that are missing or damaged.
@@ -108,29 +97,6 @@ impl Objects<'_> {
             at += u64_of(bytes.len());
         })?;
         Ok(kept)
-    }
-}
-
-impl Candidates {
-    /// Picks from a partition's listing the segments that may have some of `offsets`.
-    pub fn of(listing: &[Object], offsets: &Range<Offset>) -> Candidates {
-        let name = |it: &Object| ObjectName::parse(it.key.rsplit_once('/')?.1);
-        let is_listed = |key: String| listing.binary_search_by(|it| it.key.cmp(&key)).is_ok();
-        let (mut before, mut within) = (Vec::new(), Vec::new());
-        for object in listing {
-            let stem = object.key.strip_suffix(ObjectKind::Manifest.extension()).filter(|stem| {
-                ObjectKind::ALL.iter().all(|kind| is_listed(format!("{stem}{}", kind.extension())))
-            });
-            match stem.and_then(|_| name(object)) {
-                Some(name) if name.base < offsets.start => before.push((object.modified_ms, name)),
-                Some(name) if name.base < offsets.end => within.push(name),
-                Some(_) | None => {}
-            }
-        }
-        let nearest = before.split_off(before.len().saturating_sub(EARLIER_MAX));
-        before.dyn_sort();
-        let earlier = before.into_iter().rev().take(EARLIER_MAX).chain(nearest);
-        Candidates { earlier: earlier.map(|(_, name)| name).collect(), within }
     }
 }
 

@@ -12,8 +12,8 @@ use crate::format::stored;
 use crate::log::PartitionLog;
 use crate::log::epochs::LeaderEpochs;
 use crate::replica::remote::{before_gap, contradict, cover};
+use crate::tiered::candidates::Candidates;
 use crate::tiered::objects::{ObjectError, Objects};
-use crate::tiered::search::Candidates;
 use crate::units::{ByteCount, LeaderEpoch, Offset};
 
 /// The most segments that one search adopts.
@@ -189,16 +189,17 @@ impl Search {
     }
 
     fn run(&self, objects: Objects<'_>) -> Result<Vec<Span>, BucketError> {
-        let listing = objects.list_around(self.bases.clone())?;
-        let Candidates { mut earlier, mut within } = Candidates::of(&listing, &self.offsets);
-        within.retain(|name| !self.excluded.contains(&name.id));
-        within.truncate(SEARCH_SEGMENTS_MAX);
+        let mut found =
+            Candidates::new(self.offsets.clone(), SEARCH_SEGMENTS_MAX + self.excluded.len());
+        objects.list_around(self.bases.clone(), &mut |it| found.add(it))?;
+        let within = found.within().filter(|name| !self.excluded.contains(&name.id));
+        let (within, listing) = (Vec::from_iter(within.take(SEARCH_SEGMENTS_MAX)), found.listing());
         let mut manifests = objects.sound_manifests(&within)?;
         let spans = self.choose(objects, &listing, &mut manifests)?;
         if !spans.is_empty() {
             return Ok(spans);
         }
-        earlier.retain(|name| !self.excluded.contains(&name.id));
+        let earlier = Vec::from_iter(found.earlier().filter(|it| !self.excluded.contains(&it.id)));
         manifests.extend(objects.sound_manifests(&earlier)?);
         self.choose(objects, &listing, &mut manifests)
     }

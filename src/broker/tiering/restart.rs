@@ -11,9 +11,11 @@ use crate::format::remote::{
 };
 use crate::log::epochs::LeaderEpochs;
 use crate::log::{PartitionLog, RemoteStart};
-use crate::replica::remote::{cover, first_gap, has_record, up_to_restart, with_placeholders};
+use crate::replica::remote::{
+    cover_with, first_gap, fit, has_record, up_to_restart, with_placeholders,
+};
+use crate::tiered::candidates::Candidates;
 use crate::tiered::objects::{ObjectError, Objects};
-use crate::tiered::search::Candidates;
 use crate::tiered::status::Work;
 use crate::tiered::{REQUESTS_MAX, Tier};
 use crate::units::{LeaderEpoch, Offset};
@@ -109,19 +111,31 @@ impl Restart {
     ) -> Result<Option<Uploads>, String> {
         let (start, end) = (self.catalog.end, last + 1);
         let listed = self.request(move |objects| {
-            Ok(Candidates::of(&objects.list_around(base..end)?, &(start..end)))
+            let [mut all, mut of_last] =
+                [start, last].map(|it| Candidates::new(it..end, usize::MAX));
+            objects.list_around(base..end, &mut |it| {
+                all.add(it.clone());
+                of_last.add(it);
+            })?;
+            Ok((all.into_names(), of_last.into_names()))
         });
-        let Candidates { earlier, within } = listed.await.map_err(explain)?;
-        let manifests = self.manifests(&[earlier, within].concat()).await.map_err(explain)?;
+        let (all, of_last) = listed.await.map_err(explain)?;
+        let manifests = self.manifests(of_last, Some).await.map_err(explain)?;
         let having = manifests.iter().filter(|it| has_record(it, last, epoch));
         let Some(newest) = having.max_by_key(|it| it.uploaded) else { return Ok(None) };
         let text = self.index_part(newest.segment, IndexPart::Epochs).await?;
         let epochs = LeaderEpochs::from_text(&text).map_err(|error| error.to_string())?;
-        let choose = move |_: &_| Uploads { spans: cover(&manifests, &epochs, start..end), epochs };
+        let fitting = self.manifests(all, |it| fit(&it, &epochs, end)).await.map_err(explain)?;
+        let choose = move |_: &_| Uploads { spans: cover_with(fitting, start), epochs };
         Ok(Some(self.tier.request(choose).await))
     }
 
-    async fn manifests(&self, names: &[ObjectName]) -> Result<Vec<Manifest>, ObjectError> {
+    /// Downloads manifests, and keeps only the result of `reduce` for each.
+    async fn manifests<T>(
+        &self,
+        names: Vec<ObjectName>,
+        reduce: impl Fn(Manifest) -> Option<T>,
+    ) -> Result<Vec<T>, ObjectError> {
         let rows = names.chunks(MANIFESTS_IN_A_ROW).map(<[_]>::to_vec);
         // A failure would repeat all downloads, so each row gets a second chance.
         let requests = rows.map(|row| {
@@ -130,9 +144,9 @@ impl Restart {
             })
         });
         let (mut answers, mut all) =
-            (stream::iter(requests).buffered(REQUESTS_MAX / 2), Vec::new());
+            (stream::iter(requests).buffered(REQUESTS_MAX / 2), Vec::with_capacity(names.len()));
         while let Some(manifests) = answers.next().await {
-            all.extend(manifests?);
+            all.extend(manifests?.into_iter().filter_map(&reduce));
         }
         Ok(all)
     }

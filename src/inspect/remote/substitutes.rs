@@ -8,8 +8,8 @@ use crate::bucket::{BucketError, Object};
 use crate::format::remote::{ObjectKind, RemoteSegment, Span};
 use crate::log::epochs::LeaderEpochs;
 use crate::replica::remote::{cover, first_gap};
+use crate::tiered::candidates::Candidates;
 use crate::tiered::objects::Objects;
-use crate::tiered::search::Candidates;
 use crate::units::Offset;
 
 /// Replaces each evicted segment without a `.log` by others that fit the catalog's epochs.
@@ -29,8 +29,9 @@ pub(super) fn replace_missing(
         epochs.assign(entry.epoch, entry.start);
     }
     let offsets = first.segment.base.max(start)..end;
-    let Candidates { earlier, within } = Candidates::of(listing, &offsets);
-    let others = cover(&objects.sound_manifests(&[earlier, within].concat())?, &epochs, offsets);
+    let mut candidates = Candidates::new(offsets.clone(), usize::MAX);
+    listing.iter().for_each(|it| candidates.add(it.clone()));
+    let others = cover(&objects.sound_manifests(&candidates.into_names())?, &epochs, offsets);
     for span in Vec::from_iter(catalog.spans_from(start)) {
         let found = covering(&others, span.segment.base.max(start)..span.end);
         match found.filter(|_| is_missing(&span)) {

@@ -9,7 +9,7 @@
 //!   older segment, `max_wait` is over, or the server stops. In between the request sleeps on the
 //!   ends of its partitions; those that move are read again.
 //! - A `quiet` partition is only compared with its log.
-//! - Each shard reads its `share`, all at the same time; here they are joined and cut to the limit.
+//! - Each shard reads its `part`, all at the same time; here they are joined and cut to the limit.
 //! - The end is the high watermark, or the last stable offset for readers of committed records.
 //!   They are also told of the aborted transactions in what they get.
 //! - Topics by id from version 13; leader epochs are checked from version 9; whether the client's
@@ -33,7 +33,7 @@ mod quiet;
 mod remote;
 mod rights;
 
-mod share;
+mod part;
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -49,9 +49,9 @@ use self::asker::Asker;
 pub(super) use self::follower::{DEBUGGING_REPLICA, check_sound};
 use self::leader::Follower;
 use self::limits::Limits;
+pub(super) use self::part::check_epoch;
+use self::part::{Consumer, Part, Reader, Reading, Transfer, Wanted};
 use self::quiet::{Found, Seen};
-pub(super) use self::share::check_epoch;
-use self::share::{Consumer, Reader, Reading, Share, Transfer, Wanted};
 use crate::broker::api::caller::Caller;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::UNRESPONSIVE;
@@ -75,7 +75,7 @@ const DOWNLOAD_WAIT_MIN: Duration = Duration::from_millis(500);
 
 type Readings = Found<AnswerPart>;
 
-/// A share that is being read, or waited for and then read.
+/// A part that is being read, or waited for and then read.
 type Visit<'a> = Pin<Box<dyn Future<Output = Readings> + 'a>>;
 
 /// Answers a request.
@@ -103,7 +103,7 @@ pub async fn answer(
     let counted = if follower.is_some() { 0 } else { request.partitions.len() };
     let mut room = broker.fetch_memory.room_to_read(counted).await;
     let mut round = Round::of(&asker, caller, &request);
-    connection.wants(round.shares.iter().map(|share| share.shard));
+    connection.wants(round.parts.iter().map(|part| part.shard));
     round.read(patience_ms == 0).await;
     let is_downloading = round.readings.news.iter().any(|(_, it)| it.download.is_some());
     if is_downloading && round.readings.news.iter().all(|(_, it)| it.length().0 == 0) {
@@ -140,7 +140,7 @@ pub async fn answer(
 struct Round<'a> {
     broker: &'a BrokerShard,
     limits: Limits,
-    shares: Vec<Arc<Share>>,
+    parts: Vec<Arc<Part>>,
     readings: Readings,
 }
 
@@ -171,21 +171,21 @@ impl<'a> Round<'a> {
                 }
             }
         }
-        let shares = by_shard.into_iter().enumerate().filter(|(_, wanted)| !wanted.is_empty());
-        let share = |(shard, wanted)| {
+        let parts = by_shard.into_iter().enumerate().filter(|(_, wanted)| !wanted.is_empty());
+        let part = |(shard, wanted)| {
             let (reader, is_new) = (reader.clone(), AtomicBool::new(true));
-            Arc::new(Share { shard, wanted, limits, reader, is_new })
+            Arc::new(Part { shard, wanted, limits, reader, is_new })
         };
-        Round { broker, limits, shares: shares.map(share).collect(), readings }
+        Round { broker, limits, parts: parts.map(part).collect(), readings }
     }
 
     fn is_due(&self) -> bool {
         self.readings.seen.is_empty() || self.limits.is_due(&self.readings.news)
     }
 
-    /// Reads all shares. `is_last`: the answer leaves whatever they find.
+    /// Reads all parts. `is_last`: the answer leaves whatever they find.
     async fn read(&mut self, is_last: bool) {
-        let visits = self.shares.iter().map(|share| Some(self.visit(share.clone(), None, is_last)));
+        let visits = self.parts.iter().map(|part| Some(self.visit(part.clone(), None, is_last)));
         let mut visits: Vec<_> = visits.collect();
         while visits.iter().any(Option::is_some) {
             self.take_in(&mut visits).await;
@@ -213,37 +213,35 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Sleeps on all shares until the answer is due; only one that has moved is read again.
+    /// Sleeps on all parts until the answer is due; only one that has moved is read again.
     async fn wait(&mut self) {
-        let mut visits: Vec<_> = self.shares.iter().map(|_| None).collect();
+        let mut visits: Vec<_> = self.parts.iter().map(|_| None).collect();
         while !self.is_due() {
             // No file is held while the request sleeps.
             self.readings.news.iter_mut().for_each(|(_, reading)| reading.records = None);
-            for (visit, share) in visits.iter_mut().zip(&self.shares) {
-                visit.get_or_insert_with(|| {
-                    self.visit(share.clone(), Some(self.seen(share)), false)
-                });
+            for (visit, part) in visits.iter_mut().zip(&self.parts) {
+                visit.get_or_insert_with(|| self.visit(part.clone(), Some(self.seen(part)), false));
             }
             self.take_in(&mut visits).await;
         }
     }
 
-    /// Where the partitions of a share ended for this reader.
-    fn seen(&self, share: &Share) -> Vec<Seen> {
-        share.wanted.iter().map(|wanted| self.readings.seen[wanted.place]).collect()
+    /// Where the partitions of a part ended for this reader.
+    fn seen(&self, part: &Part) -> Vec<Seen> {
+        part.wanted.iter().map(|wanted| self.readings.seen[wanted.place]).collect()
     }
 
     /// Waits until a visit is over, and takes in all that are.
     async fn take_in(&mut self, visits: &mut [Option<Visit<'a>>]) {
         poll_fn(|context| {
             let mut outcome = Poll::Pending;
-            for (visit, share) in visits.iter_mut().zip(&self.shares) {
+            for (visit, part) in visits.iter_mut().zip(&self.parts) {
                 let polled = visit.as_mut().map(|visit| visit.as_mut().poll(context));
                 let Some(Poll::Ready(found)) = polled else { continue };
-                for (wanted, seen) in share.wanted.iter().zip(found.seen) {
+                for (wanted, seen) in part.wanted.iter().zip(found.seen) {
                     self.readings.seen[wanted.place] = seen;
                 }
-                self.readings.news.retain(|(place, _)| share.at(*place).is_none());
+                self.readings.news.retain(|(place, _)| part.at(*place).is_none());
                 self.readings.news.extend(found.news);
                 (*visit, outcome) = (None, Poll::Ready(()));
             }
@@ -252,33 +250,33 @@ impl<'a> Round<'a> {
         .await;
     }
 
-    /// Reads a share on its shard; with `seen`, once it has moved from there.
-    fn visit(&self, share: Arc<Share>, seen: Option<Vec<Seen>>, is_last: bool) -> Visit<'a> {
+    /// Reads a part on its shard; with `seen`, once it has moved from there.
+    fn visit(&self, part: Arc<Part>, seen: Option<Vec<Seen>>, is_last: bool) -> Visit<'a> {
         let broker = self.broker;
-        if share.shard == broker.shard {
-            return Box::pin(async move { share.read(broker, seen).await });
+        if part.shard == broker.shard {
+            return Box::pin(async move { part.read(broker, seen).await });
         }
-        let theirs = share.clone();
+        let theirs = part.clone();
         let call = move |broker: Rc<BrokerShard>| async move {
             theirs.read_for_other(&broker, seen, is_last).await
         };
         Box::pin(async move {
-            let Ok(readings) = broker.peers.ask_while_wanted(share.shard, call).await else {
+            let Ok(readings) = broker.peers.ask_while_wanted(part.shard, call).await else {
                 let refuse =
                     |it: &Wanted| (it.place, Reading::refused(it.asked.index, UNRESPONSIVE));
-                let news = share.wanted.iter().map(refuse).collect();
-                return Found { seen: vec![Seen::NOTHING; share.wanted.len()], news };
+                let news = part.wanted.iter().map(refuse).collect();
+                return Found { seen: vec![Seen::NOTHING; part.wanted.len()], news };
             };
-            let part = |transfer| match transfer {
+            let receive = |transfer| match transfer {
                 Transfer::Remote(slice) => Some(AnswerPart::Remote(slice)),
                 Transfer::Lent(lent) => Some(AnswerPart::Slice(broker.engine.borrow_slice(lent))),
                 Transfer::Copied(bytes) => Some(AnswerPart::Bytes(bytes)),
             };
-            readings.map(part)
+            readings.map(receive)
         })
     }
 
-    /// Each share was read as if it were alone. In the request's order, the partition that crosses
+    /// Each part was read as if it were alone. In the request's order, the partition that crosses
     /// the limit is read again with what is left, and those behind it give what still fits whole.
     async fn cut_to_limit(&mut self, request: &FetchRequest) {
         let (mut limits, mut is_crossed) = (self.limits, false);
@@ -305,10 +303,10 @@ impl<'a> Round<'a> {
 
     /// `None` if a truncation has made the partition quiet.
     async fn read_again(&self, place: usize, limits: Limits) -> Option<Reading<AnswerPart>> {
-        let alone = self.shares.iter().find_map(|share| {
-            let wanted = share.at(place)?;
-            let (reader, is_new) = (share.reader.clone(), AtomicBool::new(false));
-            Some(Share { shard: share.shard, wanted: vec![*wanted], limits, reader, is_new })
+        let alone = self.parts.iter().find_map(|part| {
+            let wanted = part.at(place)?;
+            let (reader, is_new) = (part.reader.clone(), AtomicBool::new(false));
+            Some(Part { shard: part.shard, wanted: vec![*wanted], limits, reader, is_new })
         });
         let alone = Arc::new(alone.expect("it was read before"));
         self.visit(alone, None, true).await.news.pop().map(|(_, reading)| reading)

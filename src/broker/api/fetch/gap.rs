@@ -2,7 +2,7 @@
 //! that reads up to the high watermark would wait there until somebody produces. For a reader of
 //! committed records the log ends at the last stable offset.
 
-use super::share::Reading;
+use super::part::Reading;
 use crate::format::batch::{self, BatchHeader, HEADER_BYTES};
 use crate::log::PartitionLog;
 use crate::net::AnswerPart;

@@ -5,7 +5,7 @@
 //! arrives, and also for the partitions that an incremental request leaves to its session.
 
 use super::limits::ReadLimit;
-use super::share::{Reading, Wanted, check_epoch, unreadable};
+use super::part::{Reading, Wanted, check_epoch, unreadable};
 use crate::broker::api::caller::Caller;
 use crate::broker::api::topology::Topology;
 use crate::broker::authorization::Resource;
@@ -151,7 +151,7 @@ fn check_leading(partition: &Partition, believed: LeaderEpoch) -> Result<LeaderE
     if is_sound { Ok(epoch) } else { Err(ErrorCode::KafkaStorageError) }
 }
 
-/// The throttle's clock, which all shards share.
+/// The throttle's clock, which all shards part.
 fn uptime(broker: &BrokerShard) -> Timestamp {
     Timestamp(i64::try_from(broker.uptime_ms()).unwrap_or(i64::MAX))
 }

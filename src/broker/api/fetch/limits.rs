@@ -1,6 +1,6 @@
 //! The byte limits of a Fetch, and the rule for when its answer is due.
 
-use super::share::Reading;
+use super::part::Reading;
 use crate::units::ByteCount;
 use crate::wire::fetch::{FetchPartition, FetchRequest};
 

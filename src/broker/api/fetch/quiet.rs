@@ -8,7 +8,7 @@ use std::pin::pin;
 
 use futures_util::future::select;
 
-use super::share::{Consumer, Reader, Reading, Share, Wanted, check, check_epoch, diverging};
+use super::part::{Consumer, Part, Reader, Reading, Wanted, check, check_epoch, diverging};
 use super::{follower, leader};
 use crate::broker::state::BrokerShard;
 use crate::log::Summary;
@@ -18,7 +18,7 @@ use crate::units::{LeaderEpoch, Offset};
 use crate::wire::error::ErrorCode;
 use crate::wire::fetch::PartitionAnswer;
 
-/// The result of reading a share, or a whole request.
+/// The result of reading a part, or a whole request.
 pub struct Found<R> {
     /// One for each partition, in their order.
     pub seen: Vec<Seen>,
@@ -82,7 +82,7 @@ impl Seen {
     }
 }
 
-impl Share {
+impl Part {
     /// Finds the partitions whose summaries show that a consumer is at their end.
     pub fn compare_summaries(&self, broker: &BrokerShard) -> Vec<Seen> {
         let mut seen = Vec::with_capacity(self.wanted.len());

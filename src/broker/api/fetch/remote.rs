@@ -1,7 +1,7 @@
 //! A consumer's read of offsets that only the bucket has. The partition gives no records until
 //! their download is there, so the request's other partitions never wait for the store.
 
-use super::share::{Reading, aborted_answer};
+use super::part::{Reading, aborted_answer};
 use crate::broker::state::BrokerShard;
 use crate::net::AnswerPart;
 use crate::shard::Partition;

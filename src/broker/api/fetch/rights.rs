@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Readings;
-use super::share::Reading;
+use super::part::Reading;
 use crate::broker::api::caller::Caller;
 use crate::broker::authorization::Resource;
 use crate::broker::metadata::image::Topic;

@@ -1,4 +1,4 @@
-//! One shard's share of a Fetch: its partitions are read, and waited for, on that shard.
+//! One shard's part of a Fetch: its partitions are read, and waited for, on that shard.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -29,10 +29,10 @@ use crate::wire::fetch::{AbortedTransaction, EpochEnd, FetchPartition, Partition
 const FOLLOWER_WAIT_MAX: Duration = Duration::from_millis(30);
 
 /// The partitions of a request that one shard has, in the request's order.
-pub struct Share {
+pub struct Part {
     pub shard: usize,
     pub wanted: Vec<Wanted>,
-    /// Those of the whole request: no share knows what the others find.
+    /// Those of the whole request: no part knows what the others find.
     pub limits: Limits,
     pub reader: Reader,
     /// Until it is first read.
@@ -92,8 +92,8 @@ pub enum Transfer {
     Remote(Box<RemoteSlice>),
 }
 
-impl Share {
-    /// The partition at a place of the request, if it belongs to this share.
+impl Part {
+    /// The partition at a place of the request, if it belongs to this part.
     pub fn at(&self, place: usize) -> Option<&Wanted> {
         self.wanted.binary_search_by_key(&place, |it| it.place).ok().map(|at| &self.wanted[at])
     }
@@ -142,7 +142,7 @@ impl Share {
         let left = ByteCount(broker.shared.copies.allowance() / u64_of(broker.shared.shards - 1));
         let (mut copies, mut news) = (Limits { left, ..self.limits }, Vec::new());
         for (place, reading) in found.news {
-            let wanted = self.at(place).expect("this share has read it");
+            let wanted = self.at(place).expect("this part has read it");
             let one = self.prepare_transfer(broker, wanted, reading, &mut copies).await;
             let one = one.unwrap_or_else(|code| Reading::refused(wanted.asked.index, code));
             news.push((place, one));

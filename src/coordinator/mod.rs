@@ -19,6 +19,8 @@ pub mod group;
 mod size;
 pub mod transactions;
 
+pub mod share;
+
 pub use hash::partition_for;
 pub use machine::{
     BatchSize, Coordinator, Entry, Origin, Output, Record, ReplayError, Ticket, Write,

@@ -55,6 +55,9 @@ const BROKER_MODULES: &[&str] = &[
     // The services on it.
     "coordinator_routing",
     "transactions",
+    "share_state",
+    "share_groups",
+    "shares",
     "background",
     "tiering",
     "control",

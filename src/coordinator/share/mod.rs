@@ -1,0 +1,13 @@
+//! Share groups (KIP-932): queues over a topic, whose records are locked and acknowledged singly.
+//!
+//! A *share-partition* is one group's progress in one partition. The partition's leader runs it,
+//! and the *share coordinator* stores it. The members of the group are in [`super::group`].
+
+mod stored;
+pub use stored::{DeliveryState, Initialization, ShareKey, StateBatch, StateSummary, StoredState};
+
+mod settings;
+pub use settings::{OffsetReset, ShareGroupConfig};
+
+mod ranges;
+pub use ranges::RangeMap;

@@ -151,7 +151,7 @@ fn check_leading(partition: &Partition, believed: LeaderEpoch) -> Result<LeaderE
     if is_sound { Ok(epoch) } else { Err(ErrorCode::KafkaStorageError) }
 }
 
-/// The throttle's clock, which all shards part.
+/// The throttle's clock, which all shards share.
 fn uptime(broker: &BrokerShard) -> Timestamp {
     Timestamp(i64::try_from(broker.uptime_ms()).unwrap_or(i64::MAX))
 }

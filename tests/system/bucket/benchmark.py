@@ -15,10 +15,10 @@ import threading
 import time
 from collections import defaultdict
 
-from system.bucket.source import equal
 from system.bucket.store import BUCKET
 from system.bucket.tiered import TieredServer, wrapper
 from system.support import fetching, lib
+from system.support.cases import equal
 
 DELAY_S, RECORD_BYTES, PIPE_BYTES = 0.03, 1000, 1 << 20
 

@@ -4,9 +4,10 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 from system.bucket import proxy, sample
-from system.bucket.source import equal, large_values
-from system.bucket.trial import FIRST, case
+from system.bucket.source import large_values
+from system.bucket.trial import FIRST
 from system.support import lib
+from system.support.cases import case, equal
 
 PART_BYTES = 8 << 20
 

@@ -2,8 +2,8 @@
 
 import zstandard
 
-from system.bucket.source import equal
-from system.bucket.trial import FIRST, case, flipped, full_case
+from system.bucket.trial import FIRST, flipped
+from system.support.cases import case, equal, full_case
 
 
 def first_segment(trial, folder):

@@ -3,8 +3,8 @@
 import re
 
 from system.bucket.proxy import Hold, encode, only
-from system.bucket.source import equal
-from system.bucket.trial import FIRST, case, full_case
+from system.bucket.trial import FIRST
+from system.support.cases import case, equal, full_case
 
 # The kind of request, whether the store applies it, and whether the new backup exists by then.
 MAIN_KILLS = (

@@ -5,8 +5,8 @@ import re
 from collections import Counter
 
 from system.bucket import proxy
-from system.bucket.source import equal
-from system.bucket.trial import FIRST, case, full_case
+from system.bucket.trial import FIRST
+from system.support.cases import case, equal, full_case
 
 SLOW_DOWN = proxy.error(503, "SlowDown")
 

@@ -1,8 +1,8 @@
 """A refused backup changes no object, and the advice in its message works."""
 
 from system.bucket.proxy import Hold
-from system.bucket.source import equal
-from system.bucket.trial import FIRST, Run, case, flipped, full_case
+from system.bucket.trial import FIRST, Run, flipped
+from system.support.cases import case, equal, full_case
 
 
 def check_refused_loss(trial, source, reason, backed_up):

@@ -4,10 +4,11 @@ import ssl
 import subprocess
 
 from system.bucket import proxy
-from system.bucket.source import equal, large_values
+from system.bucket.source import large_values
 from system.bucket.store import ACCESS_KEY, SECRET_KEY
-from system.bucket.trial import FIRST, Skipped, case, full_case
+from system.bucket.trial import FIRST
 from system.support import lib
+from system.support.cases import Skipped, case, equal, full_case
 
 
 def check_every_command_fails(trial, source, url, *words):

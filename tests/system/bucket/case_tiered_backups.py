@@ -7,10 +7,9 @@ import time
 from system.bucket import proxy
 from system.bucket.case_tiered_deletion import comes_to, trim
 from system.bucket.case_tiered_owner import NO_DELAY
-from system.bucket.source import equal
 from system.bucket.tiered import CATALOG, TieredServer, evicted, records, value
-from system.bucket.trial import case, full_case
 from system.support import raw, record_batch
+from system.support.cases import case, equal, full_case
 
 
 def restored(trial, source, destination):

@@ -1,6 +1,5 @@
 """Damage in a local segment, in an object and in the catalog never reaches a reader."""
 
-from system.bucket.source import equal
 from system.bucket.tiered import (
     CATALOG,
     KEPT,
@@ -10,8 +9,9 @@ from system.bucket.tiered import (
     evicted,
     records,
 )
-from system.bucket.trial import case, flipped, full_case
+from system.bucket.trial import flipped
 from system.support import fetching, record_batch
+from system.support.cases import case, equal, full_case
 
 
 @full_case

@@ -4,10 +4,9 @@ import shutil
 
 from system.bucket import proxy
 from system.bucket.case_tiered_owner import NO_DELAY, says
-from system.bucket.source import equal
 from system.bucket.tiered import KEPT, TieredServer, base_of, evicted, records
-from system.bucket.trial import case, full_case
 from system.support import raw
+from system.support.cases import case, equal, full_case
 
 OFF = {"remote.storage.enable": "false", "remote.log.delete.on.disable": "true"}
 

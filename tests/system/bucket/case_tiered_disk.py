@@ -10,10 +10,9 @@ from contextlib import contextmanager
 from confluent_kafka import Producer
 
 from system.bucket import proxy
-from system.bucket.source import equal
 from system.bucket.tiered import KEPT, TieredServer, time_of
-from system.bucket.trial import Skipped, full_case
 from system.support import fetching, lib, raw, reading, record_batch
+from system.support.cases import Skipped, equal, full_case
 
 RECORD_BYTES = 50_000
 NOISE = random.Random(0).randbytes(1 << 20)

@@ -8,10 +8,9 @@ from contextlib import closing
 from pathlib import Path
 
 from system.bucket import proxy
-from system.bucket.source import equal
 from system.bucket.tiered import TieredServer, evicted, records, value
-from system.bucket.trial import case, full_case
 from system.support import fetching, lib, raw, record_batch
+from system.support.cases import case, equal, full_case
 
 BUDGET = 128 << 20
 READERS, STALLED, RECORD_BYTES = 100, 30, 250_000

@@ -4,10 +4,9 @@ import shlex
 import shutil
 
 from system.bucket import proxy
-from system.bucket.source import equal
 from system.bucket.tiered import TieredServer, evicted, records
-from system.bucket.trial import case, full_case
 from system.support import raw
+from system.support.cases import case, equal, full_case
 
 NO_DELAY = "uringlog.remote.delete.delay.ms=0"
 

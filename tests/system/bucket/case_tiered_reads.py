@@ -11,10 +11,9 @@ from http.client import HTTPConnection, IncompleteRead
 from confluent_kafka import Producer
 
 from system.bucket import proxy
-from system.bucket.source import equal
 from system.bucket.tiered import KEPT, TieredServer, evicted, records, time_of, value
-from system.bucket.trial import case, full_case
 from system.support import lib, raw, reading, record_batch
+from system.support.cases import case, equal, full_case
 
 ALL = list(range(13))
 # The options of `consume`, which are also parameters of the REST port, and the offsets they select.

@@ -4,11 +4,11 @@ import json
 
 from system.bucket import proxy, tiered
 from system.bucket.case_tiered_tools import GUARD, remote, stopped
-from system.bucket.source import equal
 from system.bucket.tiered import CATALOG, KEPT, TieredServer, records
 from system.bucket.tiered_sample import evict, fill_with_transactions
-from system.bucket.trial import case, flipped, full_case
+from system.bucket.trial import flipped
 from system.support import raw, record_batch
+from system.support.cases import case, equal, full_case
 
 STORAGE_ERROR = 56
 

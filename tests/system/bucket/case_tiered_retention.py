@@ -3,7 +3,7 @@
 import time
 
 from system.bucket import proxy
-from system.bucket.source import DAY_MS, equal
+from system.bucket.source import DAY_MS
 from system.bucket.tiered import (
     KEPT,
     LOCAL,
@@ -15,8 +15,8 @@ from system.bucket.tiered import (
     time_of,
     value,
 )
-from system.bucket.trial import case, full_case
 from system.support import fetching, lib, raw, record_batch
+from system.support.cases import case, equal, full_case
 
 BATCH_BYTES = len(record_batch.single(value(0), 0))
 

@@ -6,11 +6,12 @@ import threading
 import urllib.request
 
 from system.bucket import proxy, tiered
-from system.bucket.source import FIRST_DAY_MS, equal
+from system.bucket.source import FIRST_DAY_MS
 from system.bucket.store import ACCESS_KEY, BUCKET, REGION, SECRET_KEY
 from system.bucket.tiered import TieredServer
-from system.bucket.trial import SECRETS, case, full_case
+from system.bucket.trial import SECRETS
 from system.support import lib, raw, record_batch
+from system.support.cases import case, equal, full_case
 
 STORAGE = "rsm.config.storage"
 ROLES = "/latest/meta-data/iam/security-credentials/"

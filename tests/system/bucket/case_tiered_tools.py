@@ -6,12 +6,12 @@ import os
 import shutil
 
 from system.bucket import proxy, tiered, tiered_sample
-from system.bucket.source import equal
 from system.bucket.store import ACCESS_KEY, SECRET_KEY
 from system.bucket.tiered import CATALOG, KEPT, TieredServer, records
 from system.bucket.tiered_sample import COMMITTED, evict, fill_with_transactions
-from system.bucket.trial import Skipped, case, flipped, full_case
+from system.bucket.trial import flipped
 from system.support import lib, raw, record_batch
+from system.support.cases import Skipped, case, equal, full_case
 
 GUARD = "RUN_uringlog_remote_download_BEFORE_STARTING_KAFKA"
 

@@ -4,7 +4,6 @@ import random
 import time
 
 from system.bucket import proxy
-from system.bucket.source import equal
 from system.bucket.tiered import (
     KEPT,
     LOCAL,
@@ -15,8 +14,9 @@ from system.bucket.tiered import (
     time_of,
     value,
 )
-from system.bucket.trial import case, flipped, full_case
+from system.bucket.trial import flipped
 from system.support import fetching, lib, raw, record_batch
+from system.support.cases import case, equal, full_case
 
 OUT_OF_ORDER_SEQUENCE_NUMBER = 45
 

@@ -5,11 +5,10 @@ from contextlib import closing
 from confluent_kafka import Consumer, KafkaError, TopicPartition
 
 from system.bucket import proxy
-from system.bucket.source import equal
 from system.bucket.store import ACCESS_KEY, SECRET_KEY, Response
 from system.bucket.tiered import CATALOG, KEPT, NO_DELAY, TieredServer, evicted, records
-from system.bucket.trial import case, full_case
 from system.support import fetching, lib, raw, reading
+from system.support.cases import case, equal, full_case
 
 PUTS = ("PUT log", "PUT indexes", "PUT rsm-manifest")
 

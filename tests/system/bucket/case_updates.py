@@ -1,9 +1,10 @@
 """Later backups to the same prefix."""
 
 from system.bucket.proxy import Hold, forward
-from system.bucket.source import equal, large_values
-from system.bucket.trial import FIRST, Run, case, full_case
+from system.bucket.source import large_values
+from system.bucket.trial import FIRST, Run
 from system.support import raw
+from system.support.cases import case, equal, full_case
 
 
 def segment_bytes(run):

@@ -9,8 +9,8 @@ import tarfile
 
 import zstandard
 
-from system.bucket.source import equal
 from system.support import lib
+from system.support.cases import equal
 
 PATH = lib.ROOT / "tests/data/samples/bucket-1.tar.zst"
 

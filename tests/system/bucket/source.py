@@ -6,6 +6,7 @@ import subprocess
 from contextlib import closing, contextmanager
 
 from system.support import lib, raw, reading, record_batch
+from system.support.cases import equal
 from system.support.nodes import Uringlog
 
 # Records carry their own times, so a segment rolls when the day changes and never by the clock.
@@ -35,10 +36,6 @@ FILLED = {
     "transactions": [(0, b"committed"), (4, b"committed too")],
     "empty": [],
 }
-
-
-def equal(got, wanted):
-    assert got == wanted, f"got {lib.shorten(got, 1500)}, wanted {lib.shorten(wanted, 1500)}"
 
 
 def large_values():
@@ -73,14 +70,7 @@ class Server(Uringlog):
             return request(connection, *arguments)
 
     def insist(self, request, *arguments):
-        """Repeats a request until its error code is 0, as a client does while a log is loaded."""
-
-        def attempt():
-            answer = self.ask(request, *arguments)
-            answer = answer if isinstance(answer, tuple) else (answer,)
-            return answer[0] == 0 and answer
-
-        return lib.wait_until(attempt, f"{request.__name__} to succeed")[1:]
+        return raw.insist(self.address, request, *arguments)
 
     def create(self, topic):
         configs = [f"--config={name}={value}" for name, value in CONFIGS.get(topic, {}).items()]

@@ -7,10 +7,11 @@ import time
 from contextlib import closing
 
 from system.bucket.proxy import Hold, Proxy
-from system.bucket.source import FIRST_DAY_MS, Server, equal
+from system.bucket.source import FIRST_DAY_MS, Server
 from system.bucket.store import ACCESS_KEY, REGION, SECRET_KEY
 from system.bucket.trial import SECRETS
 from system.support import fetching, lib, raw, record_batch
+from system.support.cases import equal
 
 CATALOG = "uringlog-remote"
 SETTINGS = (

@@ -10,8 +10,8 @@ import tarfile
 import zstandard
 
 from system.bucket import tiered
-from system.bucket.source import equal
 from system.support import lib, raw, record_batch
+from system.support.cases import equal
 
 PATH = lib.ROOT / "tests/data/samples/tiered-1.tar.zst"
 # The directory records this prefix.

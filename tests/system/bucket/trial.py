@@ -9,31 +9,15 @@ from contextlib import ExitStack, contextmanager
 import zstandard
 
 from system.bucket.proxy import forward
-from system.bucket.source import Server, equal
+from system.bucket.source import Server
 from system.bucket.store import ACCESS_KEY, BUCKET, REGION, SECRET_KEY
 from system.support import lib
+from system.support.cases import equal
 
-CASES, ONLY_IN_FULL = {}, set()
 # The values in the topic `events` of `Trial.source`.
 FIRST = [b"first", b"second"]
 # The secret key is searched up to its first sign, which a URL would escape.
 SECRETS = (ACCESS_KEY, SECRET_KEY.partition("/")[0], "X-Amz-Signature")
-
-
-def case(function):
-    """Registers a function that gets a `Trial`, and fails by any exception."""
-    CASES[f"{function.__module__.partition('.case_')[2]}::{function.__name__}"] = function
-    return function
-
-
-def full_case(function):
-    """Registers a case that `--quick` leaves out."""
-    ONLY_IN_FULL.add(function)
-    return case(function)
-
-
-class Skipped(Exception):
-    """This host cannot run the case."""
 
 
 class Run:

@@ -53,11 +53,20 @@ class Connections:
 
 
 def exchange(connection, api, version, **fields):
-    request, response = Codec(f"{api}Request", version), Codec(f"{api}Response", version)
+    send(connection, api, version, **fields)
+    return receive(connection, api, version)
+
+
+def send(connection, api, version, **fields):
+    request = Codec(f"{api}Request", version)
     body = request.write_struct(request.spec["fields"], fields)
-    # The header of this one answer is never flexible.
     connection.send(request.spec["apiKey"], version, body, request.is_flexible)
-    connection.is_flexible &= api != "ApiVersions"
+
+
+def receive(connection, api, version):
+    response = Codec(f"{api}Response", version)
+    # The header of this one answer is never flexible.
+    connection.is_flexible = response.is_flexible and api != "ApiVersions"
     return response.read_struct(response.spec["fields"], connection.receive())
 
 

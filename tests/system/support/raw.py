@@ -6,6 +6,7 @@ Only the fixed (not flexible) versions, but for ConsumerGroupHeartbeat, which ha
 
 import socket
 import struct
+from contextlib import closing
 
 from system.support import lib, locked
 
@@ -161,6 +162,19 @@ class Connection:
 
     def close(self):
         self.socket.close()
+
+
+def insist(address, request, *arguments):
+    """Repeats a request of this module until its error code is 0, as a client does while a log is
+    loaded. Returns the rest of the answer."""
+
+    def attempt():
+        with closing(Connection(address)) as connection:
+            answer = request(connection, *arguments)
+        answer = answer if isinstance(answer, tuple) else (answer,)
+        return answer[0] == 0 and answer
+
+    return lib.wait_until(attempt, f"{request.__name__} to succeed")[1:]
 
 
 def coordinator(connection, name, kind=0):

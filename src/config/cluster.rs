@@ -116,6 +116,10 @@ pub struct NewTopicsConfig {
     pub transactions_replication_factor: i16,
     /// `transaction.state.log.min.isr`.
     pub transactions_min_isr: i32,
+    /// `share.coordinator.state.topic.replication.factor`.
+    pub share_replication_factor: i16,
+    /// `share.coordinator.state.topic.min.isr`.
+    pub share_min_isr: i32,
 }
 
 /// An entry of a list of controllers.
@@ -209,6 +213,9 @@ impl NewTopicsConfig {
             transactions_replication_factor: config
                 .parsed("transaction.state.log.replication.factor"),
             transactions_min_isr: config.parsed("transaction.state.log.min.isr"),
+            share_replication_factor: config
+                .parsed("share.coordinator.state.topic.replication.factor"),
+            share_min_isr: config.parsed("share.coordinator.state.topic.min.isr"),
         }
     }
 }

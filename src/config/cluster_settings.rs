@@ -257,4 +257,16 @@ pub(super) const CLUSTER: &[Setting] = &[
         "2",
         "Minimum number of in-sync replicas for `__transaction_state`.",
     ),
+    of(
+        "share.coordinator.state.topic.replication.factor",
+        FACTOR,
+        Some("3"),
+        "Replication factor of `__share_group_state`.",
+    ),
+    of(
+        "share.coordinator.state.topic.min.isr",
+        FACTOR,
+        Some("2"),
+        "Minimum number of in-sync replicas for `__share_group_state`.",
+    ),
 ];

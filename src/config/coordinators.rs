@@ -1,9 +1,10 @@
 //! What coordinators are configured with.
 
-use super::Values;
+use super::{Values, share_settings};
 use crate::config::value::items;
 use crate::coordinator::group::GroupSettings;
 use crate::coordinator::group::settings::{Assignor, ConsumerSettings};
+use crate::coordinator::share::ShareSettings;
 use crate::units::usize_of;
 
 const MINUTE_MS: i64 = 60_000;
@@ -24,6 +25,10 @@ pub struct CoordinatorConfig {
     pub offsets_topic: InternalTopicConfig,
     /// `__transaction_state`.
     pub transaction_topic: InternalTopicConfig,
+    /// `__share_group_state`.
+    pub share_topic: InternalTopicConfig,
+    /// Share groups and the share coordinator.
+    pub shares: ShareSettings,
     /// Groups.
     pub groups: GroupSettings,
     /// Transactions.
@@ -58,6 +63,11 @@ impl CoordinatorConfig {
                 partitions: values.count("transaction.state.log.num.partitions"),
                 segment_bytes: values.count("transaction.state.log.segment.bytes"),
             },
+            share_topic: InternalTopicConfig {
+                partitions: values.count("share.coordinator.state.topic.num.partitions"),
+                segment_bytes: values.count("share.coordinator.state.topic.segment.bytes"),
+            },
+            shares: share_settings::read(values),
             groups: groups(values),
             transactions: TransactionConfig::from_values(values),
         }

@@ -8,6 +8,7 @@ use super::value::Kind;
 use crate::coordinator::group::settings::{
     Bounds, OWN_ASSIGNMENT_INTERVAL, OWN_HEARTBEAT_INTERVAL, OWN_SESSION_TIMEOUT,
 };
+use crate::coordinator::share::OffsetReset;
 
 /// One config of groups.
 struct GroupSetting {
@@ -28,6 +29,10 @@ const fn of(
 ) -> GroupSetting {
     GroupSetting { name, kind, synonym, default, text }
 }
+
+const SHARE_RESET: &str = "share.auto.offset.reset";
+const SHARE_SESSION_TIMEOUT: &str = "share.session.timeout.ms";
+const SHARE_HEARTBEAT_INTERVAL: &str = "share.heartbeat.interval.ms";
 
 const SESSION: Kind = Kind::Int(45_000, 60_000);
 const HEARTBEAT: Kind = Kind::Int(5_000, 15_000);
@@ -60,63 +65,64 @@ const GROUP: &[GroupSetting] = &[
         ASSIGNMENT,
         "group.share.assignment.interval.ms",
         "1000",
-        "Ignored, because the broker does not support share groups.",
+        "Has no effect, because members get their assignments at once.",
     ),
     of(
-        "share.auto.offset.reset",
+        SHARE_RESET,
         Kind::Text,
-        "share.auto.offset.reset",
+        SHARE_RESET,
         "latest",
-        "Ignored, because the broker does not support share groups.",
+        "Position at which the group begins to read a topic: `latest`, `earliest`, or an age \
+         such as `by_duration:PT1H`.",
     ),
     of(
         "share.delivery.count.limit",
-        Kind::Int(2, 10),
+        Kind::Int(2, i32::MAX),
         "group.share.delivery.count.limit",
         "5",
-        "Ignored, because the broker does not support share groups.",
+        "Number of deliveries after which a record that was not accepted is skipped.",
     ),
     of(
-        "share.heartbeat.interval.ms",
-        HEARTBEAT,
+        SHARE_HEARTBEAT_INTERVAL,
+        Kind::INT_POSITIVE,
         "group.share.heartbeat.interval.ms",
         "5000",
-        "Ignored, because the broker does not support share groups.",
+        "Heartbeat interval for the members of a share group.",
     ),
     of(
         "share.isolation.level",
         Kind::OneOf(&["read_committed", "read_uncommitted"]),
         "share.isolation.level",
         "read_uncommitted",
-        "Ignored, because the broker does not support share groups.",
+        "With `read_committed`, records of open and aborted transactions are not delivered.",
     ),
     of(
         "share.partition.max.record.locks",
-        Kind::Int(100, 10_000),
+        Kind::Int(100, i32::MAX),
         "group.share.partition.max.record.locks",
         "2000",
-        "Ignored, because the broker does not support share groups.",
+        "Number of offsets that are delivered from a partition's oldest unfinished record on.",
     ),
     of(
         "share.record.lock.duration.ms",
-        Kind::Int(15_000, 60_000),
+        Kind::Int(1000, i32::MAX),
         "group.share.record.lock.duration.ms",
         "30000",
-        "Ignored, because the broker does not support share groups.",
+        "Time after which an unacknowledged record is delivered again.",
     ),
     of(
         "share.renew.acknowledge.enable",
         Kind::Boolean,
         "share.renew.acknowledge.enable",
         "true",
-        "Ignored, because the broker does not support share groups.",
+        "Allows a consumer to renew the lock on a record.",
     ),
     of(
-        "share.session.timeout.ms",
-        SESSION,
+        SHARE_SESSION_TIMEOUT,
+        Kind::INT_POSITIVE,
         "group.share.session.timeout.ms",
         "45000",
-        "Ignored, because the broker does not support share groups.",
+        "Time without a heartbeat after which a member is removed from a share group.",
     ),
     of(
         "streams.assignment.interval.ms",
@@ -177,6 +183,9 @@ pub enum GroupConfigError {
     /// Above what the broker allows.
     #[error("{0} must be less than or equal to group.{bound}", bound = with("max", .0))]
     TooLarge(&'static str),
+    /// Members would time out between two heartbeats.
+    #[error("share.session.timeout.ms must be greater than share.heartbeat.interval.ms")]
+    SessionTooShort,
 }
 
 /// The broker's setting that bounds a group's: `consumer.session.timeout.ms` is bounded by
@@ -188,22 +197,21 @@ fn with(bound: &str, name: &str) -> String {
     }
 }
 
-/// Checks all configs that a group is to have.
+/// Checks all configs that a group is to have. Values that are `stored` already pass, so that one
+/// which was set under other rules does not block changes to the others.
 ///
 /// # Errors
 /// The first fault, in the order of the names.
 pub fn validate_group(
     server: &ServerConfig,
+    stored: &BTreeMap<String, String>,
     overrides: &BTreeMap<String, String>,
 ) -> Result<(), GroupConfigError> {
-    for (name, value) in overrides {
+    let is_changed = |name: &str| stored.get(name) != overrides.get(name);
+    for (name, value) in overrides.iter().filter(|(name, _)| is_changed(name)) {
         let setting = GROUP.iter().find(|setting| setting.name == name);
         let setting = setting.ok_or_else(|| GroupConfigError::Unknown(name.clone()))?;
-        let unbounded = match setting.kind {
-            Kind::Int(..) => Kind::INT,
-            other => other,
-        };
-        let text = unbounded.check(value).map_err(|why| GroupConfigError::Value {
+        let text = check_type(setting, value).map_err(|why| GroupConfigError::Value {
             name: setting.name,
             value: value.clone(),
             why,
@@ -218,11 +226,35 @@ pub fn validate_group(
             }
         }
     }
+    let shares = &server.coordinators.shares;
+    let own = |name: &str| overrides.get(name)?.trim().parse::<i32>().ok();
+    let session = own(SHARE_SESSION_TIMEOUT).unwrap_or(shares.session_timeout_ms.default);
+    let heartbeat = own(SHARE_HEARTBEAT_INTERVAL).unwrap_or(shares.heartbeat_interval_ms.default);
+    let is_new = is_changed(SHARE_SESSION_TIMEOUT) || is_changed(SHARE_HEARTBEAT_INTERVAL);
+    if is_new && session <= heartbeat {
+        return Err(GroupConfigError::SessionTooShort);
+    }
     Ok(())
 }
 
-/// What a number may be: for consumer groups as the server's settings say.
+/// Checks a value apart from the bounds that the broker sets.
+fn check_type(setting: &GroupSetting, value: &str) -> Result<String, String> {
+    if setting.name == SHARE_RESET && OffsetReset::parse(value.trim()).is_none() {
+        let why = "Write earliest, latest, or an ISO 8601 duration as in by_duration:PT1H";
+        return Err(why.to_owned());
+    }
+    match setting.kind {
+        Kind::Int(_, most) if most < i32::MAX => Kind::INT.check(value),
+        other => other.check(value),
+    }
+}
+
+/// The range of a number. For consumer groups and share groups, the server's settings give it.
 fn bounds(server: &ServerConfig, setting: &GroupSetting) -> Option<Bounds> {
+    let shares = server.coordinators.shares.overridable();
+    if let Some((_, number)) = shares.iter().find(|(name, _)| *name == setting.name) {
+        return Some(number.bounds);
+    }
     let consumer = &server.coordinators.groups.consumer;
     match (setting.name, setting.kind) {
         (OWN_SESSION_TIMEOUT, _) => Some(consumer.session_timeout_bounds),
@@ -285,10 +317,11 @@ mod tests {
     fn defaults_are_valid_and_bounds_are_named() {
         for setting in GROUP {
             let set = overrides(setting.name, setting.default);
-            assert_eq!(validate_group(&ServerConfig::defaults(), &set), Ok(()));
+            assert_eq!(validate_group(&ServerConfig::defaults(), &BTreeMap::new(), &set), Ok(()));
         }
         let server = ServerConfig::defaults();
-        let refused = |name, value| validate_group(&server, &overrides(name, value)).err();
+        let refused =
+            |name, value| validate_group(&server, &BTreeMap::new(), &overrides(name, value)).err();
         let message = |name, value| refused(name, value).map(|it| it.to_string());
         assert_eq!(
             message("consumer.session.timeout.ms", "5").as_deref(),
@@ -307,6 +340,25 @@ mod tests {
                  group.consumer.max.assignment.interval.ms"
             )
         );
+    }
+
+    #[test]
+    fn share_configs_are_checked_unless_they_are_stored_already() {
+        let set = vec!["group.share.min.session.timeout.ms=1000".to_owned()];
+        let server = ServerConfig::load(&Sources { set, ..Sources::default() }).expect("valid");
+        for (name, valid, invalid, message) in [
+            ("share.partition.max.record.locks", "4000", "4001", "group.share.max.partition"),
+            ("share.record.lock.duration.ms", "15000", "14999", "group.share.min.record"),
+            ("share.delivery.count.limit", "2", "1", "Value must be at least 2"),
+            (SHARE_SESSION_TIMEOUT, "5001", "5000", "greater than share.heartbeat"),
+            (SHARE_RESET, " by_duration:PT1H", "none", "Write earliest"),
+        ] {
+            let (valid, invalid) = (overrides(name, valid), overrides(name, invalid));
+            assert_eq!(validate_group(&server, &invalid, &valid), Ok(()));
+            assert_eq!(validate_group(&server, &invalid, &invalid), Ok(()));
+            let refusal = validate_group(&server, &valid, &invalid).expect_err(name).to_string();
+            assert!(refusal.contains(message), "{refusal}");
+        }
     }
 
     #[test]
@@ -342,7 +394,7 @@ mod tests {
         let set = set.map(str::to_owned).to_vec();
         let server = ServerConfig::load(&Sources { set, ..Sources::default() }).expect("valid");
         let name = "consumer.session.timeout.ms";
-        let outcome = |value| validate_group(&server, &overrides(name, value));
+        let outcome = |value| validate_group(&server, &BTreeMap::new(), &overrides(name, value));
         assert_eq!((outcome("6000"), outcome("50000")), (Ok(()), Ok(())));
         assert_eq!(outcome("5999"), Err(GroupConfigError::TooSmall(name)));
         assert_eq!(outcome("50001"), Err(GroupConfigError::TooLarge(name)));

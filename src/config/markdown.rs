@@ -18,6 +18,7 @@ const SECTIONS: &[(&str, &str)] = &[
     ("metadata.log.max.record.bytes.between.snapshots", "Metadata log"),
     ("offsets.topic.num.partitions", "Consumer groups"),
     ("transaction.state.log.num.partitions", "Transactions"),
+    ("group.share.record.lock.duration.ms", "Share groups"),
     ("ssl.keystore.location", "TLS, SASL and connection limits"),
     ("uringlog.rest", "REST port"),
     ("uringlog.remote", "Tiered storage"),

@@ -86,6 +86,16 @@ pub enum MemoryUse {
     Groups,
     /// The number of transactional ids.
     TransactionalIds,
+    /// The number of partitions in all share sessions.
+    ShareSessionPartitions,
+    /// The number of share-partitions that a shard has loaded as their leader.
+    SharePartitions,
+    /// The number of offsets in flight in a shard's share-partitions.
+    ShareLocks,
+    /// The number of members in all share groups.
+    ShareMembers,
+    /// The number of share-partitions that all share coordinators store.
+    ShareStates,
 }
 
 /// The size of a share.
@@ -138,8 +148,16 @@ impl MemoryUse {
             // Half of that is the kernel's memory for a partition's open files.
             MemoryUse::Partitions => Share { unit_bytes: 16 << 10, ..whole(16) },
             MemoryUse::Producers => Share { unit_bytes: 512, ..per_shard(16) },
-            MemoryUse::Groups => Share { unit_bytes: 2 << 10, ..whole(16) },
-            MemoryUse::TransactionalIds => Share { unit_bytes: 1 << 10, ..whole(16) },
+            MemoryUse::Groups | MemoryUse::ShareMembers => {
+                Share { unit_bytes: 2 << 10, ..whole(16) }
+            }
+            MemoryUse::TransactionalIds | MemoryUse::ShareStates => {
+                Share { unit_bytes: 1 << 10, ..whole(16) }
+            }
+            MemoryUse::ShareSessionPartitions => Share { unit_bytes: 24, ..whole(2) },
+            MemoryUse::SharePartitions => Share { unit_bytes: 4 << 10, ..per_shard(6) },
+            // One partition with the largest window must leave room for the others.
+            MemoryUse::ShareLocks => Share { unit_bytes: 128, units_min: 20_000, ..per_shard(8) },
         }
     }
 }

@@ -45,6 +45,7 @@ mod retention;
 mod security;
 mod security_settings;
 mod server_settings;
+mod share_settings;
 mod sift;
 mod source;
 pub(crate) mod span;
@@ -425,7 +426,12 @@ impl ServerConfig {
             match check_one(setting, mode) {
                 Ok((name, value)) => {
                     let before = values.insert(name, value);
-                    faults.extend(before.and_then(|before| repeated(name, &before, &values)));
+                    match before.and_then(|before| repeated(name, &before, &values)) {
+                        Some(it) if share_settings::is_lenient(name) => {
+                            notes.warnings.push(it.to_string())
+                        }
+                        fault => faults.extend(fault),
+                    }
                 }
                 Err(fault) => faults.push(fault),
             }
@@ -455,6 +461,7 @@ impl ServerConfig {
         faults.extend(config.unreachable().filter(|fault| fault.origin() != without_host.as_ref()));
         faults.dyn_sort_by(|one, other| one.origin().cmp(&other.origin()));
         notes.warnings.extend(config.shadowed());
+        notes.warnings.extend(share_settings::contradictions(&config));
         notes.warnings.extend(security::idle(&config));
         notes.warnings.extend(authorizer::doubt(&config));
         notes.warnings.extend(config.loopback_warnings());

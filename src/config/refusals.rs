@@ -1,6 +1,7 @@
 //! Kafka settings that this server lacks and refuses, because ignoring them would silently break a
 //! guarantee. The other settings that it lacks (`unsupported.rs`) are ignored.
 
+use super::unsupported::{OF_GROUPS, SHARE_SWITCH};
 use super::value::items;
 use super::{remote_settings, security};
 
@@ -81,7 +82,9 @@ const RULES: &[Rule] = &[
 const WARNED: &[Rule] = &[
     unless("metric.reporters", &["*.JmxReporter"], REPORTERS),
     always("kafka.metrics.reporters", REPORTERS),
-    unless("group.share.enable", &["false"], "there are no share groups"),
+    unless("group.share.enable", &["true"], SHARE_SWITCH),
+    unless("*share.auto.offset.reset", &["latest"], OF_GROUPS),
+    unless("*share.isolation.level", &["read_uncommitted"], OF_GROUPS),
     always("rsm.config.upload.rate.limit.*", "use remote.log.manager.copy.max.bytes.per.second"),
     unless("rsm.config.storage.s3.storage.class", &["STANDARD"], "use a lifecycle rule instead"),
     unless(

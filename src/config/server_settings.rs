@@ -5,6 +5,7 @@ use super::metadata_log::METADATA_LOG;
 use super::remote_settings::REMOTE;
 use super::rest::REST;
 use super::security_settings::SECURITY;
+use super::share_settings::SHARES;
 use super::table::{
     CLEANUP, COMPRESSION, INDEX_BYTES, LZ4_LEVEL, ONE, SEGMENT_BYTES, Setting, TIMESTAMP_TYPE,
     ZSTD_LEVEL,
@@ -29,6 +30,7 @@ pub const SERVER: &[Setting] = &joined::<
         BROKER.len()
             + METADATA_LOG.len()
             + COORDINATORS.len()
+            + SHARES.len()
             + SECURITY.len()
             + REST.len()
             + REMOTE.len()
@@ -36,7 +38,7 @@ pub const SERVER: &[Setting] = &joined::<
 >();
 
 const fn joined<const COUNT: usize>() -> [Setting; COUNT] {
-    let parts = [BROKER, METADATA_LOG, COORDINATORS, SECURITY, REST, REMOTE];
+    let parts = [BROKER, METADATA_LOG, COORDINATORS, SHARES, SECURITY, REST, REMOTE];
     let mut all = [BROKER[0]; COUNT];
     let (mut at, mut part, mut first) = (0, 0, 0);
     while at < COUNT {

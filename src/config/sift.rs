@@ -10,7 +10,7 @@ use super::unread::Protection;
 use super::value::Kind;
 use super::{
     ConfigFault, LISTEN, Notes, Providers, check_one, cluster_security, durability_setting,
-    listeners, not_a_setting, prefixed, refusals, remote, table,
+    listeners, not_a_setting, prefixed, refusals, remote, share_settings, table,
 };
 use crate::log::config::Durability;
 use crate::security::PEM_AS_PATH;
@@ -51,12 +51,18 @@ pub(super) fn sift(
     for setting in &given {
         let Given { name, value, origin, .. } = setting;
         let judged = judge(setting, &given, mode, providers);
-        let is_faulty = || match &judged {
-            Ok(Treatment::Obeyed(own)) => check_one(own.clone(), mode).is_err(),
-            other => other.is_err(),
+        let fault = || match &judged {
+            Ok(Treatment::Obeyed(own)) => check_one(own.clone(), mode).err(),
+            other => other.as_ref().err().cloned(),
         };
-        if remote::is_left_over(setting, &given) && is_faulty() {
+        if remote::is_left_over(setting, &given) && fault().is_some() {
             notes.ignored.push((origin.clone(), name.clone(), "tiered storage is off"));
+            continue;
+        }
+        if share_settings::is_lenient(name)
+            && let Some(fault) = fault()
+        {
+            notes.warnings.push(format!("{fault} (ignored)"));
             continue;
         }
         match judged {

@@ -7,6 +7,10 @@ pub(super) const ONE_REPLICA: &str = "there is one replica";
 pub(super) const IN_ONE: &str = "the server is broker and controller in one";
 pub(super) const NO_LOGIN: &str = "the server logs in nowhere";
 
+pub(super) const SHARE_SWITCH: &str = "the feature share.version turns share groups on and off";
+pub(super) const OF_GROUPS: &str = "it is a group's config; set it for each group";
+
+const ASSIGNED_AT_ONCE: &str = "share groups get their assignments at once";
 const BUILT_IN: &str = "tiered storage is built in, and needs no plugin or metadata topic";
 
 /// Names that Kafka knows and that mean nothing here: the whole name, or its beginning when it ends
@@ -78,9 +82,25 @@ pub const UNSUPPORTED: &[(&str, &str)] = &[
     ("offsets.load.buffer.size", "a partition is read in pieces of 1 MiB"),
     ("group.coordinator.", "each shard coordinates the groups of its partitions"),
     ("group.consumer.", "the consumer protocol has its defaults"),
-    ("group.share.", "there are no share groups"),
+    ("group.share.enable", SHARE_SWITCH),
+    ("group.share.assignors", "share groups have one built-in assignor"),
+    ("group.share.assignor.offload.enable", ASSIGNED_AT_ONCE),
+    ("group.share.assignment.interval.ms", ASSIGNED_AT_ONCE),
+    ("group.share.min.assignment.interval.ms", ASSIGNED_AT_ONCE),
+    ("group.share.max.assignment.interval.ms", ASSIGNED_AT_ONCE),
+    ("group.share.initialize.retry.interval.ms", "the interval is fixed"),
+    ("group.share.persister.class.name", "the state is always kept in __share_group_state"),
+    ("group.share.max.groups", "see uringlog.groups.max"),
+    ("group.share.", "share groups have no such setting here"),
     ("group.streams.", "there are no streams groups"),
-    ("share.", "there are no share groups"),
+    ("share.coordinator.threads", "use --shards"),
+    ("share.coordinator.append.linger.ms", "writes are batched without a timer"),
+    ("share.coordinator.load.buffer.size", "a partition is read in pieces of 1 MiB"),
+    ("share.coordinator.cold.", "see share.coordinator.state.topic.prune.interval.ms"),
+    ("share.coordinator.state.topic.compression.codec", "records of groups are not compressed"),
+    ("share.coordinator.", "the share coordinator has no such setting here"),
+    ("share.fetch.purgatory.purge.interval.requests", "requests leave when they are answered"),
+    ("share.", "the broker's settings for share groups begin with group.share"),
     ("transaction.state.log.load.buffer.size", "a partition is read in pieces of 1 MiB"),
     ("transaction.two.phase.commit.enable", "every transaction is coordinated here"),
     ("quota.", "rates are counted over Kafka's default, eleven samples of a second"),
@@ -128,7 +148,7 @@ pub const UNSUPPORTED: &[(&str, &str)] = &[
     ("initial.broker.registration.timeout.ms", ONE_BROKER),
     ("server.max.startup.time.ms", "the start has no limit"),
     ("eligible.leader.replicas.enable", ONE_REPLICA),
-    ("errors.deadletterqueue.", "there are no share groups"),
+    ("errors.deadletterqueue.", "share groups have no dead-letter topics here"),
     ("socket.connection.setup.", ONE_BROKER),
     ("socket.timeout.ms", ONE_BROKER),
     ("replication.", ONE_REPLICA),

@@ -4,7 +4,7 @@
 //! - A client that names its software wrongly (version 3 on) gets error 42.
 //! - The features are those that this broker knows of Kafka's. `transaction.version` 2 makes Java
 //!   clients speak KIP-890's protocol (Produce 12, EndTxn 5), `group.version` 1 lets clients use
-//!   the consumer protocol.
+//!   the consumer protocol, and `share.version` 1 lets them use share groups.
 //! - In a cluster the features are those of its registration, and a forwarded API has only the
 //!   versions that the controller has too.
 
@@ -16,7 +16,7 @@ use kafka_protocol::messages::api_versions_response::{
 use crate::broker::api::{forwarded, text};
 use crate::broker::metadata::features::{
     self, GROUP_VERSION, GROUP_VERSION_LEVEL, METADATA_VERSION, METADATA_VERSION_LEVEL,
-    TRANSACTION_VERSION, TRANSACTION_VERSION_LEVEL,
+    SHARE_VERSION, SHARE_VERSION_LEVEL, TRANSACTION_VERSION, TRANSACTION_VERSION_LEVEL,
 };
 use crate::broker::state::BrokerShard;
 use crate::wire::control;
@@ -29,10 +29,11 @@ const SOFTWARE_FROM: i16 = 3;
 const METADATA_VERSION_MIN: i16 = 7;
 
 /// Features with their lowest and highest level.
-const SUPPORTED: [(&str, i16, i16); 3] = [
+const SUPPORTED: [(&str, i16, i16); 4] = [
     (METADATA_VERSION, METADATA_VERSION_MIN, METADATA_VERSION_LEVEL),
     (TRANSACTION_VERSION, 0, TRANSACTION_VERSION_LEVEL),
     (GROUP_VERSION, 0, GROUP_VERSION_LEVEL),
+    (SHARE_VERSION, 0, SHARE_VERSION_LEVEL),
 ];
 
 /// Answers a request.

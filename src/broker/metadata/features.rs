@@ -19,11 +19,18 @@ pub const GROUP_VERSION: &str = "group.version";
 /// The level of Kafka 4.3.
 pub const GROUP_VERSION_LEVEL: i16 = 1;
 
+/// The feature that turns share groups on (KIP-932). Level 2 adds dead-letter topics (KIP-1191).
+pub const SHARE_VERSION: &str = "share.version";
+
+/// The level of Kafka 4.3.
+pub const SHARE_VERSION_LEVEL: i16 = 1;
+
 /// What a new cluster of Kafka 4.3 has; what is missing is added at the start.
-pub const FEATURES: [(&str, i16); 3] = [
+pub const FEATURES: [(&str, i16); 4] = [
     (METADATA_VERSION, METADATA_VERSION_LEVEL),
     (TRANSACTION_VERSION, TRANSACTION_VERSION_LEVEL),
     (GROUP_VERSION, GROUP_VERSION_LEVEL),
+    (SHARE_VERSION, SHARE_VERSION_LEVEL),
 ];
 
 /// The feature whose level says whether the voters can change. Control records carry it.
@@ -45,14 +52,14 @@ pub const CORDON_SINCE: i16 = 30;
 /// From this one on every broker of a cluster knows networks as hosts of ACLs (KIP-1276).
 pub const NETWORKS_SINCE: i16 = 32;
 
-/// What a member of a cluster declares: name, lowest and highest level. It serves neither share
-/// groups nor streams groups, but the controllers register no broker that lacks a feature in use.
+/// What a member of a cluster declares: name, lowest and highest level. It has no dead-letter
+/// topics or streams groups, but the controllers register no broker that lacks a feature in use.
 pub const SUPPORTED: [(&str, i16, i16); 7] = [
     (ELR_VERSION, 0, 1),
     (GROUP_VERSION, 0, GROUP_VERSION_LEVEL),
     (KRAFT_VERSION, 0, 1),
     (METADATA_VERSION, METADATA_VERSION_MIN, METADATA_VERSION_MAX),
-    ("share.version", 0, 2),
+    (SHARE_VERSION, 0, 2),
     ("streams.version", 0, 1),
     (TRANSACTION_VERSION, 0, TRANSACTION_VERSION_LEVEL),
 ];

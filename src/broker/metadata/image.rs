@@ -8,10 +8,13 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use crate::broker::metadata::acls::Acls;
-use crate::broker::metadata::features::{KRAFT_VERSION, METADATA_VERSION, NETWORKS_SINCE};
+use crate::broker::metadata::features::{
+    KRAFT_VERSION, METADATA_VERSION, NETWORKS_SINCE, SHARE_VERSION,
+};
 use crate::broker::metadata::nodes::Nodes;
 use crate::broker::metadata::registration::{Registration, Role};
 use crate::broker::metadata::settings::Settings;
+use crate::coordinator::share::{ShareGroupConfig, ShareSettings};
 use crate::format::acl::AclId;
 use crate::format::id;
 use crate::format::kraft::{
@@ -203,6 +206,17 @@ impl Image {
     /// Level of a feature, `metadata.version` above all.
     pub fn feature(&self, name: &str) -> Option<i16> {
         self.features.get(name).copied()
+    }
+
+    /// Whether the feature `share.version` turns share groups on.
+    pub fn has_share_groups(&self) -> bool {
+        self.feature(SHARE_VERSION).is_some_and(|level| 0 < level)
+    }
+
+    /// The settings that apply to a share group.
+    pub fn share_config(&self, broker: &ShareSettings, group: &str) -> ShareGroupConfig {
+        let stored = self.settings.configs(&ConfigResource::Group(group.to_owned()));
+        broker.of_group(stored.unwrap_or(&Overrides::new()))
     }
 
     /// First producer id that no block holds yet.

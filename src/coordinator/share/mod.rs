@@ -7,7 +7,10 @@ mod stored;
 pub use stored::{DeliveryState, Initialization, ShareKey, StateBatch, StateSummary, StoredState};
 
 mod settings;
-pub use settings::{OffsetReset, ShareGroupConfig};
+pub use settings::{Overridable, ShareGroupConfig, ShareSettings};
+
+mod offset_reset;
+pub use offset_reset::OffsetReset;
 
 mod ranges;
 pub use ranges::RangeMap;

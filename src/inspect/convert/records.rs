@@ -96,7 +96,7 @@ pub(super) fn of_one_broker(
 fn feature(image: &Image, name: &str, usual: i16) -> MetadataRecord {
     let absent = if image.is_of_cluster() { 0 } else { usual };
     let level = if name == METADATA_VERSION { None } else { image.feature(name).or(Some(absent)) };
-    MetadataRecord::FeatureLevel { name: name.to_owned(), level: level.unwrap_or(usual) }
+    MetadataRecord::FeatureLevel { name: name.to_owned(), level: level.unwrap_or(usual).min(usual) }
 }
 
 fn kept(record: MetadataRecord, former: BrokerId, node: BrokerId) -> Option<MetadataRecord> {

@@ -10,7 +10,7 @@ use super::error::{ConvertError, failed, refused};
 use super::records::Contents;
 use super::root::{self, PRIVATE, Root};
 use crate::broker::files::founding::Founding;
-use crate::broker::metadata::features::SUPPORTED;
+use crate::broker::metadata::features::{SHARE_VERSION, SUPPORTED};
 use crate::disk::log_file::read_whole;
 use crate::format::kraft::MetadataRecord;
 use crate::format::kraft_snapshot::{Snapshot, SnapshotId};
@@ -150,10 +150,13 @@ fn merged(snapshot: Snapshot, founding: &Founding) -> Result<Option<Snapshot>, S
 
 /// The logs have records of the standalone server's levels, and the broker must be able to join.
 fn check_features(levels: &[(String, i16)], founding: &Founding) -> Result<(), String> {
+    let has_share_state = founding.records.iter().any(|it| {
+        matches!(it, MetadataRecord::Topic { name, .. } if name.as_str() == "__share_group_state")
+    });
     for record in &founding.records {
         let MetadataRecord::FeatureLevel { name, level: needed } = record else { continue };
         let level = levels.iter().find(|it| it.0 == *name).map_or(0, |it| it.1);
-        if level < *needed {
+        if level < *needed && (name != SHARE_VERSION || has_share_state) {
             return Err(format!(
                 "it has {name} {level}, and the broker needs {needed}, which Kafka 4.3 and later \
                  have without --release-version and --feature"

@@ -58,7 +58,7 @@ fn settings() {
             }
             1 => {
                 config::describe_group(&server, &given);
-                config::validate_group(&server, &given).is_ok()
+                config::validate_group(&server, &BTreeMap::new(), &given).is_ok()
             }
             2 => {
                 TopicConfigs::new(&server.changed(&given, &none)).resolve(&none);

@@ -204,7 +204,7 @@ impl Writer<'_> {
             "key" if self.key == api::ALTER_CLIENT_QUOTAS => {
                 "producer_byte_rate|consumer_byte_rate"
             }
-            "feature" => "metadata.version|transaction.version|group.version",
+            "feature" => "metadata.version|transaction.version|group.version|share.version",
             "statesFilter" | "stateFilters" | "typesFilter" => "Stable|Empty|Ongoing|classic",
             _ => "a|a|a|b",
         };

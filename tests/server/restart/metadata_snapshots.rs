@@ -152,6 +152,7 @@ fn a_snapshot_has_every_kind_of_record_also_after_a_start_from_one() {
     let next = ProducerId(7000);
     let kept = [
         MetadataRecord::FeatureLevel { name: "group.version".to_owned(), level: 0 },
+        MetadataRecord::FeatureLevel { name: "share.version".to_owned(), level: 0 },
         retention(CHANGES),
         config(ConfigResource::Broker(String::new()), "log.retention.ms", "-1"),
         config(ConfigResource::Group("g".to_owned()), "consumer.session.timeout.ms", "50000"),

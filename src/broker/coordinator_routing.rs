@@ -1,4 +1,4 @@
-//! Sends a request to the coordinator of its group or transactional id, on whichever shard.
+//! Sends a request to the coordinator of its key, on whichever shard.
 //!
 //! A key belongs to the partition of the internal topic that its hash names. The first
 //! FindCoordinator creates that topic.
@@ -12,6 +12,7 @@ use crate::broker::metadata::image::Topic;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::Location;
 use crate::coordinator::group::GroupCoordinator;
+use crate::coordinator::share::ShareCoordinator;
 use crate::coordinator::transactions::Transactions;
 use crate::coordinator::{Coordinator, partition_for};
 use crate::units::PartitionId;
@@ -26,6 +27,10 @@ pub const GROUPS: Router<GroupCoordinator> = Router { kind: Kind::Groups, store:
 /// Routes to the coordinators of transactions.
 pub const TRANSACTIONS: Router<Transactions> =
     Router { kind: Kind::Transactions, store: |it| &it.transactions };
+
+/// Routes to the share coordinators.
+pub const SHARE_STATE: Router<ShareCoordinator> =
+    Router { kind: Kind::ShareState, store: |it| &it.shares };
 
 /// Routes to the coordinators of one kind.
 pub struct Router<C: Coordinator> {

@@ -37,6 +37,8 @@ pub mod control;
 
 pub mod cluster;
 
+pub mod share_state;
+
 pub(crate) mod backup;
 
 // 4. The APIs.

@@ -23,6 +23,7 @@ use crate::wire::error::WireError;
 use crate::wire::fetch::FetchRequest;
 use crate::wire::frame::{self, CONTROL_BYTES_AT_ONCE, RequestHeader};
 use crate::wire::guard::{self, REQUEST_ELEMENTS_MAX};
+use crate::wire::share_state;
 use crate::wire::versions::{self, api as key};
 
 impl Service for BrokerShard {
@@ -140,6 +141,7 @@ fn is_served_in_pause(frame: &[u8]) -> bool {
     const OF_BROKERS_FROM: i16 = 4;
     match frame::peek(frame) {
         Some((key::ADD_PARTITIONS_TO_TXN, version)) => OF_BROKERS_FROM <= version,
+        Some((api, _)) if share_state::has(api) => true,
         Some((api, _)) => matches!(
             api,
             key::API_VERSIONS
@@ -284,6 +286,9 @@ async fn answer(
         ),
         Request::InitProducerId(request) => {
             control::encode(&header, api::init_producer_id::answer(broker, request, version).await)
+        }
+        Request::ShareState(request) => {
+            api::share_group_state::answer(broker, &header, request).await
         }
         Request::Admin(request) => api::admin::answer(broker, caller, &header, request).await,
         Request::Transactions(request) => transactions(broker, caller, &header, request).await,

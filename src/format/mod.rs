@@ -21,6 +21,8 @@ pub mod kraft;
 pub mod kraft_snapshot;
 pub mod kraft_users;
 pub mod schema;
+pub mod share_records;
+pub mod share_state;
 pub mod transaction_records;
 pub mod transaction_state;
 

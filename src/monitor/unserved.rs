@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::broker::cluster::automatic_topics::SHARE_GROUP_STATE;
+use crate::broker::coordinators::Kind;
 use crate::monitor::listing::bounded;
 
 /// Names that a sentence has; the others are counted.
@@ -24,7 +24,7 @@ pub struct Unserved {
 
 impl Unserved {
     /// The topic in which share groups keep their state.
-    pub const SHARE_STATE: &str = SHARE_GROUP_STATE;
+    pub const SHARE_STATE: &str = Kind::ShareState.topic_name();
 
     /// Takes a group whose type, as ListGroups has it, is one of the two.
     pub fn add(&mut self, group: &str, kind: &str) {
@@ -45,11 +45,11 @@ impl Unserved {
     pub fn problems(&self, who: &str) -> Vec<String> {
         let [(_, has_share), (_, has_streams)] = self.kinds();
         let share = has_share.then(|| {
-            let found = named(&self.share).unwrap_or(format!("{SHARE_GROUP_STATE} exists"));
+            let found = named(&self.share).unwrap_or("__share_group_state exists".to_owned());
             format!(
                 "Share groups are in use ({found}) and not served by {who}: their consumers \
                  stall or fail there. Reassign their topics, __consumer_offsets and \
-                 {SHARE_GROUP_STATE} to Apache Kafka brokers."
+                 __share_group_state to Apache Kafka brokers."
             )
         });
         let streams = named(&self.streams).filter(|_| has_streams).map(|found| {

@@ -28,6 +28,7 @@ use super::error::{ErrorCode, WireError};
 use super::frame::{HEADER_BYTES_MIN, RequestHeader};
 use super::guard;
 use super::offsets;
+use super::share_state::{self, ShareStateRequest};
 use super::versions::{self, ADVERTISED, ApiRange, api};
 use super::write::{Message, Writer};
 use crate::units::ByteCount;
@@ -63,6 +64,8 @@ pub enum Request {
     Admin(AdminRequest),
     /// Transactions.
     Transactions(TransactionRequest),
+    /// Operations on the stored state of share-partitions.
+    ShareState(ShareStateRequest),
     /// Offsets of a group to be kept.
     OffsetCommit(OffsetCommitRequest),
     /// Offsets of groups.
@@ -117,6 +120,9 @@ fn decode_checked(header: &RequestHeader, body: BytesMut) -> Result<Request, Wir
             api::OFFSET_FETCH => return offsets::decode_fetch(body).map(Request::OffsetFetch),
             _ => {}
         }
+    }
+    if share_state::has(key) {
+        return ShareStateRequest::decode(key, version, body).map(Request::ShareState);
     }
     let mut body = body.freeze();
     let request = match key {

@@ -257,6 +257,8 @@ error_codes! {
     InvalidRegistration = 119 "INVALID_REGISTRATION",
     /// The transaction can only be aborted.
     TransactionAbortable = 120 "TRANSACTION_ABORTABLE",
+    /// The share-partition was initialized again in a later epoch.
+    FencedStateEpoch = 124 "FENCED_STATE_EPOCH",
     /// The regular expression is not valid.
     InvalidRegularExpression = 128 "INVALID_REGULAR_EXPRESSION",
     /// The client should look for the cluster anew.

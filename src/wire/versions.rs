@@ -134,6 +134,16 @@ pub mod api {
     pub const LIST_CONFIG_RESOURCES: i16 = 74;
     /// Topics and partitions, page by page.
     pub const DESCRIBE_TOPIC_PARTITIONS: i16 = 75;
+    /// Replaces the stored state of share-partitions by an empty one.
+    pub const INITIALIZE_SHARE_GROUP_STATE: i16 = 83;
+    /// Reads the stored state of share-partitions.
+    pub const READ_SHARE_GROUP_STATE: i16 = 84;
+    /// Changes the stored state of share-partitions.
+    pub const WRITE_SHARE_GROUP_STATE: i16 = 85;
+    /// Deletes the stored state of share-partitions.
+    pub const DELETE_SHARE_GROUP_STATE: i16 = 86;
+    /// Reads the start offsets of share-partitions.
+    pub const READ_SHARE_GROUP_STATE_SUMMARY: i16 = 87;
     /// Forgets a controller; since Kafka 4.4.
     pub const UNREGISTER_CONTROLLER: i16 = 94;
 }
@@ -229,6 +239,11 @@ pub const ADVERTISED: &[ApiRange] = &[
     range(api::CONSUMER_GROUP_DESCRIBE, "ConsumerGroupDescribe", 0..=1, 0),
     range(api::LIST_CONFIG_RESOURCES, "ListConfigResources", 0..=1, 0),
     range(api::DESCRIBE_TOPIC_PARTITIONS, "DescribeTopicPartitions", 0..=0, 0),
+    range(api::INITIALIZE_SHARE_GROUP_STATE, "InitializeShareGroupState", 0..=0, 0),
+    range(api::READ_SHARE_GROUP_STATE, "ReadShareGroupState", 0..=0, 0),
+    range(api::WRITE_SHARE_GROUP_STATE, "WriteShareGroupState", 0..=1, 0),
+    range(api::DELETE_SHARE_GROUP_STATE, "DeleteShareGroupState", 0..=0, 0),
+    range(api::READ_SHARE_GROUP_STATE_SUMMARY, "ReadShareGroupStateSummary", 0..=1, 0),
 ];
 
 /// What is known of an API.
@@ -304,7 +319,16 @@ mod tests {
             .map(|range| range.name)
             .collect();
         // Of OffsetCommit and OffsetFetch 10 it has the answers; see `wire::offsets`.
-        assert_eq!(ahead, ["ListOffsets", "WriteTxnMarkers", "DescribeLogDirs"]);
+        assert_eq!(
+            ahead,
+            [
+                "ListOffsets",
+                "WriteTxnMarkers",
+                "DescribeLogDirs",
+                "WriteShareGroupState",
+                "ReadShareGroupStateSummary"
+            ]
+        );
     }
 
     #[test]

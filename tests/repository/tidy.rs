@@ -55,13 +55,13 @@ const BROKER_MODULES: &[&str] = &[
     // The services on it.
     "coordinator_routing",
     "transactions",
-    "share_state",
-    "share_groups",
-    "shares",
     "background",
     "tiering",
     "control",
     "cluster",
+    "share_state",
+    "share_groups",
+    "shares",
     "backup",
     // The APIs.
     "api",

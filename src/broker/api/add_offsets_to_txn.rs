@@ -65,7 +65,7 @@ async fn offsets_topic(broker: &Rc<BrokerShard>) -> Result<Arc<Topic>, ErrorCode
         return ensure_internal_topic(broker, Kind::Groups).await.map_err(|it| it.code);
     }
     internal_topic(broker, Kind::Groups).ok_or_else(|| {
-        automatic_topics::create_internal(broker, Kind::Groups.name());
+        automatic_topics::create_internal(broker, Kind::Groups);
         ErrorCode::CoordinatorNotAvailable
     })
 }

@@ -63,6 +63,7 @@ fn denial<'a>(caller: Caller<'_>, request: &'a Request, version: i16) -> Denial<
         }
         Request::ConsumerGroupHeartbeat(it) => needs(it, subscriber(caller, it)),
         Request::OffsetDelete(it) => needs(it, caller.check(Delete, Group(&it.group_id))),
+        Request::ShareState(it) => needs(it, caller.check(ClusterAction, Cluster)),
         Request::Metadata(_)
         | Request::ListOffsets(_)
         | Request::OffsetForLeaderEpoch(_)

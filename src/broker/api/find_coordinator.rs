@@ -4,7 +4,7 @@
 //!   made when somebody first asks. In a cluster the answer is COORDINATOR_NOT_AVAILABLE until it
 //!   has leaders, as Kafka's is; a standalone broker names itself at once.
 //! - A key may be empty, as in Kafka.
-//! - Keys of share partitions are looked up only in a cluster, from version 6 on, and for brokers.
+//! - Keys of share partitions are looked up from version 6 on, and only for brokers.
 //!   Any other kind is INVALID_REQUEST.
 //!
 //! From version 4 on a request has many keys, each with an answer of its own.
@@ -18,7 +18,7 @@ use crate::broker::api::caller::Caller;
 use crate::broker::api::topology::Topology;
 use crate::broker::api::{broker_id, text};
 use crate::broker::authorization::Resource;
-use crate::broker::cluster::automatic_topics::{self, SHARE_GROUP_STATE};
+use crate::broker::cluster::automatic_topics;
 use crate::broker::coordinator_routing::ensure_internal_topic;
 use crate::broker::coordinators::Kind;
 use crate::broker::metadata::errors::Refusal;
@@ -26,7 +26,6 @@ use crate::broker::state::BrokerShard;
 use crate::coordinator::partition_for;
 use crate::format::acl::Operation;
 use crate::format::id;
-use crate::format::names::TopicName;
 use crate::wire::StrBytes;
 use crate::wire::error::ErrorCode;
 use crate::wire::topics::NodeEndpoint;
@@ -65,6 +64,7 @@ pub async fn answer(
         {
             Some(text("The coordinator is not available."))
         }
+        _ if request.key_type == SHARE => Some(text("share keys need version 6")),
         _ if found.error_message.as_deref() == Some("") => Some(text("Authorization failed.")),
         _ => found.error_message,
     };
@@ -80,6 +80,7 @@ fn kind(wire: i8) -> Result<Kind, Refusal> {
     match wire {
         GROUP => Ok(Kind::Groups),
         TRANSACTION => Ok(Kind::Transactions),
+        SHARE => Ok(Kind::ShareState),
         other => {
             let message = format!("coordinators of kind {other} are not supported");
             Err(Refusal::new(ErrorCode::InvalidRequest, message))
@@ -95,11 +96,11 @@ async fn coordinator(
     key: StrBytes,
 ) -> Coordinator {
     let is_member = broker.shared.cluster.is_some();
-    let is_share = key_type == SHARE && SHARE_FROM <= version && is_member;
     let right = match key_type {
         GROUP => caller.check(Operation::Describe, Resource::Group(&key)),
         TRANSACTION => caller.check(Operation::Describe, Resource::TransactionalId(&key)),
-        _ if is_share => caller
+        SHARE if version < SHARE_FROM => Err(ErrorCode::InvalidRequest),
+        SHARE => caller
             .check(Operation::ClusterAction, Resource::Cluster)
             .and(is_share_key(&key).then_some(()).ok_or(ErrorCode::InvalidRequest)),
         _ => Ok(()),
@@ -108,9 +109,8 @@ async fn coordinator(
         return nobody(key, &Refusal::new(code, ""));
     }
     let found = match kind(key_type) {
-        Ok(kind) if is_member => Ok(leader(broker, caller, kind.topic_name(), &key)),
+        Ok(kind) if is_member => Ok(leader(broker, caller, kind, &key)),
         Ok(kind) => endpoint(broker, caller, kind).await.map(Some),
-        Err(_) if is_share => Ok(leader(broker, caller, SHARE_GROUP_STATE, &key)),
         Err(refusal) => Err(refusal),
     };
     match found {
@@ -140,12 +140,12 @@ fn is_share_key(key: &str) -> bool {
 fn leader(
     broker: &Rc<BrokerShard>,
     caller: Caller<'_>,
-    topic: &str,
+    kind: Kind,
     key: &str,
 ) -> Option<NodeEndpoint> {
     let image = broker.image_for_clients();
-    let Some(found) = image.topic(topic).filter(|it| 0 < it.partition_count()) else {
-        automatic_topics::create_internal(broker, TopicName::new(topic).expect("a legal name"));
+    let Some(found) = image.topic(kind.topic_name()).filter(|it| 0 < it.partition_count()) else {
+        automatic_topics::create_internal(broker, kind);
         return None;
     };
     let leader = found.registration(partition_for(key, found.partition_count()))?.leader;
@@ -180,6 +180,7 @@ mod tests {
         let code = |wire| kind(wire).map_err(|refusal| refusal.code);
         assert_eq!(code(0), Ok(Kind::Groups));
         assert_eq!(code(1), Ok(Kind::Transactions));
-        assert_eq!(code(2), Err(ErrorCode::InvalidRequest));
+        assert_eq!(code(2), Ok(Kind::ShareState));
+        assert_eq!(code(3), Err(ErrorCode::InvalidRequest));
     }
 }

@@ -23,6 +23,7 @@ use crate::broker::api::{AUTHORIZED_OPERATIONS_NONE, broker_id, broker_ids, text
 use crate::broker::authorization::Resource;
 use crate::broker::cluster::automatic_topics;
 use crate::broker::cluster::forwarding::Requester;
+use crate::broker::coordinators::Kind;
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::metadata::new_topics;
 use crate::broker::metadata::registration::Registration;
@@ -153,7 +154,8 @@ async fn create_missing(
     wanted.dyn_sort();
     wanted.dedup();
     if broker.shared.cluster.is_some() {
-        internal.into_iter().for_each(|name| automatic_topics::create_internal(broker, name));
+        let kinds = internal.iter().filter_map(Kind::of_topic);
+        kinds.for_each(|kind| automatic_topics::create_internal(broker, kind));
         return automatic_topics::create(broker, Requester::of(caller.connection), wanted);
     }
     if wanted.is_empty() {

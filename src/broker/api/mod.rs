@@ -105,6 +105,8 @@ pub mod list_transactions;
 
 pub mod describe_producers;
 
+pub mod share_group_state;
+
 mod groups;
 
 pub mod join_group;

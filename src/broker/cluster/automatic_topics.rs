@@ -1,8 +1,7 @@
 //! Topics that are created because a client asks for them, or for a coordinator. As in Kafka the
 //! client is not kept waiting: it asks again.
 //!
-//! The topics of the coordinators are created by this node's settings. That of share groups is left
-//! to an Apache broker, which has settings for it, and is asked for a coordinator to that end.
+//! The topics of the coordinators are created by this node's settings.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -10,27 +9,19 @@ use std::time::Duration;
 use super::forwarding::{self, Requester};
 use crate::broker::coordinators::Kind;
 use crate::broker::state::BrokerShard;
-use crate::client::{ConnectionOptions, Peer, join_address};
 use crate::config::ClusterConfig;
-use crate::format::kraft::BrokerRegistration;
 use crate::format::names::TopicName;
 use crate::shard::runtime;
-use crate::units::{u64_of, usize_of};
-use crate::wire::cluster::{CreateTopics, CreatedTopic, FindCoordinator, OnBehalf, WantedTopic};
+use crate::wire::cluster::{CreateTopics, CreatedTopic, OnBehalf, WantedTopic};
 use crate::wire::error::ErrorCode;
 
 /// Topics that one shard is creating at a time. Clients ask again for the others.
 pub const CREATING_MAX: usize = 1_000;
 
-/// The internal topic of share groups, which only Apache Kafka's brokers can shape.
-pub const SHARE_GROUP_STATE: &str = "__share_group_state";
-
-/// The time before a topic is asked for again. It also ends a request that goes round between
-/// brokers which all leave [`SHARE_GROUP_STATE`] to another.
+/// The time before a topic is asked for again.
 const PAUSE: Duration = Duration::from_secs(1);
 
 const CONTROLLER_TIMEOUT_MS: i32 = 30_000;
-const BROKER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Begins to create ordinary topics, with the rights of the client that has asked for them.
 pub fn create(broker: &Rc<BrokerShard>, requester: Requester, names: Vec<TopicName>) {
@@ -50,18 +41,12 @@ pub fn create(broker: &Rc<BrokerShard>, requester: Requester, names: Vec<TopicNa
 }
 
 /// Begins to create an internal topic, with this broker's rights.
-pub fn create_internal(broker: &Rc<BrokerShard>, name: TopicName) {
+pub fn create_internal(broker: &Rc<BrokerShard>, kind: Kind) {
     // One shard does it for all, so that a refusal is in the log once.
     if broker.shard != 0 {
-        return broker.peers.tell(0, |broker| create_internal(broker, name));
+        return broker.peers.tell(0, move |broker| create_internal(broker, kind));
     }
-    begin(broker, vec![name], async |broker, names| {
-        let mut kinds = [Kind::Groups, Kind::Transactions].into_iter();
-        match kinds.find(|it| it.topic_name() == names[0].as_str()) {
-            Some(kind) => create_for(broker, kind).await,
-            None => ask_another_broker(broker).await,
-        }
-    });
+    begin(broker, vec![kind.name()], async move |broker, _| create_for(broker, kind).await);
 }
 
 /// Runs `create` in the background for those of the names that are not under way.
@@ -133,6 +118,11 @@ fn configured(broker: &BrokerShard, kind: Kind) -> (WantedTopic, &'static str) {
             topic.overrides.insert("min.insync.replicas".to_owned(), min_isr);
             (settings.transactions_replication_factor, "transaction.state.log.replication.factor")
         }
+        Kind::ShareState => {
+            let min_isr = settings.share_min_isr.to_string();
+            topic.overrides.insert("min.insync.replicas".to_owned(), min_isr);
+            (settings.share_replication_factor, "share.coordinator.state.topic.replication.factor")
+        }
     };
     let wanted = WantedTopic {
         name: topic.name.to_string(),
@@ -141,31 +131,4 @@ fn configured(broker: &BrokerShard, kind: Kind) -> (WantedTopic, &'static str) {
         configs: topic.overrides.into_iter().collect(),
     };
     (wanted, setting)
-}
-
-async fn ask_another_broker(broker: &BrokerShard) -> Result<(), String> {
-    const SHARE: i8 = 2;
-    let failed =
-        |why: String| format!("{SHARE_GROUP_STATE} is left to an Apache broker, but {why}");
-    let request = FindCoordinator { key_type: SHARE };
-    let address = another_address(broker).ok_or_else(|| failed("none is running".to_owned()))?;
-    let security = &broker.shared.cluster.as_ref().expect("it is a member").to_brokers;
-    let options = ConnectionOptions { connect_timeout: BROKER_TIMEOUT, ..Default::default() };
-    let asked = async {
-        Peer::open(&address, &options, security).await?.call(&request, BROKER_TIMEOUT).await
-    };
-    match asked.await.map_err(|it| failed(it.to_string()))? {
-        ErrorCode::None | ErrorCode::CoordinatorNotAvailable => Ok(()),
-        code => Err(failed(format!("{address} answers {code}"))),
-    }
-}
-
-/// The other unfenced brokers take turns. One that is this program passes the request on.
-fn another_address(broker: &BrokerShard) -> Option<String> {
-    let (image, listener) = (broker.image(), &config(broker).inter_broker_listener);
-    let is_other = |it: &&BrokerRegistration| !it.is_fenced && it.id != broker.shared.node;
-    let others = Vec::from_iter(image.brokers().filter(is_other));
-    let turn = broker.shared.started.elapsed().as_secs().checked_rem(u64_of(others.len()))?;
-    let endpoint = others[usize_of(turn)].endpoint(listener)?;
-    Some(join_address(&endpoint.host, endpoint.port.into()))
 }

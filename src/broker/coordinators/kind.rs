@@ -4,6 +4,8 @@ use crate::broker::metadata::image::Overrides;
 use crate::broker::metadata::new_topics::NewTopic;
 use crate::config::{CoordinatorConfig, InternalTopicConfig};
 use crate::format::names::TopicName;
+use crate::format::share_state::SNAPSHOT_BYTES_MAX;
+use crate::log::{CleanupPolicy, LogConfig};
 
 /// What is coordinated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -12,14 +14,23 @@ pub enum Kind {
     Groups,
     /// Transactions.
     Transactions,
+    /// The stored state of share-partitions.
+    ShareState,
 }
 
 impl Kind {
+    /// The kind whose records a topic has, if it is an internal topic.
+    pub fn of_topic(name: &TopicName) -> Option<Kind> {
+        let mut kinds = [Kind::Groups, Kind::Transactions, Kind::ShareState].into_iter();
+        kinds.find(|it| it.topic_name() == name.as_str())
+    }
+
     /// Name of the topic that has the records.
-    pub fn topic_name(self) -> &'static str {
+    pub const fn topic_name(self) -> &'static str {
         match self {
             Kind::Groups => "__consumer_offsets",
             Kind::Transactions => "__transaction_state",
+            Kind::ShareState => "__share_group_state",
         }
     }
 
@@ -33,6 +44,7 @@ impl Kind {
         let config = match self {
             Kind::Groups => config.offsets_topic,
             Kind::Transactions => config.transaction_topic,
+            Kind::ShareState => config.share_topic,
         };
         let overrides = self.overrides(config);
         NewTopic { name: self.name(), partitions: config.partitions, overrides }
@@ -51,8 +63,30 @@ impl Kind {
                 ("min.insync.replicas", "1"),
                 ("unclean.leader.election.enable", "false"),
             ],
+            Kind::ShareState => &[
+                ("cleanup.policy", "delete"),
+                ("compression.type", "producer"),
+                ("min.insync.replicas", "1"),
+                ("retention.ms", "-1"),
+            ],
         };
         let fixed = fixed.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         fixed.chain([("segment.bytes".to_owned(), segment_bytes)]).collect()
+    }
+}
+
+/// Overrules the settings that would break a topic's coordinators. A share-partition's state is a
+/// snapshot and all updates after it, so only pruning may remove records, and a snapshot has to fit.
+pub fn protect(topic: &TopicName, config: LogConfig) -> LogConfig {
+    if topic.as_str() != Kind::ShareState.topic_name() {
+        return config;
+    }
+    LogConfig {
+        cleanup_policy: CleanupPolicy { delete: true, compact: false },
+        retention_ms: None,
+        retention_bytes: None,
+        batch_bytes_max: config.batch_bytes_max.max(SNAPSHOT_BYTES_MAX),
+        segment_bytes: config.segment_bytes.max(SNAPSHOT_BYTES_MAX),
+        ..config
     }
 }

@@ -1,8 +1,8 @@
-//! Coordinators of groups and transactions on the shards.
+//! Coordinators of groups, transactions and share state on the shards.
 //!
 //! Their state is a function of an internal topic: `__consumer_offsets` for groups,
-//! `__transaction_state` for transactions. A key (group, transactional id) belongs to the partition
-//! that its hash names, a partition to its shard, as every partition does; a request goes whole
+//! `__transaction_state` for transactions, `__share_group_state` for share-partitions. A key
+//! belongs to the partition that its hash names, and a partition to its shard. A request goes whole
 //! to that shard, which owns both state and log.
 //!
 //! This module holds the coordinators of one shard: a [`Store`] for each kind, and in it a driver
@@ -28,7 +28,7 @@ mod service;
 mod store;
 mod topics;
 
-pub use kind::Kind;
+pub use kind::{Kind, protect};
 pub use marker_rounds::MarkerRounds;
 pub use store::Store;
 
@@ -41,12 +41,14 @@ use crate::broker::coordinators::topics::ImageTopics;
 use crate::broker::metadata::features::TRANSACTION_VERSION;
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::metadata::registration::Role;
-use crate::config::ServerConfig;
+use crate::config::{MemoryUse, ServerConfig};
 use crate::coordinator::group::{GroupContext, GroupCoordinator, Request};
+use crate::coordinator::share::{SHARE_STATES_MAX, ShareCoordinator, StateContext, StateRequest};
 use crate::coordinator::transactions::{Effect, Settings, TransactionVersion, Transactions};
 use crate::replica::coordinators::{LeadershipId, PartitionRole};
 use crate::shard::Partition;
-use crate::units::{BrokerId, LeaderEpoch, PartitionId, TopicId};
+use crate::sorting::DynSort;
+use crate::units::{BrokerId, LeaderEpoch, PartitionId, TopicId, usize_of};
 
 /// The coordinators of one shard.
 pub struct Coordinators {
@@ -54,6 +56,8 @@ pub struct Coordinators {
     pub groups: Store<GroupCoordinator>,
     /// Those of transactions.
     pub transactions: Store<Transactions>,
+    /// The share coordinators.
+    pub shares: Store<ShareCoordinator>,
     /// Who writes the markers of each decided transaction.
     pub marker_rounds: MarkerRounds,
 }
@@ -81,6 +85,7 @@ impl Coordinators {
         Coordinators {
             groups: Store::new(group_context(config, &image), groups),
             transactions: Store::new(transaction_settings(config, &image), transactions),
+            shares: Store::new(state_context(config, &image), state_service(config)),
             marker_rounds: MarkerRounds::default(),
         }
     }
@@ -105,13 +110,20 @@ impl Coordinators {
         let topic = image.topic(Kind::Transactions.topic_name());
         self.transactions.configure(transaction_settings(config, image));
         self.transactions.follow(topic, |id| role(topic, id));
+        let topic = image.topic(Kind::ShareState.topic_name());
+        self.shares.configure(state_context(config, image));
+        self.shares.follow(topic, |id| role(topic, id));
     }
 
-    /// These topics are gone: groups forget their offsets.
+    /// These topics are gone: groups forget their offsets, and share coordinators their state.
     pub fn topics_deleted(&self, topics: &[Arc<Topic>]) {
         if topics.is_empty() {
             return;
         }
+        let mut ids = Vec::from_iter(topics.iter().map(|it| it.id));
+        ids.dyn_sort();
+        let ids = Arc::<[_]>::from(ids);
+        self.shares.tell_all(|| StateRequest::TopicsDeleted(ids.clone()));
         let topics: Arc<[_]> = topics.iter().map(|it| (it.name.to_string(), it.id)).collect();
         self.groups.tell_all(|| Request::TopicsDeleted(topics.clone()));
     }
@@ -145,6 +157,24 @@ fn group_context(config: &ServerConfig, image: &Arc<Image>) -> GroupContext {
         topics: Arc::new(topics),
         keeps_unserved: config.cluster.is_some(),
     }
+}
+
+fn state_context(config: &ServerConfig, image: &Arc<Image>) -> StateContext {
+    let topic = image.topic(Kind::ShareState.topic_name());
+    let coordinators = usize_of(topic.map_or(1, |it| it.partition_count().max(1)).into());
+    let all_max = config.memory.limit(MemoryUse::ShareStates, SHARE_STATES_MAX * coordinators);
+    StateContext {
+        topics: Arc::new(ImageTopics { image: image.clone(), authorizer: None }),
+        updates_per_snapshot: config.coordinators.shares.updates_per_snapshot,
+        states_max: all_max.div_ceil(coordinators),
+    }
+}
+
+fn state_service(config: &ServerConfig) -> Service<ShareCoordinator> {
+    let write_timeout = Duration::from_millis(config.coordinators.shares.write_timeout_ms);
+    let cluster =
+        config.cluster.as_ref().map(|_| ClusterRules { write_timeout, has_min_isr: None });
+    Service { act: Box::new(|_, effect| match effect {}), cluster }
 }
 
 fn transaction_settings(config: &ServerConfig, image: &Image) -> Settings {

@@ -1,6 +1,6 @@
-//! A shard's requests to other brokers about transactions.
+//! A shard's requests to other brokers about transactions and share state.
 //!
-//! Each API has a queue of its own for each broker, so a marker that waits for replication holds up
+//! Each kind of entry has a queue for each broker, so a marker that waits for replication holds up
 //! neither a verification nor another broker. A request is answered when its slowest entry is, and
 //! blocks its connection until then. So only entries that wait for the same partitions share a
 //! request, and a stalled partition leaves the other connections to the other entries.
@@ -15,15 +15,14 @@ use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 
 use crate::broker::state::BrokerShard;
+use crate::broker::state::call_entries::{CallEntry, StateEntry};
 use crate::broker::state::membership::Membership;
 use crate::broker::state::outage::Outage;
 use crate::client::{ClientError, ConnectionOptions, Peer, join_address};
-use crate::coordinator::transactions::{TRANSACTION_PARTITIONS_MAX, TopicPartition};
+use crate::coordinator::transactions::TopicPartition;
 use crate::shard::runtime;
-use crate::units::BrokerId;
-use crate::wire::StrBytes;
-use crate::wire::cluster::{AdditionEntry, MarkerEntry, PartitionErrors, TxnEntry, TxnRequest};
-use crate::wire::error::ErrorCode;
+use crate::units::{BrokerId, PartitionId};
+use crate::wire::cluster::{AdditionEntry, MarkerEntry};
 
 /// Connections of one queue. Another is opened only when all are busy. They suffice for all 50
 /// partitions that `__transaction_state` has by default.
@@ -32,14 +31,11 @@ pub const CONNECTIONS_MAX: usize = 100;
 /// Requests of one queue in flight that wait for the same partitions.
 pub const GROUP_REQUESTS_MAX: usize = 2;
 
-/// Transactions in one queue. Further ones fail at once, and their senders try again.
+/// Entries in one queue. Further ones fail at once, and their senders try again.
 pub const QUEUED_MAX: usize = 10_000;
 
-/// Transactions in one request, which also has no more partitions than one transaction may have.
+/// Entries in one request.
 pub const JOINED_MAX: usize = 100;
-
-/// The outcome when the broker has not answered. It may have acted all the same.
-pub const UNANSWERED: ErrorCode = ErrorCode::NetworkException;
 
 /// A connection that has been idle for so long is closed.
 const IDLE_MAX: Duration = Duration::from_secs(300);
@@ -54,10 +50,12 @@ pub struct BrokerCalls {
     pub markers: Queues<MarkerEntry>,
     /// AddPartitionsToTxn.
     pub additions: Queues<AdditionEntry>,
+    /// The APIs of the share coordinator.
+    pub share_state: Queues<StateEntry>,
 }
 
-/// The queues of one API.
-pub struct Queues<E>(RefCell<HashMap<Target, Rc<Queue<E>>>>);
+/// The queues of one kind of entry.
+pub struct Queues<E: CallEntry>(RefCell<HashMap<Target, Rc<Queue<E>>>>);
 
 /// One run of a broker's process: requests to the next don't wait for dead connections to this one.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -67,20 +65,32 @@ struct Target {
     address: String,
 }
 
-/// Where the error codes of an entry's partitions go. Closed when the entry is no longer wanted.
-type Reply = oneshot::Sender<Vec<ErrorCode>>;
+/// Receives an entry's outcome. It is closed when the entry is no longer wanted.
+type Reply<E> = oneshot::Sender<<E as CallEntry>::Outcome>;
 
-/// A hash of the partitions whose replication an entry's answer waits for.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
-struct Group(u64);
-
-struct Queued<E> {
-    entry: E,
-    group: Group,
-    reply: Reply,
+/// Entries of one group may share a request.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub enum Group {
+    /// Transactions, by a hash of the partitions whose replication the answer waits for.
+    Transactions(u64),
+    /// Operations for share coordinators.
+    SharePartitions {
+        /// Their API.
+        api: i16,
+        /// Their share group.
+        group: Arc<str>,
+        /// Their partition of the internal topic, unless they may wait for other partitions.
+        awaited: Option<PartitionId>,
+    },
 }
 
-struct Queue<E> {
+struct Queued<E: CallEntry> {
+    entry: E,
+    group: Group,
+    reply: Reply<E>,
+}
+
+struct Queue<E: CallEntry> {
     target: Target,
     membership: Arc<Membership>,
     options: ConnectionOptions,
@@ -94,31 +104,34 @@ struct Queue<E> {
     outage: RefCell<Outage>,
 }
 
-impl<E> Default for Queues<E> {
+impl Group {
+    /// The group of transactions that are answered once a write to these partitions is replicated.
+    pub fn awaiting(partitions: &[TopicPartition]) -> Group {
+        let mut hasher = DefaultHasher::new();
+        partitions.iter().for_each(|it| (it.topic.as_str(), it.partition.0).hash(&mut hasher));
+        Group::Transactions(hasher.finish())
+    }
+}
+
+impl<E: CallEntry> Default for Queues<E> {
     fn default() -> Queues<E> {
         Queues(RefCell::default())
     }
 }
 
-impl<E: TxnEntry + 'static> Queues<E> {
-    /// Sends an entry once, and gives the error code of each of its partitions, in their order;
-    /// [`UNANSWERED`] if there is none. An entry whose future is dropped in time is not sent.
-    /// The other broker answers when it has replicated a write to the partitions `awaited`.
+impl<E: CallEntry> Queues<E> {
+    /// Sends an entry once, and returns its outcome if the broker answers. An entry whose future is
+    /// dropped in time is not sent.
     pub async fn call(
         &self,
         broker: &BrokerShard,
         to: BrokerId,
-        awaited: &[TopicPartition],
+        group: Group,
         entry: E,
-    ) -> Vec<ErrorCode> {
-        let mut hasher = DefaultHasher::new();
-        awaited.iter().for_each(|it| (it.topic.as_str(), it.partition.0).hash(&mut hasher));
-        let (count, (reply, replied)) = (entry.partitions().len(), oneshot::channel());
-        match self.queue(broker, to) {
-            Some(queue) => queue.push(Queued { entry, group: Group(hasher.finish()), reply }),
-            None => drop(reply),
-        }
-        replied.await.unwrap_or_else(|_| vec![UNANSWERED; count])
+    ) -> Option<E::Outcome> {
+        let (reply, replied) = oneshot::channel();
+        self.queue(broker, to)?.push(Queued { entry, group, reply });
+        replied.await.ok()
     }
 
     fn queue(&self, broker: &BrokerShard, id: BrokerId) -> Option<Rc<Queue<E>>> {
@@ -135,7 +148,7 @@ impl<E: TxnEntry + 'static> Queues<E> {
         if let Some(queue) = queues.get(&target) {
             return Some(queue.clone());
         }
-        let client_id = format!("broker-{}-transactions-{}", shared.node, broker.shard);
+        let client_id = format!("broker-{}-{}-{}", shared.node, E::PURPOSE, broker.shard);
         let queue = Rc::new(Queue {
             target: target.clone(),
             membership: shared.cluster.clone()?,
@@ -153,7 +166,7 @@ impl<E: TxnEntry + 'static> Queues<E> {
     }
 }
 
-impl<E: TxnEntry + 'static> Queue<E> {
+impl<E: CallEntry> Queue<E> {
     fn push(self: &Rc<Self>, queued: Queued<E>) {
         if self.entries.borrow().len() < QUEUED_MAX {
             self.entries.borrow_mut().push_back(queued);
@@ -178,8 +191,8 @@ impl<E: TxnEntry + 'static> Queue<E> {
     /// The group of the oldest entry that may be sent now.
     fn next_group(&self) -> Option<Group> {
         let (entries, in_flight) = (self.entries.borrow(), self.in_flight.borrow());
-        let has_room = |it: &Group| in_flight.get(it).is_none_or(|it| *it < GROUP_REQUESTS_MAX);
-        entries.iter().map(|it| it.group).find(has_room)
+        let has_room = |it: &&Group| in_flight.get(*it).is_none_or(|it| *it < GROUP_REQUESTS_MAX);
+        entries.iter().map(|it| &it.group).find(has_room).cloned()
     }
 
     async fn serve(self: Rc<Self>) {
@@ -221,16 +234,16 @@ impl<E: TxnEntry + 'static> Queue<E> {
     }
 
     /// The group's oldest entries that are still wanted, as many as one request may have.
-    fn take(&self, group: Group) -> (Vec<E>, Vec<Reply>) {
+    fn take(&self, group: &Group) -> (Vec<E>, Vec<Reply<E>>) {
         let (mut queued, mut taken) = (self.entries.borrow_mut(), (Vec::new(), Vec::new()));
-        let (mut keys, mut partitions) = (BTreeSet::new(), 0);
+        let (mut keys, mut size) = (BTreeSet::new(), 0);
         let mut fits = |entry: &E| {
-            partitions += entry.partitions().len();
-            let is_full = JOINED_MAX <= keys.len() || TRANSACTION_PARTITIONS_MAX < partitions;
-            (!is_full || keys.is_empty()) && keys.insert(entry.key())
+            size += entry.size();
+            let is_full = JOINED_MAX <= keys.len() || E::SIZE_MAX < size;
+            (!is_full || keys.is_empty()) && keys.insert(entry.id())
         };
         for it in std::mem::take(&mut *queued).into_iter().filter(|it| !it.reply.is_closed()) {
-            if it.group == group && fits(&it.entry) {
+            if it.group == *group && fits(&it.entry) {
                 taken.0.push(it.entry);
                 taken.1.push(it.reply);
             } else {
@@ -242,8 +255,8 @@ impl<E: TxnEntry + 'static> Queue<E> {
 
     async fn send_next(self: &Rc<Self>, peer: &Peer) -> Result<(), ClientError> {
         let Some(group) = self.next_group() else { return Ok(()) };
-        let (entries, replies) = self.take(group);
-        *self.in_flight.borrow_mut().entry(group).or_default() += 1;
+        let (entries, replies) = self.take(&group);
+        *self.in_flight.borrow_mut().entry(group.clone()).or_default() += 1;
         self.dispatch();
         let outcome = self.send(peer, entries, replies).await;
         self.in_flight.borrow_mut().retain(|it, count| {
@@ -257,38 +270,27 @@ impl<E: TxnEntry + 'static> Queue<E> {
         &self,
         peer: &Peer,
         entries: Vec<E>,
-        replies: Vec<Reply>,
+        replies: Vec<Reply<E>>,
     ) -> Result<(), ClientError> {
         if entries.is_empty() {
             return Ok(());
         }
-        let answer = peer.call(&TxnRequest(&entries), self.request_timeout).await?;
-        let mut is_denied = false;
-        for (entry, reply) in entries.iter().zip(replies) {
-            let code = |partition| match &answer {
-                Ok(transactions) => error_of(transactions.get(&entry.key()), partition),
-                Err(code) => *code,
-            };
-            let codes = Vec::from_iter(entry.partitions().iter().map(code));
-            is_denied |= codes.contains(&ErrorCode::ClusterAuthorizationFailed);
+        let outcomes = E::send(entries, peer, self.request_timeout).await?;
+        let is_denied = outcomes.iter().any(E::is_denied);
+        for (outcome, reply) in outcomes.into_iter().zip(replies) {
             // Whoever asked may be gone.
-            drop(reply.send(codes));
+            drop(reply.send(outcome));
         }
         let mut outage = self.outage.borrow_mut();
         if is_denied {
             outage.warn(&self.failure("this broker's principal needs CLUSTER_ACTION"));
         } else if outage.end() {
-            tracing::info!("broker {} answers {} again", self.target.id, E::API.name);
+            tracing::info!("broker {} answers {} again", self.target.id, E::NAME);
         }
         Ok(())
     }
 
     fn failure(&self, why: &str) -> String {
-        format!("{} to broker {} fails: {why}", E::API.name, self.target.id)
+        format!("{} to broker {} fails: {why}", E::NAME, self.target.id)
     }
-}
-
-fn error_of(errors: Option<&PartitionErrors>, partition: &TopicPartition) -> ErrorCode {
-    let key = (StrBytes::from_string(partition.topic.to_string()), partition.partition);
-    errors.and_then(|it| it.get(&key)).copied().unwrap_or(UNANSWERED)
 }

@@ -17,7 +17,7 @@ use crate::broker::clients::fetch_memory::FetchMemory;
 use crate::broker::clients::quota::Limits;
 use crate::broker::clients::sequence_gaps::SequenceGaps;
 use crate::broker::clients::sessions::{PARTITIONS_MAX, Sessions};
-use crate::broker::coordinators::Coordinators;
+use crate::broker::coordinators::{Coordinators, protect};
 use crate::broker::files::directory::PartitionKey;
 use crate::broker::metadata::acls::Acls;
 use crate::broker::metadata::errors::{Complaints, Refusal};
@@ -220,7 +220,7 @@ impl BrokerShard {
     }
 
     pub(crate) fn config_of(&self, topic: &Topic) -> LogConfig {
-        TopicConfigs::new(&self.config()).resolve(&topic.overrides)
+        protect(&topic.name, TopicConfigs::new(&self.config()).resolve(&topic.overrides))
     }
 
     /// Milliseconds since the broker started, for what is only compared.

@@ -20,6 +20,8 @@ mod shared;
 
 pub mod controller_calls;
 
+pub mod call_entries;
+
 pub mod broker_calls;
 
 mod broker_shard;

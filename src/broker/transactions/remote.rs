@@ -6,7 +6,8 @@ use std::time::Duration;
 use crate::broker::coordinator_routing::internal_topic;
 use crate::broker::coordinators::Kind;
 use crate::broker::state::BrokerShard;
-use crate::broker::state::broker_calls::{Queues, UNANSWERED};
+use crate::broker::state::broker_calls::{Group, Queues};
+use crate::broker::state::call_entries::UNANSWERED;
 use crate::broker::transactions::local::Marked;
 use crate::coordinator::partition_for;
 use crate::coordinator::transactions::TopicPartition;
@@ -118,11 +119,12 @@ async fn call<E: TxnEntry + 'static>(
             tokio::time::sleep(LOOK_EVERY).await;
         }
     };
-    tokio::select! {
+    let codes = tokio::select! {
         biased;
-        codes = queues.call(broker, leader, led, entry) => codes,
-        () = replaced => vec![UNANSWERED; count],
-    }
+        codes = queues.call(broker, leader, Group::awaiting(led), entry) => codes,
+        () = replaced => None,
+    };
+    codes.unwrap_or_else(|| vec![UNANSWERED; count])
 }
 
 fn other_leader(broker: &BrokerShard, partition: &TopicPartition) -> Option<BrokerId> {

@@ -3,8 +3,9 @@
 //! A *share-partition* is one group's progress in one partition. The partition's leader runs it,
 //! and the *share coordinator* stores it. The members of the group are in [`super::group`].
 
-mod stored;
-pub use stored::{DeliveryState, Initialization, ShareKey, StateBatch, StateSummary, StoredState};
+pub use crate::format::share_state::{
+    DeliveryState, Initialization, ShareKey, StateBatch, StateSummary, StoredState,
+};
 
 mod settings;
 pub use settings::{Overridable, ShareGroupConfig, ShareSettings};
@@ -14,3 +15,6 @@ pub use offset_reset::OffsetReset;
 
 mod ranges;
 pub use ranges::RangeMap;
+
+mod state;
+pub use state::{SHARE_STATES_MAX, ShareCoordinator, StateContext, StateError, StateRequest};

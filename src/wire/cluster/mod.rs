@@ -6,7 +6,6 @@
 mod alter_partition;
 mod broker_configs;
 mod configs;
-mod coordinators;
 mod directories;
 mod discovery;
 mod fetch;
@@ -14,6 +13,7 @@ mod forwarding;
 mod list_offsets;
 mod quorum;
 mod registration;
+mod share_state;
 mod snapshot;
 mod transactions;
 
@@ -22,7 +22,6 @@ use bytes::{Bytes, BytesMut};
 pub use alter_partition::{AlterPartition, Altered, AlteredIsr, AlteredPartition, WantedIsr};
 pub use broker_configs::{BrokerSetting, DescribeBroker, ValidateDefaults};
 pub use configs::{AlterConfigs, AlteredResource, ConfigChange, ConfigsOutcome};
-pub use coordinators::FindCoordinator;
 pub use directories::{AssignReplicasToDirs, Assigned, Assignment};
 pub use discovery::{ClusterFacts, DescribeControllers, DescribeVoters, DescribeVotersAs};
 pub use fetch::{FetchedPartition, ReplicaFetch, ReplicaFetched, WantedPartition};
@@ -35,6 +34,7 @@ pub use registration::{
     AllocateProducerIds, BrokerHeartbeat, BrokerRegistration, HeartbeatAnswer, Listener,
     ProducerIdBlock, Registered, SupportedFeature,
 };
+pub use share_state::StateCall;
 pub use snapshot::{FetchSnapshot, SnapshotPiece};
 pub use transactions::{AdditionEntry, MarkerEntry, PartitionErrors, TxnEntry, TxnRequest};
 

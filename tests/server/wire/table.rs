@@ -67,6 +67,11 @@ const KAFKA: [(i16, i16, i16); 59] = [
     (69, 0, 1),
     (74, 0, 1),
     (75, 0, 0),
+    (83, 0, 0),
+    (84, 0, 0),
+    (85, 0, 1),
+    (86, 0, 0),
+    (87, 0, 1),
 ];
 
 /// Pitfall G7: clients give up or drop features when version ranges differ from Kafka's.

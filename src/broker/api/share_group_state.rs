@@ -1,0 +1,81 @@
+//! InitializeShareGroupState (83), ReadShareGroupState (84), WriteShareGroupState (85),
+//! DeleteShareGroupState (86) and ReadShareGroupStateSummary (87), which other brokers send.
+//!
+//! - Each partition has its own coordinator and its own error, and is answered once.
+//! - As in Kafka, the answer is empty if the group has no name. It is also empty if a topic has no
+//!   partitions, except for an initialization.
+//! - They are served whatever the level of `share.version`.
+
+use bytes::Bytes;
+
+use crate::broker::api::denied::Deny;
+use crate::broker::api::groups::all_of;
+use crate::broker::share_state::ask_here;
+use crate::broker::state::BrokerShard;
+use crate::format::share_state::ShareKey;
+use crate::sorting::DynSort;
+use crate::units::PartitionId;
+use crate::wire::error::{ErrorCode, WireError};
+use crate::wire::frame::RequestHeader;
+use crate::wire::share_state::{Item, ShareStateRequest, encode_answer};
+use crate::wire::versions::api;
+
+/// Answers a request.
+///
+/// # Errors
+/// [`WireError::AnswerTooLarge`].
+pub async fn answer(
+    broker: &BrokerShard,
+    header: &RequestHeader,
+    request: ShareStateRequest,
+) -> Result<Bytes, WireError> {
+    broker.served().await;
+    let ShareStateRequest { group, mut items, has_empty_topic } = request;
+    if group.is_empty() || has_empty_topic && header.api_key != api::INITIALIZE_SHARE_GROUP_STATE {
+        items.clear();
+    }
+    // A state may be large, so a short request must not have it copied many times.
+    if header.api_key == api::READ_SHARE_GROUP_STATE {
+        items.reverse();
+        keep_first(&mut items);
+    }
+    let group = &group;
+    let asked = items.into_iter().map(|Item { topic, number, value }| async move {
+        let key = |partition| ShareKey { group: group.clone(), topic, partition };
+        let value = match u32::try_from(number) {
+            Ok(number) => ask_here(broker, &key(PartitionId(number)), value).await,
+            Err(_) => Err(ErrorCode::InvalidRequest),
+        };
+        Item { topic, number, value }
+    });
+    let mut outcomes = all_of(asked).await;
+    // Apache Kafka sends several writes of a partition at once, and takes one answer for them all.
+    outcomes.dyn_sort_by_key(|it| it.value.is_ok());
+    keep_first(&mut outcomes);
+    encode_answer(header, &outcomes, explain)
+}
+
+impl Deny for ShareStateRequest {
+    fn deny(&self, header: &RequestHeader, code: i16) -> Result<Bytes, WireError> {
+        let code = ErrorCode::from_wire(code).expect("the broker's own codes are known");
+        let refused = |it: &Item<_>| Item { topic: it.topic, number: it.number, value: Err(code) };
+        encode_answer(header, &Vec::from_iter(self.items.iter().map(refused)), explain)
+    }
+}
+
+/// Sorts the items by partition, and keeps the first of each.
+fn keep_first<T>(items: &mut Vec<Item<T>>) {
+    items.dyn_sort_by_key(|it| (it.topic, it.number));
+    items.dedup_by_key(|it| (it.topic, it.number));
+}
+
+fn explain(code: ErrorCode) -> &'static str {
+    match code {
+        ErrorCode::ClusterAuthorizationFailed => "Cluster authorization failed.",
+        ErrorCode::InvalidRequest => {
+            "the share-partition is not initialized, or has a negative number"
+        }
+        ErrorCode::PolicyViolation => "the share coordinator is full; its log names the remedy",
+        other => other.name(),
+    }
+}

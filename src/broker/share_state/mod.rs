@@ -1,0 +1,192 @@
+//! Calls to the share coordinator of a share-partition, on this broker or another.
+//!
+//! The functions work on any shard. They retry for a few seconds while the coordinator moves or
+//! loads, and then return COORDINATOR_NOT_AVAILABLE. The operation may still take effect after that.
+
+mod attempt;
+pub use attempt::ask_here;
+
+pub mod pruning;
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
+
+use crate::broker::cluster::automatic_topics;
+use crate::broker::coordinator_routing::{ensure_internal_topic, internal_topic};
+use crate::broker::coordinators::Kind;
+use crate::broker::state::BrokerShard;
+use crate::broker::state::call_entries::UNANSWERED;
+use crate::format::share_state::{
+    DeliveryState, Initialization, ShareKey, StateOperation, StateSummary, StoredState,
+};
+use crate::units::LeaderEpoch;
+use crate::wire::error::ErrorCode;
+use crate::wire::share_state::StateOutcome;
+
+/// No operation is repeated later than this after the call.
+const RETRY_FOR: Duration = Duration::from_secs(5);
+
+/// The pause before a retry doubles between these two.
+const BACKOFF_MIN: Duration = Duration::from_millis(10);
+const BACKOFF_MAX: Duration = Duration::from_millis(320);
+
+/// The operations of one call that are under way at a time.
+const IN_FLIGHT_MAX: usize = 500;
+
+/// Replaces each state by an empty one.
+pub async fn initialize(
+    broker: &Rc<BrokerShard>,
+    states: Vec<(ShareKey, Initialization)>,
+) -> Vec<Result<(), ErrorCode>> {
+    if !states.is_empty()
+        && let Err(code) = ensure_topic(broker).await
+    {
+        return vec![Err(code); states.len()];
+    }
+    let operations = states.into_iter().map(|(key, it)| (key, StateOperation::Initialize(it)));
+    ask_all(broker, operations.collect()).await.into_iter().map(|it| it.map(drop)).collect()
+}
+
+/// Returns the state, and fences earlier leaders. Its done count is -1 if it comes from another
+/// broker. Records that await a dead-letter topic are returned as archived.
+///
+/// # Errors
+/// INVALID_REQUEST without an initialization, FENCED_LEADER_EPOCH, UNKNOWN_TOPIC_OR_PARTITION and
+/// COORDINATOR_NOT_AVAILABLE.
+pub async fn read(
+    broker: &Rc<BrokerShard>,
+    key: &ShareKey,
+    leader_epoch: LeaderEpoch,
+) -> Result<StoredState, ErrorCode> {
+    ensure_topic(broker).await?;
+    let until = Instant::now() + RETRY_FOR;
+    let mut outcome = ask(broker, key, &StateOperation::Read(leader_epoch), until).await;
+    // A standalone broker is the only leader, although rebuilt metadata may have lower epochs.
+    if outcome == Err(ErrorCode::FencedLeaderEpoch) && !broker.is_member() {
+        outcome = ask(broker, key, &StateOperation::Read(LeaderEpoch::NONE), until).await;
+    }
+    let mut state = StoredState { leader_epoch, ..outcome? };
+    for batch in state.batches.iter_mut().filter(|it| it.state == DeliveryState::Archiving) {
+        batch.state = DeliveryState::Archived;
+    }
+    Ok(state)
+}
+
+/// Merges a change into the state, and returns once it is as durable as an offset commit.
+///
+/// # Errors
+/// As [`read`]; FENCED_STATE_EPOCH, and POLICY_VIOLATION at the limit of ranges.
+pub async fn write(
+    broker: &Rc<BrokerShard>,
+    key: &ShareKey,
+    mut change: StoredState,
+) -> Result<(), ErrorCode> {
+    if !broker.is_member() {
+        change.leader_epoch = LeaderEpoch::NONE;
+    }
+    ask(broker, key, &StateOperation::Write(change), Instant::now() + RETRY_FOR).await.map(drop)
+}
+
+/// Returns each state without its batches. An unknown one has no start offset.
+pub async fn summarize(
+    broker: &Rc<BrokerShard>,
+    keys: Vec<ShareKey>,
+) -> Vec<Result<StateSummary, ErrorCode>> {
+    let outcomes = ask_if_stored(broker, keys, StateOperation::Summarize).await;
+    outcomes.into_iter().map(|outcome| outcome.map(|it| it.summary())).collect()
+}
+
+/// Deletes each state. That of a deleted topic counts as deleted, since its coordinator sees to it.
+pub async fn delete(broker: &Rc<BrokerShard>, keys: Vec<ShareKey>) -> Vec<Result<(), ErrorCode>> {
+    let outcomes = ask_if_stored(broker, keys, StateOperation::Delete).await;
+    let deleted = outcomes.into_iter().map(|outcome| match outcome {
+        Ok(_) | Err(ErrorCode::UnknownTopicOrPartition) => Ok(()),
+        Err(code) => Err(code),
+    });
+    deleted.collect()
+}
+
+/// Without the internal topic nothing is stored. A group can therefore be described and deleted
+/// in a cluster that is too small to create that topic.
+async fn ask_if_stored(
+    broker: &BrokerShard,
+    keys: Vec<ShareKey>,
+    operation: StateOperation,
+) -> Vec<StateOutcome> {
+    broker.served().await;
+    if internal_topic(broker, Kind::ShareState).is_none() {
+        return vec![Ok(StoredState::UNKNOWN); keys.len()];
+    }
+    ask_all(broker, keys.into_iter().map(|key| (key, operation.clone())).collect()).await
+}
+
+async fn ask_all(
+    broker: &BrokerShard,
+    operations: Vec<(ShareKey, StateOperation)>,
+) -> Vec<StateOutcome> {
+    let (mut outcomes, until) = (Vec::new(), Instant::now() + RETRY_FOR);
+    for some in operations.chunks(IN_FLIGHT_MAX) {
+        outcomes.extend(join_all(some.iter().map(|(key, it)| ask(broker, key, it, until))).await);
+    }
+    outcomes
+}
+
+async fn ask(
+    broker: &BrokerShard,
+    key: &ShareKey,
+    operation: &StateOperation,
+    until: Instant,
+) -> StateOutcome {
+    let mut backoff = BACKOFF_MIN;
+    loop {
+        match attempt::ask(broker, key, operation.clone()).await {
+            Err(code) if is_retriable(broker, key, code) => {}
+            outcome => return outcome,
+        }
+        if until < Instant::now() + backoff {
+            return Err(ErrorCode::CoordinatorNotAvailable);
+        }
+        sleep(backoff).await;
+        backoff = BACKOFF_MAX.min(backoff * 2);
+    }
+}
+
+fn is_retriable(broker: &BrokerShard, key: &ShareKey, code: ErrorCode) -> bool {
+    match code {
+        ErrorCode::NotCoordinator
+        | ErrorCode::CoordinatorNotAvailable
+        | ErrorCode::CoordinatorLoadInProgress
+        | UNANSWERED => true,
+        // The coordinator may not have heard of a new partition yet.
+        ErrorCode::UnknownTopicOrPartition => {
+            let image = broker.image();
+            image.topic_by_id(key.topic).is_some_and(|it| key.partition.0 < it.partition_count())
+        }
+        _ => false,
+    }
+}
+
+async fn ensure_topic(broker: &Rc<BrokerShard>) -> Result<(), ErrorCode> {
+    const LOOK_EVERY: Duration = Duration::from_millis(50);
+    broker.served().await;
+    if !broker.is_member() {
+        return ensure_internal_topic(broker, Kind::ShareState).await.map(drop).map_err(
+            |refusal| {
+                broker.mention(|| format!("share groups get no records: {}", refusal.message));
+                refusal.code
+            },
+        );
+    }
+    let until = Instant::now() + RETRY_FOR;
+    while internal_topic(broker, Kind::ShareState).is_none() {
+        if until < Instant::now() {
+            return Err(ErrorCode::CoordinatorNotAvailable);
+        }
+        automatic_topics::create_internal(broker, Kind::ShareState);
+        sleep(LOOK_EVERY).await;
+    }
+    Ok(())
+}

@@ -1,0 +1,79 @@
+//! Merges the batches of a share-partition. The higher delivery count wins, and then the higher
+//! state, so the result does not depend on the order in which changes arrive.
+
+use crate::coordinator::share::{DeliveryState, RangeMap, StateBatch, StoredState};
+use crate::sorting::DynSort;
+use crate::units::{LeaderEpoch, Offset};
+
+/// The order of the fields decides which of two deliveries wins.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct Delivery {
+    count: i16,
+    state: DeliveryState,
+}
+
+/// The stored deliveries of one share-partition.
+#[derive(Clone, Default, Debug)]
+pub(super) struct Deliveries(RangeMap<Delivery>);
+
+impl Deliveries {
+    /// Takes the part of `batches` from `start` on. They may overlap, and be in any order.
+    pub fn of(batches: &[StateBatch], start: Option<Offset>) -> Deliveries {
+        let delivery = |it: &StateBatch| Delivery { count: it.count, state: it.state };
+        let (mut rising, mut map) = (Vec::from_iter(batches), RangeMap::default());
+        rising.dyn_sort_by_key(|it| delivery(it));
+        for it in rising {
+            map.set(it.offsets.start.max(start.unwrap_or_default())..it.offsets.end, delivery(it));
+        }
+        Deliveries(map)
+    }
+
+    /// Merges `batches` in, and cuts off the offsets below `start`.
+    pub fn merge(&mut self, batches: &[StateBatch], start: Option<Offset>) {
+        self.0.remove(Offset(0)..start.unwrap_or_default());
+        for (mut left, new) in Deliveries::of(batches, start).0.iter() {
+            while !left.is_empty() {
+                let (offsets, old) = self.0.first_in(left.clone());
+                left.start = offsets.end;
+                if old < Some(new) {
+                    self.0.set(offsets, *new);
+                }
+            }
+        }
+    }
+
+    pub fn batches(&self) -> Vec<StateBatch> {
+        let ranges = self.0.iter();
+        ranges
+            .map(|(offsets, it)| StateBatch { offsets, state: it.state, count: it.count })
+            .collect()
+    }
+
+    pub fn range_count(&self) -> usize {
+        self.0.count()
+    }
+
+    /// The number of offsets that will not be delivered again.
+    pub fn done_count(&self) -> i32 {
+        let done = self.0.iter().filter(|(_, it)| it.state != DeliveryState::Available);
+        i32::try_from(done.map(|(it, _)| it.end - it.start).sum::<u64>()).unwrap_or(i32::MAX)
+    }
+}
+
+impl StoredState {
+    /// Applies a change to a whole state, as the replay of an update record does.
+    pub fn merge(&mut self, change: &StoredState) {
+        let mut deliveries = Deliveries::of(&self.batches, self.start);
+        self.merge_fields(change);
+        deliveries.merge(&change.batches, self.start);
+        self.batches = deliveries.batches();
+    }
+
+    /// Applies all of a change but its batches.
+    pub(super) fn merge_fields(&mut self, change: &StoredState) {
+        (self.start, self.done_count) = (change.start.or(self.start), change.done_count);
+        if change.leader_epoch != LeaderEpoch::NONE {
+            self.leader_epoch = change.leader_epoch;
+        }
+    }
+}

@@ -1,0 +1,280 @@
+//! The share coordinator: the stored share-partitions of one partition of `__share_group_state`.
+//!
+//! A request is checked and turned into at most one record. The state changes only by applying
+//! records, so loading the log leads to the same state.
+
+mod deliveries;
+mod key_state;
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use self::key_state::KeyState;
+use crate::coordinator::group::Topics;
+use crate::coordinator::{Coordinator, Entry, Output, Record, ReplayError, Ticket};
+use crate::format::group_records::TEXT_BYTES_MAX;
+use crate::format::share_records::ShareRecord;
+use crate::format::share_state::{
+    Initialization, STATE_RANGES_MAX, ShareKey, StateOperation, StoredState,
+};
+use crate::units::{ProducerId, Sequence, Timestamp, TopicId};
+
+/// The share-partitions of one coordinator. A memory budget can lower it.
+pub const SHARE_STATES_MAX: usize = 20_000;
+
+/// A share-partition counts once more for every so many bytes of its group's name.
+const NAME_BYTES_PER_STATE: usize = 512;
+
+/// A coordinator has room for one largest state, and so many ranges for each state that it allows.
+const RANGES_PER_STATE: usize = 8;
+
+/// The settings of a share coordinator, and the topics that exist.
+#[derive(Clone, Debug)]
+pub struct StateContext {
+    /// The topics.
+    pub topics: Arc<dyn Topics>,
+    /// `share.coordinator.snapshot.update.records.per.snapshot`.
+    pub updates_per_snapshot: u32,
+    /// The limit of share-partitions. A log with more is still loaded and served.
+    pub states_max: usize,
+}
+
+/// An event for a share coordinator.
+#[derive(Clone, Debug)]
+pub enum StateRequest {
+    /// An operation on one share-partition.
+    Operate(ShareKey, StateOperation),
+    /// Deletes the state of these topics, whose ids ascend.
+    TopicsDeleted(Arc<[TopicId]>),
+    /// Writes records that make all earlier ones unnecessary.
+    SnapshotAll,
+}
+
+/// Why a share coordinator refuses an operation.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum StateError {
+    /// The share-partition has no state, or the group's name does not fit a record.
+    Invalid,
+    /// The topic or the partition does not exist.
+    UnknownPartition,
+    /// A later leader has read the state.
+    FencedLeader,
+    /// The state was initialized in a later epoch.
+    FencedState,
+    /// The coordinator has as many share-partitions as it may have.
+    TooManyStates,
+    /// The share-partition or the coordinator would have too many ranges.
+    TooManyRanges,
+}
+
+/// The share-partitions of one partition of `__share_group_state`.
+#[derive(Debug)]
+pub struct ShareCoordinator {
+    context: StateContext,
+    states: BTreeMap<ShareKey, KeyState>,
+    /// The sum of the weights of all keys.
+    weight: usize,
+    /// The number of ranges in all states.
+    ranges: usize,
+}
+
+type StateOutput = Output<Result<StoredState, StateError>, Infallible>;
+
+impl ShareCoordinator {
+    /// The number of share-partitions.
+    pub fn count(&self) -> usize {
+        self.states.len()
+    }
+
+    /// How much of the limit of share-partitions is used, and that limit.
+    pub fn usage(&self) -> (usize, usize) {
+        (self.weight, self.context.states_max)
+    }
+
+    /// Whether a state is left of a topic that was deleted while this coordinator could not write.
+    pub fn has_deleted_topics(&self) -> bool {
+        self.states.keys().any(|key| self.check_partition(key).is_err())
+    }
+
+    fn operate(
+        &mut self,
+        key: &ShareKey,
+        operation: &StateOperation,
+        now: Timestamp,
+        output: &mut StateOutput,
+    ) -> Result<StoredState, StateError> {
+        let record = self.decide(key, operation, now)?;
+        self.check_partition(key)?;
+        if let Some(record) = record {
+            self.write(key, &record, output);
+        }
+        let answer = match operation {
+            StateOperation::Read(_) => self.states.get(key).map(KeyState::whole),
+            StateOperation::Summarize => self.states.get(key).map(KeyState::fields),
+            StateOperation::Initialize(_) | StateOperation::Write(_) | StateOperation::Delete => {
+                None
+            }
+        };
+        Ok(answer.unwrap_or(StoredState::UNKNOWN))
+    }
+
+    fn decide(
+        &self,
+        key: &ShareKey,
+        operation: &StateOperation,
+        now: Timestamp,
+    ) -> Result<Option<ShareRecord>, StateError> {
+        let updates_max = self.context.updates_per_snapshot;
+        Ok(match (operation, self.states.get(key)) {
+            (StateOperation::Initialize(wanted), None) => Some(self.admit(key, *wanted, now)?),
+            (StateOperation::Initialize(wanted), Some(state)) => {
+                state.check_state_epoch(wanted.state_epoch)?;
+                Some(state.initialization(*wanted, now))
+            }
+            (StateOperation::Read(epoch), Some(state)) => {
+                state.check_leader_epoch(*epoch)?;
+                state.change_of_leader(*epoch).map(|it| state.record_of(it, updates_max, now))
+            }
+            (StateOperation::Write(write), Some(state)) => {
+                state.check_leader_epoch(write.leader_epoch)?;
+                state.check_state_epoch(write.state_epoch)?;
+                let change = state.change_of_write(write);
+                self.check_ranges(state, &change)?;
+                Some(state.record_of(change, updates_max, now))
+            }
+            (StateOperation::Read(_) | StateOperation::Write(_), None) => {
+                return Err(StateError::Invalid);
+            }
+            (StateOperation::Delete, state) => state.map(|_| ShareRecord::Tombstone),
+            (StateOperation::Summarize, _) => None,
+        })
+    }
+
+    fn admit(
+        &self,
+        key: &ShareKey,
+        wanted: Initialization,
+        now: Timestamp,
+    ) -> Result<ShareRecord, StateError> {
+        if TEXT_BYTES_MAX < key.group.len() {
+            return Err(StateError::Invalid);
+        }
+        if self.context.states_max < self.weight + weight(key) {
+            return Err(StateError::TooManyStates);
+        }
+        Ok(KeyState::default().initialization(wanted, now))
+    }
+
+    /// A state may always keep its size or stay small, so a full coordinator can drain, and the
+    /// fragmented states of some groups do not stop the other groups.
+    fn check_ranges(&self, state: &KeyState, change: &StoredState) -> Result<(), StateError> {
+        let all_max = STATE_RANGES_MAX + RANGES_PER_STATE * self.context.states_max;
+        let (own, free) = (state.range_count(), all_max.saturating_sub(self.ranges));
+        let own_max = (own + free).clamp(RANGES_PER_STATE, STATE_RANGES_MAX).max(own);
+        let fits = change.batches.len() <= STATE_RANGES_MAX && state.fits(change, own_max);
+        fits.then_some(()).ok_or(StateError::TooManyRanges)
+    }
+
+    fn check_partition(&self, key: &ShareKey) -> Result<(), StateError> {
+        let count = self.context.topics.by_id(key.topic).map_or(0, |(_, count)| count);
+        (key.partition.0 < count).then_some(()).ok_or(StateError::UnknownPartition)
+    }
+
+    fn delete_topics(&mut self, topics: &[TopicId], output: &mut StateOutput) {
+        let keys = self.states.keys().filter(|key| topics.binary_search(&key.topic).is_ok());
+        for key in Vec::from_iter(keys.cloned()) {
+            self.write(&key, &ShareRecord::Tombstone, output);
+        }
+    }
+
+    fn snapshot_all(&mut self, now: Timestamp, output: &mut StateOutput) {
+        for key in Vec::from_iter(self.states.keys().cloned()) {
+            let snapshot = self.check_partition(&key).map(|()| self.states[&key].snapshot(now));
+            self.write(&key, &snapshot.unwrap_or(ShareRecord::Tombstone), output);
+        }
+    }
+
+    /// Each record is a batch of its own, so a damaged batch affects one share-partition.
+    fn write(&mut self, key: &ShareKey, record: &ShareRecord, output: &mut StateOutput) {
+        output.write(vec![Record { key: record.encode_key(key), value: record.encode_value() }]);
+        self.apply(key, record);
+    }
+
+    fn apply(&mut self, key: &ShareKey, record: &ShareRecord) {
+        let state = self.states.entry(key.clone()).or_insert_with(|| {
+            self.weight += weight(key);
+            KeyState::default()
+        });
+        self.ranges -= state.range_count();
+        state.apply(record);
+        self.ranges += state.range_count();
+        if matches!(record, ShareRecord::Tombstone) {
+            self.states.remove(key);
+            self.weight -= weight(key);
+        }
+    }
+}
+
+impl Coordinator for ShareCoordinator {
+    const SEQUENCE: Sequence = Sequence(0);
+
+    type Settings = StateContext;
+    type Request = StateRequest;
+    /// Only the answers to `Read` and `Summarize` have a state other than the unknown one.
+    type Answer = Result<StoredState, StateError>;
+    type Effect = Infallible;
+
+    fn new(context: &StateContext) -> ShareCoordinator {
+        ShareCoordinator { context: context.clone(), states: BTreeMap::new(), weight: 0, ranges: 0 }
+    }
+
+    fn configure(&mut self, context: &StateContext) {
+        self.context = context.clone();
+    }
+
+    fn replay(&mut self, entry: Entry<'_>) -> Result<(), ReplayError> {
+        let decoded = ShareRecord::decode(entry.key, entry.value);
+        if let Some((key, record)) = decoded.map_err(|error| ReplayError(error.to_string()))? {
+            self.apply(&key, &record);
+        }
+        Ok(())
+    }
+
+    fn replay_marker(&mut self, _: ProducerId, _: bool) {}
+
+    fn loaded(&mut self, _: Timestamp) -> StateOutput {
+        Output::nothing()
+    }
+
+    fn may_write(request: &StateRequest) -> bool {
+        !matches!(request, StateRequest::Operate(_, StateOperation::Summarize))
+    }
+
+    fn handle(&mut self, ticket: Ticket, request: StateRequest, now: Timestamp) -> StateOutput {
+        let (mut output, mut answer) = (Output::nothing(), Ok(StoredState::UNKNOWN));
+        match request {
+            StateRequest::Operate(key, operation) => {
+                answer = self.operate(&key, &operation, now, &mut output);
+            }
+            StateRequest::TopicsDeleted(topics) => self.delete_topics(&topics, &mut output),
+            StateRequest::SnapshotAll => self.snapshot_all(now, &mut output),
+        }
+        output.answers.push((ticket, answer));
+        output
+    }
+
+    fn shift_timers(&mut self, _: i64) {}
+
+    fn deadline(&self) -> Option<Timestamp> {
+        None
+    }
+
+    fn expire(&mut self, _: Timestamp) -> StateOutput {
+        Output::nothing()
+    }
+}
+
+fn weight(key: &ShareKey) -> usize {
+    1 + key.group.len() / NAME_BYTES_PER_STATE
+}

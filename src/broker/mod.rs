@@ -39,6 +39,8 @@ pub mod cluster;
 
 pub mod share_state;
 
+pub mod share_groups;
+
 pub(crate) mod backup;
 
 // 4. The APIs.

@@ -292,6 +292,9 @@ async fn answer(
         }
         Request::Admin(request) => api::admin::answer(broker, caller, &header, request).await,
         Request::Transactions(request) => transactions(broker, caller, &header, request).await,
+        Request::ShareGroups(request) => {
+            Box::pin(api::share_groups::answer(broker, caller, &header, request)).await
+        }
         request => answer_group(broker, caller, &header, request).await,
     })
 }

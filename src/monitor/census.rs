@@ -8,7 +8,6 @@ use crate::broker::metadata::registration::Role;
 use crate::broker::state::BrokerShard;
 use crate::broker::tiering::tiering_of;
 use crate::config::ServerConfig;
-use crate::coordinator::group::UnservedKind;
 use crate::coordinator::group::progress::Progress;
 use crate::log::LogState;
 use crate::log::retention::{RetentionView, SegmentInfo};
@@ -209,12 +208,7 @@ fn unserved(broker: &BrokerShard) -> Unserved {
     let (store, mut all) = (&broker.coordinators.groups, Unserved::default());
     for id in store.partitions() {
         store.look(id, |coordinator| {
-            for (group, kind) in coordinator.unserved_groups() {
-                match kind {
-                    UnservedKind::Share => all.share.insert(group.to_owned()),
-                    UnservedKind::Streams => all.streams.insert(group.to_owned()),
-                };
-            }
+            all.streams.extend(coordinator.unserved_groups().map(str::to_owned));
         });
     }
     all

@@ -18,7 +18,7 @@ use crate::broker::state::commands::{Closed, ControllerCommand, ShardCommand};
 use crate::broker::state::peers::{self, Message};
 use crate::broker::state::{BrokerShard, Links, Shared};
 use crate::broker::tiering;
-use crate::broker::transactions;
+use crate::broker::{share_groups, transactions};
 use crate::config::{MemoryBudget, MemoryUse, ServerConfig};
 use crate::disk::faults::FaultHook;
 use crate::net::{self, Arrivals, NetworkMemory, NetworkOptions};
@@ -220,7 +220,12 @@ async fn run(start: ShardStart, channel: Rc<Channel<Message>>) -> Result<Closed,
         engine.limit_state(limits);
     }
     let options = network_options(&start.shared.config);
-    let links = Links { controller: start.controller, channel, on_effect: transactions::on_effect };
+    let links = Links {
+        controller: start.controller,
+        channel,
+        on_effect: transactions::on_effect,
+        on_task: share_groups::on_effect,
+    };
     let broker = BrokerShard::new(start.shard, start.shared, engine.clone(), links);
     if let Some(shards) = start.cluster_shards {
         truncations::record(&broker, shards);

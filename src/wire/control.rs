@@ -3,8 +3,10 @@
 //! An answer is filled for the newest version; [`Answer::fit`] clears what an older one doesn't
 //! have, since the crate refuses to encode a field that would be lost.
 
+mod share_groups;
 mod transactions;
 
+pub use share_groups::ShareGroupRequest;
 pub use transactions::TransactionRequest;
 
 use std::fmt::Display;
@@ -90,6 +92,8 @@ pub enum Request {
     ConsumerGroupHeartbeat(ConsumerGroupHeartbeatRequest),
     /// Such groups, their members.
     ConsumerGroupDescribe(ConsumerGroupDescribeRequest),
+    /// A request to the coordinator of a share group.
+    ShareGroups(ShareGroupRequest),
 }
 
 /// Decodes a request's body; see [`super::frame::split`].
@@ -167,7 +171,7 @@ fn decode_group_request(key: i16, version: i16, body: &mut Bytes) -> Result<Requ
         api::CONSUMER_GROUP_DESCRIBE => {
             Request::ConsumerGroupDescribe(decode_body(key, version, body)?)
         }
-        _ => return Err(WireError::Unsupported { api_key: key, version }),
+        _ => Request::ShareGroups(share_groups::decode(key, version, body)?),
     })
 }
 

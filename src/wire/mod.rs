@@ -29,6 +29,8 @@ pub mod guard;
 
 pub mod offsets;
 
+pub mod share_offsets;
+
 pub mod share_state;
 
 pub mod control;

@@ -134,6 +134,10 @@ pub mod api {
     pub const LIST_CONFIG_RESOURCES: i16 = 74;
     /// Topics and partitions, page by page.
     pub const DESCRIBE_TOPIC_PARTITIONS: i16 = 75;
+    /// Members of share groups.
+    pub const SHARE_GROUP_HEARTBEAT: i16 = 76;
+    /// Describes share groups.
+    pub const SHARE_GROUP_DESCRIBE: i16 = 77;
     /// Replaces the stored state of share-partitions by an empty one.
     pub const INITIALIZE_SHARE_GROUP_STATE: i16 = 83;
     /// Reads the stored state of share-partitions.
@@ -144,6 +148,12 @@ pub mod api {
     pub const DELETE_SHARE_GROUP_STATE: i16 = 86;
     /// Reads the start offsets of share-partitions.
     pub const READ_SHARE_GROUP_STATE_SUMMARY: i16 = 87;
+    /// Reads the start offsets and the lag of share groups.
+    pub const DESCRIBE_SHARE_GROUP_OFFSETS: i16 = 90;
+    /// Resets the start offsets of a share group.
+    pub const ALTER_SHARE_GROUP_OFFSETS: i16 = 91;
+    /// Deletes the state of a share group in some topics.
+    pub const DELETE_SHARE_GROUP_OFFSETS: i16 = 92;
     /// Forgets a controller; since Kafka 4.4.
     pub const UNREGISTER_CONTROLLER: i16 = 94;
 }
@@ -239,11 +249,16 @@ pub const ADVERTISED: &[ApiRange] = &[
     range(api::CONSUMER_GROUP_DESCRIBE, "ConsumerGroupDescribe", 0..=1, 0),
     range(api::LIST_CONFIG_RESOURCES, "ListConfigResources", 0..=1, 0),
     range(api::DESCRIBE_TOPIC_PARTITIONS, "DescribeTopicPartitions", 0..=0, 0),
+    range(api::SHARE_GROUP_HEARTBEAT, "ShareGroupHeartbeat", 1..=1, 0),
+    range(api::SHARE_GROUP_DESCRIBE, "ShareGroupDescribe", 1..=1, 0),
     range(api::INITIALIZE_SHARE_GROUP_STATE, "InitializeShareGroupState", 0..=0, 0),
     range(api::READ_SHARE_GROUP_STATE, "ReadShareGroupState", 0..=0, 0),
     range(api::WRITE_SHARE_GROUP_STATE, "WriteShareGroupState", 0..=1, 0),
     range(api::DELETE_SHARE_GROUP_STATE, "DeleteShareGroupState", 0..=0, 0),
     range(api::READ_SHARE_GROUP_STATE_SUMMARY, "ReadShareGroupStateSummary", 0..=1, 0),
+    range(api::DESCRIBE_SHARE_GROUP_OFFSETS, "DescribeShareGroupOffsets", 0..=1, 0),
+    range(api::ALTER_SHARE_GROUP_OFFSETS, "AlterShareGroupOffsets", 0..=0, 0),
+    range(api::DELETE_SHARE_GROUP_OFFSETS, "DeleteShareGroupOffsets", 0..=0, 0),
 ];
 
 /// What is known of an API.
@@ -326,7 +341,8 @@ mod tests {
                 "WriteTxnMarkers",
                 "DescribeLogDirs",
                 "WriteShareGroupState",
-                "ReadShareGroupStateSummary"
+                "ReadShareGroupStateSummary",
+                "DescribeShareGroupOffsets"
             ]
         );
     }

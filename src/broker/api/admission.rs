@@ -74,6 +74,7 @@ fn denial<'a>(caller: Caller<'_>, request: &'a Request, version: i16) -> Denial<
         | Request::OffsetFetch(_)
         | Request::DescribeGroups(_)
         | Request::ConsumerGroupDescribe(_)
+        | Request::ShareGroups(_)
         | Request::ListGroups(_)
         | Request::DeleteGroups(_) => BY_ENTRY,
         Request::Transactions(request) => of_transaction(caller, request, version),

@@ -1,4 +1,4 @@
-//! DeleteGroups (42), versions 0 to 2: groups without members, with all their offsets.
+//! DeleteGroups (42), versions 0 to 2: groups without members, with their offsets or share state.
 
 use kafka_protocol::messages::delete_groups_request::DeleteGroupsRequest;
 use kafka_protocol::messages::delete_groups_response::{
@@ -7,10 +7,13 @@ use kafka_protocol::messages::delete_groups_response::{
 
 use crate::broker::api::caller::Caller;
 use crate::broker::api::groups::{ask, wire};
+use crate::broker::api::share_groups;
 use crate::broker::authorization::Resource;
 use crate::broker::state::BrokerShard;
-use crate::coordinator::group::{Answer, Request};
+use crate::coordinator::group::share::ShareRequest;
+use crate::coordinator::group::{Answer, GroupError, Request};
 use crate::format::acl::Operation;
+use crate::wire::error::ErrorCode;
 
 /// Answers a request.
 pub async fn answer(
@@ -26,6 +29,10 @@ pub async fn answer(
             ask(broker, &name, Request::Delete(name.clone())).await
         };
         let error = match answer.await {
+            Ok(Answer::Delete(Err(GroupError::OtherKindOfGroup))) => {
+                let deleted = share_groups::ask(broker, &name, ShareRequest::Delete).await;
+                deleted.err().map_or(ErrorCode::None, |it| it.code).to_wire()
+            }
             Ok(Answer::Delete(outcome)) => wire(outcome),
             Ok(_) => unreachable!("a deletion is answered as one"),
             Err(code) => code.to_wire(),

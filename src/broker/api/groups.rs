@@ -81,7 +81,9 @@ pub(super) async fn ask_and_await_members(
 /// The code of what a group coordinator refuses.
 pub(super) fn code(error: GroupError) -> ErrorCode {
     match error {
-        GroupError::CoordinatorNotAvailable => ErrorCode::CoordinatorNotAvailable,
+        GroupError::CoordinatorNotAvailable | GroupError::ShareStateFailed(_) => {
+            ErrorCode::CoordinatorNotAvailable
+        }
         GroupError::UnknownServerError => ErrorCode::UnknownServerError,
         GroupError::OffsetMetadataTooLarge => ErrorCode::OffsetMetadataTooLarge,
         GroupError::IllegalGeneration => ErrorCode::IllegalGeneration,
@@ -92,9 +94,11 @@ pub(super) fn code(error: GroupError) -> ErrorCode {
         GroupError::RebalanceInProgress => ErrorCode::RebalanceInProgress,
         GroupError::InvalidCommitOffsetSize => ErrorCode::InvalidCommitOffsetSize,
         GroupError::NonEmptyGroup => ErrorCode::NonEmptyGroup,
-        GroupError::GroupIdNotFound => ErrorCode::GroupIdNotFound,
+        GroupError::GroupIdNotFound | GroupError::OtherKindOfGroup => ErrorCode::GroupIdNotFound,
         GroupError::MemberIdRequired => ErrorCode::MemberIdRequired,
-        GroupError::GroupMaxSizeReached => ErrorCode::GroupMaxSizeReached,
+        GroupError::GroupMaxSizeReached | GroupError::ShareLimit(_) => {
+            ErrorCode::GroupMaxSizeReached
+        }
         GroupError::FencedInstanceId => ErrorCode::FencedInstanceId,
         GroupError::GroupSubscribedToTopic => ErrorCode::GroupSubscribedToTopic,
         GroupError::InvalidRequest(_) => ErrorCode::InvalidRequest,
@@ -105,6 +109,8 @@ pub(super) fn code(error: GroupError) -> ErrorCode {
         GroupError::InvalidRegularExpression => ErrorCode::InvalidRegularExpression,
         GroupError::UnsupportedVersion => ErrorCode::UnsupportedVersion,
         GroupError::UnstableOffsetCommit => ErrorCode::UnstableOffsetCommit,
+        GroupError::ShareGroupBusy => ErrorCode::CoordinatorLoadInProgress,
+        GroupError::FencedStateEpoch => ErrorCode::FencedStateEpoch,
     }
 }
 

@@ -121,6 +121,8 @@ pub mod consumer_group_heartbeat;
 
 pub mod consumer_group_describe;
 
+pub mod share_groups;
+
 pub mod offset_commit;
 
 pub mod offset_fetch;

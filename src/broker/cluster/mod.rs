@@ -13,7 +13,7 @@ pub(super) mod forwarding;
 
 pub(crate) mod tiering_hint;
 
-mod single_call;
+pub(super) mod single_call;
 
 pub(super) mod config_validation;
 

@@ -11,7 +11,7 @@ use crate::wire::cluster::Call;
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Sends a request to a broker's inter-broker listener. The error says why there is no answer.
-pub(super) async fn call<C: Call>(
+pub async fn call<C: Call>(
     shared: &Shared,
     broker: &BrokerRegistration,
     request: &C,

@@ -32,8 +32,8 @@ pub use kind::{Kind, protect};
 pub use marker_rounds::MarkerRounds;
 pub use store::Store;
 
-use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use crate::broker::coordinators::service::{ClusterRules, Service};
@@ -42,6 +42,7 @@ use crate::broker::metadata::features::TRANSACTION_VERSION;
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::metadata::registration::Role;
 use crate::config::{MemoryUse, ServerConfig};
+use crate::coordinator::group::share::{MEMBER_BYTES, SHARE_MEMBERS_MAX, ShareLimits, StateTask};
 use crate::coordinator::group::{GroupContext, GroupCoordinator, Request};
 use crate::coordinator::share::{SHARE_STATES_MAX, ShareCoordinator, StateContext, StateRequest};
 use crate::coordinator::transactions::{Effect, Settings, TransactionVersion, Transactions};
@@ -60,13 +61,17 @@ pub struct Coordinators {
     pub shares: Store<ShareCoordinator>,
     /// Who writes the markers of each decided transaction.
     pub marker_rounds: MarkerRounds,
+    /// The memory of the share groups in `groups`.
+    share_bytes: Arc<AtomicUsize>,
 }
 
 impl Coordinators {
-    /// Coordinators without partitions. `on_effect` carries out the effects of transactions.
+    /// Coordinators without partitions. `on_effect` carries out the effects of transactions, and
+    /// `on_task` those of share groups.
     pub fn new(
         config: &ServerConfig,
         on_effect: impl Fn(PartitionId, Effect) + 'static,
+        on_task: impl Fn(PartitionId, Arc<StateTask>) + 'static,
         has_min_isr: impl Fn(TopicId, PartitionId) -> bool + 'static,
     ) -> Coordinators {
         // As in Kafka, records of groups are appended whatever the ISR, unlike those of
@@ -79,14 +84,15 @@ impl Coordinators {
             write_timeout: Duration::from_millis(it.request_timeout_ms),
             has_min_isr: Some(Box::new(has_min_isr)),
         });
-        let (image, no_effect) = (Arc::default(), |_: PartitionId, it: Infallible| match it {});
-        let groups = Service { act: Box::new(no_effect), cluster: of_groups };
+        let (image, share_bytes) = (Arc::default(), Arc::default());
+        let groups = Service { act: Box::new(on_task), cluster: of_groups };
         let transactions = Service { act: Box::new(on_effect), cluster: of_transactions };
         Coordinators {
-            groups: Store::new(group_context(config, &image), groups),
+            groups: Store::new(group_context(config, &image, &share_bytes), groups),
             transactions: Store::new(transaction_settings(config, &image), transactions),
             shares: Store::new(state_context(config, &image), state_service(config)),
             marker_rounds: MarkerRounds::default(),
+            share_bytes,
         }
     }
 
@@ -105,7 +111,7 @@ impl Coordinators {
             (role(member, topic.as_ref(), id, log.as_ref()), log)
         };
         let topic = image.topic(Kind::Groups.topic_name());
-        self.groups.configure(group_context(config, image));
+        self.groups.configure(group_context(config, image, &self.share_bytes));
         self.groups.follow(topic, |id| role(topic, id));
         let topic = image.topic(Kind::Transactions.topic_name());
         self.transactions.configure(transaction_settings(config, image));
@@ -150,11 +156,21 @@ fn role(
     }
 }
 
-fn group_context(config: &ServerConfig, image: &Arc<Image>) -> GroupContext {
-    let topics = ImageTopics { image: image.clone(), authorizer: config.authorizer.clone() };
+fn group_context(
+    config: &ServerConfig,
+    image: &Arc<Image>,
+    share_bytes: &Arc<AtomicUsize>,
+) -> GroupContext {
+    let topics = ImageTopics::new(config, image);
     GroupContext {
         settings: config.coordinators.groups.clone(),
         topics: Arc::new(topics),
+        share_limits: ShareLimits {
+            members_max: config.coordinators.shares.members_max,
+            bytes_max: MEMBER_BYTES
+                * config.memory.limit(MemoryUse::ShareMembers, SHARE_MEMBERS_MAX),
+            used_bytes: share_bytes.clone(),
+        },
         keeps_unserved: config.cluster.is_some(),
     }
 }
@@ -164,7 +180,7 @@ fn state_context(config: &ServerConfig, image: &Arc<Image>) -> StateContext {
     let coordinators = usize_of(topic.map_or(1, |it| it.partition_count().max(1)).into());
     let all_max = config.memory.limit(MemoryUse::ShareStates, SHARE_STATES_MAX * coordinators);
     StateContext {
-        topics: Arc::new(ImageTopics { image: image.clone(), authorizer: None }),
+        topics: Arc::new(ImageTopics::new(config, image)),
         updates_per_snapshot: config.coordinators.shares.updates_per_snapshot,
         states_max: all_max.div_ceil(coordinators),
     }

@@ -4,17 +4,29 @@ use std::sync::Arc;
 
 use crate::broker::authorization::decide::{Resource, Rights};
 use crate::broker::metadata::image::Image;
-use crate::config::{self, AuthorizerConfig};
+use crate::config::{self, AuthorizerConfig, ServerConfig};
 use crate::coordinator::group::Topics;
 use crate::coordinator::group::request::Client;
+use crate::coordinator::share::{ShareGroupConfig, ShareSettings};
 use crate::format::acl::Operation;
 use crate::format::kraft::ConfigResource;
 use crate::units::TopicId;
 
 #[derive(Debug)]
 pub(super) struct ImageTopics {
-    pub image: Arc<Image>,
-    pub authorizer: Option<AuthorizerConfig>,
+    image: Arc<Image>,
+    authorizer: Option<AuthorizerConfig>,
+    shares: ShareSettings,
+}
+
+impl ImageTopics {
+    pub fn new(config: &ServerConfig, image: &Arc<Image>) -> ImageTopics {
+        ImageTopics {
+            image: image.clone(),
+            authorizer: config.authorizer.clone(),
+            shares: config.coordinators.shares.clone(),
+        }
+    }
 }
 
 impl Topics for ImageTopics {
@@ -45,5 +57,9 @@ impl Topics for ImageTopics {
     fn group_config(&self, group: &str, name: &str) -> Option<i32> {
         let configs = self.image.settings().configs(&ConfigResource::Group(group.to_owned()))?;
         config::group_number(name, configs.get(name)?)
+    }
+
+    fn share_config(&self, group: &str) -> ShareGroupConfig {
+        self.image.share_config(&self.shares, group)
     }
 }

@@ -37,6 +37,7 @@ use crate::broker::state::replicas::Replicas;
 use crate::broker::state::replication::Replication;
 use crate::broker::state::stopping::Stopping;
 use crate::config::{MemoryUse, ServerConfig, TopicConfigs};
+use crate::coordinator::group::share::StateTask;
 use crate::coordinator::transactions::Effect;
 use crate::format::kraft::MetadataRecord;
 use crate::log::LogConfig;
@@ -51,8 +52,8 @@ pub const CONTROLLER_WAIT_MAX: Duration = Duration::from_secs(30);
 /// The partitions of one topic that are open on this shard, by number.
 type Own = FxHashMap<PartitionId, Partition>;
 
-/// Carries out what a transaction coordinator has decided, once its records are durable.
-pub type OnEffect = fn(&Rc<BrokerShard>, PartitionId, Effect);
+/// Carries out what a coordinator has decided, once its records are durable.
+pub type OnEffect<F = Effect> = fn(&Rc<BrokerShard>, PartitionId, F);
 
 /// How a shard reaches the rest of the broker.
 pub struct Links {
@@ -62,6 +63,8 @@ pub struct Links {
     pub channel: Rc<Channel<Message>>,
     /// To the service that writes transaction markers.
     pub on_effect: OnEffect,
+    /// To the service that changes the state of share groups.
+    pub on_task: OnEffect<Arc<StateTask>>,
 }
 
 /// One shard's share of the broker; lives on the shard's thread.
@@ -128,7 +131,7 @@ impl BrokerShard {
         shard: usize,
         shared: Arc<Shared>,
         engine: Engine,
-        Links { controller, channel, on_effect }: Links,
+        Links { controller, channel, on_effect, on_task }: Links,
     ) -> Rc<BrokerShard> {
         let slots = usize_of(u64::from(shared.config.fetch_sessions_max));
         let partitions = shared.config.memory.limit(MemoryUse::SessionPartitions, PARTITIONS_MAX);
@@ -137,6 +140,7 @@ impl BrokerShard {
             coordinators: Coordinators::new(
                 &shared.config,
                 bind(broker.clone(), on_effect),
+                bind(broker.clone(), on_task),
                 has_min_isr(broker.clone()),
             ),
             peers: Peers::new(shard, broker.clone(), channel, &shared.watchdogs),
@@ -459,7 +463,7 @@ impl BrokerShard {
     }
 }
 
-fn bind(broker: Weak<BrokerShard>, on_effect: OnEffect) -> impl Fn(PartitionId, Effect) {
+fn bind<F>(broker: Weak<BrokerShard>, on_effect: OnEffect<F>) -> impl Fn(PartitionId, F) {
     move |partition, effect| {
         if let Some(broker) = broker.upgrade() {
             on_effect(&broker, partition, effect);

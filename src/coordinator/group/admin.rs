@@ -25,11 +25,20 @@ impl GroupCoordinator {
             state: group.state(),
             kind: GroupType::Consumer,
         });
-        classic.chain(consumers).collect()
+        let shares = self.shares.by_id.values().map(|group| ListedGroup {
+            group: group.id.to_string(),
+            protocol_type: GroupType::Share.name().to_owned(),
+            state: group.state(),
+            kind: GroupType::Share,
+        });
+        classic.chain(consumers).chain(shares).collect()
     }
 
     pub(super) fn delete(&mut self, ticket: Ticket, name: &str) -> GroupOutput {
         let refused = |error| GroupOutput::answer(ticket, Answer::Delete(Err(error)));
+        if let Err(error) = self.check_kind(name) {
+            return refused(error);
+        }
         if let Some(group) = self.consumers.get(name) {
             if !group.is_empty() {
                 return refused(GroupError::NonEmptyGroup);
@@ -71,12 +80,17 @@ impl GroupCoordinator {
     }
 
     /// Topics are gone, and the offsets that groups have of them go, too.
-    pub(super) fn topics_deleted(&mut self, topics: &[(String, TopicId)]) -> GroupOutput {
+    pub(super) fn topics_deleted(
+        &mut self,
+        topics: &[(String, TopicId)],
+        now: Timestamp,
+    ) -> GroupOutput {
         let topics = topics.iter().map(|(name, id)| (name.as_str(), *id)).collect();
         let gone = self.offsets.of_topics(&topics).into_iter();
         let records = gone.map(|(group, partition)| self.forget(&group, &partition)).collect();
         let mut output = GroupOutput::nothing();
         self.write_all(&mut output, records);
+        self.forget_deleted_share_topics(now, &mut output);
         output
     }
 

@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use crate::coordinator::group::consumer::Partitions;
 use crate::coordinator::group::error::GroupError;
+use crate::coordinator::group::share::ShareAnswer;
 use crate::format::group_records::{CommittedOffset, ModernMember};
 use crate::units::TopicId;
 
@@ -38,6 +39,8 @@ pub enum Answer {
     List(Vec<ListedGroup>),
     /// To Delete.
     Delete(Result<(), GroupError>),
+    /// To Share.
+    Share(Result<ShareAnswer, GroupError>),
 }
 
 /// The answer to a member that joins.
@@ -117,6 +120,8 @@ pub enum GroupType {
     Classic,
     /// The coordinator does (KIP-848).
     Consumer,
+    /// Members share partitions (KIP-932).
+    Share,
 }
 
 impl GroupType {
@@ -125,6 +130,7 @@ impl GroupType {
         match self {
             GroupType::Classic => "classic",
             GroupType::Consumer => "consumer",
+            GroupType::Share => "share",
         }
     }
 }
@@ -179,7 +185,7 @@ pub(super) fn listed(partitions: &Partitions) -> TopicPartitions {
     partitions.iter().map(|(topic, it)| (*topic, it.iter().copied().collect())).collect()
 }
 
-/// The answer to a member of a group with the consumer protocol.
+/// The answer to a member of a share group, or of a group with the consumer protocol.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Beat {
     /// Its id.

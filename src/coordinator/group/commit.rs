@@ -48,6 +48,7 @@ impl GroupCoordinator {
             return Ok(known.id.clone());
         }
         let Some(known) = self.group(group) else {
+            self.check_kind(group)?;
             return match (*generation < 0, commit.knows_group_errors) {
                 (true, _) => self.make_group(group, now),
                 (false, true) => Err(GroupError::GroupIdNotFound),
@@ -175,6 +176,7 @@ impl GroupCoordinator {
             return Ok(known.id.clone());
         }
         let Some(known) = self.group(group) else {
+            self.check_kind(group)?;
             return match *generation < 0 {
                 true => self.make_group(group, now),
                 false => Err(GroupError::IllegalGeneration),

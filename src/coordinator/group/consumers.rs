@@ -126,9 +126,7 @@ impl GroupCoordinator {
         if TEXT_BYTES_MAX < name.len() {
             return Err(GroupError::InvalidRequest("GroupId is longer than it may be."));
         }
-        if self.unserved.has(name) {
-            return Err(GroupError::GroupIdNotFound);
-        }
+        self.check_kind(name)?;
         let Some(classic) = self.groups.get(name) else {
             if self.settings.groups_max <= self.count() {
                 return Err(GroupError::CoordinatorNotAvailable);

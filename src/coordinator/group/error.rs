@@ -78,4 +78,19 @@ pub enum GroupError {
     /// A transaction that is still open has committed this offset.
     #[error("an open transaction has committed the offset")]
     UnstableOffsetCommit,
+    /// Consumer groups, share groups and streams groups cannot have the same id.
+    #[error("another kind of group has this id; choose another id, or delete that group")]
+    OtherKindOfGroup,
+    /// A share group would outgrow a limit, which the text names.
+    #[error("{0}")]
+    ShareLimit(&'static str),
+    /// The request has to wait for a call to the share coordinator.
+    #[error("the group is waiting for its share coordinator; try again")]
+    ShareGroupBusy,
+    /// A call to the share coordinator has failed with the named error.
+    #[error("the share coordinator has failed with {0}; see the brokers' logs")]
+    ShareStateFailed(&'static str),
+    /// The stored state is newer than the group's records.
+    #[error("the stored state is from an earlier group with this id; delete the offsets first")]
+    FencedStateEpoch,
 }

@@ -2,7 +2,6 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use crate::coordinator::group::answer::{Answer, Joined};
@@ -14,8 +13,9 @@ use crate::coordinator::group::offsets::{Offsets, Partition};
 use crate::coordinator::group::progress::LoadedOffset;
 use crate::coordinator::group::request::{Identity, Join, Request};
 use crate::coordinator::group::settings::{GroupContext, GroupSettings};
+use crate::coordinator::group::share::{ShareGroups, StateTask};
 use crate::coordinator::group::topics::Topics;
-use crate::coordinator::group::unserved::{Unserved, UnservedKind};
+use crate::coordinator::group::unserved::Unserved;
 use crate::coordinator::{Coordinator, Entry, Origin, Output, ReplayError, Ticket, Timers, Write};
 use crate::format::group_records::{
     CommittedOffset, CurrentAssignment, GroupMetadata, Key, ModernMember, RecordError,
@@ -24,7 +24,7 @@ use crate::format::group_records::{
 use crate::units::{ByteCount, ProducerId, Sequence, Timestamp, usize_of};
 
 /// What an event leads to.
-pub(super) type GroupOutput = Output<Answer, Infallible>;
+pub(super) type GroupOutput = Output<Answer, Arc<StateTask>>;
 
 /// The groups of one partition of `__consumer_offsets`.
 #[derive(Debug)]
@@ -34,7 +34,9 @@ pub struct GroupCoordinator {
     pub(super) groups: BTreeMap<Arc<str>, ClassicGroup>,
     /// Groups with the consumer protocol; no name is in both.
     pub(super) consumers: BTreeMap<Arc<str>, ConsumerGroup>,
-    /// Groups of other kinds; once the log is loaded, their names are in neither.
+    /// Share groups. Once the log is loaded, no other group has their names.
+    pub(super) shares: ShareGroups,
+    /// Streams groups, of which the same holds.
     pub(super) unserved: Unserved,
     pub(super) topics: Arc<dyn Topics>,
     pub(super) offsets: Offsets,
@@ -50,12 +52,18 @@ impl GroupCoordinator {
 
     /// How many groups there are.
     pub fn count(&self) -> usize {
-        self.groups.len() + self.consumers.len()
+        self.groups.len() + self.consumers.len() + self.shares.by_id.len()
     }
 
-    /// The share groups and streams groups in the log. A standalone broker keeps none.
-    pub fn unserved_groups(&self) -> impl Iterator<Item = (&str, UnservedKind)> {
+    /// The streams groups in the log. A standalone broker keeps none.
+    pub fn unserved_groups(&self) -> impl Iterator<Item = &str> {
         self.unserved.iter()
+    }
+
+    /// Fails if a share group or a streams group has the name.
+    pub(super) fn check_kind(&self, name: &str) -> Result<(), GroupError> {
+        let is_taken = self.shares.has(name) || self.unserved.has(name);
+        if is_taken { Err(GroupError::OtherKindOfGroup) } else { Ok(()) }
     }
 
     /// A group that is not there yet; without a member it is nothing but a name for offsets.
@@ -67,9 +75,7 @@ impl GroupCoordinator {
         name: &str,
         now: Timestamp,
     ) -> Result<Arc<str>, GroupError> {
-        if self.unserved.has(name) {
-            return Err(GroupError::GroupIdNotFound);
-        }
+        self.check_kind(name)?;
         if self.settings.groups_max <= self.count() {
             return Err(GroupError::CoordinatorNotAvailable);
         }
@@ -129,7 +135,7 @@ impl GroupCoordinator {
         if !timeouts.contains(&join.session_timeout_ms) {
             return Err(GroupError::InvalidSessionTimeout);
         }
-        if self.unserved.has(&join.group) {
+        if self.check_kind(&join.group).is_err() {
             return Err(GroupError::InconsistentGroupProtocol);
         }
         if has_short_texts(join) { Ok(()) } else { Err(GroupError::UnknownServerError) }
@@ -185,7 +191,8 @@ impl GroupCoordinator {
 
     fn take_record(&mut self, entry: Entry<'_>) -> Result<(), RecordError> {
         let key = match Key::decode(entry.key) {
-            Err(RecordError::Type(10..=15 | 17..=23)) => return Ok(self.unserved.replay(entry)?),
+            Err(RecordError::Type(10..=15)) => return self.shares.replay(entry),
+            Err(RecordError::Type(17..=23)) => return Ok(self.unserved.replay(entry)?),
             key => key?,
         };
         match key {
@@ -300,13 +307,14 @@ impl Coordinator for GroupCoordinator {
     type Settings = GroupContext;
     type Request = Request;
     type Answer = Answer;
-    type Effect = Infallible;
+    type Effect = Arc<StateTask>;
 
     fn new(context: &GroupContext) -> GroupCoordinator {
         GroupCoordinator {
             settings: context.settings.clone(),
             groups: BTreeMap::new(),
             consumers: BTreeMap::new(),
+            shares: ShareGroups::new(context.share_limits.clone()),
             unserved: Unserved::new(context.keeps_unserved),
             topics: context.topics.clone(),
             offsets: Offsets::default(),
@@ -317,6 +325,7 @@ impl Coordinator for GroupCoordinator {
 
     fn configure(&mut self, context: &GroupContext) {
         self.topics = context.topics.clone();
+        self.shares.limits = context.share_limits.clone();
         self.settings.retention_ms = context.settings.retention_ms;
         self.settings.consumer.assignment_interval_ms =
             context.settings.consumer.assignment_interval_ms;
@@ -339,6 +348,7 @@ impl Coordinator for GroupCoordinator {
         self.groups.retain(|id, _| !self.unserved.has(id));
         self.keep_loaded();
         let mut output = GroupOutput::nothing();
+        self.shares_loaded(now, &mut output);
         let ids: Vec<Arc<str>> = self.groups.keys().cloned().collect();
         for id in ids {
             self.transition(&id, now, &mut output, |transition| transition.loaded());
@@ -368,6 +378,7 @@ impl Coordinator for GroupCoordinator {
             | Request::DeleteOffsets(_)
             | Request::Delete(_)
             | Request::TopicsDeleted(_) => true,
+            Request::Share(_, request) => request.may_write(),
         }
     }
 
@@ -377,6 +388,7 @@ impl Coordinator for GroupCoordinator {
             Request::ConsumerHeartbeat(beat) => {
                 return self.consumer_heartbeat(ticket, &beat, now);
             }
+            Request::Share(id, request) => return self.handle_share(ticket, &id, request, now),
             Request::ConsumerDescribe(group) => {
                 Answer::ConsumerDescribe(self.describe_consumers(&group))
             }
@@ -428,7 +440,7 @@ impl Coordinator for GroupCoordinator {
             Request::List => Answer::List(self.list()),
             Request::Delete(group) => return self.delete(ticket, &group),
             Request::TopicsDeleted(topics) => {
-                output = self.topics_deleted(&topics);
+                output = self.topics_deleted(&topics, now);
                 Answer::Done
             }
         };
@@ -477,6 +489,7 @@ impl Coordinator for GroupCoordinator {
                         transition.sync_time_over()
                     });
                 }
+                Timer::Share(timer) => self.expire_share(timer, now, &mut output),
                 Timer::Retention => {
                     output.append(self.expire_offsets(now));
                     self.timers.start(Timer::Retention, now, self.settings.retention_check_ms);

@@ -7,7 +7,8 @@
 //! - `offsets`: what groups have committed, those of open transactions included.
 //! - `commit`, `admin`: the requests about offsets and about groups as a whole.
 //! - [`progress`]: how far groups have read, for monitoring; [`beyond_end`]: further than the log.
-//! - `unserved`: share groups and streams groups, of which only the ids are kept.
+//! - [`share`]: share groups, whose progress the share coordinator keeps.
+//! - `unserved`: streams groups, of which only the ids are kept.
 //! - `machine`: all of it as a [`Coordinator`](crate::coordinator::Coordinator).
 
 pub mod answer;
@@ -16,6 +17,7 @@ pub mod error;
 pub mod progress;
 pub mod request;
 pub mod settings;
+pub mod share;
 pub mod topics;
 
 mod admin;
@@ -39,4 +41,3 @@ pub use offsets::Offsets;
 pub use request::Request;
 pub use settings::{GroupContext, GroupSettings};
 pub use topics::Topics;
-pub use unserved::UnservedKind;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::coordinator::group::classic::{self, ClassicGroup};
 use crate::coordinator::group::consumer;
 use crate::coordinator::group::machine::GroupCoordinator;
+use crate::coordinator::share::ShareKey;
 use crate::format::consumer_protocol::{Assignment, NamedPartitions};
 use crate::units::{Offset, PartitionId, Timestamp};
 
@@ -28,6 +29,23 @@ pub struct Progress {
     pub epoch: i32,
     /// Its members.
     pub readers: Vec<MemberProgress>,
+}
+
+/// A copy of a share group's members and partitions.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ShareProgress {
+    /// The group's id.
+    pub group: Arc<str>,
+    /// `Empty` or `Stable`.
+    pub state: &'static str,
+    /// The group epoch.
+    pub epoch: i32,
+    /// The number of members that the group may have.
+    pub members_max: usize,
+    /// The members.
+    pub readers: Vec<MemberProgress>,
+    /// The initialized partitions, in ascending order.
+    pub partitions: Vec<ShareKey>,
 }
 
 /// A member and what it reads.
@@ -132,6 +150,31 @@ impl GroupCoordinator {
         };
         let group = id.clone();
         Some(Progress { group, state, members, members_max, offsets, topics, epoch, readers })
+    }
+
+    /// The first share group whose name comes after this one.
+    pub fn share_progress_after(&self, name: Option<&str>) -> Option<ShareProgress> {
+        let rest = (name.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        let (id, group) = self.shares.by_id.range::<str, _>(rest).next()?;
+        let readers = group.members.iter().map(|(id, member)| {
+            let assigned = member.current.assigned.iter().filter_map(|(id, partitions)| {
+                Some((self.topics.by_id(*id)?.0.to_owned(), partitions.clone()))
+            });
+            MemberProgress {
+                id: id.clone(),
+                client_id: member.subscription.client_id.clone(),
+                host: member.subscription.client_host.clone(),
+                assigned: assigned.collect(),
+            }
+        });
+        Some(ShareProgress {
+            group: id.clone(),
+            state: group.state(),
+            epoch: group.epoch,
+            members_max: self.shares.limits.members_max,
+            readers: readers.collect(),
+            partitions: group.partitions(&*self.topics),
+        })
     }
 
     fn of_modern(&self, member: &consumer::Member) -> MemberProgress {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::coordinator::group::share::ShareRequest;
 use crate::log::producers::Marker;
 use crate::units::{ProducerEpoch, ProducerId, TopicId};
 
@@ -38,6 +39,8 @@ pub enum Request {
     List,
     /// DeleteGroups of one group.
     Delete(String),
+    /// A request about the share group with this id.
+    Share(String, ShareRequest),
     /// These topics are no longer there.
     TopicsDeleted(Arc<[(String, TopicId)]>),
 }

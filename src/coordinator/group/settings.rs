@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 pub use crate::coordinator::group::assignor::Assignor;
+use crate::coordinator::group::share::ShareLimits;
 use crate::coordinator::group::topics::Topics;
 use crate::coordinator::{BatchSize, Record};
 
@@ -86,7 +87,9 @@ pub struct GroupContext {
     pub settings: GroupSettings,
     /// The topics that there are.
     pub topics: Arc<dyn Topics>,
-    /// Whether the ids of share groups and streams groups stay taken.
+    /// The limits of share groups.
+    pub share_limits: ShareLimits,
+    /// Whether the ids of streams groups stay taken.
     pub keeps_unserved: bool,
 }
 

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use crate::coordinator::group::request::Client;
+use crate::coordinator::share::ShareGroupConfig;
 use crate::units::TopicId;
 
 /// The topics that there are at some moment, and what was set for single groups.
@@ -25,4 +26,9 @@ pub trait Topics: fmt::Debug {
     /// A number that was set for one group (`GroupConfig`), within the bounds of that config;
     /// `None` when the value of all groups counts.
     fn group_config(&self, group: &str, name: &str) -> Option<i32>;
+
+    /// The settings of a share group.
+    fn share_config(&self, _group: &str) -> ShareGroupConfig {
+        ShareGroupConfig::default()
+    }
 }

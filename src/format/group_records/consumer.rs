@@ -88,11 +88,11 @@ pub struct RegularExpression {
     pub timestamp: Timestamp,
 }
 
-fn start() -> Vec<u8> {
+pub(super) fn start() -> Vec<u8> {
     VERSION.to_be_bytes().to_vec()
 }
 
-fn reader(key: i16, bytes: &[u8]) -> Result<Reader<'_>, RecordError> {
+pub(super) fn reader(key: i16, bytes: &[u8]) -> Result<Reader<'_>, RecordError> {
     let mut reader = Reader::new(bytes);
     match reader.i16()? {
         VERSION => Ok(reader),
@@ -100,7 +100,7 @@ fn reader(key: i16, bytes: &[u8]) -> Result<Reader<'_>, RecordError> {
     }
 }
 
-fn no_tags(out: &mut Vec<u8>) {
+pub(super) fn no_tags(out: &mut Vec<u8>) {
     compact::put_tagged(out, &[]);
 }
 
@@ -197,7 +197,7 @@ impl ModernMember {
     }
 }
 
-fn texts(reader: &mut Reader<'_>) -> Result<Vec<String>, CompactError> {
+pub(super) fn texts(reader: &mut Reader<'_>) -> Result<Vec<String>, CompactError> {
     reader.items(1, |reader| reader.string().map(str::to_owned))
 }
 

@@ -12,6 +12,7 @@
 mod classic;
 mod consumer;
 mod offset;
+mod share;
 
 pub use classic::{GroupMetadata, MemberMetadata};
 pub use consumer::{
@@ -19,6 +20,9 @@ pub use consumer::{
 };
 pub(crate) use consumer::{decode_group, decode_target, encode_group, encode_target};
 pub use offset::CommittedOffset;
+pub use share::{
+    ShareAssignment, ShareCurrent, ShareEpoch, ShareGroupRecord, ShareSubscription, ShareTopic,
+};
 
 use super::compact::{CompactError, Reader};
 use super::schema::SchemaError;
@@ -216,6 +220,7 @@ mod tests {
             let _ = TargetEpoch::decode(&bytes);
             let _ = consumer::decode_target(&bytes);
             let _ = RegularExpression::decode(&bytes);
+            let _ = ShareGroupRecord::decode(&[0, 15, 0, 0], Some(&bytes));
         }
     }
 }

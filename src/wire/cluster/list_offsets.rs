@@ -81,15 +81,15 @@ impl Call for ReplicaListOffsets<'_> {
         body.i32("throttle time")?;
         let topics = body.list("topics", 1, |body| {
             body.text("topic name")?;
-            body.list("partitions", 1, decode_partition)
+            body.list("partitions", 1, |body| body.partition_id().and_then(|_| decode_offset(body)))
         })?;
         body.skip_tags("tagged fields")?;
         Ok(topics.into_iter().flatten().next().unwrap_or(Err(ErrorCode::UnknownServerError)))
     }
 }
 
-fn decode_partition(body: &mut Body) -> Result<ListedOffset, WireError> {
-    body.partition_id()?;
+/// Reads the fields of a partition that follow its number.
+pub(super) fn decode_offset(body: &mut Body) -> Result<ListedOffset, WireError> {
     let error = body.error_code()?;
     body.i64("timestamp")?;
     let offset = body.offset("offset")?;

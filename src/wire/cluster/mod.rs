@@ -10,6 +10,7 @@ mod directories;
 mod discovery;
 mod fetch;
 mod forwarding;
+mod high_watermarks;
 mod list_offsets;
 mod quorum;
 mod registration;
@@ -28,6 +29,7 @@ pub use fetch::{FetchedPartition, ReplicaFetch, ReplicaFetched, WantedPartition}
 pub use forwarding::{
     CreateTopics, CreatedTopic, Envelope, EnvelopeAnswer, OnBehalf, Origin, WantedTopic,
 };
+pub use high_watermarks::ListHighWatermarks;
 pub use list_offsets::{EpochOffset, ListedOffset, LogEdge, ReplicaListOffsets};
 pub use quorum::{DescribeQuorum, DescribedQuorum, QuorumReplica};
 pub use registration::{

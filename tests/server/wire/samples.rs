@@ -2,6 +2,7 @@
 
 mod admin_samples;
 mod groups;
+mod share_groups;
 mod transactions;
 
 use std::collections::BTreeMap;

@@ -7,7 +7,7 @@ use uringlog::wire::versions::ADVERTISED;
 /// Key, lowest and highest version on Kafka 4.3.1's client listener, but for what belongs to parts
 /// that don't exist here: share groups and streams groups (76 to 79,
 /// 83 to 92), voters that come and go (80, 81). `kafka-broker-api-versions` prints it.
-const KAFKA: [(i16, i16, i16); 59] = [
+const KAFKA: [(i16, i16, i16); 69] = [
     (0, 0, 13),
     (1, 4, 18),
     (2, 1, 11),
@@ -67,11 +67,16 @@ const KAFKA: [(i16, i16, i16); 59] = [
     (69, 0, 1),
     (74, 0, 1),
     (75, 0, 0),
+    (76, 1, 1),
+    (77, 1, 1),
     (83, 0, 0),
     (84, 0, 0),
     (85, 0, 1),
     (86, 0, 0),
     (87, 0, 1),
+    (90, 0, 1),
+    (91, 0, 0),
+    (92, 0, 0),
 ];
 
 /// Pitfall G7: clients give up or drop features when version ranges differ from Kafka's.

@@ -1,13 +1,14 @@
 //! One event for one classic group: what it may change.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use crate::coordinator::group::answer::{Answer, Joined};
 use crate::coordinator::group::classic::group::{ClassicGroup, Member, State};
 use crate::coordinator::group::error::GroupError;
+use crate::coordinator::group::machine::GroupOutput;
 use crate::coordinator::group::settings::GroupSettings;
-use crate::coordinator::{Output, Record, Ticket, Timers};
+use crate::coordinator::group::share::ShareTimer;
+use crate::coordinator::{Record, Ticket, Timers};
 use crate::format::group_records::{GroupMetadata, Key};
 use crate::units::Timestamp;
 
@@ -28,6 +29,8 @@ pub enum Timer {
     Sync(Arc<str>),
     /// Offsets that nobody uses are looked for.
     Retention,
+    /// A timer of share groups.
+    Share(ShareTimer),
 }
 
 /// One event for one classic group.
@@ -36,7 +39,7 @@ pub struct Transition<'a> {
     pub timers: &'a mut Timers<Timer>,
     pub settings: &'a GroupSettings,
     pub now: Timestamp,
-    pub out: &'a mut Output<Answer, Infallible>,
+    pub out: &'a mut GroupOutput,
 }
 
 impl Transition<'_> {

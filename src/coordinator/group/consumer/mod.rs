@@ -25,7 +25,7 @@
 mod change;
 mod classic;
 mod group;
-mod hash;
+pub(super) mod hash;
 mod heartbeat;
 mod leave;
 mod member;

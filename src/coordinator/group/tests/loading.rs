@@ -2,7 +2,7 @@
 
 use super::members::Consumer;
 use super::world::{GROUP, Logged, World, identity};
-use crate::coordinator::group::{GroupError, UnservedKind};
+use crate::coordinator::group::GroupError;
 use crate::coordinator::{Origin, Record};
 use crate::format::group_records::Key;
 
@@ -20,10 +20,10 @@ fn a_streams_group_keeps_its_id_and_offsets_until_its_tombstone() {
     world.log.push(streams_group(Some(Vec::new())));
     world.restart();
     let written = world.log.len();
-    assert_eq!(Vec::from_iter(world.machine.unserved_groups()), [(GROUP, UnservedKind::Streams)]);
-    assert_eq!(world.commit(identity("", -1), 6), Err(GroupError::GroupIdNotFound));
+    assert_eq!(Vec::from_iter(world.machine.unserved_groups()), [GROUP]);
+    assert_eq!(world.commit(identity("", -1), 6), Err(GroupError::OtherKindOfGroup));
     let joined = Consumer::new("m", &["flights"]).beat(&mut world);
-    assert_eq!(joined, Err(GroupError::GroupIdNotFound));
+    assert_eq!(joined, Err(GroupError::OtherKindOfGroup));
     world.wait(2 * world.settings.retention_ms);
     assert_eq!((world.fetch(false), world.log.len()), (Ok(Some(5)), written));
     world.log.push(streams_group(None));

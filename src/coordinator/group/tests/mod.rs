@@ -9,4 +9,6 @@ mod loading;
 mod members;
 mod offsets;
 mod random;
+mod share;
+mod share_histories;
 mod world;

@@ -10,6 +10,7 @@ use crate::coordinator::group::machine::GroupOutput;
 use crate::coordinator::group::request::{
     Client, Commit, Fetch, Identity, Join, Leave, NewOffset, Request, Sync, WantedOffset,
 };
+use crate::coordinator::group::share::{ShareLimits, StateTask};
 use crate::coordinator::group::{
     GroupContext, GroupCoordinator, GroupError, GroupSettings, Topics,
 };
@@ -73,9 +74,14 @@ impl Topics for TopicTable {
     }
 }
 
-fn context(settings: &GroupSettings, topics: &TopicTable) -> GroupContext {
+fn context(settings: &GroupSettings, topics: &TopicTable, limits: &ShareLimits) -> GroupContext {
     let topics = Arc::new(topics.clone());
-    GroupContext { settings: settings.clone(), topics, keeps_unserved: true }
+    GroupContext {
+        settings: settings.clone(),
+        topics,
+        share_limits: limits.clone(),
+        keeps_unserved: true,
+    }
 }
 
 /// What stands in the log.
@@ -93,6 +99,9 @@ pub struct World {
     pub answers: BTreeMap<Ticket, Answer>,
     pub asked: u64,
     pub topics: TopicTable,
+    pub share_limits: ShareLimits,
+    /// The task that the share group has in flight.
+    pub task: Option<Arc<StateTask>>,
     ids: u64,
 }
 
@@ -104,16 +113,30 @@ impl World {
     pub fn with(settings: GroupSettings) -> World {
         let now = Timestamp(1_000_000);
         let topics = TopicTable::default();
-        let mut machine = GroupCoordinator::new(&context(&settings, &topics));
+        let share_limits =
+            ShareLimits { members_max: 5, bytes_max: 1 << 20, used_bytes: Arc::default() };
+        let mut machine = GroupCoordinator::new(&context(&settings, &topics, &share_limits));
         let output = machine.loaded(now);
         assert!(output.writes.is_empty());
         let (log, answers) = (Vec::new(), BTreeMap::new());
-        World { machine, settings, now, log, answers, asked: 0, topics, ids: 0 }
+        World {
+            machine,
+            settings,
+            now,
+            log,
+            answers,
+            asked: 0,
+            topics,
+            share_limits,
+            task: None,
+            ids: 0,
+        }
     }
 
     /// A coordinator that has read the same log.
     pub fn reloaded(&self) -> GroupCoordinator {
-        let mut machine = GroupCoordinator::new(&context(&self.settings, &self.topics));
+        let mut machine =
+            GroupCoordinator::new(&context(&self.settings, &self.topics, &self.share_limits));
         for (offset, logged) in (0_i64..).zip(&self.log) {
             replay(&mut machine, offset, logged);
         }
@@ -123,6 +146,7 @@ impl World {
     /// The server was killed and starts again.
     pub fn restart(&mut self) {
         self.machine = self.reloaded();
+        self.task = None;
         let output = self.machine.loaded(self.now);
         self.take(output);
     }
@@ -130,13 +154,13 @@ impl World {
     /// A topic is made, or has so many partitions from now on.
     pub fn set_topic(&mut self, name: &str, partitions: u32) {
         self.topics.set(name, partitions);
-        self.machine.configure(&context(&self.settings, &self.topics));
+        self.machine.configure(&context(&self.settings, &self.topics, &self.share_limits));
     }
 
     /// A config of the group is set.
     pub fn set_group_config(&mut self, name: &str, value: i32) {
         self.topics.configs.insert((GROUP.to_owned(), name.to_owned()), value);
-        self.machine.configure(&context(&self.settings, &self.topics));
+        self.machine.configure(&context(&self.settings, &self.topics, &self.share_limits));
     }
 
     pub fn topics_count(&self, name: &str) -> u32 {
@@ -150,7 +174,7 @@ impl World {
     /// A topic is deleted.
     pub fn drop_topic(&mut self, name: &str) {
         let gone = self.topics.remove(name);
-        self.machine.configure(&context(&self.settings, &self.topics));
+        self.machine.configure(&context(&self.settings, &self.topics, &self.share_limits));
         if let Some(id) = gone {
             self.ask(Request::TopicsDeleted([(name.to_owned(), id)].into()));
         }
@@ -176,6 +200,9 @@ impl World {
                 }
             };
             self.log.extend(logged);
+        }
+        for task in output.effects {
+            assert_eq!(self.task.replace(task), None, "one task is in flight");
         }
         for (ticket, answer) in output.answers {
             assert!(self.answers.insert(ticket, answer).is_none(), "{ticket:?} has two answers");

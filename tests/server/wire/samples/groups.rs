@@ -60,7 +60,7 @@ pub fn sample(key: i16, version: i16) -> Option<(Sample, Option<Request>)> {
             let request = request.with_include_authorized_operations(true);
             control!(ConsumerGroupDescribe, request.with_group_ids(vec![group(), group()]))
         }
-        _ => return None,
+        _ => return super::share_groups::sample(key, version),
     })
 }
 

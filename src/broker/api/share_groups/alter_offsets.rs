@@ -1,0 +1,84 @@
+//! AlterShareGroupOffsets (91), version 0: resets the start offsets of an empty or a new group.
+//!
+//! - With a negative offset, the leader chooses one by `share.auto.offset.reset`.
+//! - Unlike Kafka, a reset raises the group epoch, so that a leader's older writes are fenced.
+//! - Unlike Kafka, the answer does not give away the id of a topic that the client may not read.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kafka_protocol::messages::alter_share_group_offsets_response::{
+    AlterShareGroupOffsetsResponsePartition as AlteredPartition,
+    AlterShareGroupOffsetsResponseTopic as AlteredTopic,
+};
+use kafka_protocol::messages::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse};
+use uuid::Uuid;
+
+use super::{Failure, admit, ask};
+use crate::broker::api::caller::Caller;
+use crate::broker::metadata::image::Topic;
+use crate::broker::state::BrokerShard;
+use crate::broker::state::routing::existing;
+use crate::coordinator::group::share::{ShareAnswer, ShareRequest, StartOffset};
+use crate::coordinator::share::ShareKey;
+use crate::format::acl::Operation;
+use crate::units::Offset;
+use crate::wire::error::ErrorCode;
+use crate::wire::topics::TopicKey;
+
+pub async fn answer(
+    broker: &BrokerShard,
+    caller: Caller<'_>,
+    request: AlterShareGroupOffsetsRequest,
+) -> AlterShareGroupOffsetsResponse {
+    let answer = AlterShareGroupOffsetsResponse::default();
+    match reset(broker, caller, &request).await {
+        Ok(topics) => answer.with_responses(topics),
+        Err(it) => answer.with_error_code(it.code.to_wire()).with_error_message(it.message),
+    }
+}
+
+async fn reset(
+    broker: &BrokerShard,
+    caller: Caller<'_>,
+    request: &AlterShareGroupOffsetsRequest,
+) -> Result<Vec<AlteredTopic>, Failure> {
+    let group: Arc<str> = request.group_id.as_str().into();
+    admit(broker, caller, Operation::Read, &group)?;
+    let key = |topic: &Result<Arc<Topic>, ErrorCode>, index| {
+        let (topic, partition) = existing(topic.as_deref(), index)?;
+        Ok::<_, ErrorCode>(ShareKey { group: group.clone(), topic: topic.id, partition })
+    };
+    // Of a partition that is named twice, the last offset holds.
+    let (mut topics, mut starts) = (Vec::new(), BTreeMap::new());
+    for wanted in &request.topics {
+        let topic = caller.topic(Operation::Read, &TopicKey::Name(wanted.topic_name.0.clone()));
+        for partition in &wanted.partitions {
+            if let Ok(key) = key(&topic, partition.partition_index) {
+                starts.insert(key, Offset::from_wire(partition.start_offset));
+            }
+        }
+        topics.push(topic);
+    }
+    let starts = starts.into_iter().map(|(key, start)| StartOffset { key, start }).collect();
+    let ShareAnswer::Reset(failed) = ask(broker, &group, ShareRequest::Reset(starts)).await? else {
+        unreachable!("a reset is answered as one")
+    };
+    let topics = request.topics.iter().zip(&topics).map(|(wanted, topic)| {
+        let partitions = wanted.partitions.iter().map(|it| {
+            let Failure { code, message } = match key(topic, it.partition_index) {
+                Ok(key) => failed.get(&key).copied().map_or(Failure::NONE, Failure::from),
+                Err(code) => code.into(),
+            };
+            AlteredPartition::default()
+                .with_partition_index(it.partition_index)
+                .with_error_code(code.to_wire())
+                .with_error_message(message)
+        });
+        AlteredTopic::default()
+            .with_topic_name(wanted.topic_name.clone())
+            .with_topic_id(topic.as_ref().map_or(Uuid::nil(), |it| Uuid::from_bytes(it.id.0)))
+            .with_partitions(partitions.collect())
+    });
+    Ok(topics.collect())
+}

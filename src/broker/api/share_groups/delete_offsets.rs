@@ -1,0 +1,60 @@
+//! DeleteShareGroupOffsets (92), version 0: an empty group forgets its progress in some topics.
+
+use kafka_protocol::messages::DeleteShareGroupOffsetsRequest;
+use kafka_protocol::messages::delete_share_group_offsets_response::{
+    DeleteShareGroupOffsetsResponse, DeleteShareGroupOffsetsResponseTopic as DeletedTopic,
+};
+use uuid::Uuid;
+
+use super::{Failure, admit, ask};
+use crate::broker::api::caller::Caller;
+use crate::broker::state::BrokerShard;
+use crate::coordinator::group::share::{ShareAnswer, ShareRequest};
+use crate::format::acl::Operation;
+use crate::units::TopicId;
+use crate::wire::error::ErrorCode;
+use crate::wire::topics::TopicKey;
+
+const NO_OFFSETS: &str = "the group has no offsets in this topic";
+
+pub async fn answer(
+    broker: &BrokerShard,
+    caller: Caller<'_>,
+    request: DeleteShareGroupOffsetsRequest,
+) -> DeleteShareGroupOffsetsResponse {
+    let answer = DeleteShareGroupOffsetsResponse::default();
+    match delete(broker, caller, &request).await {
+        Ok(topics) => answer.with_responses(topics),
+        Err(it) => answer.with_error_code(it.code.to_wire()).with_error_message(it.message),
+    }
+}
+
+async fn delete(
+    broker: &BrokerShard,
+    caller: Caller<'_>,
+    request: &DeleteShareGroupOffsetsRequest,
+) -> Result<Vec<DeletedTopic>, Failure> {
+    admit(broker, caller, Operation::Delete, &request.group_id)?;
+    let ids = Vec::from_iter(request.topics.iter().map(|it| {
+        caller.topic(Operation::Read, &TopicKey::Name(it.topic_name.0.clone())).map(|it| it.id)
+    }));
+    let delete = ShareRequest::DeleteOffsets(ids.iter().flatten().copied().collect());
+    let ShareAnswer::DeleteOffsets(outcomes) = ask(broker, &request.group_id, delete).await? else {
+        unreachable!("a deletion is answered as one")
+    };
+    let topics = request.topics.iter().zip(ids).map(|(wanted, id)| {
+        let (id, Failure { code, message }) = match id.map(|id| outcomes.get_key_value(&id)) {
+            Ok(Some((id, outcome))) => (*id, outcome.err().map_or(Failure::NONE, Failure::from)),
+            Ok(None) => {
+                (TopicId::ZERO, Failure::new(ErrorCode::UnknownTopicOrPartition, NO_OFFSETS))
+            }
+            Err(code) => (TopicId::ZERO, code.into()),
+        };
+        DeletedTopic::default()
+            .with_topic_name(wanted.topic_name.clone())
+            .with_topic_id(Uuid::from_bytes(id.0))
+            .with_error_code(code.to_wire())
+            .with_error_message(message)
+    });
+    Ok(topics.collect())
+}

@@ -1,0 +1,131 @@
+//! The APIs of a share group's coordinator.
+//!
+//! Each checks its own rights, because the feature `share.version` is checked before them.
+
+mod heartbeat;
+
+mod describe;
+
+mod describe_offsets;
+
+mod alter_offsets;
+
+mod delete_offsets;
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::{sleep, timeout};
+
+use crate::broker::api::caller::Caller;
+use crate::broker::api::{client, groups, text};
+use crate::broker::authorization::Resource;
+use crate::broker::state::BrokerShard;
+use crate::coordinator::group::share::{ShareAnswer, ShareRequest};
+use crate::coordinator::group::{Answer, GroupError, Request};
+use crate::format::acl::Operation;
+use crate::wire::control::{ShareGroupRequest, encode};
+use crate::wire::error::{ErrorCode, WireError};
+use crate::wire::frame::RequestHeader;
+use crate::wire::{StrBytes, share_offsets};
+
+/// The longest wait for a group's tasks. Clients give a request up after 30 s.
+const TASK_WAIT_MAX: Duration = Duration::from_secs(20);
+
+/// The pause before a group that has a task in flight is asked again.
+const BUSY_BACKOFF: Duration = Duration::from_millis(20);
+
+/// An error as an answer carries it.
+#[derive(Clone, Debug)]
+pub(super) struct Failure {
+    pub code: ErrorCode,
+    message: Option<StrBytes>,
+}
+
+impl Failure {
+    const NONE: Failure = Failure { code: ErrorCode::None, message: None };
+
+    fn new(code: ErrorCode, message: &'static str) -> Failure {
+        Failure { code, message: Some(StrBytes::from_static_str(message)) }
+    }
+}
+
+impl From<ErrorCode> for Failure {
+    fn from(code: ErrorCode) -> Failure {
+        Failure { code, message: None }
+    }
+}
+
+impl From<GroupError> for Failure {
+    fn from(error: GroupError) -> Failure {
+        Failure { code: groups::code(error), message: Some(text(&error.to_string())) }
+    }
+}
+
+/// Answers a request.
+///
+/// # Errors
+/// [`WireError`] if the answer cannot be encoded.
+pub async fn answer(
+    broker: &Rc<BrokerShard>,
+    caller: Caller<'_>,
+    header: &RequestHeader,
+    request: ShareGroupRequest,
+) -> Result<Bytes, WireError> {
+    broker.served().await;
+    match request {
+        ShareGroupRequest::Heartbeat(it) => {
+            let client = client(header.client_id.as_ref(), caller.connection);
+            encode(header, heartbeat::answer(broker, caller, it, client).await)
+        }
+        ShareGroupRequest::Describe(it) => {
+            encode(header, describe::answer(broker, caller, it).await)
+        }
+        ShareGroupRequest::DescribeOffsets(it) => {
+            share_offsets::encode(header, &describe_offsets::answer(broker, caller, it).await)
+        }
+        ShareGroupRequest::AlterOffsets(it) => {
+            encode(header, alter_offsets::answer(broker, caller, it).await)
+        }
+        ShareGroupRequest::DeleteOffsets(it) => {
+            encode(header, delete_offsets::answer(broker, caller, it).await)
+        }
+    }
+}
+
+/// Puts a request to a group's coordinator. It waits here while the group is busy, because Kafka
+/// has no such error and not every client would try again.
+pub(super) async fn ask(
+    broker: &BrokerShard,
+    group: &str,
+    request: ShareRequest,
+) -> Result<ShareAnswer, Failure> {
+    let request = Request::Share(group.to_owned(), request);
+    let answer = async {
+        loop {
+            match groups::ask_named(broker, group, request.clone()).await? {
+                Answer::Share(Err(GroupError::ShareGroupBusy)) => {
+                    let pause = broker.stopping.unless_closing(sleep(BUSY_BACKOFF));
+                    pause.await.ok_or(ErrorCode::NotCoordinator)?;
+                }
+                Answer::Share(answer) => return answer.map_err(Failure::from),
+                _ => unreachable!("a request about a share group is answered as one"),
+            }
+        }
+    };
+    timeout(TASK_WAIT_MAX, answer).await.unwrap_or_else(|_| Err(GroupError::ShareGroupBusy.into()))
+}
+
+/// Requires the feature, and then a right on the group.
+fn admit(
+    broker: &BrokerShard,
+    caller: Caller<'_>,
+    operation: Operation,
+    group: &str,
+) -> Result<(), ErrorCode> {
+    if !broker.image().has_share_groups() {
+        return Err(ErrorCode::UnsupportedVersion);
+    }
+    caller.check(operation, Resource::Group(group))
+}

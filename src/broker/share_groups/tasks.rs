@@ -1,0 +1,91 @@
+//! Takes a group coordinator's task to the share coordinators, and reports the outcome back.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use crate::broker::share_state;
+use crate::broker::state::BrokerShard;
+use crate::coordinator::group::share::{ShareRequest, StateChange, StateTask};
+use crate::coordinator::group::{GroupError, Request};
+use crate::coordinator::share::{Initialization, ShareKey};
+use crate::shard::runtime;
+use crate::units::PartitionId;
+use crate::wire::error::ErrorCode;
+
+/// The interval between checks that a task's coordinator is still the same.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The pause before an outcome is reported again, as on a full disk.
+const REPORT_BACKOFF: Duration = Duration::from_secs(1);
+
+/// Starts a task of the coordinator of this partition. The task is given up when the coordinator
+/// moves or is loaded again, because a late Delete would remove its successor's state.
+pub fn on_effect(broker: &Rc<BrokerShard>, partition: PartitionId, task: Arc<StateTask>) {
+    let coordinator = move |broker: &BrokerShard| {
+        let store = &broker.coordinators.groups;
+        (store.leadership(partition), store.reloads(partition))
+    };
+    let (owner, broker) = (coordinator(broker), broker.clone());
+    runtime::spawn(async move {
+        let replaced = async {
+            while coordinator(&broker) == owner {
+                sleep(CHECK_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = replaced => {}
+            () = run(&broker, partition, task) => {}
+        }
+    });
+}
+
+async fn run(broker: &Rc<BrokerShard>, partition: PartitionId, task: Arc<StateTask>) {
+    broker.served().await;
+    let failed = change_state(broker, &task).await;
+    // A failure for a topic that was deleted meanwhile is no cause for a warning.
+    let exists = |key: &ShareKey| broker.image().topic_by_id(key.topic).is_some();
+    if let Some((key, error)) = failed.iter().find(|(key, _)| exists(key)) {
+        let name = broker.partition_name((key.topic, key.partition));
+        broker.complain(|| format!("share group {:?}, {name}: {error}", key.group));
+    }
+    let report = Request::Share(task.group.to_string(), ShareRequest::Finished(task, failed));
+    while broker.coordinators.groups.ask_partition(partition, report.clone()).await.is_err() {
+        sleep(REPORT_BACKOFF).await;
+    }
+}
+
+/// Returns the share-partitions for which the change has failed.
+async fn change_state(
+    broker: &Rc<BrokerShard>,
+    task: &StateTask,
+) -> BTreeMap<ShareKey, GroupError> {
+    let (keys, outcomes) = match &task.change {
+        StateChange::Initialize(starts) | StateChange::Reset(starts) => {
+            let state = |start| Initialization { state_epoch: task.epoch, start };
+            let states = starts.iter().map(|it| (it.key.clone(), state(it.start))).collect();
+            let keys = Vec::from_iter(starts.iter().map(|it| it.key.clone()));
+            (keys, share_state::initialize(broker, states).await)
+        }
+        StateChange::Delete(keys) => {
+            (keys.clone(), share_state::delete(broker, keys.clone()).await)
+        }
+    };
+    let mut failed = BTreeMap::new();
+    for (key, outcome) in keys.into_iter().zip(outcomes) {
+        let error = match (outcome, &task.change) {
+            // A fenced partition has state that has outlived the group's records, and keeps it.
+            (Ok(()), _) | (Err(ErrorCode::FencedStateEpoch), StateChange::Initialize(_)) => {
+                continue;
+            }
+            (Err(ErrorCode::FencedStateEpoch), _) => GroupError::FencedStateEpoch,
+            (Err(code), _) => GroupError::ShareStateFailed(code.name()),
+        };
+        failed.insert(key, error);
+    }
+    failed
+}

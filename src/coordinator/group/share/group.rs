@@ -1,0 +1,146 @@
+//! One share group, as its records make it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::coordinator::Record;
+use crate::coordinator::group::share::DescribedShareGroup;
+use crate::coordinator::group::share::tasks::Running;
+use crate::coordinator::group::topics::Topics;
+use crate::coordinator::share::ShareKey;
+use crate::format::group_records::{
+    ShareAssignment, ShareCurrent, ShareGroupRecord, ShareSubscription, ShareTopic,
+};
+use crate::units::{PartitionId, TopicId};
+
+/// The epochs of a group that has no record of them, as in Kafka.
+const FIRST_EPOCH: i32 = 1;
+
+/// The tombstones of a group without members. Kafka fails to load them in another order.
+pub const TOMBSTONES: [ShareGroupRecord; 3] = [
+    ShareGroupRecord::TargetEpoch(None),
+    ShareGroupRecord::Topics(None),
+    ShareGroupRecord::Epoch(None),
+];
+
+/// A member of a share group.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub struct ShareMember {
+    /// The member's client and topics.
+    pub subscription: ShareSubscription,
+    /// The assignment that the member gets with its next heartbeat.
+    pub target: Option<ShareAssignment>,
+    /// The epoch and assignment that the member was told.
+    pub current: ShareCurrent,
+}
+
+#[derive(Debug)]
+pub struct ShareGroup {
+    pub id: Arc<str>,
+    /// Whether the log has the group. Otherwise it is dropped at the end of the event.
+    pub is_stored: bool,
+    pub epoch: i32,
+    pub hash: i64,
+    pub target_epoch: i32,
+    pub members: BTreeMap<Arc<str>, ShareMember>,
+    pub topics: BTreeMap<TopicId, ShareTopic>,
+    /// The version of the metadata for which the targets are known to be right.
+    pub assigned_version: Option<u64>,
+    /// The one task in flight.
+    pub running: Option<Running>,
+    /// The number of tasks that have failed in a row.
+    pub failures: u32,
+    /// The bytes that the group counts for in the shard's budget.
+    pub charged_bytes: usize,
+}
+
+impl ShareGroup {
+    pub fn new(id: Arc<str>) -> ShareGroup {
+        ShareGroup {
+            id,
+            is_stored: false,
+            epoch: FIRST_EPOCH,
+            hash: 0,
+            target_epoch: FIRST_EPOCH,
+            members: BTreeMap::new(),
+            topics: BTreeMap::new(),
+            assigned_version: None,
+            running: None,
+            failures: 0,
+            charged_bytes: 0,
+        }
+    }
+
+    /// Applies a record. After compaction any record may be the first of its group or member.
+    pub fn apply(&mut self, record: ShareGroupRecord) {
+        self.is_stored = true;
+        match record {
+            ShareGroupRecord::Member(id, Some(it)) => self.member(id).subscription = it,
+            ShareGroupRecord::Member(id, None) => drop(self.members.remove(&id)),
+            ShareGroupRecord::Epoch(Some(it)) => (self.epoch, self.hash) = (it.epoch, it.hash),
+            ShareGroupRecord::Epoch(None) => self.is_stored = false,
+            ShareGroupRecord::TargetEpoch(it) => {
+                self.target_epoch = it.map_or(FIRST_EPOCH, |it| it.epoch);
+            }
+            ShareGroupRecord::Target(id, None) | ShareGroupRecord::Current(id, None)
+                if !self.members.contains_key(&id) => {}
+            ShareGroupRecord::Target(id, it) => self.member(id).target = it,
+            ShareGroupRecord::Current(id, it) => self.member(id).current = it.unwrap_or_default(),
+            ShareGroupRecord::Topics(it) => self.topics = it.unwrap_or_default(),
+        }
+    }
+
+    fn member(&mut self, id: Arc<str>) -> &mut ShareMember {
+        self.members.entry(id).or_default()
+    }
+
+    pub fn encode(&self, record: &ShareGroupRecord) -> Record {
+        Record { key: record.key(&self.id), value: record.value() }
+    }
+
+    pub fn state(&self) -> &'static str {
+        if self.members.is_empty() { "Empty" } else { "Stable" }
+    }
+
+    /// The names of the topics that any member subscribes to.
+    pub fn subscribed(&self) -> BTreeSet<&str> {
+        let mut names = BTreeSet::new();
+        for member in self.members.values() {
+            names.extend(member.subscription.topics.iter().map(String::as_str));
+        }
+        names
+    }
+
+    pub fn key(&self, topic: TopicId, partition: i32) -> ShareKey {
+        let partition = PartitionId(partition.cast_unsigned());
+        ShareKey { group: self.id.clone(), topic, partition }
+    }
+
+    /// The initialized partitions that still exist.
+    pub fn partitions(&self, topics: &dyn Topics) -> Vec<ShareKey> {
+        let mut keys = Vec::new();
+        for (id, topic) in &self.topics {
+            let count = topics.by_id(*id).map_or(0, |(_, count)| count.cast_signed());
+            keys.extend(topic.initialized.range(0..count).map(|it| self.key(*id, *it)));
+        }
+        keys
+    }
+
+    pub fn describe(&self) -> DescribedShareGroup {
+        DescribedShareGroup {
+            state: self.state(),
+            epoch: self.epoch,
+            target_epoch: self.target_epoch,
+            members: self.members.clone(),
+        }
+    }
+}
+
+/// The tombstones of a member. Kafka fails to load them in another order.
+pub fn member_tombstones(id: &Arc<str>) -> [ShareGroupRecord; 3] {
+    [
+        ShareGroupRecord::Current(id.clone(), None),
+        ShareGroupRecord::Target(id.clone(), None),
+        ShareGroupRecord::Member(id.clone(), None),
+    ]
+}

@@ -1,0 +1,68 @@
+//! One event for one share group, and the writes that all events have in common.
+
+use std::collections::BTreeMap;
+
+use crate::coordinator::group::classic::Timer;
+use crate::coordinator::group::consumer::hash;
+use crate::coordinator::group::machine::GroupOutput;
+use crate::coordinator::group::settings::GroupSettings;
+use crate::coordinator::group::share::group::ShareGroup;
+use crate::coordinator::group::share::limits::{Headroom, ShareLimits};
+use crate::coordinator::group::topics::Topics;
+use crate::coordinator::{Record, Timers};
+use crate::format::group_records::{ShareEpoch, ShareGroupRecord, ShareTopic};
+use crate::units::{Timestamp, TopicId};
+
+pub struct Transition<'a> {
+    pub group: &'a mut ShareGroup,
+    pub timers: &'a mut Timers<Timer>,
+    pub settings: &'a GroupSettings,
+    pub limits: &'a ShareLimits,
+    pub topics: &'a dyn Topics,
+    pub now: Timestamp,
+    /// The group epoch before this event.
+    pub old_epoch: i32,
+    /// The records of this event, which become batches at its end.
+    pub records: Vec<Record>,
+    pub out: &'a mut GroupOutput,
+}
+
+impl Transition<'_> {
+    pub fn write(&mut self, record: ShareGroupRecord) {
+        self.records.push(self.group.encode(&record));
+        self.group.apply(record);
+    }
+
+    /// Raises the group epoch, unless this event has done so already.
+    pub fn raise_epoch(&mut self) {
+        self.group.assigned_version = None;
+        if self.group.epoch == self.old_epoch {
+            let epoch = ShareEpoch { epoch: self.old_epoch.saturating_add(1), hash: self.hash() };
+            self.write(ShareGroupRecord::Epoch(Some(epoch)));
+        }
+    }
+
+    pub fn hash(&self) -> i64 {
+        hash::of_topics(self.group.subscribed(), self.topics)
+    }
+
+    /// Replaces the group's topics, and leaves out those that no longer exist.
+    pub fn write_topics(&mut self, mut topics: BTreeMap<TopicId, ShareTopic>) {
+        topics.retain(|id, _| self.topics.by_id(*id).is_some());
+        if topics != self.group.topics {
+            self.group.assigned_version = None;
+            self.write(ShareGroupRecord::Topics(Some(topics)));
+        }
+    }
+
+    /// The share coordinator deletes the state of such topics by itself.
+    pub fn forget_deleted_topics(&mut self) {
+        if self.group.topics.keys().any(|id| self.topics.by_id(*id).is_none()) {
+            self.write_topics(self.group.topics.clone());
+        }
+    }
+
+    pub fn headroom(&self) -> Headroom<'_> {
+        Headroom::of(self.group, self.settings, self.limits)
+    }
+}

@@ -1,0 +1,247 @@
+//! Share groups, with the test in the place of the share coordinator.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+
+use super::members::Consumer;
+use super::world::{GROUP, Logged, World, identity};
+use crate::coordinator::Ticket;
+use crate::coordinator::group::answer::Beat;
+use crate::coordinator::group::share::{
+    MEMBER_BYTES, ShareAnswer, ShareHeartbeat, ShareRequest, StartOffset, StateChange, StateTask,
+};
+use crate::coordinator::group::{Answer, GroupError, GroupSettings, Request};
+use crate::coordinator::share::ShareKey;
+use crate::units::{Offset, PartitionId};
+
+pub const FAILURE: GroupError = GroupError::ShareStateFailed("COORDINATOR_NOT_AVAILABLE");
+
+impl World {
+    pub fn send_share(&mut self, request: ShareRequest) -> Ticket {
+        self.send(Request::Share(GROUP.to_owned(), request))
+    }
+
+    fn share_answer(&mut self, ticket: Ticket) -> Result<ShareAnswer, GroupError> {
+        match self.answers.remove(&ticket) {
+            Some(Answer::Share(answer)) => answer,
+            other => panic!("{other:?} is no answer of a share group"),
+        }
+    }
+
+    pub fn ask_share(&mut self, request: ShareRequest) -> Result<ShareAnswer, GroupError> {
+        let ticket = self.send_share(request);
+        self.share_answer(ticket)
+    }
+
+    pub fn share_beat(
+        &mut self,
+        member: &str,
+        epoch: i32,
+        topics: &[&str],
+    ) -> Result<Beat, GroupError> {
+        let topics = (epoch == 0).then(|| topics.iter().map(|it| it.to_string()).collect());
+        let client = self.join_request("").client;
+        let beat = ShareHeartbeat { member: member.into(), epoch, rack: None, topics, client };
+        match self.ask_share(ShareRequest::Heartbeat(beat))? {
+            ShareAnswer::Heartbeat(beat) => Ok(beat),
+            other => panic!("{other:?} is no answer to a heartbeat"),
+        }
+    }
+
+    /// Joins with the topic `jobs`, and returns the assigned partitions.
+    fn share_join(&mut self, member: &str) -> Result<Vec<i32>, GroupError> {
+        let assignment = self.share_beat(member, 0, &["jobs"])?.assignment.expect("it has joined");
+        Ok(assignment.into_iter().flat_map(|it| it.1).collect())
+    }
+
+    pub fn start_offset(&self, topic: &str, partition: u32, start: Option<u64>) -> StartOffset {
+        let topic = self.topic_id(topic).expect("the topic exists");
+        let key = ShareKey { group: GROUP.into(), topic, partition: PartitionId(partition) };
+        StartOffset { key, start: start.map(Offset) }
+    }
+
+    /// Ends the task in flight, which fails for these partitions of `jobs`.
+    fn finish(&mut self, failing: &[u32]) -> StateTask {
+        let task = self.task.take().expect("a task is in flight");
+        let failed = failing.iter().map(|it| (self.start_offset("jobs", *it, None).key, FAILURE));
+        self.ask_share(ShareRequest::Finished(task.clone(), failed.collect())).expect("reported");
+        StateTask::clone(&task)
+    }
+
+    fn tombstone_types(&self) -> Vec<u8> {
+        let types = self.log.iter().filter_map(|it| match it {
+            Logged::Record(record, _) => record.value.is_none().then(|| record.key[1]),
+            Logged::Marker(..) => None,
+        });
+        types.collect()
+    }
+}
+
+/// The member `a` has joined, and its partitions are being initialized.
+fn joining(partitions: u32) -> World {
+    let mut world = World::new();
+    world.set_topic("jobs", partitions);
+    assert_eq!(world.share_join("a"), Ok(vec![]));
+    world
+}
+
+/// A group without members that has state in two partitions.
+fn emptied() -> World {
+    let mut world = joining(2);
+    world.finish(&[]);
+    world.share_beat("a", -1, &[]).expect("it leaves");
+    world
+}
+
+fn initialize(world: &World, partition: u32, start: Option<u64>) -> StateChange {
+    StateChange::Initialize(vec![world.start_offset("jobs", partition, start)])
+}
+
+#[test]
+fn members_ask_often_until_their_partitions_are_initialized() {
+    let mut world = joining(1);
+    let beat = |world: &mut World, epoch| {
+        world
+            .share_beat("a", epoch, &[])
+            .map(|it| (it.epoch, it.interval_ms, it.assignment.is_some()))
+    };
+    assert_eq!(beat(&mut world, 2), Ok((2, 100, false)));
+    world.finish(&[]);
+    assert_eq!(beat(&mut world, 2), Ok((3, 5000, true)));
+    let written = world.log.len();
+    world.restart();
+    assert_eq!(beat(&mut world, 2), Ok((3, 5000, false)));
+    assert_eq!(beat(&mut world, 1), Err(GroupError::FencedMemberEpoch));
+    assert_eq!(beat(&mut world, 4), Err(GroupError::FencedMemberEpoch));
+    assert_eq!(world.log.len(), written);
+    world.restart();
+    world.wait(45_000);
+    assert_eq!(beat(&mut world, 3), Err(GroupError::UnknownMemberId));
+}
+
+#[test]
+fn partitions_and_members_are_paired_round_robin() {
+    for (partitions, expected) in
+        [(4, [vec![0, 3], vec![1], vec![2]]), (2, [vec![0], vec![1], vec![0]])]
+    {
+        let mut world = joining(partitions);
+        world.finish(&[]);
+        let mut join_all = || ["a", "b", "c"].map(|it| world.share_join(it).expect("it joins"));
+        join_all();
+        assert_eq!(join_all(), expected);
+    }
+}
+
+#[test]
+fn a_failed_or_lost_initialization_is_repeated_with_a_higher_epoch() {
+    let mut world = joining(2);
+    let first = world.finish(&[1]);
+    assert_eq!((world.share_join("a"), world.task.is_some()), (Ok(vec![0]), false));
+    world.wait(1_000);
+    let lost = world.task.clone().expect("a retry");
+    world.restart();
+    world.wait(1);
+    world.ask_share(ShareRequest::Finished(lost.clone(), BTreeMap::new())).expect("ignored");
+    assert_eq!(world.share_join("a"), Ok(vec![0]));
+    let last = world.finish(&[]);
+    assert!(first.epoch < lost.epoch && lost.epoch < last.epoch);
+    assert_eq!(last.change, initialize(&world, 1, None));
+    assert_eq!(world.share_join("a"), Ok(vec![0, 1]));
+}
+
+#[test]
+fn an_added_partition_starts_at_zero_even_after_a_crash() {
+    let mut world = emptied();
+    world.set_topic("jobs", 3);
+    assert_eq!(world.share_join("a"), Ok(vec![0, 1]));
+    world.restart();
+    world.wait(1);
+    assert_eq!(world.finish(&[]).change, initialize(&world, 2, Some(0)));
+}
+
+#[test]
+fn a_reset_holds_members_off_and_leaves_other_partitions_to_the_groups_setting() {
+    let mut world = World::new();
+    world.set_topic("jobs", 2);
+    let reset = ShareRequest::Reset(vec![world.start_offset("jobs", 0, Some(7))]);
+    for epoch in [2, 3] {
+        let ticket = world.send_share(reset.clone());
+        assert_eq!(world.share_join("a"), Err(GroupError::ShareGroupBusy));
+        assert_eq!(world.finish(&[]).epoch, epoch);
+        assert_eq!(world.share_answer(ticket), Ok(ShareAnswer::Reset(BTreeMap::new())));
+    }
+    assert_eq!(world.share_join("a"), Ok(vec![0]));
+    assert_eq!(world.finish(&[]).change, initialize(&world, 1, None));
+    assert_eq!(world.ask_share(reset), Err(GroupError::NonEmptyGroup));
+}
+
+#[test]
+fn an_interrupted_deletion_ends_before_the_state_is_initialized_again() {
+    let mut world = emptied();
+    let ticket = world.send_share(ShareRequest::Delete);
+    let deletion = world.finish(&[1]).change;
+    assert_eq!(world.share_answer(ticket), Err(FAILURE));
+    world.restart();
+    assert_eq!(world.share_join("a"), Ok(vec![]));
+    assert_eq!(world.finish(&[]).change, deletion);
+    world.finish(&[]);
+    assert_eq!(world.share_join("a"), Ok(vec![0, 1]));
+}
+
+#[test]
+fn a_share_group_keeps_its_id_until_it_is_deleted() {
+    let mut world = emptied();
+    world.wait(2 * world.settings.retention_ms);
+    assert_eq!(world.commit(identity("", -1), 5), Err(GroupError::OtherKindOfGroup));
+    assert_eq!(world.commit(identity("m", 1), 5), Err(GroupError::OtherKindOfGroup));
+    assert_eq!(world.fetch(false), Ok(None));
+    assert_eq!(Consumer::new("m", &["jobs"]).beat(&mut world), Err(GroupError::OtherKindOfGroup));
+    let ticket = world.join("");
+    assert_eq!(world.joined(ticket).error, Some(GroupError::InconsistentGroupProtocol));
+    world.send_share(ShareRequest::Delete);
+    world.finish(&[]);
+    assert_eq!(world.tombstone_types(), [14, 13, 10, 12, 15, 11]);
+    assert_eq!(world.share_limits.used_bytes.load(Ordering::Relaxed), 0);
+    assert_eq!(world.commit(identity("", -1), 5), Ok(()));
+    assert_eq!(world.share_join("a"), Err(GroupError::OtherKindOfGroup));
+}
+
+#[test]
+fn a_consumer_group_that_has_taken_the_id_of_a_share_group_keeps_it() {
+    let (mut world, mut consumers) = (joining(1), World::new());
+    assert_eq!(consumers.commit(identity("", -1), 5), Ok(()));
+    world.log.append(&mut consumers.log);
+    for _ in 0..2 {
+        world.restart();
+        world.wait(1);
+        assert_eq!((world.fetch(false), world.machine.count()), (Ok(Some(5)), 1));
+        assert_eq!(world.tombstone_types(), [14, 13, 10, 12, 15, 11]);
+    }
+}
+
+#[test]
+fn each_limit_names_its_setting_and_a_refusal_leaves_nothing() {
+    let check = |setting: &str, lower: fn(&mut World)| {
+        let mut world = World::new();
+        lower(&mut world);
+        world.restart();
+        world.set_topic("jobs", 50);
+        let refusal = world.share_join("a").expect_err("it is beyond the limit").to_string();
+        assert!(refusal.contains(setting), "{refusal}");
+        assert_eq!((world.log.len(), world.machine.count()), (0, 0));
+    };
+    check("group.share.max.size", |it| it.share_limits.members_max = 0);
+    check("uringlog.memory.bytes.max", |it| it.share_limits.bytes_max = MEMBER_BYTES);
+    check("uringlog.group.offsets.max", |it| it.settings.offsets_max = 49);
+    check("max.message.bytes", |it| it.settings.write_bytes_max = 400);
+    check("as many groups", |it| it.settings.groups_max = 0);
+}
+
+#[test]
+fn a_topic_that_outgrows_a_limit_keeps_its_initialized_partitions() {
+    let mut world = emptied();
+    world.settings = GroupSettings { offsets_max: 2, ..GroupSettings::for_tests() };
+    world.restart();
+    world.set_topic("jobs", 3);
+    assert_eq!((world.share_join("a"), world.task.is_some()), (Ok(vec![0, 1]), false));
+}

@@ -1,0 +1,61 @@
+//! The requests to the coordinator of a share group, and their answers.
+
+use bytes::Bytes;
+use kafka_protocol::messages::{
+    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
+    DeleteShareGroupOffsetsResponse, DescribeShareGroupOffsetsRequest, ShareGroupDescribeRequest,
+    ShareGroupDescribeResponse, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
+};
+
+use super::{Answer, decode_body};
+use crate::wire::error::WireError;
+use crate::wire::versions::api;
+
+/// A decoded request to the coordinator of a share group.
+#[derive(Clone, PartialEq, Debug)]
+pub enum ShareGroupRequest {
+    /// A member joins, stays or leaves.
+    Heartbeat(ShareGroupHeartbeatRequest),
+    /// Describes groups and their members.
+    Describe(ShareGroupDescribeRequest),
+    /// Reads start offsets and lag.
+    DescribeOffsets(DescribeShareGroupOffsetsRequest),
+    /// Resets start offsets.
+    AlterOffsets(AlterShareGroupOffsetsRequest),
+    /// Deletes a group's state in some topics.
+    DeleteOffsets(DeleteShareGroupOffsetsRequest),
+}
+
+/// Decodes a body that the guard has walked.
+pub(super) fn decode(
+    key: i16,
+    version: i16,
+    body: &mut Bytes,
+) -> Result<ShareGroupRequest, WireError> {
+    use ShareGroupRequest as Request;
+    Ok(match key {
+        api::SHARE_GROUP_HEARTBEAT => Request::Heartbeat(decode_body(key, version, body)?),
+        api::SHARE_GROUP_DESCRIBE => Request::Describe(decode_body(key, version, body)?),
+        // The request is the same in both versions, and the crate has the first.
+        api::DESCRIBE_SHARE_GROUP_OFFSETS => Request::DescribeOffsets(decode_body(key, 0, body)?),
+        api::ALTER_SHARE_GROUP_OFFSETS => Request::AlterOffsets(decode_body(key, version, body)?),
+        api::DELETE_SHARE_GROUP_OFFSETS => Request::DeleteOffsets(decode_body(key, version, body)?),
+        _ => return Err(WireError::Unsupported { api_key: key, version }),
+    })
+}
+
+impl Answer for ShareGroupHeartbeatResponse {
+    const API: i16 = api::SHARE_GROUP_HEARTBEAT;
+}
+
+impl Answer for ShareGroupDescribeResponse {
+    const API: i16 = api::SHARE_GROUP_DESCRIBE;
+}
+
+impl Answer for AlterShareGroupOffsetsResponse {
+    const API: i16 = api::ALTER_SHARE_GROUP_OFFSETS;
+}
+
+impl Answer for DeleteShareGroupOffsetsResponse {
+    const API: i16 = api::DELETE_SHARE_GROUP_OFFSETS;
+}

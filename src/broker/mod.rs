@@ -41,6 +41,8 @@ pub mod share_state;
 
 pub mod share_groups;
 
+mod shares;
+
 pub(crate) mod backup;
 
 // 4. The APIs.

@@ -23,7 +23,7 @@ use crate::wire::error::WireError;
 use crate::wire::fetch::FetchRequest;
 use crate::wire::frame::{self, CONTROL_BYTES_AT_ONCE, RequestHeader};
 use crate::wire::guard::{self, REQUEST_ELEMENTS_MAX};
-use crate::wire::share_state;
+use crate::wire::{share_fetch, share_state};
 use crate::wire::versions::{self, api as key};
 
 impl Service for BrokerShard {
@@ -66,6 +66,7 @@ impl Service for BrokerShard {
                 }
                 Err(error) => close(Some(&header), &error),
             },
+            key::SHARE_FETCH | key::SHARE_ACKNOWLEDGE => share_fetch(self, header, connection, body),
             _ if body.len() > CONTROL_BYTES_AT_ONCE => {
                 let (broker, connection) = (self.clone(), connection.clone());
                 Reply::Later(Box::pin(answer_large(broker, header, connection, body)))
@@ -95,6 +96,10 @@ impl Service for BrokerShard {
         }
     }
 
+    fn ended(self: &Rc<Self>, token: u64) {
+        super::shares::acknowledge::end_connection(self, token);
+    }
+
     fn rejected(&self, peer: SocketAddr, reason: &str) {
         self.complain(|| format!("{peer}: connection closed: {reason}"));
     }
@@ -121,6 +126,18 @@ fn decode_fetch(
 ) -> Result<FetchRequest, WireError> {
     let request = FetchRequest::decode(body, header.version)?;
     check_count(broker, u64_of(request.partitions.len())).map(|()| request)
+}
+
+fn share_fetch(broker: &Rc<BrokerShard>, header: RequestHeader, connection: &ConnectionInfo, body: BytesMut) -> Reply {
+    let budget = broker.shared.config.memory.share(MemoryUse::RequestElements);
+    let elements_max = budget.unwrap_or(u64::MAX).min(REQUEST_ELEMENTS_MAX);
+    match share_fetch::ShareRequest::decode(&header, body, elements_max) {
+        Ok(request) => {
+            let (broker, connection) = (broker.clone(), connection.clone());
+            Reply::Later(Box::pin(api::share_fetch::answer(broker, header, connection, request)))
+        }
+        Err(error) => close(Some(&header), &error),
+    }
 }
 
 fn check_count(broker: &BrokerShard, count: u64) -> Result<(), WireError> {

@@ -11,6 +11,9 @@ pub mod outline;
 pub mod record;
 pub mod scan;
 pub mod stored;
+
+#[cfg(feature = "server")]
+pub mod share_delivery;
 pub mod varint;
 
 pub mod acl;

@@ -395,6 +395,8 @@ async fn answers<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>) 
     connection.shut_down();
     let queue = std::mem::take(&mut *connection.queue.borrow_mut());
     unheard(queue).await;
+    let token = connection.info.token().take();
+    token.into_iter().for_each(|it| server.service.ended(it));
 }
 
 /// Nobody hears the answers of a broken connection, but what its requests asked for is in flight

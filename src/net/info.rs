@@ -3,9 +3,12 @@
 use std::any::Any;
 use std::cell::{Cell, RefCell, RefMut};
 use std::net::SocketAddr;
-use std::rc::Rc;
+use std::os::fd::OwnedFd;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Instant;
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::net::listener_policy::{Admission, ListenerPolicy, PeerState};
 use crate::net::shard_affinity::ShardAffinity;
@@ -22,6 +25,7 @@ pub struct ConnectionInfo {
 
 /// What requests leave behind for the next ones.
 pub(super) struct State {
+    socket: Weak<OwnedFd>,
     muted_until: Cell<Option<Instant>>,
     pub affinity: Cell<ShardAffinity>,
     session: Cell<i32>,
@@ -31,10 +35,10 @@ pub(super) struct State {
 }
 
 impl ConnectionInfo {
-    pub(super) fn new(peer: SocketAddr, id: u64, peer_state: PeerState) -> ConnectionInfo {
+    pub(super) fn new(peer: SocketAddr, id: u64, socket: Weak<OwnedFd>, peer_state: PeerState) -> ConnectionInfo {
         let (muted_until, affinity, session, request_memory) = Default::default();
         let state =
-            State { muted_until, affinity, session, request_memory, peer_state: peer_state.into() };
+            State { socket, muted_until, affinity, session, request_memory, peer_state: peer_state.into() };
         ConnectionInfo { peer, id, state: Rc::new(state) }
     }
 
@@ -72,6 +76,18 @@ impl ConnectionInfo {
     /// What the service remembers of its requests; held as [`ConnectionInfo::login`] is.
     pub fn notes<T: Any + Send + Default>(&self) -> RefMut<'_, T> {
         RefMut::map(self.state.peer_state.borrow_mut(), |peer_state| kept(&mut peer_state.notes))
+    }
+
+    /// The token with which the service hears of the connection's end, on whichever shard.
+    pub fn token(&self) -> RefMut<'_, Option<u64>> {
+        RefMut::map(self.state.peer_state.borrow_mut(), |peer_state| &mut peer_state.token)
+    }
+
+    /// Whether the client has closed its side. Nobody reads the socket while a request waits.
+    pub fn has_hung_up(&self) -> bool {
+        self.state.socket.upgrade().is_none_or(|socket| {
+            poll(&mut [PollFd::new(&socket, PollFlags::RDHUP)], Some(&Timespec::default())) == Ok(1)
+        })
     }
 
     /// No further request is read from this connection before then (KIP-219): its client has used

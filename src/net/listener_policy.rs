@@ -68,19 +68,21 @@ pub(super) struct PeerState {
     pub login: Option<Box<dyn Any + Send>>,
     /// What the service remembers of its requests.
     pub notes: Option<Box<dyn Any + Send>>,
+    /// The service's name for the connection, if it wants to hear of its end.
+    pub token: Option<u64>,
 }
 
 impl PeerState {
     pub fn new(policy: Arc<ListenerPolicy>) -> PeerState {
         let pending = |_| Admission::Pending(Instant::now() + policy.timeout);
         let admission = policy.login_bytes_max.map_or(Admission::Granted, pending);
-        PeerState { policy, principal: ANONYMOUS.into(), admission, login: None, notes: None }
+        PeerState { policy, principal: ANONYMOUS.into(), admission, login: None, notes: None, token: None }
     }
 
     /// For the next shard.
     pub fn depart(&mut self) -> PeerState {
         let (policy, principal) = (self.policy.clone(), self.principal.clone());
         let (login, notes) = (self.login.take(), self.notes.take());
-        PeerState { policy, principal, admission: self.admission, login, notes }
+        PeerState { policy, principal, admission: self.admission, login, notes, token: self.token }
     }
 }

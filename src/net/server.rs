@@ -44,6 +44,9 @@ pub trait Service: 'static {
     /// A connection has come from another shard, with what [`Service::pack`] gave there.
     fn unpack(&self, _connection: &ConnectionInfo, _service_state: Box<dyn Any + Send>) {}
 
+    /// A connection that had a [`ConnectionInfo::token`] has ended, and its requests are over.
+    fn ended(self: &Rc<Self>, _token: u64) {}
+
     /// A connection ends because of what its client has sent: says so where an operator looks.
     fn rejected(&self, peer: SocketAddr, reason: &str) {
         tracing::warn!(target: LOGGER, %peer, reason, "connection closed");
@@ -213,7 +216,7 @@ impl<S: Service> Server<S> {
         let id = self.next_id.replace(self.next_id.get() + 1);
         let guard = self.dispatcher.sockets(self.shard).insert(socket.descriptor().clone());
         self.socket_guards.borrow_mut().insert(id, guard);
-        let info = ConnectionInfo::new(peer, id, peer_state);
+        let info = ConnectionInfo::new(peer, id, Rc::downgrade(socket.descriptor()), peer_state);
         let transport =
             Transport::new(socket, tls, ResponseAccount::new(self.response_memory.clone()));
         let connection = Rc::new(Connection::new(info, transport, permit));

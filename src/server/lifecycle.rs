@@ -424,6 +424,7 @@ fn share(
         tier,
         started: Instant::now(),
         meters: Mutex::default(),
+        share_sessions: Mutex::default(),
         shards: options.shards,
         cluster_id: directory.identity.cluster_id.clone(),
         log_dirs: [LogDir::new(directory, options.config.reserve_bytes)],

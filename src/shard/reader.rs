@@ -93,7 +93,7 @@ impl Partition {
     }
 
     /// Locates batches like [`Partition::locate`], but none from the offset `stable` on.
-    pub(super) async fn locate_before(
+    pub(crate) async fn locate_before(
         &self,
         offset: Offset,
         stable: Offset,

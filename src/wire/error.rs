@@ -257,12 +257,20 @@ error_codes! {
     InvalidRegistration = 119 "INVALID_REGISTRATION",
     /// The transaction can only be aborted.
     TransactionAbortable = 120 "TRANSACTION_ABORTABLE",
+    /// The member does not hold the records that it acknowledges.
+    InvalidRecordState = 121 "INVALID_RECORD_STATE",
+    /// The member has no share session on this broker.
+    ShareSessionNotFound = 122 "SHARE_SESSION_NOT_FOUND",
+    /// The share session expects another epoch.
+    InvalidShareSessionEpoch = 123 "INVALID_SHARE_SESSION_EPOCH",
     /// The share-partition was initialized again in a later epoch.
     FencedStateEpoch = 124 "FENCED_STATE_EPOCH",
     /// The regular expression is not valid.
     InvalidRegularExpression = 128 "INVALID_REGULAR_EXPRESSION",
     /// The client should look for the cluster anew.
     RebootstrapRequired = 129 "REBOOTSTRAP_REQUIRED",
+    /// The broker has no room for another share session.
+    ShareSessionLimitReached = 133 "SHARE_SESSION_LIMIT_REACHED",
 }
 
 impl ErrorCode {

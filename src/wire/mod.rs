@@ -23,6 +23,8 @@ pub mod produce;
 
 pub mod fetch;
 
+pub mod share_fetch;
+
 pub mod txn_markers;
 
 pub mod guard;

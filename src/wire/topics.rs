@@ -104,6 +104,10 @@ impl Writer {
         let size = varint::length(u64_of(nodes.len()) + 1) + nodes.iter().map(each).sum::<usize>();
         self.uvarint(1);
         self.tag(0, size);
+        self.node_list(nodes);
+    }
+
+    pub(super) fn node_list(&mut self, nodes: &[NodeEndpoint]) {
         self.array(Some(nodes.len()));
         for node in nodes {
             self.i32(node.id.0);

@@ -138,6 +138,10 @@ pub mod api {
     pub const SHARE_GROUP_HEARTBEAT: i16 = 76;
     /// Describes share groups.
     pub const SHARE_GROUP_DESCRIBE: i16 = 77;
+    /// ShareFetch.
+    pub const SHARE_FETCH: i16 = 78;
+    /// ShareAcknowledge.
+    pub const SHARE_ACKNOWLEDGE: i16 = 79;
     /// Replaces the stored state of share-partitions by an empty one.
     pub const INITIALIZE_SHARE_GROUP_STATE: i16 = 83;
     /// Reads the stored state of share-partitions.
@@ -251,6 +255,8 @@ pub const ADVERTISED: &[ApiRange] = &[
     range(api::DESCRIBE_TOPIC_PARTITIONS, "DescribeTopicPartitions", 0..=0, 0),
     range(api::SHARE_GROUP_HEARTBEAT, "ShareGroupHeartbeat", 1..=1, 0),
     range(api::SHARE_GROUP_DESCRIBE, "ShareGroupDescribe", 1..=1, 0),
+    range(api::SHARE_FETCH, "ShareFetch", 1..=2, 0),
+    range(api::SHARE_ACKNOWLEDGE, "ShareAcknowledge", 1..=2, 0),
     range(api::INITIALIZE_SHARE_GROUP_STATE, "InitializeShareGroupState", 0..=0, 0),
     range(api::READ_SHARE_GROUP_STATE, "ReadShareGroupState", 0..=0, 0),
     range(api::WRITE_SHARE_GROUP_STATE, "WriteShareGroupState", 0..=1, 0),

@@ -4,9 +4,10 @@
 use super::topology::Topology;
 use crate::broker::state::BrokerShard;
 use crate::net::ConnectionInfo;
-use crate::units::PartitionId;
+use crate::units::{BrokerId, LeaderEpoch, PartitionId};
+use crate::wire::share_fetch::ShareAnswer;
 use crate::wire::error::ErrorCode;
-use crate::wire::topics::{CurrentLeader, NodeEndpoint, TopicGroup};
+use crate::wire::topics::{CurrentLeader, NodeEndpoint, TopicGroup, TopicKey};
 use crate::wire::{fetch, produce};
 
 /// First version of Fetch that gets hints.
@@ -59,6 +60,20 @@ impl Hints {
             ))
         });
         self.add(broker, topics, answers)
+    }
+
+    /// Names the current leaders in an answer to a share consumer, or -1 where none is known.
+    pub fn for_shares(self, broker: &BrokerShard, answer: &mut ShareAnswer) {
+        const ERROR: ErrorCode = ErrorCode::NotLeaderOrFollower;
+        let (mut topics, mut answers) = (Vec::new(), Vec::new());
+        for ((topic, index), it) in &mut answer.partitions {
+            if [it.error, it.acknowledge_error].contains(&Some(ERROR)) {
+                it.leader = Some(CurrentLeader { id: BrokerId(-1), epoch: LeaderEpoch::NONE });
+                topics.push(TopicGroup { key: TopicKey::Id(*topic), partitions: 1 });
+                answers.push(Some((*index, ERROR, &mut it.leader)));
+            }
+        }
+        answer.nodes = self.add(broker, &topics, answers.into_iter());
     }
 
     fn add<'a>(

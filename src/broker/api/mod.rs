@@ -22,6 +22,8 @@ pub mod produce;
 
 pub mod fetch;
 
+pub mod share_fetch;
+
 pub mod list_offsets;
 
 pub mod offset_for_leader_epoch;

@@ -24,6 +24,7 @@ use crate::broker::metadata::errors::{Complaints, Refusal};
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::metadata::new_topics::NewTopic;
 use crate::broker::metadata::registration::Role;
+use crate::broker::state::share_partitions::SharePartitions;
 use crate::broker::state::Shared;
 use crate::broker::state::broker_calls::BrokerCalls;
 use crate::broker::state::commands::{ControllerCommand, Decide, ProducerIdBlock};
@@ -77,6 +78,8 @@ pub struct BrokerShard {
     pub engine: Engine,
     /// The shard's coordinators.
     pub coordinators: Coordinators,
+    /// The share-partitions that it leads.
+    pub shares: SharePartitions,
     /// The way to the other shards.
     pub peers: Peers,
     /// How the shard's replicas follow their leaders.
@@ -145,6 +148,7 @@ impl BrokerShard {
             ),
             peers: Peers::new(shard, broker.clone(), channel, &shared.watchdogs),
             replication: Replication::new(&shared.config),
+            shares: SharePartitions::new(&shared.config),
             leaderships: Leaderships::default(),
             fetch_memory: FetchMemory::new(shared.config.memory.share(MemoryUse::FetchPartitions)),
             stopping: Stopping::default(),

@@ -18,6 +18,8 @@ pub mod replication;
 
 mod shared;
 
+pub mod share_partitions;
+
 pub mod controller_calls;
 
 pub mod call_entries;

@@ -15,6 +15,7 @@ use crate::broker::state::progress::Progress;
 use crate::config::ServerConfig;
 use crate::format::kraft::{MetadataRecord, PartitionRecord};
 use crate::format::names::TopicName;
+use crate::coordinator::share::ShareSessions;
 use crate::net::ConnectionInfo;
 use crate::shard::Watchdog;
 use crate::tiered::Tier;
@@ -48,6 +49,8 @@ pub struct Shared {
     /// What clients with a quota have sent and fetched, on whichever shard. Nobody else takes this
     /// lock.
     pub meters: std::sync::Mutex<Meters>,
+    /// The share sessions, whose requests may come to any shard.
+    pub share_sessions: std::sync::Mutex<ShareSessions>,
     /// The cluster's id.
     pub cluster_id: String,
     /// The cluster that this node has joined; `None` in standalone mode.
@@ -63,6 +66,11 @@ pub struct Shared {
 }
 
 impl Shared {
+    /// The share sessions, which must not be held across a wait.
+    pub fn share_sessions(&self) -> std::sync::MutexGuard<'_, ShareSessions> {
+        self.share_sessions.lock().expect("nobody panics with it")
+    }
+
     /// A client is told the address of the listener that it came by.
     pub fn endpoint(&self, connection: &ConnectionInfo) -> &NodeEndpoint {
         &self.endpoints[connection.policy().number]

@@ -18,3 +18,14 @@ pub use ranges::RangeMap;
 
 mod state;
 pub use state::{SHARE_STATES_MAX, ShareCoordinator, StateContext, StateError, StateRequest};
+
+pub use crate::format::share_delivery::{Acknowledgement, Acquired, NamedPartition};
+
+mod acknowledgement;
+pub use acknowledgement::{AcknowledgeError, Acknowledgements};
+
+mod partition;
+pub use partition::{Demand, Outcomes, Owner, SPAN_MAX, SharePartition};
+
+mod sessions;
+pub use sessions::{Session, SessionError, SessionKey, SessionLimits, ShareSessions};

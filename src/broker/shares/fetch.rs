@@ -1,0 +1,214 @@
+//! One shard's part of a ShareFetch: it acquires records in its partitions, or waits for some.
+
+use std::ops::Range;
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::future::select_all;
+use tokio::time::{Instant, sleep_until};
+
+use super::read::{Batch, Batches, Found, Read};
+use super::{driver, find, key_of, uptime};
+use crate::broker::state::BrokerShard;
+use crate::broker::state::routing::Location;
+use crate::broker::state::share_partitions::{Loaded, Stage};
+use crate::coordinator::share::{Demand, SessionKey, SharePartition};
+use crate::shard::{Partition, ReaderEnd, Watch};
+use crate::tiered::downloads::Miss;
+use crate::units::{ByteCount, Offset, Timestamp, u64_of};
+use crate::wire::error::ErrorCode;
+use crate::wire::share_fetch::Delivery;
+
+/// The size of one read, unless its first batch is larger.
+const READ_BYTES_MAX: u64 = 1 << 20;
+/// The reads that a fetch makes in a partition at a time. Those of aborted records use no limit up.
+const READS_MAX: usize = 256;
+/// The pause of a share-partition whose read has to wait for memory or a download, or has failed.
+const PENDING_PAUSE: Duration = Duration::from_millis(10);
+const FAILED_PAUSE: Duration = Duration::from_millis(500);
+
+/// A fetch, with the limits that it has left. It goes from shard to shard.
+#[derive(Clone)]
+pub struct Fetcher {
+    pub session: SessionKey,
+    pub demand: Demand,
+    /// A first batch comes even if it is larger.
+    pub bytes_left: u64,
+    /// While this is above zero, the fetch acquires nothing and takes the bytes that it finds off.
+    pub bytes_lacking: u64,
+    /// Whether it has met a share-partition that is being loaded.
+    pub has_met_loading: bool,
+}
+
+/// A partition of a fetch.
+#[derive(Clone, Copy)]
+pub struct Wanted {
+    pub location: Location,
+    /// Whether the session fetches it for the first time.
+    pub is_new: bool,
+}
+
+/// The partitions that have given records or an error.
+pub type Outcomes = Vec<(Location, Result<Delivery, ErrorCode>)>;
+
+impl Fetcher {
+    /// Visits the partitions in their order.
+    pub async fn visit(&mut self, broker: &Rc<BrokerShard>, wanted: &[Wanted]) -> Outcomes {
+        broker.open_all(wanted.iter().map(|it| it.location)).await;
+        let mut outcomes = Vec::new();
+        for wanted in wanted {
+            let mut delivery = Delivery::default();
+            match self.visit_one(broker, wanted, &mut delivery).await {
+                _ if !delivery.acquired.is_empty() => outcomes.push((wanted.location, Ok(delivery))),
+                Err(code) => outcomes.push((wanted.location, Err(code))),
+                Ok(()) => {}
+            }
+        }
+        outcomes
+    }
+
+    /// Waits until another visit may find something, or until the deadline.
+    pub async fn wait(mut self, broker: &BrokerShard, wanted: &[Wanted], mut deadline: Instant) {
+        let (mut watch, mut all) = (Watch::new(self.reader_end(), wanted.len()), Vec::new());
+        for wanted in wanted {
+            let key = key_of(&self.session.group, wanted.location);
+            let Ok((partition, loaded)) = find(broker, &key) else { return };
+            let Some(loaded) = loaded else { deadline = deadline.min(Instant::now() + FAILED_PAUSE); continue; };
+            let end = self.end_of(&partition);
+            if self.wanted(broker, &loaded, Offset(0)..end).is_some() {
+                deadline = deadline.min(loaded.paused_until.get());
+            }
+            // Appends are no news while the window is full.
+            let is_open = self.wanted(broker, &loaded, end..Offset::MAX).is_some();
+            watch.add(partition, if is_open { end } else { Offset::MAX });
+            all.push(loaded);
+        }
+        let has_loaded = self.has_met_loading && all.iter().all(|it| it.stage.get() != Stage::Loading);
+        if has_loaded || deadline <= Instant::now() {
+            return;
+        }
+        let available = Vec::from_iter(all.iter().map(|it| Box::pin(it.available.notified())));
+        tokio::select! {
+            biased;
+            _ = async { select_all(available).await }, if !all.is_empty() => {}
+            () = watch.wait() => {}
+            () = sleep_until(deadline) => {}
+        }
+    }
+
+    async fn visit_one(&mut self, broker: &Rc<BrokerShard>, wanted: &Wanted, delivery: &mut Delivery) -> Result<(), ErrorCode> {
+        let key = key_of(&self.session.group, wanted.location);
+        let (partition, mut loaded) = find(broker, &key)?;
+        if partition.cell.log().check_readable().is_err() || partition.refuses_reads() {
+            return Err(ErrorCode::KafkaStorageError);
+        }
+        // Nobody tells the leader of a reset or a deletion. Both need a group without members.
+        if let Some(doubtful) = loaded.take_if(|it| wanted.is_new && it.is_at_rest()) {
+            broker.shares.unload(&doubtful);
+        }
+        let Some(loaded) = loaded.or_else(|| driver::start(broker, key, &partition)) else {
+            return Ok(());
+        };
+        self.has_met_loading |= loaded.stage.get() == Stage::Loading;
+        loaded.last_used.set(Instant::now());
+        let log_start = partition.cursors().log_start;
+        if loaded.look(|it| it.in_flight().start < log_start) == Some(true) {
+            broker.shares.update(&loaded, |it| it.advance_start(log_start));
+        }
+        let has_any = self.wanted(broker, &loaded, Offset(0)..self.end_of(&partition)).is_some();
+        if !has_any || loaded.last_used.get() < loaded.paused_until.get() {
+            return Ok(());
+        }
+        let outcome = Box::pin(self.acquire(broker, &partition, &loaded, delivery)).await;
+        partition.cell.meter.bytes_out.fetch_add(delivery.length().0, Ordering::Relaxed);
+        broker.engine.core.stats.bytes_out.add(delivery.length().0);
+        let (pause, outcome) = match outcome {
+            Ok(()) => return Ok(()),
+            Err(Miss::Pending) => (PENDING_PAUSE, Ok(())),
+            Err(Miss::Failed) => (FAILED_PAUSE, Err(ErrorCode::KafkaStorageError)),
+        };
+        loaded.paused_until.set(Instant::now() + pause);
+        outcome
+    }
+
+    /// Reads and acquires in turns. The state decides after each read, as it may have changed.
+    async fn acquire(&mut self, broker: &BrokerShard, partition: &Partition, loaded: &Loaded, delivery: &mut Delivery) -> Result<(), Miss> {
+        let _alone = loaded.reading.lock().await;
+        let (mut rest, is_committed) = (Offset(0)..self.end_of(partition), self.demand.config.is_committed);
+        for _ in 0..READS_MAX {
+            let Some(wanted) = self.wanted(broker, loaded, rest.clone()) else { break };
+            let allowance = broker.shared.copies.allowance();
+            let bytes_max = ByteCount(self.bytes_left.min(allowance).min(READ_BYTES_MAX));
+            rest.start = wanted.start;
+            let read = Read { broker, partition, wanted, end: rest.end, bytes_max, is_committed };
+            if self.bytes_lacking != 0 {
+                let bytes_max = ByteCount(self.bytes_lacking + READ_BYTES_MAX);
+                let found = Read { bytes_max, ..read }.measure().await;
+                self.bytes_lacking = found.map_or(0, |it| self.bytes_lacking.saturating_sub(it.0));
+                break;
+            }
+            if allowance == 0 {
+                return Err(Miss::Pending);
+            }
+            let found = read.run().await?;
+            // The release at a session's end would miss the locks that are taken after it.
+            let is_open = broker.shared.share_sessions().is_open(&self.session, self.demand.owner.session);
+            if !is_open || partition.leadership() != Some(loaded.leader_epoch) {
+                break;
+            }
+            let next = broker.shares.update(loaded, |state| match found {
+                Found::Batches(it) => self.take(state, &it, rest.clone(), uptime(broker), delivery),
+                Found::Gap(end) => {
+                    state.pass_over(rest.start..end);
+                    Ok(end)
+                }
+            });
+            loaded.work.notify_one();
+            rest.start = next.unwrap_or(Ok(rest.end))?;
+        }
+        Ok(())
+    }
+
+    /// Acquires from the batches of a read at the start of `rest`, and archives the offsets that
+    /// have no records for consumers. Returns the offset at which the next read may begin.
+    fn take(&mut self, state: &mut SharePartition, batches: &Batches, mut rest: Range<Offset>, now: Timestamp, delivery: &mut Delivery) -> Result<Offset, Miss> {
+        let mut next = Some(batches.at(0).ok_or(Miss::Failed)?);
+        let mut piece = 0..0;
+        while let Some(Batch { range, offsets, is_deliverable }) = next
+            && state.wanted(rest.clone(), &self.demand).is_some()
+        {
+            let (offsets, size) = (offsets.start.max(rest.start)..offsets.end, u64_of(range.len()));
+            state.pass_over(rest.start..if is_deliverable { offsets.start } else { offsets.end });
+            (rest.start, next) = (offsets.end, batches.at(range.end));
+            if self.demand.has_records && self.bytes_left < size {
+                self.demand.records_left = 0;
+            }
+            if state.acquire(offsets.clone(), &mut self.demand, now, &mut delivery.acquired) {
+                self.bytes_left = self.bytes_left.saturating_sub(size);
+                if piece.end != range.start {
+                    delivery.batches.push(batches.bytes.slice(piece.clone()));
+                    piece.start = range.start;
+                }
+                piece.end = range.end;
+            }
+        }
+        delivery.batches.push(batches.bytes.slice(piece));
+        Ok(rest.start)
+    }
+
+    fn wanted(&mut self, broker: &BrokerShard, loaded: &Loaded, within: Range<Offset>) -> Option<Range<Offset>> {
+        loaded.look(|state| {
+            self.demand.span_max = broker.shares.span_max(state);
+            state.wanted(within, &self.demand)
+        })?
+    }
+
+    fn reader_end(&self) -> ReaderEnd {
+        if self.demand.config.is_committed { ReaderEnd::LastStable } else { ReaderEnd::HighWatermark }
+    }
+
+    fn end_of(&self, partition: &Partition) -> Offset {
+        self.reader_end().of(&partition.cell.log())
+    }
+}

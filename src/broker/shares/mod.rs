@@ -1,0 +1,48 @@
+//! The leader's side of share groups. Everything here runs on the partition's shard.
+//!
+//! A `driver` task loads a share-partition, writes its changes and times its locks out. `fetch`
+//! waits for records and acquires those that `read` finds, and `acknowledge` ends their deliveries.
+
+mod driver;
+
+mod read;
+
+pub(crate) mod fetch;
+
+pub(crate) mod acknowledge;
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use crate::broker::state::BrokerShard;
+use crate::broker::state::routing::Location;
+use crate::broker::state::share_partitions::Loaded;
+use crate::coordinator::share::ShareKey;
+use crate::shard::Partition;
+use crate::units::Timestamp;
+use crate::wire::error::ErrorCode;
+
+/// A partition that this shard leads, and the group's share-partition if it is of that leadership.
+fn find(broker: &BrokerShard, key: &ShareKey) -> Result<(Partition, Option<Rc<Loaded>>), ErrorCode> {
+    let partition = broker.led_partition(broker.location_of(key.topic, key.partition));
+    let epoch = partition.as_ref().ok().and_then(Partition::leadership);
+    let mut loaded = broker.shares.get(key);
+    if let Some(old) = loaded.take_if(|it| Some(it.leader_epoch) != epoch) {
+        broker.shares.unload(&old);
+    }
+    Ok((partition?, loaded))
+}
+
+fn key_of(group: &Arc<str>, Location { topic, partition, .. }: Location) -> ShareKey {
+    ShareKey { group: group.clone(), topic, partition }
+}
+
+/// The clock of the locks. They are never stored, so it is one that nobody can set.
+fn uptime(broker: &BrokerShard) -> Timestamp {
+    Timestamp(broker.uptime_ms().cast_signed())
+}
+
+/// A share-partition as the log names it.
+fn name(broker: &BrokerShard, key: &ShareKey) -> String {
+    format!("share group {:?} in {}", key.group, broker.partition_name((key.topic, key.partition)))
+}

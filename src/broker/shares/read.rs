@@ -1,0 +1,170 @@
+//! Reads the batches that have a share-partition's next offsets, from the disk or from the bucket.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::FutureExt;
+
+use crate::broker::state::BrokerShard;
+use crate::format::{legacy, stored};
+use crate::log::producers::Ended;
+use crate::log::{self, Cause};
+use crate::shard::{Partition, ReadError, ReadSlice};
+use crate::tiered::downloads::Miss;
+use crate::tiered::reader::{RemoteRead, RemoteReader, RemoteRecords};
+use crate::units::{ByteCount, Offset, Timestamp, byte_count, usize_of};
+use crate::wire::error::ErrorCode;
+
+/// The longest search by time in the bucket. It is repeated after that.
+const SEARCH_WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// One read.
+pub struct Read<'a> {
+    pub broker: &'a BrokerShard,
+    pub partition: &'a Partition,
+    /// The read gives the batches that end within these offsets, or else the first batch alone.
+    pub wanted: Range<Offset>,
+    /// The end of the log for this group.
+    pub end: Offset,
+    /// The limit for all but the first batch.
+    pub bytes_max: ByteCount,
+    pub is_committed: bool,
+}
+
+/// The result of a read.
+pub enum Found {
+    Batches(Batches),
+    /// The log has no batch before this offset.
+    Gap(Offset),
+}
+
+/// Consecutive batches of the log.
+pub struct Batches {
+    pub bytes: Bytes,
+    /// The markers of the aborted transactions, by producer and first offset.
+    aborted: BTreeMap<(i64, Offset), Offset>,
+}
+
+/// One of them.
+pub struct Batch {
+    /// Its place in the bytes.
+    pub range: Range<usize>,
+    /// Its offsets. A message of an old format names only its last, so it claims all before.
+    pub offsets: Range<Offset>,
+    /// Whether it has records for the group's consumers.
+    pub is_deliverable: bool,
+}
+
+impl Read<'_> {
+    pub async fn run(&self) -> Result<Found, Miss> {
+        if self.is_remote() {
+            return Box::pin(self.download()).await;
+        }
+        let mut located = self.locate(self.wanted.end, self.bytes_max).await?;
+        if located.is_none() {
+            located = self.locate(self.end, ByteCount(0)).await?;
+        }
+        let Some(slice) = located else {
+            // An active segment has no gaps but its corrupt ranges.
+            let log = self.partition.cell.log();
+            let may_lack = log.is_complete(Offset(self.end.0 - 1)) || log.has_corrupt_ranges();
+            return may_lack.then_some(Found::Gap(self.end)).ok_or(Miss::Pending);
+        };
+        let aborted = self.is_committed.then(|| self.partition.aborted_in(self.wanted.start, &slice));
+        let charge = self.broker.shared.copies.charge(slice.length);
+        let bytes = slice.read_into(BytesMut::zeroed(usize_of(slice.length.0))).await;
+        let bytes = charge.attach(bytes.map_err(|it| self.miss(it))?);
+        Ok(batches(bytes, aborted.unwrap_or_default()))
+    }
+
+    /// The bytes up to the end of the log, or `None` if a wait would bring no more.
+    pub async fn measure(&self) -> Option<ByteCount> {
+        let slice = self.locate(self.end, self.bytes_max).await.ok()??;
+        (!slice.is_of_complete_segment()).then_some(slice.length)
+    }
+
+    async fn locate(&self, end: Offset, bytes_max: ByteCount) -> Result<Option<ReadSlice>, Miss> {
+        let (partition, offset) = (self.partition, self.wanted.start);
+        let located = match self.is_committed {
+            _ if self.is_remote() => return Err(Miss::Pending),
+            true => Box::pin(partition.locate_stable((offset, end), bytes_max, true)).await,
+            false => Box::pin(partition.locate_before(offset, end, bytes_max, true)).await,
+        };
+        // The search passes over damage, but in a cluster another replica has those records.
+        if self.broker.is_member() && partition.cell.log().has_corrupt_ranges() {
+            return Err(Miss::Failed);
+        }
+        // The segment may have been evicted during the search.
+        if self.is_remote() { Err(Miss::Pending) } else { located.map_err(|it| self.miss(it)) }
+    }
+
+    async fn download(&self) -> Result<Found, Miss> {
+        let tier = self.broker.shared.tier.as_ref().ok_or(Miss::Failed)?;
+        let reader = RemoteReader::new(tier, self.partition).ok_or(Miss::Pending)?;
+        let (offset, is_committed) = (self.wanted.start, self.is_committed);
+        for (end, bytes_max) in [(self.wanted.end, self.bytes_max), (self.end, ByteCount(0))] {
+            let read = RemoteRead { offset, end, bytes_max, at_least_one: true, is_committed };
+            let Some(RemoteRecords { mut slice, aborted }) = reader.read(read).await? else {
+                return Ok(Found::Gap(reader.offsets.end.min(self.end)));
+            };
+            if slice.length() != 0 {
+                let charge = self.broker.shared.copies.charge(byte_count(slice.length()));
+                let bytes = slice.take(usize::MAX).now_or_never().and_then(Result::ok);
+                return Ok(batches(charge.attach(bytes.ok_or(Miss::Pending)?.into()), aborted));
+            }
+        }
+        Ok(Found::Gap(self.end))
+    }
+
+    fn is_remote(&self) -> bool {
+        self.wanted.start < self.partition.cell.log().remote_read_end()
+    }
+
+    fn miss(&self, error: ReadError) -> Miss {
+        use log::ReadError::{Offline, OffsetOutOfRange};
+        // The next attempt follows the new log start, or finds that the partition is gone.
+        if matches!(error, ReadError::Log(OffsetOutOfRange { .. } | Offline(Cause::Closed))) {
+            return Miss::Pending;
+        }
+        self.broker.complain(|| format!("{}: {error}", self.partition.directory().display()));
+        Miss::Failed
+    }
+}
+
+fn batches(bytes: Bytes, all: Vec<Ended>) -> Found {
+    let mut aborted = BTreeMap::new();
+    aborted.extend(all.iter().map(|it| ((it.producer_id.0, it.first_offset), it.last_offset)));
+    Found::Batches(Batches { bytes, aborted })
+}
+
+impl Batches {
+    /// The batch that begins at a place in the bytes.
+    pub fn at(&self, at: usize) -> Option<Batch> {
+        let rest = self.bytes.get(at..)?;
+        let header = stored::header(rest).ok().filter(|it| it.size <= byte_count(rest.len()))?;
+        let (range, last) = (at..at + usize_of(header.size.0), header.last_offset()?);
+        if legacy::is_at(rest) {
+            return Some(Batch { range, offsets: Offset(0)..last + 1, is_deliverable: true });
+        }
+        let producer = header.producer_id.0;
+        let begun = self.aborted.range((producer, Offset(0))..=(producer, last)).next_back();
+        let is_aborted = header.is_transactional() && begun.is_some_and(|it| last < *it.1);
+        let is_deliverable = header.record_count != 0 && !header.is_control() && !is_aborted;
+        Some(Batch { range, offsets: header.base()?..last + 1, is_deliverable })
+    }
+}
+
+/// The first offset at or after a time. The local search comes first, so that a segment that is
+/// evicted meanwhile is not passed over.
+pub async fn first_from(broker: &BrokerShard, partition: &Partition, time: Timestamp) -> Result<Option<Offset>, ErrorCode> {
+    const FAILED: ErrorCode = ErrorCode::KafkaStorageError;
+    let mut found = partition.offset_for_timestamp(time).await.or(Err(FAILED))?;
+    let may_be_remote = partition.cell.log().may_have_remote_time(time);
+    if may_be_remote && let Some(reader) = RemoteReader::new(broker.shared.tier.as_ref().ok_or(FAILED)?, partition) {
+        let remote = tokio::time::timeout(SEARCH_WAIT_MAX, reader.first_from(time)).await;
+        found = remote.ok().and_then(Result::ok).ok_or(FAILED)?.or(found);
+    }
+    Ok(found.map(|(_, offset, _)| offset))
+}

@@ -1,0 +1,322 @@
+//! A share-partition on its leader: which offsets are available, locked or done.
+//!
+//! Every event changes the memory at once, and [`SharePartition::take_change`] gives what has yet
+//! to be stored. Nothing is rolled back: after a failed write the state is loaded again. Locks are
+//! never stored, and the state knows nothing of the batches in the log.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::acknowledgement::{AcknowledgeError, AcknowledgeType, Acknowledgements};
+use super::{Acquired, DeliveryState, RangeMap, ShareGroupConfig, StateBatch, StoredState};
+use crate::units::{LeaderEpoch, Offset, Timestamp};
+
+#[cfg(test)]
+mod tests;
+
+/// Rounding up to a batch's end may exceed a group's window, but not this span. So a state always
+/// fits one record, even if each of its offsets has another outcome than the one before.
+pub const SPAN_MAX: u64 = 10_000;
+
+/// One group's progress in one partition.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SharePartition {
+    state_epoch: i32,
+    leader_epoch: LeaderEpoch,
+    /// All earlier offsets are done, and this one is not.
+    start: Offset,
+    /// The offsets from the start on. Those in a hole are available, and were never delivered.
+    offsets: RangeMap<(Status, i16)>,
+    /// The start offset of the last change that was taken.
+    taken_start: Option<Offset>,
+    untaken: RangeMap<(DeliveryState, i16)>,
+    outcomes: Outcomes,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum Status {
+    Stored(DeliveryState),
+    Locked(Owner, Timestamp),
+}
+
+/// The holder of a lock.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Owner {
+    /// The member, which may also acknowledge in a later session.
+    pub member: Arc<str>,
+    /// The number of its session. Later sessions have greater numbers.
+    pub session: u64,
+}
+
+/// The limits of one fetch, as far as it has not used them up in this or other partitions.
+#[derive(Clone, Debug)]
+pub struct Demand {
+    /// The member that fetches.
+    pub owner: Owner,
+    /// Its group's settings.
+    pub config: ShareGroupConfig,
+    /// The records that it still takes.
+    pub records_left: u64,
+    /// Whether that limit holds within a batch too.
+    pub is_exact: bool,
+    /// Whether it has acquired anything.
+    pub has_records: bool,
+    /// The span from the start offset that there is memory for, at most [`SPAN_MAX`].
+    pub span_max: u64,
+}
+
+/// The number of records whose deliveries have ended in each way.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Outcomes {
+    /// A consumer has accepted them.
+    pub accepted: u64,
+    /// A consumer has released them, or its session has ended.
+    pub released: u64,
+    /// A consumer has rejected them.
+    pub rejected: u64,
+    /// Their locks have timed out.
+    pub expired: u64,
+    /// They were released or timed out in their last attempt, and so archived.
+    pub exhausted: u64,
+}
+
+impl SharePartition {
+    /// Continues a stored state. `reset` is the start offset if that state has none.
+    pub fn load(stored: &StoredState, leader_epoch: LeaderEpoch, reset: Offset) -> SharePartition {
+        let mut loaded = SharePartition {
+            state_epoch: stored.state_epoch,
+            leader_epoch,
+            start: stored.start.unwrap_or(reset),
+            offsets: RangeMap::default(),
+            taken_start: stored.start,
+            untaken: RangeMap::default(),
+            outcomes: Outcomes::default(),
+        };
+        for StateBatch { offsets, state, count } in &stored.batches {
+            loaded.offsets.set(offsets.clone(), (Status::Stored(*state), *count));
+        }
+        loaded.advance_start(loaded.start);
+        loaded
+    }
+
+    /// The offsets from the start offset to the last one that was handed out or archived.
+    pub fn in_flight(&self) -> Range<Offset> {
+        self.start..self.offsets.end().unwrap_or(self.start)
+    }
+
+    /// The offsets among `within` that the fetch would acquire next.
+    pub fn wanted(&self, within: Range<Offset>, demand: &Demand) -> Option<Range<Offset>> {
+        let span = demand.span_max.min(demand.config.locks_max.into());
+        self.next_run(within, demand, span, demand.records_left).map(|it| it.offsets)
+    }
+
+    /// Locks the available offsets of one batch, as far as the limits allow, and adds them to
+    /// `acquired`. Returns whether there were any.
+    pub fn acquire(&mut self, mut batch: Range<Offset>, demand: &mut Demand, now: Timestamp, acquired: &mut Vec<Acquired>) -> bool {
+        if self.wanted(batch.clone(), demand).is_none() {
+            return false;
+        }
+        let (span, mut left) = match demand.is_exact {
+            true => (demand.span_max.min(demand.config.locks_max.into()), demand.records_left),
+            false => (demand.span_max, SPAN_MAX),
+        };
+        let lock = lock(&demand.owner, &demand.config, now);
+        while let Some(run) = self.next_run(batch.clone(), demand, span, left) {
+            self.offsets.set(run.offsets.clone(), (lock.clone(), run.count));
+            let used = if goes_alone(run.count, &demand.config) { u64::MAX } else { length(&run.offsets) };
+            (left, batch.start) = (left.saturating_sub(used), run.offsets.end);
+            (demand.records_left, demand.has_records) = (demand.records_left.saturating_sub(used), true);
+            match acquired.last_mut() {
+                Some(last) if (last.offsets.end, last.count) == (run.offsets.start, run.count) => {
+                    last.offsets.end = run.offsets.end;
+                }
+                Some(_) | None => acquired.push(run),
+            }
+        }
+        true
+    }
+
+    /// Archives the available ones of offsets that have no records for consumers.
+    pub fn pass_over(&mut self, mut offsets: Range<Offset>) {
+        while let Some((run, count)) = self.first_available(offsets.clone()) {
+            offsets.start = run.end;
+            self.store(run, DeliveryState::Archived, count);
+            self.advance_start(self.start);
+        }
+    }
+
+    /// Moves the start offset to at least `least`, and on over the offsets that are done.
+    pub fn advance_start(&mut self, least: Offset) {
+        self.start = self.start.max(least);
+        let done = self.offsets.within(self.in_flight()).take_while(|it| it.1.is_some_and(is_done));
+        self.start = done.last().map_or(self.start, |it| it.0.end);
+        self.offsets.remove(Offset(0)..self.start);
+        self.untaken.remove(Offset(0)..self.start);
+    }
+
+    /// Applies all acknowledgements or none. Offsets before the start offset are ignored.
+    ///
+    /// # Errors
+    /// [`AcknowledgeError`].
+    pub fn acknowledge(&mut self, owner: &Owner, all: &Acknowledgements, config: &ShareGroupConfig, now: Timestamp) -> Result<(), AcknowledgeError> {
+        for (Acquired { offsets, count }, kind) in self.check(owner, all, config)? {
+            match kind {
+                AcknowledgeType::Gap => self.store(offsets, DeliveryState::Archived, count),
+                AcknowledgeType::Accept => {
+                    self.outcomes.accepted += length(&offsets);
+                    self.store(offsets, DeliveryState::Acknowledged, count);
+                }
+                AcknowledgeType::Release => self.outcomes.released += self.unlock(offsets, count, config),
+                AcknowledgeType::Reject => {
+                    self.outcomes.rejected += length(&offsets);
+                    self.store(offsets, DeliveryState::Archived, count);
+                }
+                AcknowledgeType::Renew => self.offsets.set(offsets, (lock(owner, config, now), count)),
+            }
+        }
+        self.advance_start(self.start);
+        Ok(())
+    }
+
+    /// Releases the locks of a session that has ended, and of its member's earlier sessions.
+    pub fn release(&mut self, ended: &Owner, config: &ShareGroupConfig) {
+        let is_over = |it: &Owner, _| it.member == ended.member && it.session <= ended.session;
+        self.outcomes.released += self.unlock_all(&is_over, config);
+    }
+
+    /// Releases the locks that have timed out.
+    pub fn expire(&mut self, now: Timestamp, config: &ShareGroupConfig) {
+        self.outcomes.expired += self.unlock_all(&|_, deadline| deadline <= now, config);
+    }
+
+    /// The time at which the next lock times out, if there is a lock.
+    pub fn deadline(&self) -> Option<Timestamp> {
+        self.locks().map(|(.., deadline)| deadline).min()
+    }
+
+    /// The first lock, if the window is full and so keeps back records before `end`.
+    pub fn holder(&self, end: Offset, config: &ShareGroupConfig) -> Option<(Acquired, &Owner)> {
+        let in_flight = self.in_flight();
+        let is_full = u64::from(config.locks_max) <= length(&in_flight) && in_flight.end < end;
+        let first = self.locks().next().map(|(acquired, owner, _)| (acquired, owner));
+        first.filter(|_| is_full && self.first_available(in_flight).is_none())
+    }
+
+    /// Whether [`SharePartition::take_change`] has something to give.
+    pub fn has_change(&self) -> bool {
+        self.taken_start != Some(self.start) || self.untaken.count() != 0
+    }
+
+    /// Takes all that has changed since the last call, for the share coordinator.
+    pub fn take_change(&mut self) -> Option<StoredState> {
+        let untaken = self.has_change().then(|| std::mem::take(&mut self.untaken))?;
+        let done = self.offsets.iter().filter(|it| is_done(it.1)).map(|it| length(&it.0));
+        self.taken_start = Some(self.start);
+        Some(StoredState {
+            state_epoch: self.state_epoch,
+            leader_epoch: self.leader_epoch,
+            start: self.taken_start,
+            done_count: i32::try_from(done.sum::<u64>()).unwrap_or(i32::MAX),
+            batches: untaken.iter().map(|(offsets, &(state, count))| StateBatch { offsets, state, count }).collect(),
+        })
+    }
+
+    /// Takes the outcomes since the last call.
+    pub fn take_outcomes(&mut self) -> Outcomes {
+        std::mem::take(&mut self.outcomes)
+    }
+
+    /// The first available offsets with one count, up to `left` of them. The `span` limits only new
+    /// offsets, since those in flight must be done before it has room again.
+    fn next_run(&self, within: Range<Offset>, demand: &Demand, span: u64, left: u64) -> Option<Acquired> {
+        let end = within.end.min(self.in_flight().end.max(self.start + span));
+        let (run, count) = self.first_available(within.start..end)?;
+        let count = count.saturating_add(1);
+        let most = if goes_alone(count, &demand.config) { u64::from(!demand.has_records) } else { length(&run) };
+        Some(Acquired { offsets: run.start..run.start + most.min(left), count }).filter(|it| !it.offsets.is_empty())
+    }
+
+    fn first_available(&self, within: Range<Offset>) -> Option<(Range<Offset>, i16)> {
+        self.offsets.within(within.start.max(self.start)..within.end).find_map(|(run, found)| match found {
+            None => Some((run, 0)),
+            Some((Status::Stored(DeliveryState::Available), count)) => Some((run, *count)),
+            Some(_) => None,
+        })
+    }
+
+    /// Splits acknowledgements along the locks, all of which have to be the member's.
+    fn check(&self, owner: &Owner, all: &Acknowledgements, config: &ShareGroupConfig) -> Result<Vec<(Acquired, AcknowledgeType)>, AcknowledgeError> {
+        let (in_flight, mut unlocked_to, mut checked) = (self.in_flight(), self.start, Vec::new());
+        for (run, kind, end) in all.runs_from(self.start) {
+            if in_flight.is_empty() || run.start < unlocked_to {
+                return Err(AcknowledgeError::NotHeld);
+            }
+            if in_flight.end < end {
+                return Err(AcknowledgeError::NotHandedOut);
+            }
+            for (offsets, found) in self.offsets.within(run.clone()) {
+                match found {
+                    Some((Status::Locked(it, _), count)) if it.member == owner.member => {
+                        checked.push((Acquired { offsets, count: *count }, kind));
+                    }
+                    Some(_) | None => return Err(AcknowledgeError::NotHeld),
+                }
+            }
+            if kind != AcknowledgeType::Renew {
+                unlocked_to = run.end;
+            } else if !config.may_renew {
+                return Err(AcknowledgeError::RenewalIsOff);
+            }
+        }
+        Ok(checked)
+    }
+
+    fn locks(&self) -> impl Iterator<Item = (Acquired, &Owner, Timestamp)> {
+        self.offsets.iter().filter_map(|(offsets, (status, count))| match status {
+            Status::Locked(owner, deadline) => Some((Acquired { offsets, count: *count }, owner, *deadline)),
+            Status::Stored(_) => None,
+        })
+    }
+
+    fn unlock_all(&mut self, is_over: &dyn Fn(&Owner, Timestamp) -> bool, config: &ShareGroupConfig) -> u64 {
+        let over = Vec::from_iter(self.locks().filter(|it| is_over(it.1, it.2)).map(|it| it.0));
+        let records = over.into_iter().map(|it| self.unlock(it.offsets, it.count, config)).sum();
+        self.advance_start(self.start);
+        records
+    }
+
+    /// Ends a delivery without success, and returns the number of its records.
+    fn unlock(&mut self, offsets: Range<Offset>, count: i16, config: &ShareGroupConfig) -> u64 {
+        let records = length(&offsets);
+        if count < config.delivery_count_max {
+            self.store(offsets, DeliveryState::Available, count);
+        } else {
+            self.outcomes.exhausted += records;
+            self.store(offsets, DeliveryState::Archived, count);
+        }
+        records
+    }
+
+    fn store(&mut self, offsets: Range<Offset>, state: DeliveryState, count: i16) {
+        self.offsets.set(offsets.clone(), (Status::Stored(state), count));
+        self.untaken.set(offsets, (state, count));
+    }
+}
+
+/// A record's last attempt is the only record of its fetch, so that a record that crashes its
+/// consumer takes no other with it. With a limit of two, every second attempt would be so slow.
+fn goes_alone(count: i16, config: &ShareGroupConfig) -> bool {
+    2 < config.delivery_count_max && config.delivery_count_max <= count
+}
+
+fn lock(owner: &Owner, config: &ShareGroupConfig, now: Timestamp) -> Status {
+    Status::Locked(owner.clone(), Timestamp(now.0 + i64::from(config.lock_duration_ms)))
+}
+
+fn is_done((status, _): &(Status, i16)) -> bool {
+    matches!(status, Status::Stored(state) if *state != DeliveryState::Available)
+}
+
+fn length(offsets: &Range<Offset>) -> u64 {
+    offsets.end - offsets.start
+}

@@ -1,0 +1,228 @@
+//! Single rules, and seeded histories against a model that has one entry for each offset.
+
+use super::*;
+use crate::coordinator::share::Acknowledgement;
+use crate::coordinator::size::sized;
+
+const ACCEPT: u8 = 1;
+const RELEASE: u8 = 2;
+const RENEW: u8 = 4;
+const LOG_END: u64 = 60;
+
+fn config() -> ShareGroupConfig {
+    ShareGroupConfig { lock_duration_ms: 30, delivery_count_max: 3, locks_max: 12, ..Default::default() }
+}
+
+fn owner(member: u64) -> Owner {
+    Owner { member: member.to_string().into(), session: 1 }
+}
+
+fn demand(member: u64, records_left: u64, is_exact: bool) -> Demand {
+    Demand { owner: owner(member), config: config(), records_left, is_exact, has_records: false, span_max: SPAN_MAX }
+}
+
+fn span(offsets: Range<u64>) -> Range<Offset> {
+    Offset(offsets.start)..Offset(offsets.end)
+}
+
+fn stored(start: Option<Offset>, batches: Vec<StateBatch>) -> StoredState {
+    StoredState { state_epoch: 1, leader_epoch: LeaderEpoch(0), start, done_count: 0, batches }
+}
+
+fn load(state: &StoredState) -> SharePartition {
+    SharePartition::load(state, LeaderEpoch(0), Offset(0))
+}
+
+/// Offers batches of five records, and returns each acquired offset with its count.
+fn fetch(state: &mut SharePartition, mut demand: Demand, now: i64) -> Vec<(u64, i16)> {
+    let mut acquired = Vec::new();
+    for base in (0..LOG_END).step_by(5) {
+        state.acquire(span(base..base + 5), &mut demand, Timestamp(now), &mut acquired);
+    }
+    let each = |it: Acquired| (it.offsets.start.0..it.offsets.end.0).map(move |at| (at, it.count));
+    acquired.into_iter().flat_map(each).collect()
+}
+
+fn acknowledgements(all: &[(i64, i64, &[u8])]) -> Option<Acknowledgements> {
+    let one = |&(first, last, types): &(_, _, &[u8])| Acknowledgement { first, last, types: types.to_vec().into() };
+    Acknowledgements::new(all.iter().map(one).collect(), true)
+}
+
+#[test]
+fn a_chosen_start_offset_is_stored_at_once() {
+    let mut state = SharePartition::load(&stored(None, Vec::new()), LeaderEpoch(0), Offset(7));
+    assert_eq!([state.take_change(), state.take_change()], [Some(stored(Some(Offset(7)), Vec::new())), None]);
+}
+
+#[test]
+fn loaded_holes_are_available_and_ranges_may_cut_through_batches() {
+    let done = StateBatch { offsets: span(3..7), state: DeliveryState::Acknowledged, count: 1 };
+    let released = StateBatch { offsets: span(8..9), state: DeliveryState::Available, count: 1 };
+    let mut state = load(&stored(Some(Offset(2)), vec![done, released]));
+    assert_eq!(fetch(&mut state, demand(0, 2, false), 0), [(2, 1), (7, 1), (8, 2), (9, 1)]);
+}
+
+#[test]
+fn a_bad_acknowledgement_changes_nothing() {
+    let mut state = load(&stored(Some(Offset(0)), Vec::new()));
+    (0..2).for_each(|member| drop(fetch(&mut state, demand(member, 5, true), 0)));
+    let (before, config) = (state.clone(), ShareGroupConfig { may_renew: false, ..config() });
+    for (bad, expected) in [
+        ((3, 2, &[ACCEPT][..]), None),
+        ((0, 2, &[ACCEPT]), None),
+        ((i64::MIN, i64::MAX, &[ACCEPT]), None),
+        ((2, 2, &[]), None),
+        ((2, 2, &[5]), None),
+        ((2, 4, &[ACCEPT, ACCEPT]), None),
+        ((1, 2, &[RELEASE]), Some(AcknowledgeError::NotHeld)),
+        ((4, 5, &[ACCEPT]), Some(AcknowledgeError::NotHeld)),
+        ((2, i64::MAX, &[ACCEPT]), Some(AcknowledgeError::NotHandedOut)),
+        ((2, 2, &[RENEW]), Some(AcknowledgeError::RenewalIsOff)),
+    ] {
+        let all = acknowledgements(&[(-1, 1, &[ACCEPT]), bad]);
+        let outcome = all.map(|it| state.acknowledge(&owner(0), &it, &config, Timestamp(0)));
+        assert_eq!((outcome, &state), (expected.map(Err), &before), "{bad:?}");
+    }
+}
+
+#[test]
+fn a_large_batch_is_cut_to_the_span_and_holds_the_partition_up() {
+    let (mut state, mut acquired) = (load(&stored(None, Vec::new())), Vec::new());
+    state.acquire(span(0..1 << 30), &mut demand(0, 1, false), Timestamp(0), &mut acquired);
+    assert_eq!(acquired, [Acquired { offsets: span(0..SPAN_MAX), count: 1 }]);
+    state.release(&Owner { session: 0, ..owner(0) }, &config());
+    assert_eq!(state.holder(Offset::MAX, &config()), acquired.pop().zip(Some(&owner(0))));
+    assert_eq!(state.holder(Offset(SPAN_MAX), &config()), None);
+}
+
+#[derive(Clone, Copy, Default)]
+struct Entry {
+    count: i16,
+    is_done: bool,
+    /// The member and the deadline.
+    lock: Option<(u64, i64)>,
+}
+
+#[derive(Clone)]
+struct Model(Vec<Entry>);
+
+impl Entry {
+    fn unlock(&mut self, is_done: bool) {
+        (self.lock, self.is_done) = (None, is_done || 3 <= self.count);
+    }
+}
+
+impl Model {
+    fn start(&self) -> u64 {
+        (0..).zip(&self.0).find(|it| !it.1.is_done).map_or(LOG_END, |it| it.0)
+    }
+
+    fn entries(&mut self, offsets: Range<u64>) -> impl Iterator<Item = &mut Entry> {
+        (0..).zip(&mut self.0).filter(move |it| offsets.contains(&it.0)).map(|it| it.1)
+    }
+
+    fn fetch(&mut self, member: u64, mut left: u64, is_exact: bool, now: i64) -> Vec<(u64, i16)> {
+        let touched = (1..).zip(&self.0).filter(|(_, it)| it.is_done || it.count != 0).last();
+        let end = touched.map_or(0, |it| it.0).max(self.start() + 12);
+        let (mut taken, mut skipped_batch) = (Vec::<(u64, i16)>::new(), None);
+        for (at, entry) in (0..).zip(&mut self.0).filter(|(_, it)| !it.is_done && it.lock.is_none()) {
+            let rounds_up = !is_exact && taken.last().is_some_and(|it| it.0 / 5 == at / 5);
+            if entry.count == 2 && !taken.is_empty() {
+                skipped_batch = Some(at / 5);
+            }
+            if skipped_batch != Some(at / 5) && (rounds_up || (left != 0 && at < end)) {
+                (entry.count, entry.lock) = (entry.count + 1, Some((member, now + 30)));
+                taken.push((at, entry.count));
+                left = left.saturating_sub(1);
+                if entry.count == 3 {
+                    break;
+                }
+            }
+        }
+        taken
+    }
+
+    fn acknowledge(&mut self, member: u64, offsets: Range<u64>, types: &[u8], now: i64) -> bool {
+        let (mut next, start) = (self.clone(), self.start());
+        for ((at, kind), entry) in offsets.clone().zip(types.iter().cycle()).zip(next.entries(offsets)) {
+            match *kind {
+                _ if at < start => {}
+                _ if entry.lock.is_none_or(|it| it.0 != member) => return false,
+                RENEW => entry.lock = Some((member, now + 30)),
+                kind => entry.unlock(kind != RELEASE),
+            }
+        }
+        *self = next;
+        true
+    }
+
+    fn unlock_all(&mut self, is_over: impl Fn((u64, i64)) -> bool) {
+        self.0.iter_mut().filter(|it| it.lock.is_some_and(&is_over)).for_each(|it| it.unlock(false));
+    }
+
+    /// A running delivery is not stored, and so not counted.
+    fn stored(&self) -> Model {
+        let unlocked = |it: &Entry| Entry { count: it.count - i16::from(it.lock.is_some()), lock: None, ..*it };
+        Model(self.0.iter().map(unlocked).collect())
+    }
+}
+
+/// Returns the start offset that the history reaches.
+fn check_history(seed: u64) -> u64 {
+    let mut bits = seed;
+    let mut below = |end: u64| {
+        bits = bits.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (bits >> 33) % end
+    };
+    let mut model = Model((0..LOG_END).map(|_| Entry::default()).collect());
+    let (mut durable, mut durable_model) = (stored(Some(Offset(0)), Vec::new()), model.clone());
+    let mut state = load(&durable);
+    for now in 0..300 {
+        let (member, first) = (below(2), (model.start() + below(12)).saturating_sub(2).min(LOG_END - 4));
+        let offsets = first..first + 1 + below(4);
+        match below(40) {
+            0..10 => {
+                let (most, is_exact) = (below(8), below(2) == 0);
+                let expected = model.fetch(member, most, is_exact, now);
+                assert_eq!(fetch(&mut state, demand(member, most, is_exact), now), expected, "seed {seed}");
+            }
+            10..30 => {
+                let each = offsets.clone().take(if below(2) == 0 { 1 } else { 4 });
+                let types = Vec::from_iter(each.map(|_| below(5).to_le_bytes()[0]));
+                let all = [(first.cast_signed(), offsets.end.cast_signed() - 1, &types[..])];
+                let all = acknowledgements(&all).expect("they are well-formed");
+                let outcome = state.acknowledge(&owner(member), &all, &config(), Timestamp(now));
+                assert_eq!(outcome.is_ok(), model.acknowledge(member, offsets, &types, now), "seed {seed}");
+            }
+            30 | 31 => {
+                state.release(&owner(member), &config());
+                model.unlock_all(|it| it.0 == member);
+            }
+            32 => {
+                state.pass_over(span(offsets.clone()));
+                model.entries(offsets).for_each(|it| it.is_done |= it.lock.is_none());
+            }
+            33 => {
+                state.advance_start(Offset(first));
+                model.entries(0..first).for_each(|it| it.unlock(true));
+            }
+            34 | 35 => (state, model) = (load(&durable), durable_model.clone()),
+            _ => {
+                state.take_change().iter().for_each(|it| durable.merge(it));
+                durable_model = model.stored();
+                let done = model.entries(model.start()..LOG_END).map(|it| i32::from(it.is_done));
+                assert_eq!(durable.done_count, done.sum::<i32>(), "seed {seed}");
+            }
+        }
+        state.expire(Timestamp(now), &config());
+        model.unlock_all(|it| it.1 <= now);
+        let deadline = model.0.iter().filter_map(|it| Some(Timestamp(it.lock?.1))).min();
+        assert_eq!((state.start.0, state.deadline()), (model.start(), deadline), "seed {seed}");
+    }
+    model.start()
+}
+
+#[test]
+fn random_events_with_reloads_follow_the_model() {
+    assert_eq!((0..sized(100, 20_000)).map(check_history).max(), Some(LOG_END));
+}

@@ -1,0 +1,185 @@
+//! A broker's share sessions: the partitions that each member fetches, and its next epoch.
+//!
+//! A session ends with the connection that opened it, but its requests may come by any connection.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::NamedPartition;
+
+/// A session counts as so many partitions by itself, beside the bytes of its group's id.
+const SESSION_WEIGHT: usize = 16;
+
+/// Names a session.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct SessionKey {
+    /// The share group.
+    pub group: Arc<str>,
+    /// The member, which nobody checks against the group.
+    pub member: Arc<str>,
+}
+
+/// One member's session.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Session {
+    /// Later sessions have greater numbers.
+    pub number: u64,
+    /// The partitions to fetch, in ascending order.
+    pub partitions: Arc<[NamedPartition]>,
+    connection: u64,
+    next_epoch: i32,
+}
+
+/// Why a request does not fit the sessions.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum SessionError {
+    /// The member has no session.
+    NotFound,
+    /// The session expects another epoch.
+    WrongEpoch,
+    /// The broker has `group.share.max.share.sessions`.
+    TooManySessions,
+    /// The sessions together would have too many partitions.
+    TooManyPartitions,
+}
+
+/// The limits of all sessions together.
+#[derive(Clone, Copy, Debug)]
+pub struct SessionLimits {
+    /// The number of sessions.
+    pub sessions: usize,
+    /// The number of their partitions.
+    pub partitions: usize,
+}
+
+/// All share sessions of a broker.
+#[derive(Default, Debug)]
+pub struct ShareSessions {
+    by_key: BTreeMap<SessionKey, Session>,
+    /// The sessions by their connections and numbers.
+    by_connection: BTreeMap<(u64, u64), SessionKey>,
+    weight: usize,
+    last_number: u64,
+}
+
+impl ShareSessions {
+    /// The number of sessions.
+    pub fn count(&self) -> usize {
+        self.by_key.len()
+    }
+
+    /// Whether the session with this number has neither ended nor been replaced.
+    pub fn is_open(&self, key: &SessionKey, number: u64) -> bool {
+        self.by_key.get(key).is_some_and(|it| it.number == number)
+    }
+
+    /// Opens or replaces a session. A connection gets its `token` with its first session.
+    ///
+    /// # Errors
+    /// A limit is reached, and nothing has changed.
+    pub fn open(&mut self, key: &SessionKey, token: &mut Option<u64>, partitions: Arc<[NamedPartition]>, limits: SessionLimits) -> Result<Session, SessionError> {
+        self.check_room(key, &partitions, limits)?;
+        self.last_number += 1;
+        let (number, connection) = (self.last_number, *token.get_or_insert(self.last_number));
+        Ok(self.replace(key, Session { number, partitions, connection, next_epoch: 1 }))
+    }
+
+    /// Takes a session's next request. Returns the session, and the partitions that are new to it.
+    ///
+    /// # Errors
+    /// [`SessionError`], and nothing has changed.
+    pub fn advance(&mut self, key: &SessionKey, epoch: i32, (named, forgotten): (&[NamedPartition], &[NamedPartition]), limits: SessionLimits) -> Result<(Session, Vec<NamedPartition>), SessionError> {
+        let session = self.by_key.get_mut(key).ok_or(SessionError::NotFound)?;
+        if session.next_epoch != epoch {
+            return Err(SessionError::WrongEpoch);
+        }
+        let next_epoch = epoch.checked_add(1).unwrap_or(1);
+        let added = named.iter().filter(|it| session.partitions.binary_search(it).is_err());
+        let added = Vec::from_iter(added.copied());
+        if added.is_empty() && forgotten.is_empty() {
+            session.next_epoch = next_epoch;
+            return Ok((session.clone(), added));
+        }
+        let mut partitions = BTreeSet::new();
+        partitions.extend(session.partitions.iter().chain(&added).copied());
+        forgotten.iter().for_each(|it| _ = partitions.remove(it));
+        let next = Session { partitions: partitions.into_iter().collect(), next_epoch, ..*session };
+        self.check_room(key, &next.partitions, limits)?;
+        Ok((self.replace(key, next), added))
+    }
+
+    /// Ends a session.
+    pub fn close(&mut self, key: &SessionKey) -> Option<Session> {
+        let session = self.by_key.remove(key)?;
+        self.by_connection.remove(&(session.connection, session.number));
+        self.weight -= weight(key, &session.partitions);
+        Some(session)
+    }
+
+    /// Ends the sessions that a connection has opened, and returns their keys and numbers.
+    pub fn close_connection(&mut self, token: u64) -> Vec<(SessionKey, u64)> {
+        let own = self.by_connection.range((token, 0)..=(token, u64::MAX));
+        let own = Vec::from_iter(own.map(|((_, number), key)| (key.clone(), *number)));
+        own.iter().for_each(|(key, _)| drop(self.close(key)));
+        own
+    }
+
+    fn check_room(&self, key: &SessionKey, partitions: &[NamedPartition], limits: SessionLimits) -> Result<(), SessionError> {
+        let before = self.by_key.get(key).map(|it| weight(key, &it.partitions));
+        if before.is_none() && limits.sessions <= self.count() {
+            return Err(SessionError::TooManySessions);
+        }
+        let after = self.weight - before.unwrap_or(0) + weight(key, partitions);
+        if after <= limits.partitions { Ok(()) } else { Err(SessionError::TooManyPartitions) }
+    }
+
+    fn replace(&mut self, key: &SessionKey, session: Session) -> Session {
+        self.close(key);
+        self.weight += weight(key, &session.partitions);
+        self.by_connection.insert((session.connection, session.number), key.clone());
+        self.by_key.insert(key.clone(), session.clone());
+        session
+    }
+}
+
+fn weight(key: &SessionKey, partitions: &[NamedPartition]) -> usize {
+    SESSION_WEIGHT + key.group.len() / size_of::<NamedPartition>() + partitions.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+use crate::units::TopicId;
+
+    const LIMITS: SessionLimits = SessionLimits { sessions: 1, partitions: SESSION_WEIGHT + 2 };
+
+    fn key(member: &str) -> SessionKey {
+        SessionKey { group: "jobs".into(), member: member.into() }
+    }
+
+    #[test]
+    fn the_end_of_an_old_connection_leaves_the_new_session() {
+        let mut sessions = ShareSessions::default();
+        let mut open = |member| sessions.open(&key(member), &mut None, Arc::new([]), LIMITS);
+        let opened = ["a", "a", "b"].map(|member| open(member).map(|it| it.connection));
+        assert_eq!(opened, [Ok(1), Ok(2), Err(SessionError::TooManySessions)]);
+        assert_eq!(sessions.close_connection(1), []);
+        assert_eq!([1, 2].map(|it| sessions.is_open(&key("a"), it)), [false, true]);
+        assert_eq!(sessions.close_connection(2), [(key("a"), 2)]);
+        assert_eq!((sessions.count(), sessions.weight), (0, 0));
+    }
+
+    #[test]
+    fn a_refused_request_changes_neither_epoch_nor_partitions() {
+        let (mut sessions, [a, b, c]) = (ShareSessions::default(), [0, 1, 2].map(|it| (TopicId::ZERO, it)));
+        sessions.open(&key("a"), &mut None, Arc::new([b]), LIMITS).expect("there is room");
+        let mut advance = |epoch, named: &[_], forgotten: &[_]| {
+            let advanced = sessions.advance(&key("a"), epoch, (named, forgotten), LIMITS);
+            advanced.map(|(session, added)| (session.partitions.to_vec(), added))
+        };
+        assert_eq!(advance(2, &[c], &[]), Err(SessionError::WrongEpoch));
+        assert_eq!(advance(1, &[a, c], &[]), Err(SessionError::TooManyPartitions));
+        assert_eq!(advance(1, &[a, b], &[]), Ok((vec![a, b], vec![a])));
+        assert_eq!(advance(2, &[c], &[a]), Ok((vec![b, c], vec![c])));
+    }
+}

@@ -23,8 +23,8 @@ use crate::wire::error::WireError;
 use crate::wire::fetch::FetchRequest;
 use crate::wire::frame::{self, CONTROL_BYTES_AT_ONCE, RequestHeader};
 use crate::wire::guard::{self, REQUEST_ELEMENTS_MAX};
-use crate::wire::{share_fetch, share_state};
 use crate::wire::versions::{self, api as key};
+use crate::wire::{share_fetch, share_state};
 
 impl Service for BrokerShard {
     fn is_pipelined(&self, frame: &[u8]) -> bool {
@@ -66,7 +66,9 @@ impl Service for BrokerShard {
                 }
                 Err(error) => close(Some(&header), &error),
             },
-            key::SHARE_FETCH | key::SHARE_ACKNOWLEDGE => share_fetch(self, header, connection, body),
+            key::SHARE_FETCH | key::SHARE_ACKNOWLEDGE => {
+                share_fetch(self, header, connection, body)
+            }
             _ if body.len() > CONTROL_BYTES_AT_ONCE => {
                 let (broker, connection) = (self.clone(), connection.clone());
                 Reply::Later(Box::pin(answer_large(broker, header, connection, body)))
@@ -128,7 +130,12 @@ fn decode_fetch(
     check_count(broker, u64_of(request.partitions.len())).map(|()| request)
 }
 
-fn share_fetch(broker: &Rc<BrokerShard>, header: RequestHeader, connection: &ConnectionInfo, body: BytesMut) -> Reply {
+fn share_fetch(
+    broker: &Rc<BrokerShard>,
+    header: RequestHeader,
+    connection: &ConnectionInfo,
+    body: BytesMut,
+) -> Reply {
     let budget = broker.shared.config.memory.share(MemoryUse::RequestElements);
     let elements_max = budget.unwrap_or(u64::MAX).min(REQUEST_ELEMENTS_MAX);
     match share_fetch::ShareRequest::decode(&header, body, elements_max) {

@@ -28,4 +28,3 @@ pub struct Acknowledgement {
     /// One type for all offsets, or one for each.
     pub types: Bytes,
 }
-

@@ -208,7 +208,8 @@ pub async fn send(
                 bytes = 0;
             },
             AnswerPart::Bytes(large) if JOINED_BYTES_MAX < large.len() => {
-                send_gathered(transport, std::mem::take(&mut gathered), !transport.is_encrypted()).await?;
+                send_gathered(transport, std::mem::take(&mut gathered), !transport.is_encrypted())
+                    .await?;
                 transport.send(large).await?;
                 progress();
                 bytes = 0;

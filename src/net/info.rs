@@ -35,10 +35,21 @@ pub(super) struct State {
 }
 
 impl ConnectionInfo {
-    pub(super) fn new(peer: SocketAddr, id: u64, socket: Weak<OwnedFd>, peer_state: PeerState) -> ConnectionInfo {
+    pub(super) fn new(
+        peer: SocketAddr,
+        id: u64,
+        socket: Weak<OwnedFd>,
+        peer_state: PeerState,
+    ) -> ConnectionInfo {
         let (muted_until, affinity, session, request_memory) = Default::default();
-        let state =
-            State { socket, muted_until, affinity, session, request_memory, peer_state: peer_state.into() };
+        let state = State {
+            socket,
+            muted_until,
+            affinity,
+            session,
+            request_memory,
+            peer_state: peer_state.into(),
+        };
         ConnectionInfo { peer, id, state: Rc::new(state) }
     }
 

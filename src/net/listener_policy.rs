@@ -76,7 +76,14 @@ impl PeerState {
     pub fn new(policy: Arc<ListenerPolicy>) -> PeerState {
         let pending = |_| Admission::Pending(Instant::now() + policy.timeout);
         let admission = policy.login_bytes_max.map_or(Admission::Granted, pending);
-        PeerState { policy, principal: ANONYMOUS.into(), admission, login: None, notes: None, token: None }
+        PeerState {
+            policy,
+            principal: ANONYMOUS.into(),
+            admission,
+            login: None,
+            notes: None,
+            token: None,
+        }
     }
 
     /// For the next shard.

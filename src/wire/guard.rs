@@ -179,7 +179,8 @@ mod tests {
     #[test]
     fn every_api_but_those_walked_by_hand_has_a_schema() {
         for range in super::super::versions::ADVERTISED {
-            let walked = [api::PRODUCE, api::FETCH, api::SHARE_FETCH, api::SHARE_ACKNOWLEDGE].contains(&range.key);
+            let walked = [api::PRODUCE, api::FETCH, api::SHARE_FETCH, api::SHARE_ACKNOWLEDGE]
+                .contains(&range.key);
             assert_eq!(request_fields(range.key).is_none(), walked, "{}", range.name);
         }
     }

@@ -115,7 +115,11 @@ impl ShareRequest {
     ///
     /// # Errors
     /// [`WireError`].
-    pub fn decode(header: &RequestHeader, body: BytesMut, elements_max: u64) -> Result<ShareRequest, WireError> {
+    pub fn decode(
+        header: &RequestHeader,
+        body: BytesMut,
+        elements_max: u64,
+    ) -> Result<ShareRequest, WireError> {
         let mut body = Body { reader: Reader::new(body, true), elements: 0, elements_max };
         let (group, member) = (body.id("group id")?, body.id("member id")?);
         let (reader, is_fetch) = (&mut body.reader, header.api_key == api::SHARE_FETCH);
@@ -134,7 +138,9 @@ impl ShareRequest {
             request.is_exact = is_fetch && reader.i8("acquire mode")? == RECORD_LIMIT_MODE;
             request.is_renewal = reader.i8("is renewal")? != 0;
         }
-        body.partitions(&mut |body, name| body.acknowledgements(request.partitions.entry(name).or_default()))?;
+        body.partitions(&mut |body, name| {
+            body.acknowledgements(request.partitions.entry(name).or_default())
+        })?;
         if is_fetch {
             body.partitions(&mut |_, name| {
                 request.forgotten.push(name);
@@ -162,7 +168,10 @@ impl Body {
         if count <= limit { Ok(length) } else { Err(WireError::TooMany { what, count, limit }) }
     }
 
-    fn partitions(&mut self, rest: &mut dyn FnMut(&mut Body, NamedPartition) -> Result<(), WireError>) -> Result<(), WireError> {
+    fn partitions(
+        &mut self,
+        rest: &mut dyn FnMut(&mut Body, NamedPartition) -> Result<(), WireError>,
+    ) -> Result<(), WireError> {
         for _ in 0..self.array("topics")? {
             let topic = self.reader.topic_id("topic id")?;
             for _ in 0..self.array("partitions")? {
@@ -204,7 +213,8 @@ impl ShareAnswer {
     /// [`WireError::AnswerTooLarge`].
     pub fn encode(&self, header: &RequestHeader) -> Result<Vec<Bytes>, WireError> {
         let (is_fetch, mut cuts) = (header.api_key == api::SHARE_FETCH, Vec::new());
-        let mut writer = Writer::answer(header.correlation_id, true, 64 * (1 + self.partitions.len()));
+        let mut writer =
+            Writer::answer(header.correlation_id, true, 64 * (1 + self.partitions.len()));
         writer.i32(self.throttle_ms);
         put_error(&mut writer, self.error, None);
         if is_fetch || RENEWAL_FROM <= header.version {
@@ -220,7 +230,14 @@ impl ShareAnswer {
             for ((_, index), partition) in topic {
                 writer.i32(*index);
                 let at = partition.encode(&mut writer, is_fetch)?;
-                cuts.extend(partition.delivery.batches.iter().filter(|it| !it.is_empty()).map(|it| (at, it.clone())));
+                cuts.extend(
+                    partition
+                        .delivery
+                        .batches
+                        .iter()
+                        .filter(|it| !it.is_empty())
+                        .map(|it| (at, it.clone())),
+                );
             }
             writer.no_tags();
         }

@@ -5,8 +5,8 @@ use super::topology::Topology;
 use crate::broker::state::BrokerShard;
 use crate::net::ConnectionInfo;
 use crate::units::{BrokerId, LeaderEpoch, PartitionId};
-use crate::wire::share_fetch::ShareAnswer;
 use crate::wire::error::ErrorCode;
+use crate::wire::share_fetch::ShareAnswer;
 use crate::wire::topics::{CurrentLeader, NodeEndpoint, TopicGroup, TopicKey};
 use crate::wire::{fetch, produce};
 

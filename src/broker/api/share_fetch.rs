@@ -2,8 +2,9 @@
 //!
 //! - A request first continues its session, then has its acknowledgements made durable, and then,
 //!   if it is a ShareFetch, acquires `records`.
-//! - Epoch 0 opens a session. Epoch -1 closes it and releases its locks, after the acknowledgements.
-//! - A client that is over its byte rate acquires nothing, and so uses no attempts up.
+//! - Epoch 0 opens a session. Epoch -1 closes it and releases its locks, after the
+//! acknowledgements. - A client that is over its byte rate acquires nothing, and so uses no
+//! attempts up.
 
 mod records;
 
@@ -15,12 +16,15 @@ use super::caller::Caller;
 use super::leader_hints::Hints;
 use super::throttle;
 use crate::broker::authorization::Resource;
-use crate::format::acl::Operation;
 use crate::broker::shares::acknowledge::{Member, Unconfirmed};
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::{Location, UNRESPONSIVE};
 use crate::config::MemoryUse;
-use crate::coordinator::share::{AcknowledgeError, Acknowledgement, Acknowledgements, NamedPartition, Session, SessionError, SessionKey, SessionLimits};
+use crate::coordinator::share::{
+    AcknowledgeError, Acknowledgement, Acknowledgements, NamedPartition, Session, SessionError,
+    SessionKey, SessionLimits,
+};
+use crate::format::acl::Operation;
 use crate::net::{Answer, AnswerPart, ConnectionInfo};
 use crate::wire::error::ErrorCode;
 use crate::wire::frame::RequestHeader;
@@ -47,7 +51,12 @@ struct Call<'a> {
 }
 
 /// Answers a request of either API.
-pub async fn answer(broker: Rc<BrokerShard>, header: RequestHeader, connection: ConnectionInfo, request: ShareRequest) -> Answer {
+pub async fn answer(
+    broker: Rc<BrokerShard>,
+    header: RequestHeader,
+    connection: ConnectionInfo,
+    request: ShareRequest,
+) -> Answer {
     broker.served().await;
     let (broker, header) = (&broker, &header);
     let caller = Caller::new(broker, &connection, header.api_key);
@@ -61,7 +70,8 @@ pub async fn answer(broker: Rc<BrokerShard>, header: RequestHeader, connection: 
         Err(code) => {
             // Clients repeat this request without a pause.
             if code == ErrorCode::ShareSessionLimitReached {
-                let pause = tokio::time::sleep(patience(broker, request.limits.unwrap_or_default()));
+                let pause =
+                    tokio::time::sleep(patience(broker, request.limits.unwrap_or_default()));
                 broker.stopping.unless_closing(pause).await;
             }
             ShareAnswer { error: Some(code), ..ShareAnswer::default() }
@@ -73,7 +83,11 @@ pub async fn answer(broker: Rc<BrokerShard>, header: RequestHeader, connection: 
     }
 }
 
-fn check(broker: &BrokerShard, caller: Caller<'_>, request: &ShareRequest) -> Result<SessionKey, ErrorCode> {
+fn check(
+    broker: &BrokerShard,
+    caller: Caller<'_>,
+    request: &ShareRequest,
+) -> Result<SessionKey, ErrorCode> {
     if !broker.image().has_share_groups() {
         return Err(ErrorCode::UnsupportedVersion);
     }
@@ -88,11 +102,20 @@ fn check(broker: &BrokerShard, caller: Caller<'_>, request: &ShareRequest) -> Re
 }
 
 /// Returns the session, and the partitions that the request adds to it.
-fn continue_session(broker: &BrokerShard, connection: &ConnectionInfo, key: &SessionKey, request: &ShareRequest) -> Result<(Session, Vec<NamedPartition>), SessionError> {
+fn continue_session(
+    broker: &BrokerShard,
+    connection: &ConnectionInfo,
+    key: &SessionKey,
+    request: &ShareRequest,
+) -> Result<(Session, Vec<NamedPartition>), SessionError> {
     let (config, is_fetch) = (broker.config(), request.limits.is_some());
     let limits = SessionLimits {
         sessions: config.coordinators.shares.sessions_max,
-        partitions: broker.shared.config.memory.limit(MemoryUse::ShareSessionPartitions, SESSION_PARTITIONS_MAX),
+        partitions: broker
+            .shared
+            .config
+            .memory
+            .limit(MemoryUse::ShareSessionPartitions, SESSION_PARTITIONS_MAX),
     };
     let named = Vec::from_iter(request.partitions.keys().copied().filter(|_| is_fetch));
     let mut sessions = broker.shared.share_sessions();
@@ -142,7 +165,8 @@ impl Call<'_> {
             self.answer.throttle_ms = throttle::delivered(broker, header, 0, connection);
             if self.answer.throttle_ms == 0 {
                 let (deadline, is_exact) = (began + patience(broker, limits), request.is_exact);
-                self.fetch(records::Asked { limits, deadline, is_exact, epoch: request.epoch }).await;
+                self.fetch(records::Asked { limits, deadline, is_exact, epoch: request.epoch })
+                    .await;
                 let bytes = self.answer.records_length().0;
                 self.answer.throttle_ms = throttle::delivered(broker, header, bytes, connection);
             }
@@ -151,42 +175,62 @@ impl Call<'_> {
         self.answer
     }
 
-    async fn acknowledge(&mut self, member: &Member, named: BTreeMap<NamedPartition, Vec<Acknowledgement>>, is_renewal: bool) {
+    async fn acknowledge(
+        &mut self,
+        member: &Member,
+        named: BTreeMap<NamedPartition, Vec<Acknowledgement>>,
+        is_renewal: bool,
+    ) {
         let mut by_shard = vec![Vec::new(); self.broker.shared.shards];
         for (name, all) in named {
             let is_empty = all.is_empty();
             match (self.locate(name), Acknowledgements::new(all, is_renewal)) {
-                (Ok(_) | Err(ErrorCode::NotLeaderOrFollower), _) if is_empty => self.confirm(name, Ok(())),
+                (Ok(_) | Err(ErrorCode::NotLeaderOrFollower), _) if is_empty => {
+                    self.confirm(name, Ok(()))
+                }
                 (Ok(location), Some(all)) => by_shard[location.shard].push((location, all)),
                 (Err(code @ ErrorCode::UnknownTopicId), _) | (Err(code), Some(_)) => {
                     self.confirm(name, Err(Unconfirmed::Failed(code)));
                 }
-                (_, None) => self.confirm(name, Err(Unconfirmed::Failed(ErrorCode::InvalidRequest))),
+                (_, None) => {
+                    self.confirm(name, Err(Unconfirmed::Failed(ErrorCode::InvalidRequest)))
+                }
             }
         }
         let parts = by_shard.into_iter().enumerate().filter(|(_, all)| !all.is_empty());
         let asked = Vec::from_iter(parts.map(|(shard, all)| {
-            let (names, member) = (Vec::from_iter(all.iter().map(|it| name_of(it.0))), member.clone());
+            let (names, member) =
+                (Vec::from_iter(all.iter().map(|it| name_of(it.0))), member.clone());
             (names, self.broker.peers.ask(shard, move |broker| member.acknowledge(&broker, all)))
         }));
         for (names, asked) in asked {
             let mut outcomes = asked.await.unwrap_or_default().into_iter();
             for name in names {
-                self.confirm(name, outcomes.next().unwrap_or(Err(Unconfirmed::Failed(UNRESPONSIVE))));
+                self.confirm(
+                    name,
+                    outcomes.next().unwrap_or(Err(Unconfirmed::Failed(UNRESPONSIVE))),
+                );
             }
         }
     }
 
     fn confirm(&mut self, name: NamedPartition, outcome: Result<(), Unconfirmed>) {
         use AcknowledgeError::{NotHandedOut, NotHeld};
-        let was_fetched = || self.session.partitions.binary_search(&name).is_ok() && self.added.binary_search(&name).is_err();
+        let was_fetched = || {
+            self.session.partitions.binary_search(&name).is_ok()
+                && self.added.binary_search(&name).is_err()
+        };
         let answer = self.answer.partitions.entry(name).or_default();
         let (code, cause) = match outcome {
             Ok(()) => return,
             Err(Unconfirmed::Failed(code)) => (code, None),
-            Err(Unconfirmed::Refused(NotHandedOut)) => (ErrorCode::InvalidRequest, Some(NotHandedOut)),
+            Err(Unconfirmed::Refused(NotHandedOut)) => {
+                (ErrorCode::InvalidRequest, Some(NotHandedOut))
+            }
             Err(Unconfirmed::Refused(cause)) => (ErrorCode::InvalidRecordState, Some(cause)),
-            Err(Unconfirmed::NotLoaded) if was_fetched() => (ErrorCode::InvalidRecordState, Some(NotHeld)),
+            Err(Unconfirmed::NotLoaded) if was_fetched() => {
+                (ErrorCode::InvalidRecordState, Some(NotHeld))
+            }
             Err(Unconfirmed::NotLoaded) => (ErrorCode::UnknownTopicOrPartition, None),
         };
         answer.acknowledge_error = Some(code);

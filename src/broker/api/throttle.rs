@@ -46,7 +46,12 @@ pub fn fetched(
 }
 
 /// Counts records that a share consumer has acquired. They are sent even if it has to wait.
-pub fn delivered(broker: &BrokerShard, header: &RequestHeader, bytes: u64, connection: &ConnectionInfo) -> i32 {
+pub fn delivered(
+    broker: &BrokerShard,
+    header: &RequestHeader,
+    bytes: u64,
+    connection: &ConnectionInfo,
+) -> i32 {
     let Some(limit) = limit(broker, CONSUMER_BYTE_RATE, header, connection) else { return 0 };
     mute(connection, meters(broker).record(&limit, bytes, broker.uptime_ms()))
 }

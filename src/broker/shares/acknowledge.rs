@@ -7,7 +7,9 @@ use std::sync::atomic::Ordering;
 use super::{find, key_of, uptime};
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::Location;
-use crate::coordinator::share::{AcknowledgeError, Acknowledgements, Owner, SessionKey, ShareGroupConfig};
+use crate::coordinator::share::{
+    AcknowledgeError, Acknowledgements, Owner, SessionKey, ShareGroupConfig,
+};
 use crate::shard::runtime;
 use crate::wire::error::ErrorCode;
 
@@ -29,7 +31,11 @@ pub enum Unconfirmed {
 }
 
 impl Member {
-    pub fn new(broker: &BrokerShard, SessionKey { group, member }: SessionKey, session: u64) -> Member {
+    pub fn new(
+        broker: &BrokerShard,
+        SessionKey { group, member }: SessionKey,
+        session: u64,
+    ) -> Member {
         Member { config: broker.share_config(&group), group, owner: Owner { member, session } }
     }
 
@@ -37,12 +43,19 @@ impl Member {
     ///
     /// It also waits for earlier changes, because an offset before the start offset counts as
     /// acknowledged, and that start offset may not be stored yet.
-    pub fn acknowledge(&self, broker: &BrokerShard, all: Vec<(Location, Acknowledgements)>) -> impl Future<Output = Vec<Result<(), Unconfirmed>>> + use<> {
+    pub fn acknowledge(
+        &self,
+        broker: &BrokerShard,
+        all: Vec<(Location, Acknowledgements)>,
+    ) -> impl Future<Output = Vec<Result<(), Unconfirmed>>> + use<> {
         let now = uptime(broker);
         let applied = Vec::from_iter(all.into_iter().map(|(location, all)| {
-            let found = find(broker, &key_of(&self.group, location)).map_err(Unconfirmed::Failed)?;
+            let found =
+                find(broker, &key_of(&self.group, location)).map_err(Unconfirmed::Failed)?;
             let loaded = found.1.ok_or(Unconfirmed::NotLoaded)?;
-            let outcome = broker.shares.update(&loaded, |it| it.acknowledge(&self.owner, &all, &self.config, now));
+            let outcome = broker
+                .shares
+                .update(&loaded, |it| it.acknowledge(&self.owner, &all, &self.config, now));
             outcome.ok_or(Unconfirmed::NotLoaded)?.map_err(Unconfirmed::Refused)?;
             // A renewal brings a deadline forward if the group's lock duration was lowered.
             loaded.work.notify_one();
@@ -66,10 +79,11 @@ impl Member {
         let ask = |shard| {
             let Member { group, owner, config } = self.clone();
             broker.peers.ask(shard, move |broker| {
-                let writes = Vec::from_iter(broker.shares.of_group(&group).into_iter().map(|loaded| {
-                    broker.shares.update(&loaded, |it| it.release(&owner, &config));
-                    loaded.durable()
-                }));
+                let writes =
+                    Vec::from_iter(broker.shares.of_group(&group).into_iter().map(|loaded| {
+                        broker.shares.update(&loaded, |it| it.release(&owner, &config));
+                        loaded.durable()
+                    }));
                 async move {
                     for write in writes {
                         write.await;

@@ -1,7 +1,8 @@
 //! The task of one share-partition: it loads the state, writes its changes and times its locks out.
 //!
 //! One write is in flight, and all that changes meanwhile becomes the next. After a failed write
-//! nobody knows what is stored, so the share-partition is unloaded and the next fetch loads it anew.
+//! nobody knows what is stored, so the share-partition is unloaded and the next fetch loads it
+//! anew.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -57,14 +58,23 @@ async fn run(broker: Rc<BrokerShard>, loaded: Rc<Loaded>, latest: Offset) {
         pause = (2 * pause).min(RETRY_AFTER_MAX);
     }
     if let Err(code) = serve(&broker, &loaded).await {
-        report(&broker, &loaded.key, "delivers records again, since their state was not stored", code);
+        report(
+            &broker,
+            &loaded.key,
+            "delivers records again, since their state was not stored",
+            code,
+        );
     }
     broker.shares.unload(&loaded);
 }
 
 /// A start offset that the leader chooses is stored before any record is handed out. The next
 /// leader would otherwise choose a later one, and skip the records between them.
-async fn load(broker: &Rc<BrokerShard>, loaded: &Loaded, latest: Offset) -> Result<SharePartition, ErrorCode> {
+async fn load(
+    broker: &Rc<BrokerShard>,
+    loaded: &Loaded,
+    latest: Offset,
+) -> Result<SharePartition, ErrorCode> {
     let stored = share_state::read(broker, &loaded.key, loaded.leader_epoch).await?;
     let (partition, _) = find(broker, &loaded.key)?;
     let start = match (stored.start, broker.share_config(&loaded.key.group).reset) {
@@ -114,7 +124,8 @@ async fn serve(broker: &Rc<BrokerShard>, loaded: &Loaded) -> Result<(), ErrorCod
     Ok(())
 }
 
-/// Unloads a share-partition that is idle or of an earlier leadership, and returns whether it stays.
+/// Unloads a share-partition that is idle or of an earlier leadership, and returns whether it
+/// stays.
 fn is_wanted(broker: &BrokerShard, loaded: &Loaded) -> bool {
     let is_idle = IDLE_MAX <= loaded.last_used.get().elapsed() && loaded.is_at_rest();
     if is_idle || find(broker, &loaded.key).is_err() {

@@ -60,7 +60,9 @@ impl Fetcher {
         for wanted in wanted {
             let mut delivery = Delivery::default();
             match self.visit_one(broker, wanted, &mut delivery).await {
-                _ if !delivery.acquired.is_empty() => outcomes.push((wanted.location, Ok(delivery))),
+                _ if !delivery.acquired.is_empty() => {
+                    outcomes.push((wanted.location, Ok(delivery)))
+                }
                 Err(code) => outcomes.push((wanted.location, Err(code))),
                 Ok(()) => {}
             }
@@ -74,7 +76,10 @@ impl Fetcher {
         for wanted in wanted {
             let key = key_of(&self.session.group, wanted.location);
             let Ok((partition, loaded)) = find(broker, &key) else { return };
-            let Some(loaded) = loaded else { deadline = deadline.min(Instant::now() + FAILED_PAUSE); continue; };
+            let Some(loaded) = loaded else {
+                deadline = deadline.min(Instant::now() + FAILED_PAUSE);
+                continue;
+            };
             let end = self.end_of(&partition);
             if self.wanted(broker, &loaded, Offset(0)..end).is_some() {
                 deadline = deadline.min(loaded.paused_until.get());
@@ -84,7 +89,8 @@ impl Fetcher {
             watch.add(partition, if is_open { end } else { Offset::MAX });
             all.push(loaded);
         }
-        let has_loaded = self.has_met_loading && all.iter().all(|it| it.stage.get() != Stage::Loading);
+        let has_loaded =
+            self.has_met_loading && all.iter().all(|it| it.stage.get() != Stage::Loading);
         if has_loaded || deadline <= Instant::now() {
             return;
         }
@@ -97,7 +103,12 @@ impl Fetcher {
         }
     }
 
-    async fn visit_one(&mut self, broker: &Rc<BrokerShard>, wanted: &Wanted, delivery: &mut Delivery) -> Result<(), ErrorCode> {
+    async fn visit_one(
+        &mut self,
+        broker: &Rc<BrokerShard>,
+        wanted: &Wanted,
+        delivery: &mut Delivery,
+    ) -> Result<(), ErrorCode> {
         let key = key_of(&self.session.group, wanted.location);
         let (partition, mut loaded) = find(broker, &key)?;
         if partition.cell.log().check_readable().is_err() || partition.refuses_reads() {
@@ -133,9 +144,16 @@ impl Fetcher {
     }
 
     /// Reads and acquires in turns. The state decides after each read, as it may have changed.
-    async fn acquire(&mut self, broker: &BrokerShard, partition: &Partition, loaded: &Loaded, delivery: &mut Delivery) -> Result<(), Miss> {
+    async fn acquire(
+        &mut self,
+        broker: &BrokerShard,
+        partition: &Partition,
+        loaded: &Loaded,
+        delivery: &mut Delivery,
+    ) -> Result<(), Miss> {
         let _alone = loaded.reading.lock().await;
-        let (mut rest, is_committed) = (Offset(0)..self.end_of(partition), self.demand.config.is_committed);
+        let (mut rest, is_committed) =
+            (Offset(0)..self.end_of(partition), self.demand.config.is_committed);
         for _ in 0..READS_MAX {
             let Some(wanted) = self.wanted(broker, loaded, rest.clone()) else { break };
             let allowance = broker.shared.copies.allowance();
@@ -153,7 +171,8 @@ impl Fetcher {
             }
             let found = read.run().await?;
             // The release at a session's end would miss the locks that are taken after it.
-            let is_open = broker.shared.share_sessions().is_open(&self.session, self.demand.owner.session);
+            let is_open =
+                broker.shared.share_sessions().is_open(&self.session, self.demand.owner.session);
             if !is_open || partition.leadership() != Some(loaded.leader_epoch) {
                 break;
             }
@@ -172,7 +191,14 @@ impl Fetcher {
 
     /// Acquires from the batches of a read at the start of `rest`, and archives the offsets that
     /// have no records for consumers. Returns the offset at which the next read may begin.
-    fn take(&mut self, state: &mut SharePartition, batches: &Batches, mut rest: Range<Offset>, now: Timestamp, delivery: &mut Delivery) -> Result<Offset, Miss> {
+    fn take(
+        &mut self,
+        state: &mut SharePartition,
+        batches: &Batches,
+        mut rest: Range<Offset>,
+        now: Timestamp,
+        delivery: &mut Delivery,
+    ) -> Result<Offset, Miss> {
         let mut next = Some(batches.at(0).ok_or(Miss::Failed)?);
         let mut piece = 0..0;
         while let Some(Batch { range, offsets, is_deliverable }) = next
@@ -197,7 +223,12 @@ impl Fetcher {
         Ok(rest.start)
     }
 
-    fn wanted(&mut self, broker: &BrokerShard, loaded: &Loaded, within: Range<Offset>) -> Option<Range<Offset>> {
+    fn wanted(
+        &mut self,
+        broker: &BrokerShard,
+        loaded: &Loaded,
+        within: Range<Offset>,
+    ) -> Option<Range<Offset>> {
         loaded.look(|state| {
             self.demand.span_max = broker.shares.span_max(state);
             state.wanted(within, &self.demand)
@@ -205,7 +236,11 @@ impl Fetcher {
     }
 
     fn reader_end(&self) -> ReaderEnd {
-        if self.demand.config.is_committed { ReaderEnd::LastStable } else { ReaderEnd::HighWatermark }
+        if self.demand.config.is_committed {
+            ReaderEnd::LastStable
+        } else {
+            ReaderEnd::HighWatermark
+        }
     }
 
     fn end_of(&self, partition: &Partition) -> Offset {

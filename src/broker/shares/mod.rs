@@ -23,7 +23,10 @@ use crate::units::Timestamp;
 use crate::wire::error::ErrorCode;
 
 /// A partition that this shard leads, and the group's share-partition if it is of that leadership.
-fn find(broker: &BrokerShard, key: &ShareKey) -> Result<(Partition, Option<Rc<Loaded>>), ErrorCode> {
+fn find(
+    broker: &BrokerShard,
+    key: &ShareKey,
+) -> Result<(Partition, Option<Rc<Loaded>>), ErrorCode> {
     let partition = broker.led_partition(broker.location_of(key.topic, key.partition));
     let epoch = partition.as_ref().ok().and_then(Partition::leadership);
     let mut loaded = broker.shares.get(key);

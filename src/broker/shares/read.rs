@@ -72,7 +72,8 @@ impl Read<'_> {
             let may_lack = log.is_complete(Offset(self.end.0 - 1)) || log.has_corrupt_ranges();
             return may_lack.then_some(Found::Gap(self.end)).ok_or(Miss::Pending);
         };
-        let aborted = self.is_committed.then(|| self.partition.aborted_in(self.wanted.start, &slice));
+        let aborted =
+            self.is_committed.then(|| self.partition.aborted_in(self.wanted.start, &slice));
         let charge = self.broker.shared.copies.charge(slice.length);
         let bytes = slice.read_into(BytesMut::zeroed(usize_of(slice.length.0))).await;
         let bytes = charge.attach(bytes.map_err(|it| self.miss(it))?);
@@ -158,11 +159,18 @@ impl Batches {
 
 /// The first offset at or after a time. The local search comes first, so that a segment that is
 /// evicted meanwhile is not passed over.
-pub async fn first_from(broker: &BrokerShard, partition: &Partition, time: Timestamp) -> Result<Option<Offset>, ErrorCode> {
+pub async fn first_from(
+    broker: &BrokerShard,
+    partition: &Partition,
+    time: Timestamp,
+) -> Result<Option<Offset>, ErrorCode> {
     const FAILED: ErrorCode = ErrorCode::KafkaStorageError;
     let mut found = partition.offset_for_timestamp(time).await.or(Err(FAILED))?;
     let may_be_remote = partition.cell.log().may_have_remote_time(time);
-    if may_be_remote && let Some(reader) = RemoteReader::new(broker.shared.tier.as_ref().ok_or(FAILED)?, partition) {
+    if may_be_remote
+        && let Some(reader) =
+            RemoteReader::new(broker.shared.tier.as_ref().ok_or(FAILED)?, partition)
+    {
         let remote = tokio::time::timeout(SEARCH_WAIT_MAX, reader.first_from(time)).await;
         found = remote.ok().and_then(Result::ok).ok_or(FAILED)?.or(found);
     }

@@ -116,7 +116,8 @@ impl SharePartitions {
     }
 
     pub(crate) fn of_group(&self, group: &Arc<str>) -> Vec<Rc<Loaded>> {
-        let first = ShareKey { group: group.clone(), topic: TopicId::ZERO, partition: PartitionId(0) };
+        let first =
+            ShareKey { group: group.clone(), topic: TopicId::ZERO, partition: PartitionId(0) };
         let loaded = self.loaded.borrow();
         loaded.range(first..).take_while(|it| it.0.group == *group).map(|it| it.1.clone()).collect()
     }
@@ -126,7 +127,8 @@ impl SharePartitions {
         let time = Instant::now();
         if self.places_left.get() < places(&key) && self.swept.get() + SWEEP_EVERY <= time {
             self.swept.set(time);
-            let idle = Vec::from_iter(self.loaded.borrow().values().filter(|it| it.is_at_rest()).cloned());
+            let idle =
+                Vec::from_iter(self.loaded.borrow().values().filter(|it| it.is_at_rest()).cloned());
             idle.iter().for_each(|it| self.unload(it));
         }
         self.places_left.set(self.places_left.get().checked_sub(places(&key))?);
@@ -171,7 +173,11 @@ impl SharePartitions {
     }
 
     /// Applies an event to a state, if that is loaded, and wakes those whom it concerns.
-    pub(crate) fn update<T>(&self, loaded: &Loaded, event: impl FnOnce(&mut SharePartition) -> T) -> Option<T> {
+    pub(crate) fn update<T>(
+        &self,
+        loaded: &Loaded,
+        event: impl FnOnce(&mut SharePartition) -> T,
+    ) -> Option<T> {
         let mut state = loaded.state.borrow_mut();
         let state = state.as_mut()?;
         let (before, start) = (span(state), state.in_flight().start);
@@ -182,7 +188,8 @@ impl SharePartitions {
 
     /// The span that a share-partition may reach now.
     pub(crate) fn span_max(&self, state: &SharePartition) -> u64 {
-        (span(state) + self.in_flight_max.saturating_sub(self.in_flight.get())).clamp(SPAN_MIN, SPAN_MAX)
+        (span(state) + self.in_flight_max.saturating_sub(self.in_flight.get()))
+            .clamp(SPAN_MIN, SPAN_MAX)
     }
 
     fn account(&self, loaded: &Loaded, state: &mut SharePartition, before: u64, start: Offset) {
@@ -221,7 +228,8 @@ impl Loaded {
 
     /// Waits for all changes until this call, and returns whether they are durable.
     pub fn durable(self: Rc<Self>) -> impl Future<Output = bool> {
-        let due = self.writes.get().0 + u64::from(self.look(SharePartition::has_change) == Some(true));
+        let due =
+            self.writes.get().0 + u64::from(self.look(SharePartition::has_change) == Some(true));
         async move {
             while self.writes.get().1 < due && self.stage.get() != Stage::Unloaded {
                 self.written.notified().await;

@@ -52,7 +52,10 @@ impl Acknowledgements {
     }
 
     /// The runs of one type from `start` on, each with the end of its acknowledgement.
-    pub(super) fn runs_from(&self, start: Offset) -> impl Iterator<Item = (Range<Offset>, AcknowledgeType, Offset)> {
+    pub(super) fn runs_from(
+        &self,
+        start: Offset,
+    ) -> impl Iterator<Item = (Range<Offset>, AcknowledgeType, Offset)> {
         let later = self.0.iter().filter(move |it| start.to_wire() <= it.last);
         later.flat_map(move |Acknowledgement { first, last, types }| {
             let mut at = start.max(Offset::from_wire(*first).unwrap_or(start));

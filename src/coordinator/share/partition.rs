@@ -112,7 +112,13 @@ impl SharePartition {
 
     /// Locks the available offsets of one batch, as far as the limits allow, and adds them to
     /// `acquired`. Returns whether there were any.
-    pub fn acquire(&mut self, mut batch: Range<Offset>, demand: &mut Demand, now: Timestamp, acquired: &mut Vec<Acquired>) -> bool {
+    pub fn acquire(
+        &mut self,
+        mut batch: Range<Offset>,
+        demand: &mut Demand,
+        now: Timestamp,
+        acquired: &mut Vec<Acquired>,
+    ) -> bool {
         if self.wanted(batch.clone(), demand).is_none() {
             return false;
         }
@@ -123,9 +129,11 @@ impl SharePartition {
         let lock = lock(&demand.owner, &demand.config, now);
         while let Some(run) = self.next_run(batch.clone(), demand, span, left) {
             self.offsets.set(run.offsets.clone(), (lock.clone(), run.count));
-            let used = if goes_alone(run.count, &demand.config) { u64::MAX } else { length(&run.offsets) };
+            let used =
+                if goes_alone(run.count, &demand.config) { u64::MAX } else { length(&run.offsets) };
             (left, batch.start) = (left.saturating_sub(used), run.offsets.end);
-            (demand.records_left, demand.has_records) = (demand.records_left.saturating_sub(used), true);
+            (demand.records_left, demand.has_records) =
+                (demand.records_left.saturating_sub(used), true);
             match acquired.last_mut() {
                 Some(last) if (last.offsets.end, last.count) == (run.offsets.start, run.count) => {
                     last.offsets.end = run.offsets.end;
@@ -158,7 +166,13 @@ impl SharePartition {
     ///
     /// # Errors
     /// [`AcknowledgeError`].
-    pub fn acknowledge(&mut self, owner: &Owner, all: &Acknowledgements, config: &ShareGroupConfig, now: Timestamp) -> Result<(), AcknowledgeError> {
+    pub fn acknowledge(
+        &mut self,
+        owner: &Owner,
+        all: &Acknowledgements,
+        config: &ShareGroupConfig,
+        now: Timestamp,
+    ) -> Result<(), AcknowledgeError> {
         for (Acquired { offsets, count }, kind) in self.check(owner, all, config)? {
             match kind {
                 AcknowledgeType::Gap => self.store(offsets, DeliveryState::Archived, count),
@@ -166,12 +180,16 @@ impl SharePartition {
                     self.outcomes.accepted += length(&offsets);
                     self.store(offsets, DeliveryState::Acknowledged, count);
                 }
-                AcknowledgeType::Release => self.outcomes.released += self.unlock(offsets, count, config),
+                AcknowledgeType::Release => {
+                    self.outcomes.released += self.unlock(offsets, count, config)
+                }
                 AcknowledgeType::Reject => {
                     self.outcomes.rejected += length(&offsets);
                     self.store(offsets, DeliveryState::Archived, count);
                 }
-                AcknowledgeType::Renew => self.offsets.set(offsets, (lock(owner, config, now), count)),
+                AcknowledgeType::Renew => {
+                    self.offsets.set(offsets, (lock(owner, config, now), count))
+                }
             }
         }
         self.advance_start(self.start);
@@ -217,7 +235,10 @@ impl SharePartition {
             leader_epoch: self.leader_epoch,
             start: self.taken_start,
             done_count: i32::try_from(done.sum::<u64>()).unwrap_or(i32::MAX),
-            batches: untaken.iter().map(|(offsets, &(state, count))| StateBatch { offsets, state, count }).collect(),
+            batches: untaken
+                .iter()
+                .map(|(offsets, &(state, count))| StateBatch { offsets, state, count })
+                .collect(),
         })
     }
 
@@ -228,24 +249,42 @@ impl SharePartition {
 
     /// The first available offsets with one count, up to `left` of them. The `span` limits only new
     /// offsets, since those in flight must be done before it has room again.
-    fn next_run(&self, within: Range<Offset>, demand: &Demand, span: u64, left: u64) -> Option<Acquired> {
+    fn next_run(
+        &self,
+        within: Range<Offset>,
+        demand: &Demand,
+        span: u64,
+        left: u64,
+    ) -> Option<Acquired> {
         let end = within.end.min(self.in_flight().end.max(self.start + span));
         let (run, count) = self.first_available(within.start..end)?;
         let count = count.saturating_add(1);
-        let most = if goes_alone(count, &demand.config) { u64::from(!demand.has_records) } else { length(&run) };
-        Some(Acquired { offsets: run.start..run.start + most.min(left), count }).filter(|it| !it.offsets.is_empty())
+        let most = if goes_alone(count, &demand.config) {
+            u64::from(!demand.has_records)
+        } else {
+            length(&run)
+        };
+        Some(Acquired { offsets: run.start..run.start + most.min(left), count })
+            .filter(|it| !it.offsets.is_empty())
     }
 
     fn first_available(&self, within: Range<Offset>) -> Option<(Range<Offset>, i16)> {
-        self.offsets.within(within.start.max(self.start)..within.end).find_map(|(run, found)| match found {
-            None => Some((run, 0)),
-            Some((Status::Stored(DeliveryState::Available), count)) => Some((run, *count)),
-            Some(_) => None,
+        self.offsets.within(within.start.max(self.start)..within.end).find_map(|(run, found)| {
+            match found {
+                None => Some((run, 0)),
+                Some((Status::Stored(DeliveryState::Available), count)) => Some((run, *count)),
+                Some(_) => None,
+            }
         })
     }
 
     /// Splits acknowledgements along the locks, all of which have to be the member's.
-    fn check(&self, owner: &Owner, all: &Acknowledgements, config: &ShareGroupConfig) -> Result<Vec<(Acquired, AcknowledgeType)>, AcknowledgeError> {
+    fn check(
+        &self,
+        owner: &Owner,
+        all: &Acknowledgements,
+        config: &ShareGroupConfig,
+    ) -> Result<Vec<(Acquired, AcknowledgeType)>, AcknowledgeError> {
         let (in_flight, mut unlocked_to, mut checked) = (self.in_flight(), self.start, Vec::new());
         for (run, kind, end) in all.runs_from(self.start) {
             if in_flight.is_empty() || run.start < unlocked_to {
@@ -273,12 +312,18 @@ impl SharePartition {
 
     fn locks(&self) -> impl Iterator<Item = (Acquired, &Owner, Timestamp)> {
         self.offsets.iter().filter_map(|(offsets, (status, count))| match status {
-            Status::Locked(owner, deadline) => Some((Acquired { offsets, count: *count }, owner, *deadline)),
+            Status::Locked(owner, deadline) => {
+                Some((Acquired { offsets, count: *count }, owner, *deadline))
+            }
             Status::Stored(_) => None,
         })
     }
 
-    fn unlock_all(&mut self, is_over: &dyn Fn(&Owner, Timestamp) -> bool, config: &ShareGroupConfig) -> u64 {
+    fn unlock_all(
+        &mut self,
+        is_over: &dyn Fn(&Owner, Timestamp) -> bool,
+        config: &ShareGroupConfig,
+    ) -> u64 {
         let over = Vec::from_iter(self.locks().filter(|it| is_over(it.1, it.2)).map(|it| it.0));
         let records = over.into_iter().map(|it| self.unlock(it.offsets, it.count, config)).sum();
         self.advance_start(self.start);

@@ -77,7 +77,13 @@ impl ShareSessions {
     ///
     /// # Errors
     /// A limit is reached, and nothing has changed.
-    pub fn open(&mut self, key: &SessionKey, token: &mut Option<u64>, partitions: Arc<[NamedPartition]>, limits: SessionLimits) -> Result<Session, SessionError> {
+    pub fn open(
+        &mut self,
+        key: &SessionKey,
+        token: &mut Option<u64>,
+        partitions: Arc<[NamedPartition]>,
+        limits: SessionLimits,
+    ) -> Result<Session, SessionError> {
         self.check_room(key, &partitions, limits)?;
         self.last_number += 1;
         let (number, connection) = (self.last_number, *token.get_or_insert(self.last_number));
@@ -88,7 +94,13 @@ impl ShareSessions {
     ///
     /// # Errors
     /// [`SessionError`], and nothing has changed.
-    pub fn advance(&mut self, key: &SessionKey, epoch: i32, (named, forgotten): (&[NamedPartition], &[NamedPartition]), limits: SessionLimits) -> Result<(Session, Vec<NamedPartition>), SessionError> {
+    pub fn advance(
+        &mut self,
+        key: &SessionKey,
+        epoch: i32,
+        (named, forgotten): (&[NamedPartition], &[NamedPartition]),
+        limits: SessionLimits,
+    ) -> Result<(Session, Vec<NamedPartition>), SessionError> {
         let session = self.by_key.get_mut(key).ok_or(SessionError::NotFound)?;
         if session.next_epoch != epoch {
             return Err(SessionError::WrongEpoch);
@@ -124,7 +136,12 @@ impl ShareSessions {
         own
     }
 
-    fn check_room(&self, key: &SessionKey, partitions: &[NamedPartition], limits: SessionLimits) -> Result<(), SessionError> {
+    fn check_room(
+        &self,
+        key: &SessionKey,
+        partitions: &[NamedPartition],
+        limits: SessionLimits,
+    ) -> Result<(), SessionError> {
         let before = self.by_key.get(key).map(|it| weight(key, &it.partitions));
         if before.is_none() && limits.sessions <= self.count() {
             return Err(SessionError::TooManySessions);
@@ -149,7 +166,7 @@ fn weight(key: &SessionKey, partitions: &[NamedPartition]) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-use crate::units::TopicId;
+    use crate::units::TopicId;
 
     const LIMITS: SessionLimits = SessionLimits { sessions: 1, partitions: SESSION_WEIGHT + 2 };
 
@@ -171,7 +188,8 @@ use crate::units::TopicId;
 
     #[test]
     fn a_refused_request_changes_neither_epoch_nor_partitions() {
-        let (mut sessions, [a, b, c]) = (ShareSessions::default(), [0, 1, 2].map(|it| (TopicId::ZERO, it)));
+        let (mut sessions, [a, b, c]) =
+            (ShareSessions::default(), [0, 1, 2].map(|it| (TopicId::ZERO, it)));
         sessions.open(&key("a"), &mut None, Arc::new([b]), LIMITS).expect("there is room");
         let mut advance = |epoch, named: &[_], forgotten: &[_]| {
             let advanced = sessions.advance(&key("a"), epoch, (named, forgotten), LIMITS);

@@ -12,13 +12,13 @@ use tokio::time::{Instant, sleep_until};
 use super::{Call, name_of};
 use crate::broker::api::throttle;
 use crate::broker::authorization::Resource;
-use crate::format::acl::Operation;
 use crate::broker::clients::quota::CONSUMER_BYTE_RATE;
 use crate::broker::shares::acknowledge::Member;
 use crate::broker::shares::fetch::{Fetcher, Wanted};
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::UNRESPONSIVE;
 use crate::coordinator::share::{Demand, SPAN_MAX};
+use crate::format::acl::Operation;
 use crate::units::{u64_of, usize_of};
 use crate::wire::share_fetch::ShareLimits;
 
@@ -55,7 +55,8 @@ impl Call<'_> {
             }
             let room = broker.fetch_memory.room_to_read(count).await;
             let (mut parts, now) = (self.parts(asked.epoch), Instant::now());
-            let lacked = bytes_min.filter(|_| now < asked.deadline).unwrap_or(0).min(fetcher.bytes_left);
+            let lacked =
+                bytes_min.filter(|_| now < asked.deadline).unwrap_or(0).min(fetcher.bytes_left);
             fetcher.bytes_lacking = lacked;
             for part in &mut parts {
                 self.visit(&mut fetcher, part).await;
@@ -72,16 +73,23 @@ impl Call<'_> {
                 bytes_min = None;
                 continue;
             }
-            let room = broker.fetch_memory.room_to_wait(count).filter(|_| fetcher.bytes_lacking == lacked && !has_error);
+            let room = broker
+                .fetch_memory
+                .room_to_wait(count)
+                .filter(|_| fetcher.bytes_lacking == lacked && !has_error);
             let waiting = match room {
-                Some(_) => wait(broker, fetcher, parts, deadline.min(now + LOOK_EVERY)).boxed_local(),
+                Some(_) => {
+                    wait(broker, fetcher, parts, deadline.min(now + LOOK_EVERY)).boxed_local()
+                }
                 None => {
                     drop(parts);
                     sleep_until(deadline.min(now + POLL_PAUSE)).boxed_local()
                 }
             };
             // A client that has gone meanwhile must not use up an attempt of the next records.
-            if broker.stopping.unless_closing(waiting).await.is_none() || self.caller.connection.has_hung_up() {
+            if broker.stopping.unless_closing(waiting).await.is_none()
+                || self.caller.connection.has_hung_up()
+            {
                 return;
             }
         }
@@ -94,13 +102,27 @@ impl Call<'_> {
         let may_read = self.caller.may(Operation::Read, Resource::Group(&self.key.group));
         let Member { owner, config, .. } = Member::new(broker, self.key.clone(), number);
         self.answer.lock_duration_ms = config.lock_duration_ms;
-        let quota = throttle::bytes_at_once(broker, CONSUMER_BYTE_RATE, self.header, self.caller.connection);
+        let quota = throttle::bytes_at_once(
+            broker,
+            CONSUMER_BYTE_RATE,
+            self.header,
+            self.caller.connection,
+        );
         let bytes_max = u64::try_from(limits.bytes_max.min(quota.unwrap_or(i32::MAX))).unwrap_or(0);
         let records_left = u64::try_from(limits.records_max).unwrap_or(0);
         (is_open && may_read && !broker.stopping.is_paused()).then(|| Fetcher {
             session: self.key.clone(),
-            demand: Demand { owner, config, records_left, is_exact: *is_exact, has_records: false, span_max: SPAN_MAX },
-            bytes_left: bytes_max.min(broker.shared.config.fetch_bytes_max.0).min(broker.shared.copies.allowance()),
+            demand: Demand {
+                owner,
+                config,
+                records_left,
+                is_exact: *is_exact,
+                has_records: false,
+                span_max: SPAN_MAX,
+            },
+            bytes_left: bytes_max
+                .min(broker.shared.config.fetch_bytes_max.0)
+                .min(broker.shared.copies.allowance()),
             bytes_lacking: 0,
             has_met_loading: false,
         })
@@ -125,7 +147,8 @@ impl Call<'_> {
             }
         }
         self.caller.connection.wants(order.iter().copied());
-        let part = |shard: usize| Part { shard, wanted: by_shard[shard][..].into(), is_loading: false };
+        let part =
+            |shard: usize| Part { shard, wanted: by_shard[shard][..].into(), is_loading: false };
         order.into_iter().map(part).collect()
     }
 
@@ -133,7 +156,8 @@ impl Call<'_> {
         if fetcher.demand.records_left == 0 && part.wanted.iter().all(|it| !it.is_new) {
             return;
         }
-        let (mut sent, wanted) = (Fetcher { has_met_loading: false, ..fetcher.clone() }, part.wanted.clone());
+        let (mut sent, wanted) =
+            (Fetcher { has_met_loading: false, ..fetcher.clone() }, part.wanted.clone());
         let call = move |broker| async move { (sent.visit(&broker, &wanted).await, sent) };
         let outcomes = match self.broker.peers.ask(part.shard, call).await {
             Ok((outcomes, left)) => {
@@ -144,7 +168,8 @@ impl Call<'_> {
         };
         for (location, outcome) in outcomes {
             let answer = self.answer.partitions.entry(name_of(location)).or_default();
-            (answer.error, answer.delivery) = (outcome.as_ref().err().copied(), outcome.unwrap_or_default());
+            (answer.error, answer.delivery) =
+                (outcome.as_ref().err().copied(), outcome.unwrap_or_default());
         }
     }
 
@@ -166,7 +191,9 @@ async fn wait(broker: &Rc<BrokerShard>, fetcher: Fetcher, parts: Vec<Part>, dead
     tokio::task::coop::consume_budget().await;
     let waits = parts.into_iter().map(|Part { shard, wanted, is_loading }| {
         let fetcher = Fetcher { has_met_loading: is_loading, ..fetcher.clone() };
-        let call = move |broker: Rc<BrokerShard>| async move { fetcher.wait(&broker, &wanted, deadline).await };
+        let call = move |broker: Rc<BrokerShard>| async move {
+            fetcher.wait(&broker, &wanted, deadline).await
+        };
         match shard == broker.shard {
             true => call(broker.clone()).boxed_local(),
             false => broker.peers.ask_while_wanted(shard, call).map(drop).boxed_local(),

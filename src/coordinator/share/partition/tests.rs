@@ -10,7 +10,12 @@ const RENEW: u8 = 4;
 const LOG_END: u64 = 60;
 
 fn config() -> ShareGroupConfig {
-    ShareGroupConfig { lock_duration_ms: 30, delivery_count_max: 3, locks_max: 12, ..Default::default() }
+    ShareGroupConfig {
+        lock_duration_ms: 30,
+        delivery_count_max: 3,
+        locks_max: 12,
+        ..Default::default()
+    }
 }
 
 fn owner(member: u64) -> Owner {
@@ -18,7 +23,14 @@ fn owner(member: u64) -> Owner {
 }
 
 fn demand(member: u64, records_left: u64, is_exact: bool) -> Demand {
-    Demand { owner: owner(member), config: config(), records_left, is_exact, has_records: false, span_max: SPAN_MAX }
+    Demand {
+        owner: owner(member),
+        config: config(),
+        records_left,
+        is_exact,
+        has_records: false,
+        span_max: SPAN_MAX,
+    }
 }
 
 fn span(offsets: Range<u64>) -> Range<Offset> {
@@ -44,14 +56,21 @@ fn fetch(state: &mut SharePartition, mut demand: Demand, now: i64) -> Vec<(u64, 
 }
 
 fn acknowledgements(all: &[(i64, i64, &[u8])]) -> Option<Acknowledgements> {
-    let one = |&(first, last, types): &(_, _, &[u8])| Acknowledgement { first, last, types: types.to_vec().into() };
+    let one = |&(first, last, types): &(_, _, &[u8])| Acknowledgement {
+        first,
+        last,
+        types: types.to_vec().into(),
+    };
     Acknowledgements::new(all.iter().map(one).collect(), true)
 }
 
 #[test]
 fn a_chosen_start_offset_is_stored_at_once() {
     let mut state = SharePartition::load(&stored(None, Vec::new()), LeaderEpoch(0), Offset(7));
-    assert_eq!([state.take_change(), state.take_change()], [Some(stored(Some(Offset(7)), Vec::new())), None]);
+    assert_eq!(
+        [state.take_change(), state.take_change()],
+        [Some(stored(Some(Offset(7)), Vec::new())), None]
+    );
 }
 
 #[test]
@@ -125,7 +144,8 @@ impl Model {
         let touched = (1..).zip(&self.0).filter(|(_, it)| it.is_done || it.count != 0).last();
         let end = touched.map_or(0, |it| it.0).max(self.start() + 12);
         let (mut taken, mut skipped_batch) = (Vec::<(u64, i16)>::new(), None);
-        for (at, entry) in (0..).zip(&mut self.0).filter(|(_, it)| !it.is_done && it.lock.is_none()) {
+        for (at, entry) in (0..).zip(&mut self.0).filter(|(_, it)| !it.is_done && it.lock.is_none())
+        {
             let rounds_up = !is_exact && taken.last().is_some_and(|it| it.0 / 5 == at / 5);
             if entry.count == 2 && !taken.is_empty() {
                 skipped_batch = Some(at / 5);
@@ -144,7 +164,9 @@ impl Model {
 
     fn acknowledge(&mut self, member: u64, offsets: Range<u64>, types: &[u8], now: i64) -> bool {
         let (mut next, start) = (self.clone(), self.start());
-        for ((at, kind), entry) in offsets.clone().zip(types.iter().cycle()).zip(next.entries(offsets)) {
+        for ((at, kind), entry) in
+            offsets.clone().zip(types.iter().cycle()).zip(next.entries(offsets))
+        {
             match *kind {
                 _ if at < start => {}
                 _ if entry.lock.is_none_or(|it| it.0 != member) => return false,
@@ -157,12 +179,19 @@ impl Model {
     }
 
     fn unlock_all(&mut self, is_over: impl Fn((u64, i64)) -> bool) {
-        self.0.iter_mut().filter(|it| it.lock.is_some_and(&is_over)).for_each(|it| it.unlock(false));
+        self.0
+            .iter_mut()
+            .filter(|it| it.lock.is_some_and(&is_over))
+            .for_each(|it| it.unlock(false));
     }
 
     /// A running delivery is not stored, and so not counted.
     fn stored(&self) -> Model {
-        let unlocked = |it: &Entry| Entry { count: it.count - i16::from(it.lock.is_some()), lock: None, ..*it };
+        let unlocked = |it: &Entry| Entry {
+            count: it.count - i16::from(it.lock.is_some()),
+            lock: None,
+            ..*it
+        };
         Model(self.0.iter().map(unlocked).collect())
     }
 }
@@ -178,13 +207,18 @@ fn check_history(seed: u64) -> u64 {
     let (mut durable, mut durable_model) = (stored(Some(Offset(0)), Vec::new()), model.clone());
     let mut state = load(&durable);
     for now in 0..300 {
-        let (member, first) = (below(2), (model.start() + below(12)).saturating_sub(2).min(LOG_END - 4));
+        let (member, first) =
+            (below(2), (model.start() + below(12)).saturating_sub(2).min(LOG_END - 4));
         let offsets = first..first + 1 + below(4);
         match below(40) {
             0..10 => {
                 let (most, is_exact) = (below(8), below(2) == 0);
                 let expected = model.fetch(member, most, is_exact, now);
-                assert_eq!(fetch(&mut state, demand(member, most, is_exact), now), expected, "seed {seed}");
+                assert_eq!(
+                    fetch(&mut state, demand(member, most, is_exact), now),
+                    expected,
+                    "seed {seed}"
+                );
             }
             10..30 => {
                 let each = offsets.clone().take(if below(2) == 0 { 1 } else { 4 });
@@ -192,7 +226,11 @@ fn check_history(seed: u64) -> u64 {
                 let all = [(first.cast_signed(), offsets.end.cast_signed() - 1, &types[..])];
                 let all = acknowledgements(&all).expect("they are well-formed");
                 let outcome = state.acknowledge(&owner(member), &all, &config(), Timestamp(now));
-                assert_eq!(outcome.is_ok(), model.acknowledge(member, offsets, &types, now), "seed {seed}");
+                assert_eq!(
+                    outcome.is_ok(),
+                    model.acknowledge(member, offsets, &types, now),
+                    "seed {seed}"
+                );
             }
             30 | 31 => {
                 state.release(&owner(member), &config());

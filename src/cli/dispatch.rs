@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use super::args::clients::{AssignorChoice, ProtocolChoice};
 use super::args::{self, Cluster, Command, CommandLine, Config};
 use super::command::{self, CommandError};
+use super::consume::share::ShareOptions;
 use super::consume::{Start, Style};
 use super::{
     Version, acl, bench, cluster, cluster_image, config, config_check, consume, doctor, group,
@@ -249,7 +250,9 @@ async fn consume(consume: args::Consume) -> Result<(), CommandError> {
         style,
         group: group.map(|id| consume::GroupOptions { id, protocol, instance, shows_lag }),
     };
-    consume::run(&options, io::stdout()).await
+    let Some(group) = consume.share else { return consume::run(&options, io::stdout()).await };
+    let (has_from, has_isolation) = (consume.has_from, consume.has_isolation);
+    consume::share::run(&options, &ShareOptions { group, has_from, has_isolation }).await
 }
 
 /// How to be a member; some ways of sharing out partitions belong to one of the protocols only.

@@ -24,6 +24,7 @@ use super::connection::Connection;
 use super::error::ClientError;
 use super::member::protocol;
 use super::resources::only;
+use super::share;
 use crate::sorting::DynSort;
 use crate::wire::StrBytes;
 use crate::wire::error::ErrorCode;
@@ -64,7 +65,7 @@ pub struct GroupListing {
     pub protocol_type: String,
     /// Its state, empty when the broker doesn't say (before Kafka 2.6).
     pub state: String,
-    /// `classic` or `consumer` (KIP-848), empty when the broker doesn't say.
+    /// `classic`, `consumer` (KIP-848) or `share`; empty when the broker doesn't say.
     pub kind: String,
     /// The broker that coordinates it.
     pub coordinator: i32,
@@ -75,7 +76,7 @@ pub struct GroupListing {
 pub struct GroupDescription {
     /// Its name.
     pub id: String,
-    /// `classic`, or `consumer` when its members speak KIP-848's protocol.
+    /// `classic`, `share`, or `consumer` when its members speak KIP-848's protocol.
     pub kind: &'static str,
     /// Its state, in Kafka's words.
     pub state: String,
@@ -91,6 +92,10 @@ impl GroupDescription {
     /// Whether there is somebody in it who would overwrite what is committed from outside.
     pub fn has_members(&self) -> bool {
         !self.members.is_empty()
+    }
+
+    pub(crate) fn is_share(&self) -> bool {
+        self.kind == share::SHARE
     }
 }
 
@@ -230,7 +235,7 @@ impl Client {
         let answer = connection.ask(&request).await?;
         let described = only(&connection, answer.groups, "groups")?;
         if described.error_code == GROUP_ID_NOT_FOUND {
-            return Ok(None);
+            return share::describe_one(&connection, group).await;
         }
         let what = || format!("describe group {group:?}");
         let message = described.error_message.as_deref();

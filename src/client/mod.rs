@@ -63,6 +63,8 @@ mod reassignment;
 
 pub mod member;
 
+pub(crate) mod share;
+
 mod peer;
 
 mod controllers;

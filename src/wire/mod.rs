@@ -39,6 +39,8 @@ pub mod control;
 
 pub mod cluster;
 
+pub(crate) mod share_client;
+
 pub mod admin;
 mod group_answers;
 

@@ -405,6 +405,23 @@ pub struct Consume {
     /// watermark, log end and lag of each partition of the group.
     #[arg(long, requires = "group")]
     pub lag: bool,
+    /// Take records from this share group, a queue in which each record goes to one worker.
+    ///
+    /// A record is accepted after it has been written out; otherwise it is delivered again. Without
+    /// --follow, the command ends when no record is available.
+    ///
+    /// A new group skips the records that a topic already has. To read them, first run `uringlog
+    /// group reset GROUP --share --topic TOPIC --to-earliest --execute`.
+    #[arg(long, alias = "share-group", value_name = "GROUP",
+          conflicts_with_all = ["group", "protocol", "assignor", "instance", "lag"],
+          value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub share: Option<String>,
+    /// Whether a starting point was typed together with --share.
+    #[arg(skip)]
+    pub has_from: bool,
+    /// Whether an isolation level was typed together with --share.
+    #[arg(skip)]
+    pub has_isolation: bool,
     /// Output format, with kcat's tokens: %s value, %k key, %h headers, %t topic, %p partition, %o
     /// offset, %T timestamp, \n newline. In addition, %U prints the time in UTC.
     #[arg(long, default_value = record_format::DEFAULT, value_parser = parse_format)]

@@ -31,6 +31,9 @@ pub enum Group {
     /// LAST-STABLE shows where read_committed consumers stop. A committed offset after the log's
     /// end is shown as "beyond-end". In JSON, that partition has `beyond_end` and a
     /// `reset_command`.
+    ///
+    /// For a share group, COMMITTED is the start offset, before which all records are finished. LAG
+    /// counts the unfinished records, and MEMBER is one of the partition's members.
     Describe {
         /// Names of the groups [default: all].
         groups: Vec<String>,
@@ -66,6 +69,8 @@ pub enum Group {
         server: Server,
     },
     /// Forget the offsets of a group in topics that it no longer reads.
+    ///
+    /// A share group must have no members, and forgets only whole topics.
     DeleteOffsets {
         /// Name of the group.
         group: String,
@@ -97,6 +102,9 @@ pub struct Reset {
     /// All topics that the group has offsets in.
     #[arg(long)]
     pub all_topics: bool,
+    /// If the group does not exist, create a share group instead of a consumer group.
+    #[arg(long)]
+    pub share: bool,
     /// To the log start offset.
     #[arg(long)]
     pub to_earliest: bool,

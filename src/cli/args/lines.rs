@@ -86,6 +86,8 @@ fn what_is_wrong_is_said() {
         ("consume t --until earliest", "no place to stop"),
         ("consume t --group g --partition 1", "cannot be used with"),
         ("consume t --assignor range", "--group"),
+        ("consume t --share g --group g", "cannot be used with"),
+        ("consume t --share g --instance i", "cannot be used with"),
         ("consume t --lag", "--group"),
         ("consume t --json --format %s", "cannot be used with"),
         ("consume t --with colour", "timestamp, topic, partition, offset, key, headers, all"),

@@ -48,6 +48,7 @@ mod spellings;
 #[cfg(test)]
 mod lines;
 
+use clap::parser::ValueSource;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 pub use self::acl::Acl;
@@ -113,6 +114,13 @@ impl CommandLine {
         if let Command::Health(health) = &mut line.command {
             health.has_address = line.origins.has_address();
         }
+        if let (Command::Consume(consume), Some((_, own))) = (&mut line.command, matches.subcommand())
+            && consume.share.is_some()
+        {
+            let is_typed = |id| own.value_source(id) == Some(ValueSource::CommandLine);
+            consume.has_from = consume.from_beginning || is_typed("from");
+            consume.has_isolation = is_typed("isolation");
+        }
         Ok(line)
     }
 }
@@ -149,7 +157,7 @@ pub enum Command {
     /// List, create, describe, alter and delete topics.
     #[command(subcommand, alias = "topics")]
     Topic(Topic),
-    /// Show consumer groups and their lag; reset or delete offsets.
+    /// Show consumer and share groups and their lag; reset offsets.
     #[command(subcommand, aliases = ["groups", "consumer-groups"])]
     Group(Group),
     /// List, describe and abort transactions.

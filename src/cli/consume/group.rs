@@ -107,9 +107,23 @@ pub(super) async fn run<W: Write + Send + 'static>(
         Err(error) => Err(error),
     };
     let left = member.leave().await;
-    read?;
+    if let Err(error) = read {
+        return Err(advised(&reader.own, error).await);
+    }
     shown?;
     Ok(left?)
+}
+
+/// A share group's id is refused with codes whose usual advice would mislead.
+async fn advised(own: &Own<'_>, error: CommandError) -> CommandError {
+    let CommandError::Client(error @ ClientError::Refused { .. }) = error else { return error };
+    match own.client.describe_group(&own.group.id).await {
+        Ok(Some(group)) if group.is_share() => {
+            let advice = "this is a share group; read it with --share instead of --group";
+            CommandError::Advised { error, advice: advice.to_owned() }
+        }
+        Ok(_) | Err(_) => error.into(),
+    }
 }
 
 /// A broker keeps the first member waiting for others, which looks like a hang.

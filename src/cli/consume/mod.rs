@@ -14,6 +14,8 @@ mod printing;
 
 mod reading;
 
+pub mod share;
+
 use std::collections::BTreeMap;
 use std::io::Write;
 

@@ -24,6 +24,16 @@ pub enum Style {
     Json,
 }
 
+impl Style {
+    pub(super) fn print(&self, out: &mut impl Write, one: &Located<'_>) -> Result<(), CommandError> {
+        let written = match self {
+            Style::Format(format) => format.print(out, one),
+            Style::Json => record_json::write_line(out, one),
+        };
+        written.map_err(CommandError::Output)
+    }
+}
+
 pub(super) struct Printer<W> {
     /// What a cursor's `topic` counts in.
     pub topics: Vec<String>,
@@ -66,12 +76,7 @@ impl<W: Write> Printer<W> {
             }
             self.left -= 1;
             let (topic, partition) = (&self.topics[chunk.cursor.topic], chunk.cursor.partition);
-            let one = Located { topic, partition, offset, record };
-            let written = match &self.style {
-                Style::Format(format) => format.print(&mut self.out, &one),
-                Style::Json => record_json::write_line(&mut self.out, &one),
-            };
-            written.map_err(CommandError::Output)
+            self.style.print(&mut self.out, &Located { topic, partition, offset, record })
         })?;
         // The last batch may reach beyond the end at which printing stops.
         let end = chunk.cursor.end.map_or(chunk.next, |end| end.min(chunk.next));

@@ -17,6 +17,7 @@ use crate::client::{
 };
 use crate::coordinator::group::beyond_end::BeyondEnd;
 use crate::monitor::diagnosis::{Cause, Diagnosis};
+use crate::wire::share_client::PartitionOffset;
 
 /// A partition that a group reads or has offsets of.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -32,13 +33,24 @@ pub(in crate::cli) struct Lag {
     pub transaction: Option<Blocking>,
     /// The member that reads it, and where that comes from.
     pub reader: Option<(String, String)>,
+    /// Present for a share group, whose start offset is in `committed`.
+    pub share: Option<ShareLag>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(in crate::cli) struct ShareLag {
+    /// The unfinished offsets from the start offset on, as the coordinator counts them.
+    pub lag: Option<i64>,
+    /// The size of the group's window, if a slow record holds the partition up.
+    pub full_window: Option<u32>,
 }
 
 impl Lag {
     /// Records that can be read and that the group hasn't committed.
     pub(in crate::cli) fn lag(&self) -> Option<i64> {
         let from = self.committed?.max(self.log_start.unwrap_or(0));
-        Some((self.high_watermark? - from).max(0))
+        let span = (self.high_watermark? - from).max(0);
+        self.share.as_ref().map_or(Some(span), |share| Some(share.lag?.min(span)))
     }
 
     pub(super) fn at(&self) -> TopicPartition {
@@ -108,7 +120,7 @@ pub(in crate::cli) async fn lags(
     client: &Client,
     group: &GroupDescription,
 ) -> Result<Vec<Lag>, CommandError> {
-    let mut rows = rows(group, &client.committed_offsets(&group.id).await?);
+    let mut rows = ask_rows(client, group).await?;
     // After the committed offsets, so that none seems beyond an end that has moved meanwhile.
     let wanted = with_leader(client, rows.iter().map(Lag::at).collect()).await?;
     for (target, asker, set) in QUESTIONS {
@@ -121,12 +133,38 @@ pub(in crate::cli) async fn lags(
     Ok(rows)
 }
 
+/// Asks the coordinator for the rows of a group of any kind.
+pub(super) async fn ask_rows(
+    client: &Client,
+    group: &GroupDescription,
+) -> Result<Vec<Lag>, ClientError> {
+    Ok(match group.is_share() {
+        true => share_rows(group, &client.share_offsets(&group.id).await?),
+        false => rows(group, &client.committed_offsets(&group.id).await?),
+    })
+}
+
+/// Like [`rows`], for a share group.
+pub(super) fn share_rows(group: &GroupDescription, offsets: &[PartitionOffset]) -> Vec<Lag> {
+    let mut rows = BTreeMap::new();
+    for one in offsets {
+        let row = entry(&mut rows, &TopicPartition::new(&one.topic, one.key.index));
+        row.committed = one.start;
+        row.share = Some(ShareLag { lag: one.lag, full_window: None });
+    }
+    with_readers(group, rows)
+}
+
 /// A sorted row for each committed or assigned partition, still without the log's offsets.
 pub(super) fn rows(group: &GroupDescription, committed: &[Committed]) -> Vec<Lag> {
     let mut rows: BTreeMap<TopicPartition, Lag> = BTreeMap::new();
     for one in committed {
         entry(&mut rows, &one.at).committed = Some(one.offset);
     }
+    with_readers(group, rows)
+}
+
+fn with_readers(group: &GroupDescription, mut rows: BTreeMap<TopicPartition, Lag>) -> Vec<Lag> {
     for member in &group.members {
         for at in &member.assigned {
             entry(&mut rows, at).reader = Some((member.id.clone(), member.host.clone()));

@@ -1,12 +1,13 @@
 //! The lags of all listed groups: a few requests for each thousand of them, and one look at each
 //! partition however many groups read it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use tokio::time::timeout;
 
 use super::lag::{self, Lag};
+use crate::client::share::SHARE;
 use crate::client::{Client, ClientError, GroupDescription, GroupListing, GroupOffsets};
 use crate::sorting::DynSort;
 
@@ -49,12 +50,15 @@ impl Listed {
         listed: &[GroupListing],
         wait: Duration,
     ) -> Result<(), ClientError> {
-        let mut by_broker = BTreeMap::<i32, Vec<&str>>::new();
-        listed.iter().for_each(|it| by_broker.entry(it.coordinator).or_default().push(&it.id));
-        for (broker, names) in by_broker {
+        let mut by_broker = BTreeMap::<_, Vec<&str>>::new();
+        for one in listed {
+            let is_share = one.kind.eq_ignore_ascii_case(SHARE);
+            by_broker.entry((is_share, one.coordinator)).or_default().push(&one.id);
+        }
+        for ((is_share, broker), names) in by_broker {
             for batch in names.chunks(BATCH_GROUPS_MAX) {
                 let waits = u32::try_from(1 + batch.len() / GROUPS_PER_WAIT).expect("it is short");
-                let asking = client.try_group_offsets(broker, batch);
+                let asking = together(client, broker, batch, is_share);
                 let answers = within(wait * waits, "groups", asking).await;
                 let mut answers = answers.flatten().unwrap_or_default();
                 for name in batch {
@@ -66,10 +70,7 @@ impl Listed {
                         _ => within(wait, &format!("group {name:?}"), alone(client, name)).await?,
                     };
                     match outcome {
-                        Ok(found) => self.groups.extend(found.map(|(group, committed)| {
-                            let rows = lag::rows(&group, &committed);
-                            (group, rows)
-                        })),
+                        Ok(found) => self.groups.extend(found),
                         Err(error) => self.failures.push(error),
                     }
                 }
@@ -108,9 +109,38 @@ impl Listed {
     }
 }
 
-async fn alone(client: &Client, name: &str) -> Result<GroupOffsets, ClientError> {
+/// A group with its rows, or `None` if it has gone.
+type Outcome = Result<Option<(GroupDescription, Vec<Lag>)>, ClientError>;
+
+async fn together(
+    client: &Client,
+    broker: i32,
+    names: &[&str],
+    is_share: bool,
+) -> Result<HashMap<String, Outcome>, ClientError> {
+    let mut found = HashMap::new();
+    if is_share {
+        for (group, offsets) in client.try_share_groups(broker, names).await? {
+            let rows = lag::share_rows(&group, &offsets);
+            found.insert(group.id.clone(), Ok(Some((group, rows))));
+        }
+        return Ok(found);
+    }
+    let with_rows = |offsets: GroupOffsets| {
+        let (group, committed) = offsets?;
+        let rows = lag::rows(&group, &committed);
+        Some((group, rows))
+    };
+    for (name, answer) in client.try_group_offsets(broker, names).await? {
+        found.insert(name, answer.map(with_rows));
+    }
+    Ok(found)
+}
+
+async fn alone(client: &Client, name: &str) -> Outcome {
     let Some(group) = client.describe_group(name).await? else { return Ok(None) };
-    Ok(Some((group, client.committed_offsets(name).await?)))
+    let rows = lag::ask_rows(client, &group).await?;
+    Ok(Some((group, rows)))
 }
 
 async fn within<T>(

@@ -1,4 +1,4 @@
-//! `uringlog group`: consumer groups, their members, offsets and lag.
+//! `uringlog group`: consumer groups and share groups, their members, offsets and lag.
 
 pub(super) mod lag;
 
@@ -9,6 +9,10 @@ pub(super) mod listed;
 mod reset;
 
 pub mod selection;
+
+pub(super) mod share;
+
+mod slow_record;
 
 use std::collections::HashMap;
 use std::io::Write;
@@ -74,9 +78,13 @@ pub async fn run(action: &args::Group, out: &mut impl Write) -> Result<(), Comma
         }
         Action::DeleteOffsets { group, topic, deletion, .. } => {
             let partitions = reset::selected(&client, topic).await?;
-            let deleted = match deletion.dry_run {
-                true => Ok(deletable(&find(&client, group).await?, partitions)),
-                false => client.delete_offsets(group, &partitions).await,
+            let deleted = match client.describe_group(group).await {
+                Ok(Some(found)) if found.is_share() => {
+                    share::delete_offsets(&client, &found, topic, *deletion).await?;
+                    Ok(partitions.into_iter().map(|at| (at, 0)).collect())
+                }
+                _ if deletion.dry_run => Ok(deletable(&find(&client, group).await?, partitions)),
+                _ => client.delete_offsets(group, &partitions).await,
             };
             let deleted = misspelt::advised(&client, group, deleted).await?;
             show_deleted(group, &deleted, *deletion, &output, out)
@@ -230,6 +238,7 @@ async fn describe<W: Write>(
         groups.push((group, lags));
     }
     cause::add_transactions(client, &mut groups).await;
+    slow_record::mark(client, &mut groups).await;
     if !output.json && !names.is_empty() {
         let headings: String = groups.iter().map(|(group, _)| heading(group)).collect();
         output::print(out, &headings)?;

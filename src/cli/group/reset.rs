@@ -6,12 +6,13 @@ use std::io::Write;
 use serde_json::{Value, json};
 
 use super::selection::{Selection, parse_plan};
+use super::share;
 use crate::cli::args::group::Reset;
 use crate::cli::command::CommandError;
 use crate::cli::output::{self, Cell, Output, Table, Tone, left, right};
 use crate::cli::{misspelt, time, topic};
 use crate::client::{
-    Asker, Client, Committed, FoundOffset, GroupDescription, TopicPartition, timestamp,
+    Asker, Client, ClientError, Committed, FoundOffset, GroupDescription, TopicPartition, timestamp,
 };
 use crate::coordinator::group::beyond_end::shell_word;
 use crate::sorting::DynSort;
@@ -86,7 +87,7 @@ fn target(goal: Goal, known: Known) -> Result<(i64, &'static str), &'static str>
 ///
 /// # Errors
 /// [`CommandError::Usage`] for one with members, who would commit over it.
-fn check_idle(group: &GroupDescription) -> Result<(), CommandError> {
+pub(super) fn check_idle(group: &GroupDescription) -> Result<(), CommandError> {
     if !group.has_members() {
         return Ok(());
     }
@@ -113,15 +114,20 @@ pub(super) async fn run<W: Write>(
     output: &Output,
     out: &mut W,
 ) -> Result<(), CommandError> {
-    if let Some(group) = client.describe_group(&options.group).await? {
-        check_idle(&group)?;
+    let advised = |error: ClientError| share::advised(error.into(), &options.group);
+    let is_share = check_group(client, options).await?;
+    let (mut committed, mut known) = (Vec::new(), Vec::new());
+    if is_share {
+        for one in client.complete_share_offsets(&options.group).await.map_err(advised)? {
+            let at = TopicPartition::new(&one.topic, one.key.index);
+            committed.extend(one.start.map(|offset| commit(&at, offset)));
+            known.push(at);
+        }
     } else {
-        // Offsets may be set for a group that is still to come, but the name may be a slip.
-        let hint = misspelt::group_hint(client, &options.group).await;
-        output::say(&format!("there is no group {} yet{hint}", options.group));
+        committed = client.committed_offsets(&options.group).await?;
+        known.extend(committed.iter().map(|one| one.at.clone()));
     }
-    let committed = client.committed_offsets(&options.group).await?;
-    let goals = goals(client, options, &committed).await?;
+    let goals = goals(client, options, known).await?;
     if goals.is_empty() {
         let text = format!(
             "group {:?} has no offsets, so there is nothing to reset; name topics with --topic",
@@ -131,13 +137,11 @@ pub(super) async fn run<W: Write>(
     }
     let planned = plan(client, &goals, &committed).await?;
     if options.execute {
-        let offsets = planned.iter().map(|one| Committed {
-            at: one.at.clone(),
-            offset: one.after,
-            leader_epoch: -1,
-            metadata: String::new(),
-        });
-        client.commit_offsets(&options.group, &offsets.collect::<Vec<_>>()).await?;
+        let offsets = Vec::from_iter(planned.iter().map(|one| commit(&one.at, one.after)));
+        match is_share {
+            true => client.alter_share_offsets(&options.group, &offsets).await.map_err(advised)?,
+            false => client.commit_offsets(&options.group, &offsets).await?,
+        }
     }
     if options.csv {
         return output::print(out, &csv(&planned));
@@ -150,6 +154,29 @@ pub(super) async fn run<W: Write>(
         });
     }
     Ok(())
+}
+
+/// Fails unless the group can be reset, and returns whether it is, or will be, a share group.
+async fn check_group(client: &Client, options: &Reset) -> Result<bool, CommandError> {
+    let name = &options.group;
+    let Some(group) = client.describe_group(name).await? else {
+        // Offsets may be set for a group that is still to come, but the name may be a slip.
+        let hint = misspelt::group_hint(client, name).await;
+        output::say(&format!("there is no group {name} yet{hint}"));
+        if !options.share && client.check_share_support(name).await.is_ok() {
+            output::say("it will be a consumer group; for a share group, add --share");
+        }
+        return Ok(options.share);
+    };
+    if options.share && !group.is_share() {
+        return Err(CommandError::Usage(share::other_kind(name)));
+    }
+    check_idle(&group)?;
+    Ok(group.is_share())
+}
+
+fn commit(at: &TopicPartition, offset: i64) -> Committed {
+    Committed { at: at.clone(), offset, leader_epoch: -1, metadata: String::new() }
 }
 
 fn goal(options: &Reset, now: i64) -> Option<Goal> {
@@ -170,7 +197,7 @@ fn goal(options: &Reset, now: i64) -> Option<Goal> {
 async fn goals(
     client: &Client,
     options: &Reset,
-    committed: &[Committed],
+    known: Vec<TopicPartition>,
 ) -> Result<Vec<(TopicPartition, Goal)>, CommandError> {
     if let Some(path) = &options.from_file {
         let text = std::fs::read_to_string(path)
@@ -180,7 +207,7 @@ async fn goals(
         return Ok(plan.into_iter().map(|(at, offset)| (at, Goal::Offset(offset))).collect());
     }
     let goal = goal(options, time::now_ms()).expect("the command line asks for one of them");
-    let mut partitions: Vec<_> = committed.iter().map(|one| one.at.clone()).collect();
+    let mut partitions = known;
     if !options.topic.is_empty() {
         partitions = selected(client, &options.topic).await?;
     } else if !options.all_topics && topics(&partitions) > 1 {

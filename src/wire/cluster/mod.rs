@@ -118,7 +118,7 @@ pub fn decode<C: Call>(body: BytesMut, version: i16) -> Result<C::Answer, WireEr
     C::decode(&mut Reader::new(body, true).with_tags_max(TAGS_MAX), version)
 }
 
-const fn api(key: i16, name: &'static str, min: i16, max: i16) -> ApiRange {
+pub(super) const fn api(key: i16, name: &'static str, min: i16, max: i16) -> ApiRange {
     ApiRange { key, name, min, max, served_min: min, flexible_from: min }
 }
 
@@ -237,7 +237,7 @@ impl Writer {
     }
 
     /// An array of structs that have no tagged fields.
-    fn list<T>(&mut self, list: &[T], mut write: impl FnMut(&mut Writer, &T)) {
+    pub(super) fn list<T>(&mut self, list: &[T], mut write: impl FnMut(&mut Writer, &T)) {
         self.array(Some(list.len()));
         for one in list {
             write(self, one);
@@ -246,7 +246,7 @@ impl Writer {
     }
 
     /// An array with one struct for each run of neighbours that have the same key.
-    fn runs<T, K: PartialEq>(
+    pub(super) fn runs<T, K: PartialEq>(
         &mut self,
         list: &[T],
         key: impl Fn(&T) -> K,

@@ -1,0 +1,82 @@
+//! The parts of the group commands that differ for share groups.
+
+use std::collections::BTreeSet;
+
+use super::selection::Selection;
+use crate::cli::args::clients::Deletion;
+use crate::cli::command::CommandError;
+use crate::client::{Client, ClientError, GroupDescription, Resource};
+use crate::coordinator::group::beyond_end::shell_word;
+use crate::wire::error::ErrorCode;
+
+/// Forgets the group's progress in the selected topics.
+pub(super) async fn delete_offsets(
+    client: &Client,
+    group: &GroupDescription,
+    selections: &[Selection],
+    deletion: Deletion,
+) -> Result<(), CommandError> {
+    if let Some(Selection { topic, .. }) = selections.iter().find(|it| it.partitions.is_some()) {
+        let text = format!("a share group forgets only whole topics; write --topic={topic}");
+        return Err(CommandError::Usage(text));
+    }
+    super::reset::check_idle(group)?;
+    // A broker refuses a topic without state, whereas for a consumer group that is no error.
+    let offsets = client.share_offsets(&group.id).await?;
+    let mut topics = BTreeSet::from_iter(offsets.iter().map(|it| &*it.topic));
+    topics.retain(|topic| selections.iter().any(|it| it.topic == *topic));
+    if !deletion.dry_run && !topics.is_empty() {
+        client.delete_share_offsets(&group.id, &Vec::from_iter(topics)).await?;
+    }
+    Ok(())
+}
+
+/// A group's setting in lower case, or `None` if the user may not read it.
+pub(in crate::cli) async fn setting(client: &Client, group: &str, name: &str) -> Option<String> {
+    let all = client.settings(&Resource::Group(group.to_owned())).await.ok()?;
+    Some(all.into_iter().find(|it| it.name == name)?.value?.trim().to_ascii_lowercase())
+}
+
+/// Adds a remedy to the errors that mean something else for a share group.
+pub(in crate::cli) fn advised(error: CommandError, group: &str) -> CommandError {
+    let CommandError::Client(error) = error else { return error };
+    let advice = match error.code() {
+        None if matches!(error, ClientError::Unsupported { .. }) => {
+            "share groups need a newer uringlog, or Apache Kafka 4.2 or later; upgrade the \
+             brokers, or use a consumer group (consume --group)"
+                .to_owned()
+        }
+        Some(ErrorCode::UnsupportedVersion) => {
+            "share groups are switched off; switch them on with Kafka's tool: kafka-features \
+             --bootstrap-server HOST:PORT upgrade --feature share.version=1"
+                .to_owned()
+        }
+        Some(ErrorCode::GroupIdNotFound) => other_kind(group),
+        Some(ErrorCode::GroupMaxSizeReached) => {
+            "stop some workers, or raise the broker's group.share.max.size".to_owned()
+        }
+        _ => return error.into(),
+    };
+    CommandError::Advised { error, advice }
+}
+
+pub(super) fn other_kind(group: &str) -> String {
+    format!(
+        "{} is another kind of group; choose another name or, if that group is unused, run: {}",
+        shell_word(group),
+        command("delete", group, "")
+    )
+}
+
+/// A `group` command for a shell. Each of the `options` has a space before it.
+pub(in crate::cli) fn command(action: &str, group: &str, options: &str) -> String {
+    match group.starts_with('-') {
+        true => format!("uringlog group {action}{options} -- {}", shell_word(group)),
+        false => format!("uringlog group {action} {}{options}", shell_word(group)),
+    }
+}
+
+/// The command that changes a group's setting.
+pub(in crate::cli) fn set_command(group: &str, name: &str, value: &str) -> String {
+    format!("uringlog config set {} {name}={value}", shell_word(&format!("group/{group}")))
+}

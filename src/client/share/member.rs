@@ -1,0 +1,72 @@
+//! Membership of a share group. It has the coordinator initialize the topics, and keeps an operator
+//! from resetting the group under a running consumer.
+
+use std::time::Duration;
+
+use super::{call, check};
+use crate::client::{Client, ClientError};
+use crate::units::TopicId;
+use crate::wire::error::ErrorCode;
+use crate::wire::share_client::Heartbeat;
+
+const JOINING: i32 = 0;
+const LEAVING: i32 = -1;
+/// The pause between heartbeats doubles from this up to the coordinator's interval, because Kafka
+/// initializes a new topic only at a later heartbeat.
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+
+pub(crate) struct ShareMember {
+    client: Client,
+    pub(super) group: String,
+    pub(super) id: String,
+    pub(super) topics: Vec<String>,
+    epoch: i32,
+}
+
+impl ShareMember {
+    /// The client should not fetch, since a waiting fetch would delay the heartbeats.
+    pub(crate) fn new(client: Client, group: &str, topics: &[String]) -> ShareMember {
+        // Kafka's own consumer writes its id as topic ids are written.
+        let id = TopicId(uuid::Uuid::new_v4().into_bytes()).to_string();
+        ShareMember { client, group: group.to_owned(), id, topics: topics.to_vec(), epoch: JOINING }
+    }
+
+    pub(crate) async fn join(&mut self) -> Result<(), ClientError> {
+        self.beat(JOINING, "join").await.map(drop)
+    }
+
+    /// Sends heartbeats until one fails for good. It joins again if the group has dropped it.
+    pub(crate) async fn keep_alive(&mut self) -> ClientError {
+        use ErrorCode::{FencedMemberEpoch, GroupIdNotFound, UnknownMemberId};
+        let dropped = [FencedMemberEpoch, GroupIdNotFound, UnknownMemberId].map(Some);
+        let mut pause = PAUSE_MIN;
+        loop {
+            tokio::time::sleep(pause).await;
+            match self.beat(self.epoch, "stay in").await {
+                Ok(interval) => pause = (pause * 2).min(interval).max(PAUSE_MIN),
+                Err(error) if self.epoch != JOINING && dropped.contains(&error.code()) => {
+                    (self.epoch, pause) = (JOINING, PAUSE_MIN);
+                }
+                Err(error) => return error,
+            }
+        }
+    }
+
+    /// A failure does no harm: the coordinator drops the member when its session times out.
+    pub(crate) async fn leave(mut self) {
+        let _ = self.beat(LEAVING, "leave").await;
+    }
+
+    /// Sends one heartbeat, and returns the interval that the coordinator asks for.
+    async fn beat(&mut self, epoch: i32, action: &str) -> Result<Duration, ClientError> {
+        let (client, group) = (&self.client, self.group.as_str());
+        let request = &Heartbeat { group, member: &self.id, epoch, topics: &self.topics };
+        let attempt = move || async move {
+            let answer = call(&client.try_coordinator(group).await?, request).await?;
+            check(&answer.status, action, group).map(|()| answer)
+        };
+        let answer = client.retried(format!("{action} share group {group:?}"), attempt).await?;
+        self.epoch = answer.epoch;
+        Ok(Duration::from_millis(u64::try_from(answer.interval_ms).unwrap_or(0)))
+    }
+}

@@ -1,0 +1,48 @@
+//! Share groups: their administration, and the two halves of a share consumer.
+
+mod admin;
+
+mod member;
+
+mod session;
+
+mod consumer;
+
+pub(super) use admin::describe_one;
+pub(crate) use consumer::{Acquired, Polled, ShareConsumer};
+pub(crate) use member::ShareMember;
+
+use super::connection::{Connection, Encoded};
+use super::error::ClientError;
+use crate::wire::cluster::{self, Call};
+use crate::wire::frame::FRAME_BYTES_MAX;
+use crate::wire::share_client::Status;
+use crate::wire::versions::ApiRange;
+
+/// The type of a share group, as ListGroups names it.
+pub(crate) const SHARE: &str = "share";
+
+async fn call<C: Call>(connection: &Connection, request: &C) -> Result<C::Answer, ClientError> {
+    let version = version(connection, &C::API)?;
+    let header = connection.header_in(C::API.key, version);
+    let frame = cluster::encode(&header, request).map_err(ClientError::Encode)?;
+    let sent = connection.send_limited(Encoded::whole(header, frame), true, FRAME_BYTES_MAX).await?;
+    cluster::decode::<C>(sent.body().await?, version).map_err(|it| connection.wrong(it))
+}
+
+/// The highest version that both sides know.
+fn version(connection: &Connection, ours: &ApiRange) -> Result<i16, ClientError> {
+    match connection.spoken().iter().find(|it| it.0 == ours.key) {
+        Some(&(_, min, max)) if min <= ours.max && ours.min <= max => Ok(max.min(ours.max)),
+        _ => Err(ClientError::Unsupported {
+            address: connection.address().to_owned(),
+            api: format!("{} version {}, which share groups need", ours.name, ours.max),
+        }),
+    }
+}
+
+/// Fails with the status' error. `action` is followed by the group's name in the message.
+fn check(status: &Status, action: &str, group: &str) -> Result<(), ClientError> {
+    let what = || format!("{action} share group {group:?}");
+    ClientError::check_message(status.code, status.message.as_deref(), what)
+}

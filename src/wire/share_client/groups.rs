@@ -1,0 +1,246 @@
+//! The requests that go to a share group's coordinator.
+
+use super::{PartitionKey, Status, structs};
+use crate::wire::StrBytes;
+use crate::wire::cluster::{Body, Call, api};
+use crate::wire::error::WireError;
+use crate::wire::versions::ApiRange;
+use crate::wire::write::Writer;
+
+pub(crate) struct Heartbeat<'a> {
+    pub group: &'a str,
+    pub member: &'a str,
+    pub epoch: i32,
+    pub topics: &'a [String],
+}
+
+/// The answer without its assignment, which this client does not follow.
+pub(crate) struct HeartbeatAnswer {
+    pub status: Status,
+    pub epoch: i32,
+    pub interval_ms: i32,
+}
+
+impl Call for Heartbeat<'_> {
+    type Answer = HeartbeatAnswer;
+    const API: ApiRange = api(76, "ShareGroupHeartbeat", 1, 1);
+
+    fn encode(&self, writer: &mut Writer, _: i16) {
+        let rack = None;
+        writer.text(Some(self.group));
+        writer.text(Some(self.member));
+        writer.i32(self.epoch);
+        writer.text(rack);
+        writer.array(Some(self.topics.len()));
+        self.topics.iter().for_each(|it| writer.text(Some(it)));
+        writer.no_tags();
+    }
+
+    fn decode(body: &mut Body, _: i16) -> Result<HeartbeatAnswer, WireError> {
+        let status = Status::after_throttle(body)?;
+        body.nullable_text("member id")?;
+        let epoch = body.i32("member epoch")?;
+        Ok(HeartbeatAnswer { status, epoch, interval_ms: body.i32("heartbeat interval")? })
+    }
+}
+
+pub(crate) struct DescribeGroups<'a>(pub &'a [&'a str]);
+
+pub(crate) struct DescribedGroup {
+    pub status: Status,
+    pub id: StrBytes,
+    pub state: StrBytes,
+    pub assignor: StrBytes,
+    pub members: Vec<DescribedMember>,
+}
+
+pub(crate) struct DescribedMember {
+    pub id: StrBytes,
+    pub client_id: StrBytes,
+    pub host: StrBytes,
+    /// Topic names with partition numbers.
+    pub assigned: Vec<(StrBytes, i32)>,
+}
+
+impl Call for DescribeGroups<'_> {
+    type Answer = Vec<DescribedGroup>;
+    const API: ApiRange = api(77, "ShareGroupDescribe", 1, 1);
+
+    fn encode(&self, writer: &mut Writer, _: i16) {
+        let includes_operations = false;
+        writer.array(Some(self.0.len()));
+        self.0.iter().for_each(|it| writer.text(Some(it)));
+        writer.i8(includes_operations.into());
+        writer.no_tags();
+    }
+
+    fn decode(body: &mut Body, _: i16) -> Result<Self::Answer, WireError> {
+        let mut groups = Vec::new();
+        body.i32("throttle time")?;
+        structs(body, "groups", &mut |body| {
+            let status = Status::read(body)?;
+            let (id, state) = (body.text("group id")?, body.text("group state")?);
+            body.skip(2 * size_of::<i32>(), "epochs")?;
+            let (assignor, mut members) = (body.text("assignor")?, Vec::new());
+            structs(body, "members", &mut |body| decode_member(body).map(|it| members.push(it)))?;
+            groups.push(DescribedGroup { status, id, state, assignor, members });
+            body.i32("authorized operations").map(drop)
+        })?;
+        Ok(groups)
+    }
+}
+
+fn decode_member(body: &mut Body) -> Result<DescribedMember, WireError> {
+    let id = body.text("member id")?;
+    body.nullable_text("rack")?;
+    body.i32("member epoch")?;
+    let (client_id, host) = (body.text("client id")?, body.text("client host")?);
+    for _ in 0..body.array(1, "subscribed topics")? {
+        body.text("topic name")?;
+    }
+    let mut assigned = Vec::new();
+    structs(body, "assigned topics", &mut |body| {
+        body.topic_id("topic id")?;
+        let topic = body.text("topic name")?;
+        for _ in 0..body.array(size_of::<i32>(), "partitions")? {
+            assigned.push((topic.clone(), body.i32("partition index")?));
+        }
+        Ok(())
+    })?;
+    body.skip_tags("assignment")?;
+    Ok(DescribedMember { id, client_id, host, assigned })
+}
+
+/// Asks for all initialized partitions of these groups.
+pub(crate) struct DescribeOffsets<'a>(pub &'a [&'a str]);
+
+pub(crate) struct DescribedOffsets {
+    pub status: Status,
+    pub group: StrBytes,
+    pub partitions: Vec<PartitionOffset>,
+}
+
+/// The progress of a share group in one partition.
+pub(crate) struct PartitionOffset {
+    pub status: Status,
+    pub topic: StrBytes,
+    pub key: PartitionKey,
+    /// `None` until the leader has stored a start offset.
+    pub start: Option<i64>,
+    /// `None` without a start offset, and from Kafka 4.1.
+    pub lag: Option<i64>,
+}
+
+impl Call for DescribeOffsets<'_> {
+    type Answer = Vec<DescribedOffsets>;
+    const API: ApiRange = api(90, "DescribeShareGroupOffsets", 0, 1);
+
+    fn encode(&self, writer: &mut Writer, _: i16) {
+        writer.list(self.0, |writer, group| {
+            writer.text(Some(group));
+            writer.array(None);
+        });
+        writer.no_tags();
+    }
+
+    fn decode(body: &mut Body, version: i16) -> Result<Self::Answer, WireError> {
+        let mut groups = Vec::new();
+        body.i32("throttle time")?;
+        structs(body, "groups", &mut |body| {
+            let (group, mut partitions) = (body.text("group id")?, Vec::new());
+            structs(body, "topics", &mut |body| decode_offsets(body, version, &mut partitions))?;
+            groups.push(DescribedOffsets { status: Status::read(body)?, group, partitions });
+            Ok(())
+        })?;
+        Ok(groups)
+    }
+}
+
+fn decode_offsets(
+    body: &mut Body,
+    version: i16,
+    partitions: &mut Vec<PartitionOffset>,
+) -> Result<(), WireError> {
+    let (name, topic) = (body.text("topic name")?, body.topic_id("topic id")?);
+    structs(body, "partitions", &mut |body| {
+        let key = PartitionKey { topic, index: body.i32("partition index")? };
+        let start = body.i64("start offset")?;
+        body.i32("leader epoch")?;
+        let lag = if 1 <= version { body.i64("lag")? } else { -1 };
+        let status = Status::read(body)?;
+        let [start, lag] = [start, lag].map(|it| (status.code == 0 && 0 <= it).then_some(it));
+        partitions.push(PartitionOffset { status, topic: name.clone(), key, start, lag });
+        Ok(())
+    })
+}
+
+pub(crate) struct NewStart<'a> {
+    pub topic: &'a str,
+    pub partition: i32,
+    pub offset: i64,
+}
+
+/// Sets start offsets, which are sorted by topic.
+pub(crate) struct AlterOffsets<'a> {
+    pub group: &'a str,
+    pub starts: &'a [NewStart<'a>],
+}
+
+impl<'a> Call for AlterOffsets<'a> {
+    /// The first error of the request or of a partition.
+    type Answer = Status;
+    const API: ApiRange = api(91, "AlterShareGroupOffsets", 0, 0);
+
+    fn encode(&self, writer: &mut Writer, _: i16) {
+        writer.text(Some(self.group));
+        let topic = |it: &NewStart<'a>| it.topic;
+        writer.runs(self.starts, topic, |writer, own| {
+            writer.text(Some(own[0].topic));
+            writer.list(own, |writer, start| {
+                writer.i32(start.partition);
+                writer.i64(start.offset);
+            });
+        });
+        writer.no_tags();
+    }
+
+    fn decode(body: &mut Body, _: i16) -> Result<Status, WireError> {
+        let mut status = Status::after_throttle(body)?;
+        structs(body, "topics", &mut |body| {
+            body.text("topic name")?;
+            body.topic_id("topic id")?;
+            structs(body, "partitions", &mut |body| {
+                body.i32("partition index")?;
+                status.merge(body)
+            })
+        })?;
+        Ok(status)
+    }
+}
+
+pub(crate) struct DeleteOffsets<'a> {
+    pub group: &'a str,
+    pub topics: &'a [&'a str],
+}
+
+impl Call for DeleteOffsets<'_> {
+    /// The first error of the request or of a topic.
+    type Answer = Status;
+    const API: ApiRange = api(92, "DeleteShareGroupOffsets", 0, 0);
+
+    fn encode(&self, writer: &mut Writer, _: i16) {
+        writer.text(Some(self.group));
+        writer.list(self.topics, |writer, topic| writer.text(Some(topic)));
+        writer.no_tags();
+    }
+
+    fn decode(body: &mut Body, _: i16) -> Result<Status, WireError> {
+        let mut status = Status::after_throttle(body)?;
+        structs(body, "topics", &mut |body| {
+            body.text("topic name")?;
+            body.topic_id("topic id")?;
+            status.merge(body)
+        })?;
+        Ok(status)
+    }
+}

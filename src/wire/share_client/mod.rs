@@ -1,0 +1,61 @@
+//! The requests of a share consumer and of the group commands, with their answers.
+//!
+//! They are handwritten, because `kafka-protocol` lacks the versions that have an exact record
+//! limit, renewal and lag.
+
+mod groups;
+
+mod records;
+
+pub(crate) use groups::{
+    AlterOffsets, DeleteOffsets, DescribeGroups, DescribeOffsets, DescribedMember, Heartbeat,
+    NewStart, PartitionOffset,
+};
+pub(crate) use records::{
+    Acknowledge, Acknowledgement, AcquiredPartition, AcquiredRange, Fetch, FetchAnswer, PartitionKey,
+    SessionStep, Verdict,
+};
+
+use super::cluster::Body;
+use super::error::WireError;
+
+/// An error code, which may be 0, with the broker's message.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Status {
+    pub code: i16,
+    pub message: Option<String>,
+}
+
+impl Status {
+    fn read(body: &mut Body) -> Result<Status, WireError> {
+        let code = body.i16("error code")?;
+        Ok(Status { code, message: body.nullable_text("error message")?.map(|it| it.to_string()) })
+    }
+
+    fn after_throttle(body: &mut Body) -> Result<Status, WireError> {
+        body.i32("throttle time")?;
+        Status::read(body)
+    }
+
+    /// Reads another status, and keeps the first error.
+    fn merge(&mut self, body: &mut Body) -> Result<(), WireError> {
+        let next = Status::read(body)?;
+        if self.code == 0 {
+            *self = next;
+        }
+        Ok(())
+    }
+}
+
+/// Calls `read` for each struct of an array. It is not generic, so that it is compiled once.
+fn structs(
+    body: &mut Body,
+    what: &'static str,
+    read: &mut dyn FnMut(&mut Body) -> Result<(), WireError>,
+) -> Result<(), WireError> {
+    for _ in 0..body.array(1, what)? {
+        read(body)?;
+        body.skip_tags(what)?;
+    }
+    Ok(())
+}

@@ -114,7 +114,8 @@ impl CommandLine {
         if let Command::Health(health) = &mut line.command {
             health.has_address = line.origins.has_address();
         }
-        if let (Command::Consume(consume), Some((_, own))) = (&mut line.command, matches.subcommand())
+        if let (Command::Consume(consume), Some((_, own))) =
+            (&mut line.command, matches.subcommand())
             && consume.share.is_some()
         {
             let is_typed = |id| own.value_source(id) == Some(ValueSource::CommandLine);

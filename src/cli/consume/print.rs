@@ -25,7 +25,11 @@ pub enum Style {
 }
 
 impl Style {
-    pub(super) fn print(&self, out: &mut impl Write, one: &Located<'_>) -> Result<(), CommandError> {
+    pub(super) fn print(
+        &self,
+        out: &mut impl Write,
+        one: &Located<'_>,
+    ) -> Result<(), CommandError> {
         let written = match self {
             Style::Format(format) => format.print(out, one),
             Style::Json => record_json::write_line(out, one),

@@ -26,7 +26,8 @@ async fn call<C: Call>(connection: &Connection, request: &C) -> Result<C::Answer
     let version = version(connection, &C::API)?;
     let header = connection.header_in(C::API.key, version);
     let frame = cluster::encode(&header, request).map_err(ClientError::Encode)?;
-    let sent = connection.send_limited(Encoded::whole(header, frame), true, FRAME_BYTES_MAX).await?;
+    let sent =
+        connection.send_limited(Encoded::whole(header, frame), true, FRAME_BYTES_MAX).await?;
     cluster::decode::<C>(sent.body().await?, version).map_err(|it| connection.wrong(it))
 }
 

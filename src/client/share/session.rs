@@ -55,13 +55,15 @@ impl Session {
         ranges: &[Acknowledgement],
     ) -> Result<(), ClientError> {
         let epoch = self.take_epoch();
-        let status = call(&self.connection, &Acknowledge { step: self.step(epoch), ranges }).await?;
+        let status =
+            call(&self.connection, &Acknowledge { step: self.step(epoch), ranges }).await?;
         check(&status, "acknowledge records of", &self.group)
     }
 
     /// Releases the member's records. If the request fails, the connection's end releases them.
     pub(super) async fn close(&self) {
-        let _ = call(&self.connection, &Acknowledge { step: self.step(CLOSING), ranges: &[] }).await;
+        let _ =
+            call(&self.connection, &Acknowledge { step: self.step(CLOSING), ranges: &[] }).await;
     }
 
     /// Ends the session with its connection, when the leader's view of it is unknown.

@@ -12,8 +12,8 @@ pub(crate) use groups::{
     NewStart, PartitionOffset,
 };
 pub(crate) use records::{
-    Acknowledge, Acknowledgement, AcquiredPartition, AcquiredRange, Fetch, FetchAnswer, PartitionKey,
-    SessionStep, Verdict,
+    Acknowledge, Acknowledgement, AcquiredPartition, AcquiredRange, Fetch, FetchAnswer,
+    PartitionKey, SessionStep, Verdict,
 };
 
 use super::cluster::Body;

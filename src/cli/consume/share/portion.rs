@@ -56,20 +56,23 @@ impl Portion {
         let end = ranges.last().map(|it| it.last.saturating_add(1));
         let cursor = Cursor { topic: 0, partition: key.index, next, end };
         let gap = |first, last| Acknowledgement { key, first, last, verdict: Verdict::Gap };
-        for_each_record(&Chunk { cursor, next, aborted: Vec::new(), records }, |offset, record| {
-            let at = ranges.partition_point(|it| it.last < offset);
-            let Some(range) = ranges.get_mut(at).filter(|it| it.first <= offset) else {
-                return Ok(());
-            };
-            if range.first < offset {
-                self.due.push(gap(range.first, offset - 1));
-            }
-            range.first = offset.saturating_add(1);
-            let (mut text, is_first_delivery) = (Vec::new(), range.delivery_count <= 1);
-            style.print(&mut text, &Located { topic, partition: key.index, offset, record })?;
-            self.waiting.push_back(Record { key, offset, is_first_delivery, text });
-            Ok(())
-        })?;
+        for_each_record(
+            &Chunk { cursor, next, aborted: Vec::new(), records },
+            |offset, record| {
+                let at = ranges.partition_point(|it| it.last < offset);
+                let Some(range) = ranges.get_mut(at).filter(|it| it.first <= offset) else {
+                    return Ok(());
+                };
+                if range.first < offset {
+                    self.due.push(gap(range.first, offset - 1));
+                }
+                range.first = offset.saturating_add(1);
+                let (mut text, is_first_delivery) = (Vec::new(), range.delivery_count <= 1);
+                style.print(&mut text, &Located { topic, partition: key.index, offset, record })?;
+                self.waiting.push_back(Record { key, offset, is_first_delivery, text });
+                Ok(())
+            },
+        )?;
         let rest = ranges.iter().filter(|it| it.first <= it.last);
         self.due.extend(rest.map(|&AcquiredRange { first, last, .. }| gap(first, last)));
         Ok(())
@@ -159,9 +162,12 @@ mod tests {
             batch.assign(Offset(base), LeaderEpoch(0));
             records.extend_from_slice(batch.as_bytes());
         }
-        let ranges = Vec::from_iter(ranges.iter().map(|&(first, last, delivery_count)| {
-            AcquiredRange { first, last, delivery_count }
-        }));
+        let ranges =
+            Vec::from_iter(ranges.iter().map(|&(first, last, delivery_count)| AcquiredRange {
+                first,
+                last,
+                delivery_count,
+            }));
         let (key, status) = Default::default();
         let acquired = AcquiredPartition { key, status, records: records.into(), ranges };
         let style = Style::Format(RecordFormat::parse("%o ").expect("a known token"));

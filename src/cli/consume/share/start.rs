@@ -69,11 +69,13 @@ pub(super) async fn hint_of_skipping(
     let started = offsets.iter().filter(|it| it.start.is_some() || it.status.code != 0);
     let started = BTreeSet::from_iter(started.map(|it| &*it.topic));
     partitions.retain(|it| !started.contains(it.topic.as_str()));
-    if partitions.is_empty() || setting(client, group, RESET).await.is_some_and(|it| it != "latest") {
+    if partitions.is_empty() || setting(client, group, RESET).await.is_some_and(|it| it != "latest")
+    {
         return None;
     }
     let look = |target| client.try_lookup_offsets(&partitions, target, Asker::Consumer);
-    let (starts, ends) = (look(timestamp::EARLIEST).await.ok()?, look(timestamp::LATEST).await.ok()?);
+    let (starts, ends) =
+        (look(timestamp::EARLIEST).await.ok()?, look(timestamp::LATEST).await.ok()?);
     let mut topics = Vec::from_iter(starts.into_iter().zip(ends).filter_map(|(start, end)| {
         (start.1.ok()?.offset < end.1.ok()?.offset).then_some(start.0.topic)
     }));

@@ -112,7 +112,8 @@ impl Worker<'_> {
                 lock(&self.portion).accept_written();
                 let renewals = lock(&self.portion).renewals();
                 // Renewals go alone, since a group that forbids them refuses the whole request.
-                if HOLD_MAX < began.elapsed() || self.consumer.acknowledge(renewals).await.is_err() {
+                if HOLD_MAX < began.elapsed() || self.consumer.acknowledge(renewals).await.is_err()
+                {
                     lock(&self.portion).drop_waiting();
                 }
             }

@@ -1,0 +1,251 @@
+"""`consume --share` in a shell, and the `group` commands on share groups."""
+
+import json
+import os
+import select
+import signal
+import subprocess
+
+from system.support import lib, sharing
+from system.support.cases import case, equal, full_case
+
+LARGER_THAN_A_PIPE = b"x" * 900_000
+
+
+def succeed(server, *arguments, stdin=None):
+    done = server.cli(*arguments, stdin=stdin)
+    assert done.returncode == 0, done.stderr
+    return done
+
+
+def refusal(server, *arguments):
+    done = server.cli(*arguments)
+    equal((done.returncode, done.stdout), (1, b""))
+    return done.stderr
+
+
+def follow_advice(server, said):
+    """Runs the command at the end of a message in a shell."""
+    words = said.decode().rsplit(": uringlog ", 1)[1].splitlines()[0]
+    done = lib.run(["sh", "-c", f'"$0" {words}', server.binary])
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+def consume(queue, *options):
+    done = succeed(queue.server, "consume", queue.topic, "--share", queue.group, *options)
+    return sorted(map(int, done.stdout.split()))
+
+
+def worker(trial, queue, *options, stdout=subprocess.PIPE):
+    """Without a buffer, `readline` takes one line from the pipe, as a shell's `read` does."""
+    line = ["consume", queue.topic, "--share", queue.group, "-b", queue.server.address, *options]
+    streams = {"stdout": stdout, "stderr": subprocess.PIPE, "bufsize": 0}
+    process = trial.enter_context(subprocess.Popen([trial.binary, *line], **streams))
+    trial.callback(process.kill)
+    return process
+
+
+def await_output(process):
+    assert select.select([process.stdout], [], [], lib.DEADLINE_S)[0], "the worker prints nothing"
+
+
+def read_line(process):
+    await_output(process)
+    return int(process.stdout.readline())
+
+
+def describe(queue):
+    return json.loads(succeed(queue.server, "group", "describe", queue.group, "--json").stdout)[0]
+
+
+@case
+def a_count_acquires_no_other_record(trial):
+    queue = trial.common().queue(9)
+    equal((consume(queue, "-n", 1), consume(queue, "-n", 5)), ([0], [1, 2, 3, 4, 5]))
+    equal([(it.offset, it.count) for it in queue.session().take(3)], [(6, 1), (7, 1), (8, 1)])
+
+
+@case
+def a_record_that_the_reader_leaves_in_the_pipe_comes_again(trial):
+    queue = trial.common().queue(5, delivery_count_limit=2)
+    for expected in range(2):
+        head = worker(trial, queue)
+        equal(read_line(head), expected)
+        await_output(head)
+        head.stdout.close()
+        equal((head.wait(lib.DEADLINE_S), head.stderr.read()), (0, b""))
+    equal(consume(queue, "-n", 3), [2, 3, 4])
+
+
+@case
+def an_output_that_cannot_be_written_costs_no_attempt(trial):
+    queue = trial.common().queue(1)
+    with open("/dev/full", "wb") as full:
+        failed = worker(trial, queue, stdout=full)
+    equal(failed.wait(lib.DEADLINE_S), 1)
+    assert b"No space left" in failed.stderr.read()
+    reading, writing = os.pipe()
+    os.close(reading)
+    trial.callback(os.close, writing)
+    equal(worker(trial, queue, "--follow", stdout=writing).wait(lib.DEADLINE_S), 0)
+    equal(queue.session().take(1)[0].count, 1)
+
+
+@case
+def a_new_group_says_how_to_read_the_records_that_it_skips(trial):
+    server = trial.common()
+    [partition] = server.topic()
+    server.append(partition, [b"old"])
+    line = "consume", partition.topic, f"--share=-it's {partition.topic}"
+    first = succeed(server, *line)
+    equal(first.stdout, b"")
+    follow_advice(server, first.stderr)
+    second = succeed(server, *line, "-n", 1)
+    equal((second.stdout, second.stderr), (b"old\n", b""))
+
+
+@case
+def the_group_commands_show_reset_and_delete_a_share_group(trial):
+    server = trial.common()
+    queue = server.queue(10)
+    member, session = queue.member().join(), queue.session()
+    taken = session.take(6)
+    session.settle(taken[:2] + taken[3:])
+    found = describe(queue)
+    equal((found["type"], found["members"], found["lag"], found["cause"]), ("share", 1, 5, None))
+    equal([(it["committed_offset"], it["member"]) for it in found["partitions"]], [(2, member.id)])
+    reset = "group", "reset", queue.group, "--shift-by", 5, "--execute"
+    assert b"stop them first" in refusal(server, *reset)
+    session.close()
+    member.leave()
+    succeed(server, *reset)
+    equal(consume(queue, "-n", 3), [7, 8, 9])
+    succeed(server, "group", "delete-offsets", queue.group, "-t", queue.topic)
+    equal(describe(queue)["partitions"], [])
+    succeed(server, "group", "delete", queue.group)
+    assert b"there is no group" in refusal(server, "group", "describe", queue.group)
+
+
+@full_case
+def a_list_has_the_lag_of_both_kinds_of_group(trial):
+    server = trial.common()
+    queue = server.queue(10)
+    consume(queue, "-n", 3)
+    other = f"other-{queue.group}"
+    succeed(server, "group", "reset", other, "-t", queue.topic, "--to-offset", 1, "--execute")
+    for action in ("list", "describe"):
+        listed = json.loads(succeed(server, "group", action, "--json").stdout)
+        found = {it["group"]: (it["type"], it["lag"]) for it in listed}
+        equal((found[queue.group], found[other]), (("share", 7), ("classic", 9)))
+
+
+@full_case
+def workers_print_each_record_of_compressed_batches_once(trial):
+    server = trial.common()
+    queue = server.queue(partitions=server.topic(4))
+    for index, codec in enumerate(("gzip", "snappy", "lz4", "zstd")):
+        lines = b"".join(b"%d\n" % it for it in range(index, 4000, 4))
+        succeed(server, "produce", queue.topic, "-p", index, "-z", codec, stdin=lines)
+    with open(trial.work / "printed", "ab") as printed:
+        workers = [worker(trial, queue, stdout=printed) for _ in range(3)]
+    equal([it.wait(lib.DEADLINE_S) for it in workers], [0, 0, 0])
+    equal(sorted(map(int, (trial.work / "printed").read_bytes().split())), list(range(4000)))
+
+
+@full_case
+def a_slow_worker_holds_one_record_and_a_signal_gives_it_back(trial):
+    for number, status in ((signal.SIGINT, 0), (signal.SIGTERM, 0), (signal.SIGKILL, -9)):
+        queue = trial.common().queue(50)
+        slow = worker(trial, queue, "--follow")
+        equal([read_line(slow) for _ in range(3)], [0, 1, 2])
+        await_output(slow)
+        equal(consume(queue, "-n", 46, "--follow"), list(range(4, 50)))
+        lib.wait_until(lambda queue=queue: describe(queue)["lag"] == 1, "the acceptances")
+        slow.send_signal(number)
+        equal(slow.wait(lib.DEADLINE_S), status)
+        equal(consume(queue, "-n", 1, "--follow"), [3])
+        equal(len(sharing.describe(queue.server.ask, queue.group).Members), int(status != 0))
+
+
+@full_case
+def a_written_record_does_not_block_the_window_and_is_named_if_unread(trial):
+    queue = trial.common().queue(300, record_lock_duration_ms=8000, partition_max_record_locks=100)
+    stuck = worker(trial, queue)
+    await_output(stuck)
+    equal(consume(queue, "-n", 299, "--follow"), list(range(1, 300)))
+    stuck.stdout.close()
+    equal(follow_advice(queue.server, stuck.stderr.read()), b"0\n")
+
+
+@full_case
+def the_lock_of_a_partly_written_record_is_renewed(trial):
+    queue = trial.common().queue(record_lock_duration_ms=8000)
+    queue.server.append(queue.partition, [LARGER_THAN_A_PIPE, b"later"])
+    slow = worker(trial, queue, "-n", "1")
+    await_output(slow)
+    # A lock that was taken later times out first.
+    session = queue.session()
+    equal([(it.offset, it.count) for it in session.take(2)], [(1, 1), (1, 2)])
+    assert slow.communicate(timeout=lib.DEADLINE_S) == (LARGER_THAN_A_PIPE + b"\n", b"")
+    equal(describe(queue)["lag"], 1)
+
+
+@full_case
+def a_worker_goes_on_after_a_restart_and_finds_new_partitions(trial):
+    server = trial.server().start()
+    queue = server.queue(1)
+    follower = worker(trial, queue, "--follow")
+    await_output(follower)
+    server.restart()
+    equal([read_line(follower), read_line(follower)], [0, 0])
+    assert b"may be delivered again" in follower.stderr.readline()
+    succeed(server, "topic", "add-partitions", queue.topic, "--total", 2)
+    succeed(server, "produce", queue.topic, "-p", 1, stdin=b"7\n")
+    equal(read_line(follower), 7)
+
+
+@full_case
+def the_remedies_of_refusals_work(trial):
+    server = trial.common()
+    [partition] = server.topic()
+    server.append(partition, [b"a", b"b"])
+    topic = group = partition.topic
+    line = "consume", topic, "--share", group
+    succeed(server, "group", "reset", group, "-t", topic, "--to-latest", "--execute")
+    follow_advice(server, refusal(server, *line))
+    for start, printed in (("earliest", b"a\nb\n"), (1, b"b\n"), ("1h", b"a\nb\n")):
+        follow_advice(server, refusal(server, *line, "--from", start))
+        equal(succeed(server, *line).stdout, printed)
+    follow_advice(server, refusal(server, *line, "--isolation", "read-committed"))
+    succeed(server, *line, "--isolation", "read-committed")
+    assert b"--count" in refusal(server, *line, "--until", 1)
+    assert b"with --share" in refusal(server, "consume", topic, "--group", group)
+    assert b"there is no topic" in refusal(server, *line, "missing")
+
+
+@full_case
+def a_missing_right_ends_the_worker(trial):
+    authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+    server = trial.server(authorizer, "allow.everyone.if.no.acl.found=true").start()
+    queue = server.queue(1)
+    for kind, name in (("topic", queue.topic), ("group", queue.group)):
+        rule = "--allow-principal", "User:*", "--operation", "describe", f"--{kind}", name
+        succeed(server, "acl", "add", *rule)
+        said = refusal(server, "consume", queue.topic, "--share", queue.group, "--follow")
+        assert f"{kind.upper()}_AUTHORIZATION_FAILED" in said.decode(), said
+
+
+@full_case
+def describe_names_the_record_that_holds_a_partition_up(trial):
+    queue = trial.common().queue(300, partition_max_record_locks=100)
+    queue.member().join()
+    session = queue.session()
+    taken = session.take(100)
+    session.settle(taken[90:])
+    equal(describe(queue)["cause"], None)
+    session.settle(taken[1:90])
+    equal(describe(queue)["cause"], "slow_record")
+    assert b"slow record" in succeed(queue.server, "group", "describe", queue.group).stdout
+    session.settle(taken[:1])
+    equal(describe(queue)["cause"], None)

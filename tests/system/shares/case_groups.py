@@ -6,6 +6,8 @@ from system.support import lib, sharing
 from system.support.cases import case, equal, full_case
 from system.support.sharing import Error, Member
 
+UPGRADE, SAFE_DOWNGRADE = 1, 2
+
 
 def offsets(queue, partitions=None):
     """Returns the start offset and the lag of each partition."""
@@ -170,3 +172,22 @@ def long_subscriptions_stay_within_the_memory_budget(trial):
     assert "uringlog.memory.bytes.max" in refused.ErrorMessage, refused
     members[0].leave()
     equal(members[-1].heartbeat().ErrorCode, 0)
+
+
+@full_case
+def a_group_is_refused_but_kept_while_the_feature_is_off(trial):
+    queue = trial.server().start().queue(5)
+    ask, group = queue.server.ask, queue.group
+
+    def set_level(level, upgrade_type):
+        update = {"Feature": "share.version", "MaxVersionLevel": level, "UpgradeType": upgrade_type}
+        equal(ask("UpdateFeatures", 2, FeatureUpdates=[update]).ErrorCode, 0)
+
+    equal(reset(queue, {queue.partition: 3}), [0])
+    set_level(0, SAFE_DOWNGRADE)
+    equal(queue.member().heartbeat().ErrorCode, Error.UNSUPPORTED_VERSION)
+    equal(reset(queue, {queue.partition: 0}), Error.UNSUPPORTED_VERSION)
+    for request in sharing.describe, sharing.describe_offsets, sharing.delete_offsets:
+        equal(request(ask, group).ErrorCode, Error.UNSUPPORTED_VERSION)
+    set_level(1, UPGRADE)
+    equal(offsets(queue), [(3, 2)])

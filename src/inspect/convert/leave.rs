@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use super::error::{ConvertError, failed, listed, refused};
 use super::records::{self, Contents};
 use super::root::{self, PUBLIC, Root, metadata_key};
+use crate::broker::coordinators::Kind;
 use crate::broker::files::directory::{PartitionKey, is_of_topic, subdirectories};
 use crate::broker::files::founding::{self, Founding};
 use crate::broker::files::marks::{self, Marks};
@@ -141,10 +142,10 @@ fn count_here(topic: &Topic, node: BrokerId) -> usize {
 
 /// What goes unnoticed with a topic that is left out.
 fn lost_state(topic: &Topic) -> Option<String> {
-    let what = match topic.name.as_str() {
-        "__consumer_offsets" => "all groups would lose their committed offsets",
-        "__transaction_state" => "open transactions would never end",
-        _ => return None,
+    let what = match Kind::of_topic(&topic.name)? {
+        Kind::Groups => "all groups would lose their committed offsets",
+        Kind::Transactions => "open transactions would never end",
+        Kind::ShareState => "share groups would get no records until `uringlog group reset`",
     };
     Some(format!("not every partition of {} is here, so {what}", topic.name))
 }

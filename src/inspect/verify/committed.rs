@@ -1,4 +1,4 @@
-//! Committed offsets beyond the end of their log.
+//! Committed offsets and start offsets of share groups beyond the end of their log.
 //!
 //! Both come from the files as the next start would have them: with what the commit journals hold.
 //! A server may be running, so the offsets are read before the journals, and those before the logs.
@@ -7,29 +7,33 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::finding::Finding;
-use super::journals::{self, Journals};
+use super::internal_log::{name_of, replay};
+use super::journals::Journals;
 use super::partition::Partition;
 use super::root::partition_of;
 use crate::broker::coordinators::Kind;
 use crate::coordinator::group::Offsets;
 use crate::coordinator::group::beyond_end::BeyondEnd;
-use crate::disk::log_file::{LogFile, LogFileError};
-use crate::format::batch::{BatchHeader, HEADER_BYTES, MAGIC_V2};
+use crate::disk::log_file::LogFileError;
+use crate::format::batch::BatchHeader;
+use crate::format::control;
 use crate::format::group_records::{CommittedOffset, Key};
 use crate::format::journal::PartitionName;
 use crate::format::names::DirectoryState;
-use crate::format::record::RecordsIter;
-use crate::format::{codec, control};
-use crate::inspect::reached::{Reached, topic_id_of};
-use crate::units::ByteCount;
+use crate::format::record::RecordView;
+use crate::format::share_records::ShareRecord;
+use crate::format::share_state::ShareKey;
+use crate::inspect::reached::Reached;
+use crate::units::Offset;
 
-/// As a coordinator has it.
-const DECOMPRESSED_BYTES_MAX: ByteCount = ByteCount(128 << 20);
+/// The start offsets that one share coordinator has.
+type Starts = BTreeMap<ShareKey, Offset>;
 
 /// What the groups of a directory have committed.
 pub struct Committed {
     root: PathBuf,
     coordinators: Vec<Offsets>,
+    starts: Vec<Starts>,
     /// Read after the offsets.
     journals: Journals,
 }
@@ -39,11 +43,12 @@ impl Committed {
     pub fn read(root: &Path, findings: &mut Vec<Finding>) -> Option<Committed> {
         let read = || -> Result<_, LogFileError> {
             let coordinators = coordinators(root)?;
-            if coordinators.iter().all(|it| it.all().next().is_none()) {
+            let starts = replay(root, Kind::ShareState, apply_start)?;
+            if coordinators.iter().all(|it| it.all().next().is_none()) && starts.is_empty() {
                 return Ok(None);
             }
             let journals = Journals::read(root, |_| false)?;
-            Ok(Some(Committed { root: root.to_owned(), coordinators, journals }))
+            Ok(Some(Committed { root: root.to_owned(), coordinators, starts, journals }))
         };
         let note = |error| Finding::note(root, format!("offsets of groups are unchecked: {error}"));
         read().map_err(|error| findings.push(note(error))).ok()?
@@ -52,16 +57,38 @@ impl Committed {
     /// One note for each offset beyond the end of one of these logs.
     pub fn check<'a>(&self, partitions: impl Iterator<Item = &'a Partition>) -> Vec<Finding> {
         let reached = Reached::read(&self.root);
-        let logs =
-            BTreeMap::from_iter(partitions.filter(|it| it.is_seen).filter_map(|partition| {
-                let of =
-                    partition_of(&partition.path).filter(|it| it.state == DirectoryState::Live)?;
-                let key = (of.topic.as_str().into(), i32::try_from(of.partition.0).ok()?);
-                Some((
-                    key,
-                    (&partition.path, self.end_of(partition), unread_to(partition, &reached)),
-                ))
-            }));
+        let is_live = |it: &&Partition| {
+            it.is_seen && partition_of(&it.path).is_some_and(|it| it.state == DirectoryState::Live)
+        };
+        let partitions = Vec::from_iter(partitions.filter(is_live));
+        let mut findings = self.check_commits(&partitions, &reached);
+        if !self.starts.is_empty() {
+            findings.extend(self.check_starts(&partitions, &reached));
+        }
+        findings
+    }
+
+    fn check_starts(&self, partitions: &[&Partition], reached: &Reached) -> Vec<Finding> {
+        let logs = BTreeMap::from_iter(partitions.iter().filter_map(|it| {
+            Some((name_of(&it.path)?, (&it.path, self.end_of(it), unread_to(it, reached))))
+        }));
+        let findings = self.starts.iter().flatten().filter_map(|(key, start)| {
+            let name = PartitionName { topic: key.topic, partition: key.partition };
+            let (&(path, end, unread_to), committed) = (logs.get(&name)?, start.to_wire());
+            let (group, topic) = (key.group.clone(), partition_of(path)?.topic.as_str().into());
+            let partition = key.partition.0.cast_signed();
+            let it = BeyondEnd { group, topic, partition, committed, end };
+            (end.max(unread_to) < committed).then(|| Finding::note(path, it.sentence(usize::MAX)))
+        });
+        findings.collect()
+    }
+
+    fn check_commits(&self, partitions: &[&Partition], reached: &Reached) -> Vec<Finding> {
+        let logs = BTreeMap::from_iter(partitions.iter().filter_map(|partition| {
+            let of = partition_of(&partition.path)?;
+            let key = (of.topic.as_str().into(), i32::try_from(of.partition.0).ok()?);
+            Some((key, (&partition.path, self.end_of(partition), unread_to(partition, reached))))
+        }));
         let mut found = Vec::new();
         for (group, at, committed) in self.coordinators.iter().flat_map(Offsets::all) {
             let Some(&(path, end, unread_to)) = logs.get(at) else { continue };
@@ -104,88 +131,39 @@ fn unread_to(partition: &Partition, reached: &Reached) -> i64 {
     evidence.point.max(evidence.checkpoint).map_or(0, |it| i64::try_from(it.0).unwrap_or(0))
 }
 
-fn name_of(folder: &Path) -> Option<PartitionName> {
-    Some(PartitionName { topic: topic_id_of(folder)?, partition: partition_of(folder)?.partition })
-}
-
 /// The offsets of each partition of `__consumer_offsets`.
 fn coordinators(root: &Path) -> Result<Vec<Offsets>, LogFileError> {
-    let entries = std::fs::read_dir(root).map_err(LogFileError::read(root))?;
-    let is_of_groups = |path: &PathBuf| {
-        let live = partition_of(path).filter(|it| it.state == DirectoryState::Live);
-        live.is_some_and(|it| it.topic.as_str() == Kind::Groups.topic_name())
-    };
-    let folders = Vec::from_iter(entries.flatten().map(|it| it.path()).filter(is_of_groups));
-    if folders.is_empty() {
-        return Ok(Vec::new());
-    }
-    let names = Vec::from_iter(folders.iter().map(|it| name_of(it)));
-    // First, because a running server moves records from the journals to the logs.
-    let journals = Journals::read(root, |name| names.contains(&Some(name)))?;
-    let load = |(folder, name): (&PathBuf, &Option<PartitionName>)| {
-        let mut replay = Replay::default();
-        for segment in Partition::list(folder, &mut Vec::new()).segments {
-            replay.end = replay.end.max(segment.base);
-            replay.segment(&mut LogFile::open(&segment.paths.log)?)?;
+    replay(root, Kind::Groups, |offsets: &mut Offsets, header, record| {
+        if !header.is_control() {
+            apply_commit(offsets, header, record);
+        } else if let Ok(kind @ (control::ABORT | control::COMMIT)) = control::kind(record.key) {
+            offsets.complete(header.producer_id, kind == control::COMMIT);
         }
-        let end = replay.end;
-        let rest = name.iter().flat_map(|name| journals.after(*name, end));
-        for (header, bytes) in rest.flat_map(|(_, bytes)| journals::batches(bytes)) {
-            replay.batch(&header, bytes);
-        }
-        Ok(replay.offsets)
-    };
-    folders.iter().zip(&names).map(load).collect()
+    })
 }
 
-/// Passes over what is damaged, which has its own findings.
-#[derive(Default)]
-struct Replay {
-    offsets: Offsets,
-    /// The offset after the last batch.
-    end: i64,
+fn apply_commit(offsets: &mut Offsets, header: &BatchHeader, record: &RecordView<'_>) {
+    let key = record.key.unwrap_or_default();
+    let Ok(Key::Offset { group, topic, partition }) = Key::decode(key) else { return };
+    let (group, at) = (group.into(), (topic.into(), partition));
+    match record.value.map(CommittedOffset::decode) {
+        None => offsets.remove(&group, &at),
+        Some(Ok(committed)) if header.is_transactional() => {
+            offsets.commit_pending(header.producer_id, &group, at, committed);
+        }
+        Some(Ok(committed)) => offsets.commit(&group, at, committed),
+        Some(Err(_)) => {}
+    }
 }
 
-impl Replay {
-    fn segment(&mut self, log: &mut LogFile) -> Result<(), LogFileError> {
-        let mut at = 0;
-        loop {
-            let found = match log.batch(at, log.length()) {
-                Ok(Some(found)) => found,
-                Ok(None) | Err(LogFileError::Corrupt { .. }) => return Ok(()),
-                Err(error @ LogFileError::Read { .. }) => return Err(error),
-            };
-            if let (MAGIC_V2, Ok((header, true))) = (found.magic, log.header(found)) {
-                self.batch(&header, log.bytes(found.at, found.size)?);
-            }
-            at = found.end();
-        }
-    }
-
-    fn batch(&mut self, header: &BatchHeader, bytes: &[u8]) {
-        self.end = self.end.max(journals::end_of(header));
-        let (Ok(codec), Some(packed)) = (header.codec(), bytes.get(HEADER_BYTES..)) else { return };
-        let Ok(payload) = codec::decompress(codec, packed, DECOMPRESSED_BYTES_MAX) else { return };
-        for record in RecordsIter::new(header, &payload).map_while(Result::ok) {
-            if !header.is_control() {
-                self.record(header, record.key.unwrap_or_default(), record.value);
-            } else if let Ok(kind @ (control::ABORT | control::COMMIT)) = control::kind(record.key)
-            {
-                self.offsets.complete(header.producer_id, kind == control::COMMIT);
-            }
-        }
-    }
-
-    fn record(&mut self, header: &BatchHeader, key: &[u8], value: Option<&[u8]>) {
-        let Ok(Key::Offset { group, topic, partition }) = Key::decode(key) else { return };
-        let (group, at) = (group.into(), (topic.into(), partition));
-        match value.map(CommittedOffset::decode) {
-            None => self.offsets.remove(&group, &at),
-            Some(Ok(committed)) if header.is_transactional() => {
-                self.offsets.commit_pending(header.producer_id, &group, at, committed);
-            }
-            Some(Ok(committed)) => self.offsets.commit(&group, at, committed),
-            Some(Err(_)) => {}
-        }
-    }
+fn apply_start(starts: &mut Starts, _: &BatchHeader, record: &RecordView<'_>) {
+    let decoded = ShareRecord::decode(record.key.unwrap_or_default(), record.value);
+    let Ok(Some((key, record))) = decoded else { return };
+    let before = starts.remove(&key);
+    let start = match record {
+        ShareRecord::Snapshot { state, .. } => state.start,
+        ShareRecord::Update { change, .. } => change.start.or(before),
+        ShareRecord::Tombstone => None,
+    };
+    starts.extend(start.map(|it| (key, it)));
 }

@@ -11,6 +11,7 @@ mod deleted;
 mod epochs;
 mod finding;
 mod index;
+mod internal_log;
 mod journals;
 mod look;
 mod partition;

@@ -105,8 +105,8 @@ impl StateBatch {
     /// The size of an encoded batch, which is the same in records and in requests.
     pub const BYTES: usize = 20;
 
-    /// Takes the fields of an encoded batch; `None` if they cover no offset. An unknown state counts
-    /// as available, so that no record is skipped.
+    /// Takes the fields of an encoded batch; `None` if they cover no offset. An unknown state
+    /// counts as available, so that no record is skipped.
     pub fn from_wire(offsets: RangeInclusive<i64>, state: i8, count: i16) -> Option<StateBatch> {
         let start = Offset::from_wire(*offsets.start()).unwrap_or_default();
         let end = Offset::from_wire(offsets.end().saturating_add(1))?;

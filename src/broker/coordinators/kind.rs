@@ -76,7 +76,7 @@ impl Kind {
 }
 
 /// Overrules the settings that would break a topic's coordinators. A share-partition's state is a
-/// snapshot and all updates after it, so only pruning may remove records, and a snapshot has to fit.
+/// snapshot and all updates after it, so only pruning may remove records, and a snapshot must fit.
 pub fn protect(topic: &TopicName, config: LogConfig) -> LogConfig {
     if topic.as_str() != Kind::ShareState.topic_name() {
         return config;

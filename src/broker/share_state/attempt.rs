@@ -33,7 +33,8 @@ struct Remote {
 /// Asks the coordinator of a key, which has to be on this broker.
 ///
 /// # Errors
-/// The coordinator's refusal, or as [`Router::ask`](crate::broker::coordinator_routing::Router::ask).
+/// The coordinator's refusal, or an error of
+/// [`Router::ask`](crate::broker::coordinator_routing::Router::ask).
 pub async fn ask_here(
     broker: &BrokerShard,
     key: &ShareKey,

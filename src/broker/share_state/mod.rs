@@ -1,7 +1,7 @@
 //! Calls to the share coordinator of a share-partition, on this broker or another.
 //!
 //! The functions work on any shard. They retry for a few seconds while the coordinator moves or
-//! loads, and then return COORDINATOR_NOT_AVAILABLE. The operation may still take effect after that.
+//! loads, and then return COORDINATOR_NOT_AVAILABLE. The operation may still take effect later.
 
 mod attempt;
 pub use attempt::ask_here;

@@ -1,6 +1,6 @@
 //! Keeps the partitions of `__share_group_state` short, which neither retention nor compaction may.
 //!
-//! A pass notes the log's end, has the coordinator write a snapshot of every key, and then moves the
+//! A pass notes the log's end, has the coordinator write a snapshot of every key, and moves the
 //! log start to that end. It can be given up at any point, because the snapshots change no state.
 
 use std::rc::Rc;

@@ -8,6 +8,7 @@ use uringlog::format::kraft_snapshot::SnapshotId;
 use uringlog::replica::observer::{Action, Answer, Observer, Piece, Settings};
 use uringlog::units::{LeaderEpoch, Offset, Position};
 use uringlog::wire::cluster::{self, Call};
+use uringlog::wire::versions::api::READ_SHARE_GROUP_STATE;
 
 use super::mutate;
 use super::runner::{PARSER_HEAP, Target};
@@ -92,6 +93,13 @@ fn of_transactions() -> [Sample; 2] {
     ]
 }
 
+fn share_states() -> kafka::ReadShareGroupStateResponse {
+    use kafka::read_share_group_state_response::*;
+    let partitions = vec![PartitionResult::default().with_state_batches(two()); 2];
+    let topics = vec![ReadStateResult::default().with_partitions(partitions); 2];
+    ReadShareGroupStateResponse::default().with_results(topics)
+}
+
 fn samples() -> Vec<Sample> {
     use kafka::assign_replicas_to_dirs_response::{DirectoryData, TopicData};
     let assigned = vec![TopicData::default().with_partitions(two()); 2];
@@ -105,7 +113,6 @@ fn samples() -> Vec<Sample> {
     let described = kafka::DescribeClusterResponse::default().with_brokers(two());
     let altered = kafka::AlterConfigsResponse::default().with_responses(two());
     let quorum = kafka::DescribeQuorumResponse::default();
-    let found = kafka::FindCoordinatorResponse::default();
     let mut samples = vec![
         sample::<cluster::ReplicaFetch<'_>>(&fetched(), 18),
         sample::<cluster::BrokerRegistration>(&registered, 4),
@@ -119,7 +126,7 @@ fn samples() -> Vec<Sample> {
         sample::<cluster::Envelope<'_>>(&enveloped(&created, 7), 0),
         sample::<cluster::DescribeVotersAs<'_>>(&enveloped(&quorum, 0), 0),
         sample::<cluster::AlterConfigs<'_>>(&enveloped(&altered, 2), 0),
-        sample::<cluster::FindCoordinator>(&found.with_coordinators(vec![Default::default()]), 6),
+        sample::<cluster::StateCall<'_, READ_SHARE_GROUP_STATE>>(&share_states(), 0),
     ];
     samples.extend(of_one_partition());
     samples.extend(of_transactions());

@@ -19,6 +19,8 @@ use uringlog::format::kraft::MetadataRecord;
 use uringlog::format::kraft_users::{QuotaRecord, QuotaValue};
 use uringlog::format::record::{BatchBuilder, NewRecord};
 use uringlog::format::schema;
+use uringlog::format::share_records::ShareRecord;
+use uringlog::format::share_state::{StateBatch, StoredState};
 use uringlog::security::scram::Scram;
 use uringlog::units::{LeaderEpoch, Offset, Timestamp};
 use uringlog::{RecordsIter, TopicId};
@@ -134,6 +136,7 @@ fn coordinator_records() {
             Record::decode(Some(b"\0\0\0\x01t"), Some(it)).map(|it| it.encode()).is_ok()
         }));
     }
+    samples.push(share_update());
     assert!(samples.iter().all(|(valid, parse)| parse(valid)));
     Target { name: "coordinator_records", slice: 20_000, long: 12_000_000, heap: PARSER_HEAP }.run(
         |case| {
@@ -141,6 +144,20 @@ fn coordinator_records() {
             case.mutants(valid, mutate::bytes, parse);
         },
     );
+}
+
+fn share_update() -> Sample {
+    let batches = [5..=9, 7..=20].into_iter().filter_map(|it| StateBatch::from_wire(it, 2, 1));
+    let change = StoredState { done_count: 3, batches: batches.collect(), ..StoredState::UNKNOWN };
+    let valid = ShareRecord::Update { epoch: 1, change }.encode_value().expect("it has a value");
+    (valid, |value| {
+        let decoded = ShareRecord::decode(b"\0\x01\0\x01gsixteen bytes id\0\0\0\0", Some(value));
+        let Ok(Some((_, ShareRecord::Update { epoch, mut change }))) = decoded else {
+            return false;
+        };
+        change.merge(&change.clone());
+        ShareRecord::Update { epoch, change }.encode_value().is_some()
+    })
 }
 
 /// Keys and values in a partition of one of Kafka's directories.

@@ -3,6 +3,7 @@
 mod admin_samples;
 mod groups;
 mod share_groups;
+mod share_state;
 mod transactions;
 
 use std::collections::BTreeMap;
@@ -105,6 +106,7 @@ fn sample(key: i16, version: i16) -> (Sample, Option<Request>) {
         }
         api::DESCRIBE_CONFIGS => control!(DescribeConfigs, describe_configs(version)),
         api::DESCRIBE_CLUSTER => control!(DescribeCluster, describe_cluster(version)),
+        _ if uringlog::wire::share_state::has(key) => share_state::sample(key, version),
         other => {
             match admin_samples::sample(other, version).or_else(|| groups::sample(other, version)) {
                 Some(sample) => sample,

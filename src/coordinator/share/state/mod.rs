@@ -6,6 +6,9 @@
 mod deliveries;
 mod key_state;
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -1,5 +1,6 @@
 //! Every API of the version table, in every version, with and without each right that it needs.
 
+use std::any::type_name;
 use std::collections::HashMap;
 use std::fmt::Debug;
 use std::net::Ipv4Addr;
@@ -110,6 +111,11 @@ table! {
     EndTxnRequest _ => [id(Write)],
     DescribeTransactionsRequest _ => [id(Describe)],
     WriteTxnMarkersRequest _ => [cluster(Alter)],
+    InitializeShareGroupStateRequest _ => [cluster(ClusterAction)],
+    ReadShareGroupStateRequest _ => [cluster(ClusterAction)],
+    WriteShareGroupStateRequest _ => [cluster(ClusterAction)],
+    DeleteShareGroupStateRequest _ => [cluster(ClusterAction)],
+    ReadShareGroupStateSummaryRequest _ => [cluster(ClusterAction)],
     DescribeAclsRequest _ => [cluster(Describe)],
     DescribeLogDirsRequest _ => [cluster(Describe)],
     DescribeQuorumRequest _ => [cluster(Describe)],
@@ -141,6 +147,10 @@ fn alternative(key: i16) -> Option<Right<'static>> {
 /// The errors of authorization anywhere in an answer, each once. Versions that the codec lacks
 /// begin as its newest.
 fn denials<A: Decodable + Message + Debug>(mut body: Bytes, version: i16) -> Vec<i16> {
+    if version == 1 && type_name::<A>() == type_name::<ReadShareGroupStateSummaryResponse>() {
+        // The codec lacks the done count, which only three empty lists of tags follow.
+        body = [&body[..body.len() - 7], &[0; 3][..]].concat().into();
+    }
     let answer = A::decode(&mut body, version.min(A::VERSIONS.max)).expect("it is an answer");
     let fields = format!("{answer:#?}");
     let all = [TOPIC_DENIED, GROUP_DENIED, CLUSTER_DENIED, ID_DENIED].into_iter();

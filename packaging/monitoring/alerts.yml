@@ -96,6 +96,21 @@ groups:
           summary: "{{ $labels.group }} reads partitions without committing offsets"
           description: Its lag there is unknown, so no alert would notice it falling behind.
 
+      - alert: UringlogShareGroupHeldUp
+        expr: uringlog_share_partitions_held_up > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Partitions on {{ $labels.instance }} where a slow record holds up a share group: {{ $value }}"
+          description: The status page names the group, the offset and the consumer that has the record.
+
+      - alert: UringlogShareRecordsSkipped
+        expr: increase(uringlog_share_records_total{outcome="exhausted"}[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A share group on {{ $labels.instance }} has skipped records that reached the delivery limit"
+          description: Its consumers failed on them, or need a longer share.record.lock.duration.ms.
+
       - alert: UringlogTransactionOpenTooLong
         expr: uringlog_oldest_open_transaction_age_seconds > 600
         labels: {severity: warning}

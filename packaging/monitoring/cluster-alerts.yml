@@ -88,5 +88,5 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The cluster has {{ $labels.kind }} groups, which uringlog does not serve"
-          description: Their clients may stall. uringlog cluster names what belongs on Apache Kafka brokers.
+          summary: "The cluster has {{ $labels.kind }} groups that uringlog does not serve"
+          description: Their clients may stall. The status page names what belongs on Apache Kafka brokers.

@@ -92,7 +92,7 @@ pub enum MemoryUse {
     SharePartitions,
     /// The number of offsets in flight in a shard's share-partitions.
     ShareLocks,
-    /// The number of members in all share groups.
+    /// The number of members in the share groups that a shard coordinates.
     ShareMembers,
     /// The number of share-partitions that all share coordinators store.
     ShareStates,
@@ -148,9 +148,8 @@ impl MemoryUse {
             // Half of that is the kernel's memory for a partition's open files.
             MemoryUse::Partitions => Share { unit_bytes: 16 << 10, ..whole(16) },
             MemoryUse::Producers => Share { unit_bytes: 512, ..per_shard(16) },
-            MemoryUse::Groups | MemoryUse::ShareMembers => {
-                Share { unit_bytes: 2 << 10, ..whole(16) }
-            }
+            MemoryUse::ShareMembers => Share { unit_bytes: 2 << 10, ..per_shard(16) },
+            MemoryUse::Groups => Share { unit_bytes: 2 << 10, ..whole(16) },
             MemoryUse::TransactionalIds | MemoryUse::ShareStates => {
                 Share { unit_bytes: 1 << 10, ..whole(16) }
             }

@@ -165,7 +165,8 @@ impl Tracker {
             self.found.insert(key, found);
         });
         // The others are deleted, unless this survey lacks groups.
-        if survey.coordinators_loading() != 0 || survey.shards.iter().any(|it| !it.is_up) {
+        let loading = survey.coordinators_loading() + survey.share_coordinators_loading();
+        if loading != 0 || survey.shards.iter().any(|it| !it.is_up) {
             self.found.append(&mut before);
         }
         news
@@ -194,8 +195,7 @@ fn visit(
     topics: &Topics<'_>,
     mut visit: impl FnMut((&Arc<str>, &Arc<str>), &Row<'_>, Offset),
 ) {
-    let fresh = survey.censuses().filter(|(_, is_up, _)| *is_up);
-    for group in fresh.flat_map(|(.., census)| &census.groups) {
+    for (group, _) in survey.groups().filter(|(_, is_up)| *is_up) {
         for topic in &group.topics {
             let Some(rows) = topics.get(&*topic.topic) else { continue };
             for &(number, committed) in &topic.committed {

@@ -1,5 +1,6 @@
 //! One shard's copy of what it holds in memory. No file is touched and no partition opened.
 
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -15,6 +16,7 @@ use crate::monitor::limits::{self, Usage};
 use crate::monitor::mismatches::Mismatches;
 use crate::monitor::replicas::{self, Counts, Replica};
 use crate::monitor::segments::Segments;
+use crate::monitor::shares::{self, ShareCensus};
 use crate::monitor::tiering::{Tiered, Unreadable};
 use crate::monitor::transactions::{self, Oldest, Unfinished};
 use crate::monitor::unserved::Unserved;
@@ -42,6 +44,7 @@ pub struct Census {
     pub mismatches: Vec<Mismatches>,
     pub partitions: Vec<(TopicId, PartitionId, Figures)>,
     pub groups: Vec<Progress>,
+    pub shares: ShareCensus,
     /// Coordinators whose groups are missing above.
     pub coordinators_loading: usize,
     /// Partitions of `__transaction_state` that answer no producer yet.
@@ -135,10 +138,11 @@ impl Figures {
 }
 
 /// Runs on the shard.
-pub async fn take(broker: &BrokerShard) -> Census {
+pub async fn take(broker: &Rc<BrokerShard>) -> Census {
     let (image, now, mut pace) = (broker.image(), now(), Pace(Instant::now() + SLICE));
     let stats = broker.engine.stats().with_channel(&broker.peers.channel);
     let (groups, coordinators_loading) = groups(broker, &mut pace).await;
+    let shares = shares::take(broker, &mut pace).await;
     let (mut partitions, unreadable) = (Vec::new(), Unreadable::of(&broker.shared));
     for topic in image.topics() {
         let tiering = tiering_of(broker, topic);
@@ -176,6 +180,7 @@ pub async fn take(broker: &BrokerShard) -> Census {
         mismatches: mismatches(broker, &mut pace).await,
         partitions,
         groups,
+        shares,
         coordinators_loading,
         transaction_coordinators_loading: broker.coordinators.transactions.loading(),
         transactions: unfinished,
@@ -301,10 +306,10 @@ fn of_closed(broker: &BrokerShard, topic: &Topic, number: PartitionId) -> Figure
 }
 
 /// When the slice ends.
-struct Pace(Instant);
+pub struct Pace(Instant);
 
 impl Pace {
-    async fn keep(&mut self) {
+    pub async fn keep(&mut self) {
         let paused = Instant::now();
         if self.0 <= paused {
             runtime::yield_to_reactor().await;

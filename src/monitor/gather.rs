@@ -21,6 +21,7 @@ use crate::monitor::limits::{Usages, Warned};
 use crate::monitor::memory::Shortages;
 use crate::monitor::remote::{self, Question, Remote};
 use crate::monitor::rest::RestTraffic;
+use crate::monitor::shares;
 use crate::monitor::survey::{Shard, Survey};
 use crate::monitor::tiering::TieredStorage;
 use crate::shard::{Mailbox, ShardStats, now, runtime};
@@ -163,9 +164,20 @@ impl Monitor {
         });
         let (shards, host) = asking.answers().await;
         let (started, shared) = (self.started, self.shared.clone());
-        let (remote, usages, beyond_end, shortages) = Default::default();
-        let survey =
-            Survey { asked, started, shared, shards, host, remote, usages, beyond_end, shortages };
+        let (share_groups, remote, usages, beyond_end, shortages) = Default::default();
+        let survey = Survey {
+            asked,
+            started,
+            shared,
+            shards,
+            host,
+            share_groups,
+            remote,
+            usages,
+            beyond_end,
+            shortages,
+        };
+        let survey = Survey { share_groups: shares::groups(&survey), ..survey };
         match self.ask_other_brokers(&survey).await {
             Some(remote) => Survey { remote, ..survey },
             None => survey,

@@ -31,10 +31,7 @@ impl Histories {
     pub fn follow(&mut self, survey: &Survey, topics: &Topics<'_>) {
         let uptime = survey.asked.saturating_duration_since(survey.shared.started);
         let (now_ms, now) = (i64::try_from(uptime.as_millis()).unwrap_or(i64::MAX), now());
-        let mut all = Vec::new();
-        for (_, is_up, census) in survey.censuses() {
-            all.extend(census.groups.iter().map(|it| (it, is_up)));
-        }
+        let all = Vec::from_iter(survey.groups());
         let last_commit = |(group, _): &(&Progress, bool)| {
             group.topics.iter().flat_map(|it| &it.committed_at).max().copied()
         };

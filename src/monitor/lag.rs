@@ -1,15 +1,18 @@
 //! The lag of groups, by the rule of `uringlog group describe`: the records between the committed
-//! offset, or the log start if that is later, and the high watermark.
+//! offset, or the log start if that is later, and the high watermark. In a share group, the start
+//! offset plus the done count takes the place of the committed offset.
 
 use std::collections::HashMap;
 
 use crate::broker::coordinators::Kind;
 use crate::coordinator::group::progress::{Progress, TopicProgress};
+use crate::coordinator::share::ShareKey;
 use crate::monitor::census::State;
-use crate::monitor::diagnosis::{Group, LogOffsets, Member, Partition, Transaction};
+use crate::monitor::diagnosis::{Group, LogOffsets, Member, Partition, Sharing, Transaction};
+use crate::monitor::slow_records;
 use crate::monitor::survey::{Row, Survey, Topics, row_of};
 use crate::sorting::DynSort;
-use crate::units::{Offset, Timestamp};
+use crate::units::{Offset, PartitionId, Timestamp};
 
 /// A group with its lag.
 pub struct GroupLag<'a> {
@@ -32,10 +35,8 @@ pub struct TopicLag<'a> {
 
 /// All groups, by name.
 pub fn of_groups<'a>(survey: &'a Survey, topics: &'a Topics<'a>) -> Vec<GroupLag<'a>> {
-    let mut groups = Vec::new();
-    for (_, is_up, census) in survey.censuses() {
-        groups.extend(census.groups.iter().map(|it| GroupLag::of(it, is_up, topics)));
-    }
+    let mut groups =
+        Vec::from_iter(survey.groups().map(|(it, is_up)| GroupLag::of(it, is_up, topics)));
     groups.dyn_sort_by_key(|it| &it.progress.group);
     groups
 }
@@ -62,7 +63,7 @@ impl<'a> GroupLag<'a> {
     }
 
     /// For a diagnosis: with all partitions that it subscribes to or has offsets of.
-    pub fn group(&self, survey: &Survey, now: Timestamp) -> Group<'a> {
+    pub fn group(&self, survey: &'a Survey, now: Timestamp) -> Group<'a> {
         let Progress { group: name, state, epoch, readers, .. } = self.progress;
         let mut owners = HashMap::<(&str, i32), &str>::new();
         for reader in readers {
@@ -88,18 +89,47 @@ impl<'a> GroupLag<'a> {
             client_id: &it.client_id,
             host: &it.host,
         });
-        Group { name, state, epoch: *epoch, members: members.collect(), partitions }
+        let share = self.sharing(survey, &mut partitions, now);
+        Group { name, state, epoch: *epoch, members: members.collect(), partitions, share }
+    }
+
+    /// In a share group, replaces the owner of each partition by the holder of its slow record.
+    fn sharing(
+        &self,
+        survey: &'a Survey,
+        partitions: &mut [Partition<'a>],
+        now: Timestamp,
+    ) -> Option<Sharing> {
+        let Progress { group, readers, .. } = Some(self.progress).filter(|it| it.is_share)?;
+        let image = &survey.newest()?.image;
+        for one in partitions {
+            one.is_subscribed = one.member.take().is_some();
+            one.holder = image.topic(one.topic).and_then(|topic| {
+                let partition = PartitionId(one.number.unsigned_abs());
+                let key = ShareKey { group: group.clone(), topic: topic.id, partition };
+                slow_records::holder(survey, &key, now)
+            });
+            one.is_held_up = one.holder.is_some();
+        }
+        let assigned = readers.iter().map(|it| it.assigned.iter().map(|it| it.1.len()).sum());
+        let config = image.share_config(&survey.shared.config.coordinators.shares, group);
+        Some(Sharing { config, assigned: assigned.collect() })
     }
 }
 
 impl<'a> TopicLag<'a> {
     /// Those with a committed offset: that offset, and the lag.
     pub fn partitions(&self) -> impl Iterator<Item = (&'a Row<'a>, Offset, Option<u64>)> {
-        self.progress.committed.iter().filter_map(|&(number, committed)| {
+        self.progress.committed.iter().enumerate().filter_map(|(at, &(number, committed))| {
             let row = row_of(self.rows, number)?;
-            let from = row.figures.log_start.map_or(committed, |start| start.max(committed));
+            let reached = Offset(committed.0.saturating_add(self.done(at).into()));
+            let from = row.figures.log_start.map_or(reached, |start| start.max(reached));
             Some((row, committed, row.figures.high_watermark.map(|it| it.0.saturating_sub(from.0))))
         })
+    }
+
+    fn done(&self, at: usize) -> u32 {
+        self.progress.done.get(at).copied().unwrap_or(0)
     }
 
     fn add_to(&self, all: &mut Vec<Partition<'a>>, now: Timestamp) {
@@ -107,7 +137,10 @@ impl<'a> TopicLag<'a> {
         let partition = |row: &'a Row<'a>, at: Option<usize>| Partition {
             is_subscribed: *is_subscribed,
             committed: at.map(|at| committed[at].1.to_wire()),
-            commit_age_ms: at.map(|at| now.0.saturating_sub(committed_at[at].0).max(0)),
+            done: at.map_or(0, |at| self.done(at).into()),
+            commit_age_ms: at
+                .and_then(|at| committed_at.get(at))
+                .map(|it| now.0.saturating_sub(it.0).max(0)),
             ..partition_of(row)
         };
         let rows = self.rows;

@@ -67,6 +67,18 @@ const GROUP_OFFSETS: Limit = Limit {
     things: "committed offsets",
     remedy: "Raise uringlog.group.offsets.max, or use `uringlog group delete-offsets`",
 };
+const SHARE_MEMBERS: Limit =
+    Limit { name: "share_group_members", things: "members", remedy: "Raise group.share.max.size" };
+const SHARE_SESSIONS: Limit = Limit {
+    name: "share_sessions",
+    things: "share sessions",
+    remedy: "Raise group.share.max.share.sessions",
+};
+const SHARE_STATES: Limit = Limit {
+    name: "share_states",
+    things: "partitions of share groups",
+    remedy: "Delete unused share groups, or give the server more memory",
+};
 const TRANSACTIONAL_IDS: Limit = Limit {
     name: "transactional_ids",
     things: "transactional ids",
@@ -155,7 +167,12 @@ pub fn of_coordinators(broker: &BrokerShard) -> Vec<Usage> {
         let place = (Kind::Transactions, number);
         store.look(number, |it| usage(TRANSACTIONAL_IDS, place, it.id_count(), max))
     });
-    groups.chain(ids).collect()
+    let store = &broker.coordinators.shares;
+    let states = store.partitions().into_iter().filter_map(|number| {
+        let (used, max) = store.look(number, |it| it.usage())?;
+        Some(usage(SHARE_STATES, (Kind::ShareState, number), used, max))
+    });
+    groups.chain(ids).chain(states).collect()
 }
 
 impl Usages {
@@ -186,6 +203,7 @@ impl Usages {
                 all.count(GROUP_OFFSETS, it.offsets, settings.offsets_max, place);
             }
         }
+        all.add_share_groups(survey);
         all.add_shard_producers(survey);
         all.add_metadata(survey);
         all.add_connections(survey);
@@ -210,6 +228,18 @@ impl Usages {
         let help = "What counts against a limit, in the fullest partition, group or address.";
         out.family("uringlog_limit_used", help, &series, |it| Some(it.used));
         out.family("uringlog_limit_max", "The limit there.", &series, |it| Some(it.max));
+    }
+
+    fn add_share_groups(&mut self, survey: &Survey) {
+        let settings = &survey.shared.config.coordinators.shares;
+        let sessions = survey.shared.share_sessions().count();
+        self.count(SHARE_SESSIONS, sessions, settings.sessions_max, || Place::Broker);
+        self.count(SHARE_MEMBERS, 0, settings.members_max, || Place::Broker);
+        for (it, _) in &survey.share_groups {
+            self.count(SHARE_MEMBERS, it.members, it.members_max, || {
+                Place::Group(it.group.clone())
+            });
+        }
     }
 
     fn add_shard_producers(&mut self, survey: &Survey) {

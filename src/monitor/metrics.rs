@@ -13,7 +13,7 @@ use crate::monitor::lag::{self, GroupLag};
 use crate::monitor::listing::{bounded, highest};
 use crate::monitor::survey::{Row, Survey, Topics, bytes_of};
 use crate::monitor::tiering::{self, TieredStorage};
-use crate::monitor::{beyond_end, mismatches};
+use crate::monitor::{beyond_end, mismatches, shares, slow_records};
 use crate::shard::{ShardStats, Traffic};
 
 /// From this age on, an open transaction keeps its partition's series within the bound. Younger
@@ -40,6 +40,8 @@ pub(super) fn write(out: &mut Exposition, survey: &Survey, series_max: usize) {
     survey.usages.write(out);
     beyond_end::write(out, &survey.beyond_end);
     mismatches::write(out, survey);
+    shares::write(out, survey);
+    slow_records::write(out, survey, series_max);
     of_transactions(out, survey, &topics);
     of_broker(out, survey, &topics, &groups);
     TieredStorage::of(survey, &topics).write(out);
@@ -119,11 +121,13 @@ fn of_broker(out: &mut Exposition, survey: &Survey, topics: &Topics<'_>, groups:
         "Checks of a right that failed.",
         Some(denials),
     );
-    out.single("uringlog_groups", "Consumer groups.", Some(groups.len()));
+    out.single("uringlog_groups", "Consumer groups and share groups.", Some(groups.len()));
     let most = groups.iter().filter_map(|it| it.records).max();
     out.single("uringlog_max_group_lag_records", "The largest lag of any group.", most);
-    let help = "Partitions of __consumer_offsets and __transaction_state that are not loaded.";
-    let loading = survey.coordinators_loading() + survey.transaction_coordinators_loading();
+    let help = "Partitions of the coordinators' internal topics that are not loaded.";
+    let loading = survey.coordinators_loading()
+        + survey.transaction_coordinators_loading()
+        + survey.share_coordinators_loading();
     out.single("uringlog_coordinators_loading", help, Some(loading));
     damage::write(out, topics);
 }
@@ -217,7 +221,7 @@ fn of_groups(out: &mut Exposition, groups: &[GroupLag<'_>], limit: usize) -> usi
     let series = labelled(listed, |group| group_label(group));
     let help = "Members of the group.";
     out.family("uringlog_group_members", help, &series, |it| Some(it.progress.members));
-    let help = "Readable records after its committed offsets.";
+    let help = "Readable records after its committed offsets, or unfinished in a share group.";
     out.family("uringlog_group_lag_records", help, &series, |it| it.records);
     let help = "Partitions whose lag is unknown: read and never committed, or not readable.";
     out.family("uringlog_group_lag_unknown_partitions", help, &series, |it| Some(it.unknown));
@@ -242,7 +246,7 @@ fn of_group_partitions(out: &mut Exposition, groups: &[GroupLag<'_>], limit: usi
     let series = labelled(listed, |(group, row, ..)| with_partition(&group_label(group), row));
     let help = "Lag of a group in a partition.";
     out.family("uringlog_group_partition_lag_records", help, &series, |(.., lag)| *lag);
-    let help = "What it has committed there.";
+    let help = "Its committed offset there, or a share group's start offset.";
     out.family("uringlog_group_partition_committed_offset", help, &series, |(.., committed, _)| {
         Some(*committed)
     });

@@ -6,7 +6,8 @@
 //! thread takes one now and then (`unattended`). Each also continues the `histories` of groups,
 //! from which `diagnosis` tells why one lags. In a `cluster` only this broker's `replicas` count
 //! as partitions; the `overview` has the `placement` of all, and `remote` asks other brokers.
-//! The `verdict` judges those placements together with the controllers' `quorum`.
+//! The `verdict` judges those placements together with the controllers' `quorum`. Share groups
+//! enter a survey through `shares`, and their `slow_records` through the leaders.
 //!
 //! This module is not a stable interface.
 
@@ -17,6 +18,10 @@ mod transactions;
 mod replicas;
 
 mod census;
+
+mod shares;
+
+mod slow_records;
 
 mod host;
 

@@ -20,7 +20,7 @@ use crate::client::{
 };
 use crate::monitor::census::{Figures, State};
 use crate::monitor::quorum::Quorum;
-use crate::monitor::unserved::Unserved;
+use crate::monitor::unserved::{STREAMS_GROUP_HEARTBEAT, Unserved};
 use crate::monitor::{page_address, quorum_watch};
 use crate::units::{BrokerId, Offset, PartitionId};
 use crate::wire::StrBytes;
@@ -34,8 +34,6 @@ const PATIENCE: Duration = Duration::from_millis(1_500);
 /// A broker that has refused, and logged that, is not asked for offsets for so long.
 const REFUSED_PAUSE: Duration = Duration::from_secs(600);
 const LISTING_PAUSE: Duration = Duration::from_secs(10);
-/// StreamsGroupHeartbeat and ShareGroupHeartbeat. A broker without them has no such groups.
-const HEARTBEAT_KEYS: [i16; 2] = [88, 76];
 
 /// What the other brokers have said.
 #[derive(Default)]
@@ -212,14 +210,14 @@ impl Other {
 }
 
 fn has_unserved_apis(connection: &Connection) -> bool {
-    connection.spoken().iter().any(|(key, ..)| HEARTBEAT_KEYS.contains(key))
+    connection.spoken().iter().any(|(key, ..)| *key == STREAMS_GROUP_HEARTBEAT)
 }
 
 async fn unserved_groups(connection: &Connection) -> Result<Vec<(String, String)>, ClientError> {
     if !has_unserved_apis(connection) {
         return Ok(Vec::new());
     }
-    let types = ["share", "streams"].map(StrBytes::from_static_str).to_vec();
+    let types = vec![StrBytes::from_static_str("streams")];
     let groups =
         connection.ask(&ListGroupsRequest::default().with_types_filter(types)).await?.groups;
     Ok(groups.iter().map(|it| (it.group_id.to_string(), it.group_type.to_string())).collect())

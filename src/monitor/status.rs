@@ -21,7 +21,7 @@ use crate::monitor::segments::{Outlook, Run, Segments};
 use crate::monitor::survey::{Row, Survey, Topics, bytes_of};
 use crate::monitor::tiering::TieredStorage;
 use crate::monitor::window::{Rates, Window};
-use crate::monitor::{beyond_end, mismatches};
+use crate::monitor::{beyond_end, mismatches, slow_records};
 use crate::shard::now;
 use crate::units::Timestamp;
 
@@ -190,6 +190,13 @@ fn add_groups(status: &mut Value, groups: &Groups<'_>, query: &Query) {
     status["groups_omitted"] = more.into();
     let (lagging, more) = groups.lagging();
     let problems = status["problems"].as_array_mut().expect("they are a list");
+    let is_diagnosed =
+        |name: &str| groups.all.binary_search_by(|it| (*it.progress.group).cmp(name)).is_ok();
+    problems.extend(
+        slow_records::problems(groups.survey, is_diagnosed, groups.now)
+            .into_iter()
+            .map(Value::from),
+    );
     problems.extend(lagging.iter().map(|it| it["problem"].clone()));
     problems.extend(groups::more_lagging(more).map(Value::from));
     status["lagging"] = lagging.into();
@@ -243,6 +250,9 @@ fn problems(
     if survey.transaction_coordinators_loading() != 0 {
         problems
             .push("Some transactional ids are not loaded, and their producers wait.".to_owned());
+    }
+    if survey.share_coordinators_loading() != 0 {
+        problems.push("Some share groups' state is not loaded, and their members wait.".to_owned());
     }
     problems.extend(beyond_end::problems(&survey.beyond_end));
     problems.extend(mismatches::problems(survey));

@@ -9,6 +9,7 @@ use crate::broker::coordinators::Kind;
 use crate::broker::metadata::image::Topic;
 use crate::broker::state::Shared;
 use crate::coordinator::group::beyond_end::BeyondEnd;
+use crate::coordinator::group::progress::Progress;
 use crate::monitor::census::{self, Census, Figures, State};
 use crate::monitor::host::Host;
 use crate::monitor::limits::Usages;
@@ -25,6 +26,8 @@ pub struct Survey {
     pub shared: Arc<Shared>,
     pub shards: Vec<Shard>,
     pub host: Host,
+    /// Each with whether its shard is up.
+    pub share_groups: Vec<(Progress, bool)>,
     /// In a cluster; asked after the shards, so that no offset seems beyond an end that has moved.
     pub remote: Arc<Remote>,
     pub usages: Usages,
@@ -77,6 +80,14 @@ impl Survey {
         shards.filter_map(|(at, it)| Some((at, it.is_up, it.census.as_deref()?)))
     }
 
+    /// Consumer groups and share groups, each with whether its shard is up.
+    pub fn groups(&self) -> impl Iterator<Item = (&Progress, bool)> {
+        let of_shards = self
+            .censuses()
+            .flat_map(|(_, is_up, census)| census.groups.iter().map(move |it| (it, is_up)));
+        of_shards.chain(self.share_groups.iter().map(|(it, is_up)| (it, *is_up)))
+    }
+
     /// The one with the newest image.
     pub fn newest(&self) -> Option<&Census> {
         self.censuses().map(|(.., it)| it).max_by_key(|it| it.image.version)
@@ -114,8 +125,7 @@ impl Survey {
 
     /// The names of the topics that this broker's groups read.
     pub fn read_names(&self) -> BTreeSet<Arc<str>> {
-        let groups = self.censuses().flat_map(|(.., it)| &it.groups);
-        groups.flat_map(|it| &it.topics).map(|it| it.topic.clone()).collect()
+        self.groups().flat_map(|(it, _)| &it.topics).map(|it| it.topic.clone()).collect()
     }
 
     /// The topics as groups read them. In a cluster these have all of their partitions, each as its
@@ -147,15 +157,14 @@ impl Survey {
         Cow::Owned(all)
     }
 
-    /// The share groups and streams groups of the cluster.
+    /// The cluster's groups that this broker does not serve.
     pub fn unserved(&self) -> Unserved {
         let Some(newest) = self.newest().filter(|it| it.image.is_of_cluster()) else {
             return Unserved::default();
         };
-        let has_share_state = newest.image.topic(Unserved::SHARE_STATE).is_some();
-        let mut all = Unserved { has_share_state, ..self.remote.unserved.clone() };
+        let mut all = self.remote.unserved.clone();
+        all.add_dead_letters(&newest.image);
         for (.., census) in self.censuses() {
-            all.share.extend(census.unserved.share.iter().cloned());
             all.streams.extend(census.unserved.streams.iter().cloned());
         }
         all
@@ -178,6 +187,10 @@ impl Survey {
 
     pub fn coordinators_loading(&self) -> usize {
         self.censuses().map(|(.., it)| it.coordinators_loading).sum()
+    }
+
+    pub fn share_coordinators_loading(&self) -> usize {
+        self.censuses().map(|(.., it)| it.shares.coordinators_loading).sum()
     }
 
     pub fn transaction_coordinators_loading(&self) -> usize {

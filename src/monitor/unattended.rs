@@ -29,8 +29,7 @@ fn run(monitor: &Monitor, stopped: &Receiver<()>) {
     while stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
         let began = Instant::now();
         let survey = runtime.block_on(monitor.survey());
-        let mut groups = survey.censuses().flat_map(|(.., it)| &it.groups);
-        let has_members = groups.any(|it| it.members != 0);
+        let has_members = survey.groups().any(|(it, _)| it.members != 0);
         let partitions = survey.censuses().map(|(.., it)| it.partitions.len()).sum();
         pause = pause_after(began.elapsed(), partitions, has_members);
     }

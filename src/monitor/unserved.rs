@@ -1,12 +1,15 @@
-//! Share groups and streams groups, which a cluster may have although this broker serves neither.
-//!
-//! A share consumer that meets this broker as a leader waits without an error, so the operator has
-//! to be told.
+//! Groups that a cluster may have although this broker does not serve them: streams groups, and
+//! share groups with a dead-letter topic.
 
 use std::collections::BTreeSet;
 
-use crate::broker::coordinators::Kind;
+use crate::broker::metadata::image::Image;
+use crate::coordinator::share::ShareSettings;
+use crate::format::kraft::ConfigResource;
 use crate::monitor::listing::bounded;
+
+/// The key of StreamsGroupHeartbeat, which only Apache Kafka's brokers have.
+pub const STREAMS_GROUP_HEARTBEAT: i16 = 88;
 
 /// Names that a sentence has; the others are counted.
 const NAMED_MAX: usize = 3;
@@ -14,45 +17,45 @@ const NAMED_MAX: usize = 3;
 /// The groups of a cluster that only Apache Kafka's brokers serve.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Unserved {
-    /// Whether the topic exists that the first share consumer of a cluster brings about.
-    pub has_share_state: bool,
-    /// The share groups that are known by name.
-    pub share: BTreeSet<String>,
+    dead_letters: BTreeSet<String>,
     /// The streams groups that are known by name.
     pub streams: BTreeSet<String>,
 }
 
 impl Unserved {
-    /// The topic in which share groups keep their state.
-    pub const SHARE_STATE: &str = Kind::ShareState.topic_name();
-
-    /// Takes a group whose type, as ListGroups has it, is one of the two.
+    /// Takes a group if its type, as ListGroups has it, is not served.
     pub fn add(&mut self, group: &str, kind: &str) {
-        if kind.eq_ignore_ascii_case("share") {
-            self.share.insert(group.to_owned());
-        } else if kind.eq_ignore_ascii_case("streams") {
+        if kind.eq_ignore_ascii_case("streams") {
             self.streams.insert(group.to_owned());
+        }
+    }
+
+    /// Takes the groups whose configs name a dead-letter topic.
+    pub fn add_dead_letters(&mut self, image: &Image) {
+        for resource in image.settings().resources() {
+            if let ConfigResource::Group(name) = resource
+                && image.share_config(&ShareSettings::default(), name).has_dead_letters
+            {
+                self.dead_letters.insert(name.clone());
+            }
         }
     }
 
     /// Each kind, and whether the cluster has it.
     pub fn kinds(&self) -> [(&'static str, bool); 2] {
-        let has_share = self.has_share_state || !self.share.is_empty();
-        [("share", has_share), ("streams", !self.streams.is_empty())]
+        [("share", !self.dead_letters.is_empty()), ("streams", !self.streams.is_empty())]
     }
 
     /// A sentence for each kind that the cluster has, with the remedy. `who` does not serve them.
     pub fn problems(&self, who: &str) -> Vec<String> {
-        let [(_, has_share), (_, has_streams)] = self.kinds();
-        let share = has_share.then(|| {
-            let found = named(&self.share).unwrap_or("__share_group_state exists".to_owned());
+        let share = named(&self.dead_letters).map(|found| {
             format!(
-                "Share groups are in use ({found}) and not served by {who}: their consumers \
-                 stall or fail there. Reassign their topics, __consumer_offsets and \
-                 __share_group_state to Apache Kafka brokers."
+                "Share groups with a dead-letter topic ({found}) get no records from {who}. Delete \
+                 their errors.deadletterqueue.topic.name, or reassign their topics to Apache Kafka \
+                 brokers."
             )
         });
-        let streams = named(&self.streams).filter(|_| has_streams).map(|found| {
+        let streams = named(&self.streams).map(|found| {
             format!(
                 "Streams groups are in use ({found}) and not served by {who}: they fail when their \
                  coordinator is there. Reassign __consumer_offsets to Apache Kafka brokers, or run \

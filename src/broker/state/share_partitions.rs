@@ -60,6 +60,10 @@ pub struct HeldUp {
     pub count: i16,
     /// The time since which this offset is the first in flight.
     pub since: Timestamp,
+    /// The number of later offsets that are done.
+    pub done: i32,
+    /// The time since which no record has been accepted or rejected, and not before `since`.
+    pub quiet_since: Timestamp,
 }
 
 /// One share-partition in one leadership, from the start of its loading until it is unloaded.
@@ -83,6 +87,7 @@ pub(crate) struct Loaded {
     pub paused_until: Cell<Instant>,
     pub last_used: Cell<Instant>,
     start_since: Cell<Timestamp>,
+    quiet_since: Cell<Timestamp>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -145,6 +150,7 @@ impl SharePartitions {
             paused_until: time.into(),
             last_used: time.into(),
             start_since: now().into(),
+            quiet_since: now().into(),
         });
         assert!(self.loaded.borrow_mut().insert(key, loaded.clone()).is_none());
         Some(loaded)
@@ -203,6 +209,8 @@ impl SharePartitions {
         let has_moved = start != state.in_flight().start;
         if has_moved || before == 0 {
             loaded.start_since.set(now());
+        } else if outcomes.accepted + outcomes.rejected != 0 {
+            loaded.quiet_since.set(now());
         }
         if has_moved || outcomes.released + outcomes.expired != 0 {
             loaded.available.notify_waiters();
@@ -254,7 +262,8 @@ impl BrokerShard {
             loaded.look(|state| {
                 let (first, owner) = state.holder(end, &config)?;
                 let (offset, member) = (first.offsets.start, owner.member.clone());
-                Some(HeldUp { key, offset, member, count: first.count, since })
+                let (done, quiet_since) = (state.done_count(), loaded.quiet_since.get().max(since));
+                Some(HeldUp { key, offset, member, count: first.count, since, done, quiet_since })
             })?
         };
         self.shares.loaded.borrow().values().filter_map(held_up).collect()

@@ -10,6 +10,7 @@ use futures_util::future::join_all;
 
 use super::contact::Contact;
 use super::{within, within_limit};
+use crate::broker::coordinators::Kind;
 use crate::client::placement::{Assignment, Reassignment};
 use crate::client::{
     Asker, Client, ClientError, ClusterDescription, Connection, Resource, TopicPartition,
@@ -17,9 +18,10 @@ use crate::client::{
 };
 use crate::monitor::placement::{self, Node, Placement, Replica, Why};
 use crate::monitor::quorum::Quorum;
-use crate::monitor::unserved::Unserved;
+use crate::monitor::unserved::{STREAMS_GROUP_HEARTBEAT, Unserved};
 use crate::replica::leader::OutOfSync;
 use crate::wire::error::ErrorCode;
+use crate::wire::versions::api;
 
 /// Between the two looks; longer than a follower's pause after an error.
 const PAUSE: Duration = Duration::from_millis(1_500);
@@ -28,8 +30,6 @@ const THROTTLED: [&str; 2] =
     ["follower.replication.throttled.replicas", "leader.replication.throttled.replicas"];
 const RATES: [&str; 2] =
     ["follower.replication.throttled.rate", "leader.replication.throttled.rate"];
-/// ShareFetch, which came with Kafka 4.1.
-const SHARE_FETCH: i16 = 78;
 
 /// What was found.
 pub struct Look {
@@ -152,25 +152,36 @@ impl Look {
 
     /// The warnings about share groups and streams groups, if a broker does not serve them.
     pub async fn unserved(&mut self, client: &Client) -> Vec<String> {
-        let (mut lacking, mut unserved) = (Vec::new(), Unserved::default());
+        let (mut lacking, mut outdated, mut unserved) =
+            (Vec::new(), Vec::new(), Unserved::default());
         for (id, _) in self.ends.iter().filter(|(_, it)| it.is_ok()) {
             let Ok(connection) = self.connection(client, *id).await else { continue };
-            if !connection.spoken().iter().any(|(key, ..)| *key == SHARE_FETCH) {
+            let lacks = |api| connection.spoken().iter().all(|(key, ..)| *key != api);
+            outdated.extend(lacks(api::SHARE_FETCH).then(|| id.to_string()));
+            if lacks(STREAMS_GROUP_HEARTBEAT) {
                 lacking.push(id.to_string());
                 continue;
             }
             let groups = within("groups", client.groups_at(*id)).await;
-            let what = format!("the share groups and streams groups of broker {id} are unknown");
+            let what = format!("the streams groups of broker {id} are unknown");
             let groups = or_note(groups, &what, &mut self.failures);
             groups.iter().for_each(|it| unserved.add(&it.id, &it.kind));
         }
-        unserved.has_share_state =
-            self.assignments.keys().any(|it| it.topic == Unserved::SHARE_STATE);
-        match lacking.as_slice() {
-            [] => Vec::new(),
-            [one] => unserved.problems(&format!("broker {one}")),
-            several => unserved.problems(&format!("brokers {}", several.join(", "))),
-        }
+        let named = |ids: &[String]| match ids {
+            [] => None,
+            [one] => Some(format!("broker {one}")),
+            several => Some(format!("brokers {}", several.join(", "))),
+        };
+        let has_shares =
+            self.assignments.keys().any(|it| it.topic == Kind::ShareState.topic_name());
+        let shares = named(&outdated).filter(|_| has_shares).map(|who| {
+            format!(
+                "Share groups are in use and not served by {who}: their consumers stall or fail \
+                 there. Upgrade {who}."
+            )
+        });
+        let streams = named(&lacking).map(|who| unserved.problems(&who)).unwrap_or_default();
+        shares.into_iter().chain(streams).collect()
     }
 
     async fn read_placements(client: &Client) -> Result<Look, ClientError> {

@@ -63,6 +63,7 @@ pub(in crate::cli) fn group<'a>(group: &'a GroupDescription, lags: &'a [Lag]) ->
         epoch: 0,
         members: members.collect(),
         partitions: lags.iter().map(partition).collect(),
+        share: None,
     }
 }
 
@@ -90,6 +91,7 @@ fn partition(lag: &Lag) -> Partition<'_> {
         log,
         readable_from: None,
         transaction,
+        ..Partition::default()
     }
 }
 

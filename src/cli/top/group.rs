@@ -28,11 +28,12 @@ pub fn lines(group: &Value, output: Output, height: usize) -> Vec<String> {
         age,
         cause,
     ];
+    let offset = if group["share"] == true { "START" } else { "COMMITTED" };
     let partitions: [Field<'_>; _] = [
         (left("PARTITION").shortened(), "topic", &|it, row| {
             format!("{}-{}", text(it), row["partition"]).into()
         }),
-        (right("COMMITTED").optional(3), "committed_offset", &number),
+        (right(offset).optional(3), "committed_offset", &number),
         (right("LAST-STABLE").optional(5), "last_stable_offset", &number),
         (right("HIGH-WATERMARK").optional(4), "high_watermark", &number),
         (right("LAG"), "lag", &lag),
@@ -49,7 +50,8 @@ pub fn lines(group: &Value, output: Output, height: usize) -> Vec<String> {
 
 fn head(group: &Value) -> [String; 2] {
     let members = plural(group["members"].as_u64().unwrap_or(0), "member");
-    let mut who = format!("group {}: {}, {members}", text(&group["group"]), text(&group["state"]));
+    let kind = if group["share"] == true { "share group" } else { "group" };
+    let mut who = format!("{kind} {}: {}, {members}", text(&group["group"]), text(&group["state"]));
     if !group["last_commit_age_ms"].is_null() {
         who += &format!(", last commit {}", ago(&group["last_commit_age_ms"]));
     }

@@ -29,6 +29,8 @@ pub struct Progress {
     pub epoch: i32,
     /// Its members.
     pub readers: Vec<MemberProgress>,
+    /// Whether it is a share group, whose start offsets stand in for committed offsets.
+    pub is_share: bool,
 }
 
 /// A copy of a share group's members and partitions.
@@ -70,8 +72,10 @@ pub struct TopicProgress {
     pub is_subscribed: bool,
     /// In the order of the partitions.
     pub committed: Vec<(PartitionId, Offset)>,
-    /// When each of those was last committed.
+    /// When each of those was last committed. Empty in a share group.
     pub committed_at: Vec<Timestamp>,
+    /// The number of finished offsets after each of those. Empty in a consumer group.
+    pub done: Vec<u32>,
 }
 
 /// An offset as a coordinator found it in its log.
@@ -125,6 +129,7 @@ impl GroupCoordinator {
             is_subscribed,
             committed: vec![],
             committed_at: vec![],
+            done: vec![],
         };
         for ((topic, number), committed) in self.offsets.of_group(id) {
             if topics.last().is_none_or(|last| last.topic != *topic) {
@@ -149,7 +154,17 @@ impl GroupCoordinator {
             (None, None) => return None,
         };
         let group = id.clone();
-        Some(Progress { group, state, members, members_max, offsets, topics, epoch, readers })
+        Some(Progress {
+            group,
+            state,
+            members,
+            members_max,
+            offsets,
+            topics,
+            epoch,
+            readers,
+            is_share: false,
+        })
     }
 
     /// The first share group whose name comes after this one.

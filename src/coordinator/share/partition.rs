@@ -220,6 +220,12 @@ impl SharePartition {
         first.filter(|_| is_full && self.first_available(in_flight).is_none())
     }
 
+    /// The number of acknowledged and archived offsets from the start offset on.
+    pub fn done_count(&self) -> i32 {
+        let done = self.offsets.iter().filter(|it| is_done(it.1)).map(|it| length(&it.0));
+        i32::try_from(done.sum::<u64>()).unwrap_or(i32::MAX)
+    }
+
     /// Whether [`SharePartition::take_change`] has something to give.
     pub fn has_change(&self) -> bool {
         self.taken_start != Some(self.start) || self.untaken.count() != 0
@@ -228,13 +234,12 @@ impl SharePartition {
     /// Takes all that has changed since the last call, for the share coordinator.
     pub fn take_change(&mut self) -> Option<StoredState> {
         let untaken = self.has_change().then(|| std::mem::take(&mut self.untaken))?;
-        let done = self.offsets.iter().filter(|it| is_done(it.1)).map(|it| length(&it.0));
         self.taken_start = Some(self.start);
         Some(StoredState {
             state_epoch: self.state_epoch,
             leader_epoch: self.leader_epoch,
             start: self.taken_start,
-            done_count: i32::try_from(done.sum::<u64>()).unwrap_or(i32::MAX),
+            done_count: self.done_count(),
             batches: untaken
                 .iter()
                 .map(|(offsets, &(state, count))| StateBatch { offsets, state, count })

@@ -1,7 +1,7 @@
 //! The rules that name the likely cause of a lag.
 
 use super::history::Reader;
-use super::{Group, History, Partition};
+use super::{Group, History, Partition, Sharing};
 
 /// A transaction that is open for less is ordinary work.
 const TRANSACTION_MS_MIN: i64 = 10_000;
@@ -13,6 +13,8 @@ const CATCH_UP_SECONDS_MAX: f64 = 600.0;
 pub enum Cause {
     /// Nobody reads it.
     NoMembers,
+    /// A share group gets no further records until the oldest unfinished one is finished.
+    SlowRecord,
     /// The group has read up to a transaction that stays open.
     OpenTransaction,
     /// The committed offset stands still before records that the broker cannot download.
@@ -32,8 +34,9 @@ pub struct Diagnosis<'a> {
 }
 
 impl Cause {
-    pub(super) const ALL: [Cause; 5] = [
+    pub(super) const ALL: [Cause; 6] = [
         Cause::NoMembers,
+        Cause::SlowRecord,
         Cause::OpenTransaction,
         Cause::UnreadableBucket,
         Cause::StalledPartition,
@@ -44,6 +47,7 @@ impl Cause {
     pub fn name(self) -> &'static str {
         match self {
             Cause::NoMembers => "no_members",
+            Cause::SlowRecord => "slow_record",
             Cause::OpenTransaction => "open_transaction",
             Cause::UnreadableBucket => "unreadable_bucket",
             Cause::StalledPartition => "stalled_partition",
@@ -55,6 +59,7 @@ impl Cause {
     pub fn label(self) -> &'static str {
         match self {
             Cause::NoMembers => "no members",
+            Cause::SlowRecord => "slow record",
             Cause::OpenTransaction => "open transaction",
             Cause::UnreadableBucket => "unreadable bucket",
             Cause::StalledPartition => "stalled partition",
@@ -80,19 +85,27 @@ impl<'a> Diagnosis<'a> {
 fn cause(group: &Group<'_>, partition: &Partition<'_>, history: Option<&History>) -> Option<Cause> {
     let now_ms = history.map_or(0, |it| it.now_ms);
     let reader = history.and_then(|it| it.reader(partition));
-    if group.has_no_member_for(partition) && !reader.is_some_and(|it| it.commits_unjoined(now_ms)) {
+    let is_read = partition.is_held_up || reader.is_some_and(|it| it.commits_unjoined(now_ms));
+    if group.has_no_member_for(partition) && !is_read {
         let has_records = 0 < partition.readable() || partition.is_at_transaction();
         return (partition.committed.is_some() && has_records).then_some(Cause::NoMembers);
     }
     let track = history.and_then(|it| it.track(partition));
+    let waited_ms = track.and_then(|it| it.waiting_since).map(|since| now_ms - since);
+    let share = group.share.as_ref();
+    if share.is_some_and(|it| it.has_slow_record(partition, waited_ms.unwrap_or(0))) {
+        return Some(Cause::SlowRecord);
+    }
     let is_old = partition.transaction.is_some_and(|it| TRANSACTION_MS_MIN <= it.age_ms);
     // Without a commit the group may have passed the transaction, and only time can tell.
     let is_placed = partition.committed.is_some() || track.is_none();
     let blocked_ms = track.and_then(|it| it.blocked_since).map_or(0, |since| now_ms - since);
-    if (partition.is_at_transaction() && is_old && is_placed) || TRANSACTION_MS_MIN <= blocked_ms {
+    let is_blocked =
+        (partition.is_at_transaction() && is_old && is_placed) || TRANSACTION_MS_MIN <= blocked_ms;
+    if is_blocked && share.is_none_or(|it| it.config.is_committed) {
         return Some(Cause::OpenTransaction);
     }
-    let (reader, waited_ms) = (reader?, now_ms - track?.waiting_since?);
+    let (reader, waited_ms) = (reader?, waited_ms?);
     // A busy member has just not come to this partition yet.
     if reader.is_busy(now_ms) {
         return is_slow(reader).then_some(Cause::SlowConsumer);
@@ -102,7 +115,7 @@ fn cause(group: &Group<'_>, partition: &Partition<'_>, history: Option<&History>
     } else {
         Cause::StalledPartition
     };
-    (reader.patience_ms() <= waited_ms).then_some(stall)
+    (reader.patience_ms().max(share.map_or(0, Sharing::patience_ms)) <= waited_ms).then_some(stall)
 }
 
 fn is_slow(reader: &Reader) -> bool {

@@ -132,7 +132,7 @@ impl History {
     pub fn observe(&mut self, group: &Group<'_>, now_ms: i64) {
         let before_ms = std::mem::replace(&mut self.now_ms, now_ms);
         let has_members = !group.members.is_empty();
-        if !has_members && self.had_members {
+        if !has_members && self.had_members && group.share.is_none() {
             self.note_departure(before_ms);
         }
         self.abandoned.take_if(|it| {
@@ -220,7 +220,7 @@ impl Track {
         Track {
             topic: partition.topic.into(),
             number: partition.number,
-            committed: partition.committed,
+            committed: partition.progress(),
             first: log,
             last: log,
             reachable: [(now_ms, partition.reachable(log)); 2],
@@ -235,7 +235,7 @@ impl Track {
     }
 
     fn follow(&mut self, now: &Partition<'_>, log: LogOffsets, look: Look, all: &mut Change) {
-        if now.committed.is_some() && now.committed != self.committed {
+        if now.committed.is_some() && now.progress() != self.committed {
             self.count_commit(now, log, look, all);
         }
         // A consumer that starts at the end commits nothing until a record comes.
@@ -255,7 +255,7 @@ impl Track {
         if BUSY_MS <= look.now_ms - self.reachable[0].0 {
             self.reachable = [(look.now_ms, now.reachable(log)), self.reachable[0]];
         }
-        (self.committed, self.last) = (now.committed, log);
+        (self.committed, self.last) = (now.progress(), log);
     }
 
     fn count_commit(

@@ -12,8 +12,11 @@ mod cause;
 
 mod report;
 
+mod sharing;
+
 pub use cause::{Cause, Diagnosis};
 pub use history::History;
+pub use sharing::{Holder, SLOW_RECORD_REMEDY, Sharing, is_slow_record};
 
 /// A group at one moment.
 #[derive(Clone, Debug)]
@@ -28,6 +31,8 @@ pub struct Group<'a> {
     pub members: Vec<Member<'a>>,
     /// What it reads or has offsets of. Those of one topic stand together.
     pub partitions: Vec<Partition<'a>>,
+    /// Present for a share group.
+    pub share: Option<Sharing>,
 }
 
 /// A member of a group.
@@ -48,12 +53,18 @@ pub struct Partition<'a> {
     pub topic: &'a str,
     /// The partition's number.
     pub number: i32,
-    /// The id of the member that it is assigned to.
+    /// The id of the member that it is assigned to. `None` in a share group.
     pub member: Option<&'a str>,
     /// Whether any member subscribes to the topic.
     pub is_subscribed: bool,
-    /// The group's offset.
+    /// The group's offset, or a share group's start offset.
     pub committed: Option<i64>,
+    /// The number of later offsets that a share group has finished.
+    pub done: i64,
+    /// Whether a slow record is known to hold the group up, whatever its history shows.
+    pub is_held_up: bool,
+    /// The lock on that record, if the partition's leader has reported it.
+    pub holder: Option<Holder<'a>>,
     /// Kafka's protocol doesn't tell it.
     pub commit_age_ms: Option<i64>,
     /// Whether the offset is, or was found, beyond the log's end.
@@ -100,9 +111,14 @@ impl Group<'_> {
 }
 
 impl Partition<'_> {
+    /// The offset that the group would be at if it finished its records in order.
+    fn progress(&self) -> Option<i64> {
+        self.committed.map(|it| it.saturating_add(self.done))
+    }
+
     /// The first record that is left of those which the group has not committed.
     fn position(&self, log: LogOffsets) -> i64 {
-        self.committed.unwrap_or(0).max(log.start)
+        self.progress().unwrap_or(0).max(log.start)
     }
 
     /// The records from there on.

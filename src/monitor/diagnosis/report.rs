@@ -14,10 +14,10 @@ use crate::monitor::listing::{bounded, highest};
 const COMMAND_NAME_BYTES_MAX: usize = 1_024;
 
 /// One cause, told by the partition where it weighs most.
-struct Finding {
-    explanation: String,
-    remedy: &'static str,
-    commands: Vec<String>,
+pub(super) struct Finding {
+    pub explanation: String,
+    pub remedy: &'static str,
+    pub commands: Vec<String>,
 }
 
 type Caused<'a> = (&'a Partition<'a>, Option<Cause>);
@@ -55,6 +55,7 @@ impl<'a> Diagnosis<'a> {
         });
         json!({
             "group": bounded(group.name),
+            "share": group.share.is_some(),
             "state": group.state,
             "members": group.members.len(),
             "lag": known.filter(|_| group.partitions.iter().all(is_known)),
@@ -93,10 +94,10 @@ impl<'a> Diagnosis<'a> {
         let (partitions, more_partitions) = highest(self.caused(), rows_max, rank);
         let mut own = BTreeMap::<&str, Vec<Caused<'_>>>::new();
         for one in self.caused() {
-            own.entry(one.0.member.unwrap_or_default()).or_default().push(one);
+            own.entry(member_of(one.0).unwrap_or_default()).or_default().push(one);
         }
-        let members = self.group.members.iter();
-        let members = members.map(|it| (it, own.get(it.id).map_or(&[][..], Vec::as_slice)));
+        let members = self.group.members.iter().enumerate();
+        let members = members.map(|(at, it)| (at, own.get(it.id).map_or(&[][..], Vec::as_slice)));
         let (members, more_members) =
             highest(members, rows_max, |(_, own)| sum(own.iter().map(|it| it.0.backlog())));
         let points = self.history.into_iter().flat_map(|history| {
@@ -110,9 +111,20 @@ impl<'a> Diagnosis<'a> {
         all["history"] = Value::from_iter(points);
         all["partitions"] = Value::from_iter(partitions.into_iter().map(partition));
         all["partitions_omitted"] = more_partitions.into();
-        all["readers"] = Value::from_iter(members.into_iter().map(|(it, own)| member(it, own)));
+        all["readers"] =
+            Value::from_iter(members.into_iter().map(|(at, own)| self.member(at, own)));
         all["readers_omitted"] = more_members.into();
         all
+    }
+
+    /// A share group's member has no lag of its own, and `own` has only its slow records.
+    fn member(&self, at: usize, own: &[Caused<'_>]) -> Value {
+        let mut row = member(&self.group.members[at], own);
+        if let Some(share) = &self.group.share {
+            row["partition_count"] = json!(share.assigned.get(at));
+            row["lag"] = Value::Null;
+        }
+        row
     }
 
     fn caused(&self) -> impl Iterator<Item = Caused<'a>> {
@@ -131,13 +143,23 @@ impl<'a> Diagnosis<'a> {
         if let Some(seconds) = waits.reduce(f64::max).filter(|it| 0.0 < *it) {
             return format!("It is catching up, in about {:.0} min.", (seconds / 60.0).ceil());
         }
+        let is_share = self.group.share.is_some();
+        let lacks_offsets = any(|it| it.committed.is_none() && 0 < it.backlog());
         let remark = match () {
+            () if is_share && all.is_empty() => {
+                "It has no partitions. Its topics must exist, and so must __share_group_state."
+            }
             () if all.is_empty() => "It has committed no offsets, so its lag is unknown.",
             () if any(|it| it.is_beyond_end) => "It skips records: an offset is beyond the end.",
             () if any(|it| it.log.is_none()) => "Some of its partitions do not answer.",
             () if !any(|it| 0 < it.backlog()) => "It has no lag.",
             () if self.history.is_none() => "Its progress is not followed, so no cause is known.",
-            () if any(|it| it.committed.is_none() && 0 < it.backlog()) => {
+            () if is_share && lacks_offsets => {
+                "Some partitions have no known start offset. No member has fetched from them yet, \
+                 or their share coordinator does not answer."
+            }
+            () if is_share => "Nothing is seen to hold it up. Its lag includes records in work.",
+            () if lacks_offsets => {
                 "Some partitions have records and no commit yet. A consumer that starts at the end \
                  commits after the next record."
             }
@@ -160,6 +182,7 @@ impl<'a> Diagnosis<'a> {
         }
         Some(match cause {
             Cause::NoMembers => self.no_members(&place),
+            Cause::SlowRecord => self.slow_record(worst, all.len() - 1)?,
             Cause::OpenTransaction => open_transaction(worst, &place),
             Cause::UnreadableBucket => Finding {
                 explanation: format!("The broker cannot download the next records of {place}."),
@@ -189,6 +212,9 @@ impl<'a> Diagnosis<'a> {
     fn stalled(&self, worst: &Partition<'_>, place: &str) -> Option<Finding> {
         let history = self.history?;
         let waited = span(history.now_ms - history.track(worst)?.waiting_since?);
+        if let Some(share) = &self.group.share {
+            return Some(share.stalled(place, &waited));
+        }
         let (explanation, remedy) = match worst.committed {
             Some(offset) => (
                 format!(
@@ -217,12 +243,22 @@ impl<'a> Diagnosis<'a> {
             Some(seconds) => format!("needs {:.1} hours to catch up", seconds / 3_600.0),
             None => "does not catch up".to_owned(),
         };
+        let (subject, remedy) = match self.group.share {
+            Some(_) => (
+                "The group finishes".to_owned(),
+                "Make its work on each record faster, or add consumers. If some of them get no \
+                 records, lower their max.poll.records.",
+            ),
+            None => (
+                format!("{who} commits"),
+                "Make its work on each record faster, or add consumers: up to one for each \
+                 partition.",
+            ),
+        };
         let explanation = format!(
-            "{who} commits {:.1} records/s while {:.1} arrive, and {outlook}.",
+            "{subject} {:.1} records/s while {:.1} arrive, and {outlook}.",
             speed.read, speed.arrived
         );
-        let remedy = "Make its work on each record faster, or add consumers: up to one for each \
-                      partition.";
         Some(Finding { explanation, remedy, commands: Vec::new() })
     }
 }
@@ -261,8 +297,9 @@ fn partition((it, cause): Caused<'_>) -> Value {
     json!({
         "topic": it.topic,
         "partition": it.number,
-        "member": it.member.map(bounded),
+        "member": member_of(it).map(bounded),
         "committed_offset": it.committed,
+        "done_count": it.done,
         "last_stable_offset": it.log.map(|log| log.stable),
         "high_watermark": it.log.map(|log| log.end),
         "lag": it.lag(),
@@ -272,6 +309,11 @@ fn partition((it, cause): Caused<'_>) -> Value {
         "cause": cause.map(Cause::name),
         "cause_label": cause.map(Cause::label),
     })
+}
+
+/// The member that a partition is assigned to, or that has its slow record.
+fn member_of<'a>(partition: &Partition<'a>) -> Option<&'a str> {
+    partition.member.or(partition.holder.map(|it| it.member))
 }
 
 fn member(member: &Member<'_>, own: &[Caused<'_>]) -> Value {
@@ -289,7 +331,7 @@ fn member(member: &Member<'_>, own: &[Caused<'_>]) -> Value {
 }
 
 /// In the largest unit of which it has two.
-fn span(ms: i64) -> String {
+pub(super) fn span(ms: i64) -> String {
     let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "min")];
     let (length, name) = units.into_iter().find(|it| 2 * it.0 <= ms).unwrap_or((1_000, "s"));
     format!("{} {name}", ms / length)

@@ -149,7 +149,7 @@ function groupRow(group) {
   const lag = group.known_lag === null ? ["unknown"] : [count(group.known_lag)];
   if (group.lag !== group.known_lag) lag.push(note("or more"));
   if (group.trend && group.trend !== "steady") lag.push(note(group.trend));
-  const name = element("td", "name", groupLink(group.group), note(topics && `on ${topics}`));
+  const name = element("td", "name", groupLink(group.group), note((group.share ? "share group " : "") + (topics && `on ${topics}`)));
   return row(name, cell(stateOf(group), trouble(group)), figure(count(group.members)), figure(...lag));
 }
 
@@ -162,10 +162,11 @@ function finding({ cause_label: label, explanation, remedy, commands }) {
 function groupSummary(group) {
   const lag = group.known_lag === null ? "unknown" : count(group.known_lag) + (group.lag === null ? " or more" : "");
   const speed = group.lag_per_second ? ` by ${count(Math.abs(group.lag_per_second))}/s` : "";
+  const lastCommit = group.last_commit_age_ms === null ? "never" : ago(group.last_commit_age_ms);
   const facts = [
     fact("Lag", lag),
     fact("Trend", (group.trend ?? "not known yet") + speed),
-    fact("Last commit", group.last_commit_age_ms === null ? "never" : ago(group.last_commit_age_ms)),
+    group.share ? fact("Type", "share group") : fact("Last commit", lastCommit),
     fact("State", `${stateOf(group)}, ${plural(group.members, "member")}`),
   ];
   const said = group.remark ? [element("p", "", group.remark)] : group.findings.map(finding);
@@ -176,15 +177,15 @@ function groupSummary(group) {
   return [...parts, curve(points), note(`Lag in the last ${span(group.history[0].age_ms)}, at most ${most}`)];
 }
 
-function groupPartitionRow(it) {
+function groupPartitionRow(it, isShared) {
   const isHeld = it.last_stable_offset < it.high_watermark;
   return row(
     named(`${it.topic}-${it.partition}`, trouble(it)),
     figure(known(it.lag)),
-    figure(it.committed_offset === null ? "never" : count(it.committed_offset)),
+    figure(it.committed_offset === null && !isShared ? "never" : known(it.committed_offset)),
     figure(known(it.high_watermark), note(isHeld ? `last stable ${count(it.last_stable_offset)}` : "")),
-    figure(ago(it.last_commit_age_ms)),
-    named(it.member ?? "no member"),
+    figure(isShared ? count(it.done_count) : ago(it.last_commit_age_ms)),
+    named(it.member ?? (isShared ? "shared" : "no member")),
   );
 }
 
@@ -356,7 +357,10 @@ function drawGroup(group) {
   update("group-summary", ...(group ? groupSummary(group) : [element("p", "", "This broker coordinates no such group.")]));
   byId("group-tables").hidden = !group;
   if (!group) return;
-  fill("group-partitions", group.partitions.map(groupPartitionRow), group.partitions_omitted, "It reads no partitions.");
+  update("group-offset", group.share ? "Start" : "Committed");
+  update("group-recent", group.share ? "Finished after start" : "Last commit");
+  const partitions = group.partitions.map((it) => groupPartitionRow(it, group.share));
+  fill("group-partitions", partitions, group.partitions_omitted, "It reads no partitions.");
   fill("group-members", group.readers.map(memberRow), group.readers_omitted, "It has no members.");
 }
 

@@ -1,7 +1,7 @@
 //! The cause of a lag, for simulated consumers on a simulated clock.
 
 use uringlog::monitor::diagnosis::{
-    Cause, Diagnosis, Group, History, LogOffsets, Member, Partition, Transaction,
+    Cause, Diagnosis, Group, History, LogOffsets, Member, Partition, Sharing, Transaction,
 };
 
 /// How far apart a server's looks are: when it is small, busy, and very large.
@@ -59,7 +59,7 @@ fn group(mut partitions: Vec<Partition<'static>>) -> Group<'static> {
     (0..).zip(&mut partitions).for_each(|(number, it)| it.number = number);
     let members = Vec::from_iter(partitions.iter().find_map(|it| it.member).map(|_| MEMBER));
     let state = if members.is_empty() { "Empty" } else { "Stable" };
-    Group { name: "g", state, epoch: 1, members, partitions }
+    Group { name: "g", state, epoch: 1, members, partitions, share: None }
 }
 
 /// The group's cause at each look, and its last history.
@@ -230,4 +230,31 @@ fn a_stall_is_still_named_after_its_member_is_expelled() {
     history.observe(&empty, END_MS + 600_000);
     let details = Diagnosis::of(&empty, Some(&history)).details(1);
     assert_eq!(details["remark"], "It has committed no offsets, so its lag is unknown.");
+}
+
+/// The causes that a share group with default settings is given, one after another.
+fn share_causes(end: Offsets, start: Offsets, done: Offsets) -> Vec<Cause> {
+    let mut history = History::default();
+    let mut causes = Vec::from_iter((0..END_MS).step_by(2_000).filter_map(|ms| {
+        let one = committing_every(1, ms, end, start);
+        let partitions =
+            vec![Partition { member: None, commit_age_ms: None, done: done(ms), ..one }];
+        let group = Group { share: Some(Sharing::default()), partitions, ..group(vec![one]) };
+        history.observe(&group, ms);
+        Diagnosis::of(&group, Some(&history)).cause()
+    }));
+    causes.dedup();
+    causes
+}
+
+#[test]
+fn a_share_group_has_a_slow_record_only_when_its_window_waits() {
+    assert_eq!(share_causes(steady, |_| 0, |ms| steady(ms).min(1_999)), [Cause::SlowRecord]);
+    // The start offset stands still, and the window has room for all that arrives.
+    assert_eq!(share_causes(|ms| 1 + ms / 200, |_| 0, |ms| ms / 200), []);
+    // Four members fill the window and take 28 s for it. The first of them finishes 6 s late.
+    let early = |ms| if ms % 28_000 < 22_000 { 0 } else { 1_500 };
+    assert_eq!(share_causes(|_| 18_000, |ms| ms / 28_000 * 2_000, early), []);
+    assert_eq!(share_causes(steady, |_| 0, |_| 0), [Cause::StalledPartition]);
+    assert_eq!(share_causes(steady, |ms| ms / 100, |_| 0), [Cause::SlowConsumer]);
 }

@@ -11,6 +11,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use self::key_state::KeyState;
@@ -19,7 +20,7 @@ use crate::coordinator::{Coordinator, Entry, Output, Record, ReplayError, Ticket
 use crate::format::group_records::TEXT_BYTES_MAX;
 use crate::format::share_records::ShareRecord;
 use crate::format::share_state::{
-    Initialization, STATE_RANGES_MAX, ShareKey, StateOperation, StoredState,
+    Initialization, STATE_RANGES_MAX, ShareKey, StateOperation, StateSummary, StoredState,
 };
 use crate::units::{ProducerId, Sequence, Timestamp, TopicId};
 
@@ -88,6 +89,13 @@ impl ShareCoordinator {
     /// The number of share-partitions.
     pub fn count(&self) -> usize {
         self.states.len()
+    }
+
+    /// The first state whose key comes after this one, so that monitoring can pause between two.
+    pub fn summary_after(&self, key: Option<&ShareKey>) -> Option<(ShareKey, StateSummary)> {
+        let rest = (key.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        let (key, state) = self.states.range::<ShareKey, _>(rest).next()?;
+        Some((key.clone(), state.fields().summary()))
     }
 
     /// How much of the limit of share-partitions is used, and that limit.

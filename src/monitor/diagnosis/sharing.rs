@@ -1,0 +1,107 @@
+//! The rules and words that differ for share groups.
+//!
+//! All members work on the same partitions, so the history follows them as one reader. Progress is
+//! the start offset plus the done count.
+
+use super::report::{Finding, span};
+use super::{Diagnosis, Partition};
+use crate::coordinator::share::ShareGroupConfig;
+use crate::monitor::listing::bounded;
+
+/// The advice for a slow record.
+pub const SLOW_RECORD_REMEDY: &str = "Let its consumer finish or reject the record, or stop that consumer so that another gets it. \
+     A higher share.partition.max.record.locks lets the others work further ahead.";
+
+/// Members that finish their batches less far apart are ordinary work.
+const QUIET_MS_MIN: i64 = 10_000;
+
+/// The details that only a share group has.
+#[derive(Clone, Debug, Default)]
+pub struct Sharing {
+    /// The settings in force.
+    pub config: ShareGroupConfig,
+    /// The number of partitions of each member, in the order of the members.
+    pub assigned: Vec<usize>,
+}
+
+/// The lock on a slow record, as the partition's leader knows it.
+#[derive(Clone, Copy, Debug)]
+pub struct Holder<'a> {
+    /// The record's offset.
+    pub offset: i64,
+    /// The member that has the lock.
+    pub member: &'a str,
+    /// The number of this delivery, from 1.
+    pub delivery: i16,
+    /// The time for which the record has been the oldest unfinished one.
+    pub age_ms: i64,
+}
+
+/// Whether a window waits for its first record: most of it is `done`, and nothing has been finished
+/// for `quiet_ms`. A full window alone is normal, since four consumers fill it with one poll each.
+pub fn is_slow_record(config: &ShareGroupConfig, done: i64, quiet_ms: i64) -> bool {
+    i64::from(config.locks_max / 2) < done && QUIET_MS_MIN <= quiet_ms
+}
+
+impl Sharing {
+    /// Whether that is known, or the stored state shows records beyond a window that waits.
+    pub(super) fn has_slow_record(&self, partition: &Partition<'_>, quiet_ms: i64) -> bool {
+        let has_more = partition.committed.zip(partition.log).is_some_and(|(start, log)| {
+            let end = if self.config.is_committed { log.stable } else { log.end };
+            log.start <= start && i64::from(self.config.locks_max) < end.saturating_sub(start)
+        });
+        partition.is_held_up || (has_more && is_slow_record(&self.config, partition.done, quiet_ms))
+    }
+
+    /// A consumer may take a whole lock for its records, and so may the next one after a failure.
+    pub(super) fn patience_ms(&self) -> i64 {
+        2 * i64::from(self.config.lock_duration_ms)
+    }
+
+    pub(super) fn stalled(&self, place: &str, waited: &str) -> Finding {
+        let remedy = match self.config.has_dead_letters {
+            true => {
+                "uringlog delivers nothing to a group with a dead-letter topic. Delete the group's \
+                 errors.deadletterqueue.topic.name."
+            }
+            false => {
+                "Its consumers do not poll, keep renewing their locks, or cannot acknowledge. Look \
+                 at their logs, and at the log of the partition's leader."
+            }
+        };
+        let explanation =
+            format!("Records have waited for {waited} in {place}, and none was finished.");
+        Finding { explanation, remedy, commands: Vec::new() }
+    }
+}
+
+impl Holder<'_> {
+    /// Names the record in this partition, and the member that has it.
+    pub fn explanation(&self, place: &str) -> String {
+        let Holder { offset, delivery, .. } = self;
+        let (member, age) = (bounded(self.member), span(self.age_ms));
+        format!(
+            "Offset {offset} holds up {place}. It has been the oldest unfinished record for {age}, \
+             and member {member} has it in delivery {delivery}."
+        )
+    }
+}
+
+impl Diagnosis<'_> {
+    pub(super) fn slow_record(&self, worst: &Partition<'_>, others: usize) -> Option<Finding> {
+        let place = format!("{}-{}", worst.topic, worst.number);
+        let mut explanation = match worst.holder {
+            Some(holder) => holder.explanation(&place),
+            None => format!(
+                "Offset {} holds up {place}. {} later records are finished, and the window has {}.",
+                worst.committed?,
+                worst.done,
+                self.group.share.as_ref()?.config.locks_max
+            ),
+        };
+        if others != 0 {
+            explanation += &format!(" Further partitions with a slow record: {others}.");
+        }
+        Some(Finding { explanation, remedy: SLOW_RECORD_REMEDY, commands: Vec::new() })
+    }
+}

@@ -1,0 +1,167 @@
+//! Gathers the progress of share groups, and gives it the form that consumer groups have.
+//!
+//! The group coordinator reports a group. Each shard copies the states that it stores, so that no
+//! shard waits for another, and asks other brokers for the remaining states of its groups.
+
+use std::collections::{BTreeMap, HashMap};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use crate::broker::coordinators::Kind;
+use crate::broker::metadata::image::Image;
+use crate::broker::share_state;
+use crate::broker::state::BrokerShard;
+use crate::broker::state::share_partitions::HeldUp;
+use crate::coordinator::group::progress::{Progress, ShareProgress, TopicProgress};
+use crate::coordinator::partition_for;
+use crate::coordinator::share::{ShareKey, StateSummary};
+use crate::monitor::census::Pace;
+use crate::monitor::exposition::{Exposition, Labels};
+use crate::monitor::slow_records;
+use crate::monitor::survey::Survey;
+use crate::units::PartitionId;
+
+/// The wait for other brokers. It is a part of the time that a survey waits for the shard.
+const PATIENCE: Duration = Duration::from_millis(800);
+
+const OUTCOMES: [&str; 5] = ["accepted", "released", "rejected", "expired", "exhausted"];
+
+/// A shard's part in share groups: as group coordinator, as share coordinator and as leader.
+pub struct ShareCensus {
+    groups: Vec<ShareProgress>,
+    states: Vec<(ShareKey, StateSummary)>,
+    pub coordinators_loading: usize,
+    /// In the order of the keys.
+    pub slow_records: Vec<HeldUp>,
+    loaded: usize,
+    outcomes: [u64; OUTCOMES.len()],
+}
+
+/// Runs on the shard.
+pub async fn take(broker: &Rc<BrokerShard>, pace: &mut Pace) -> ShareCensus {
+    let (store, mut groups) = (&broker.coordinators.groups, Vec::new());
+    for id in store.partitions() {
+        let mut last = None::<Arc<str>>;
+        while let Some(Some(next)) = store.look(id, |it| it.share_progress_after(last.as_deref())) {
+            last = Some(next.group.clone());
+            groups.push(next);
+            pace.keep().await;
+        }
+    }
+    let (store, mut states) = (&broker.coordinators.shares, remote_states(broker, &groups).await);
+    for id in store.partitions() {
+        let mut last = None;
+        while let Some(Some(next)) = store.look(id, |it| it.summary_after(last.as_ref())) {
+            last = Some(next.0.clone());
+            states.push(next);
+            pace.keep().await;
+        }
+    }
+    let it = &broker.shares.stats;
+    ShareCensus {
+        groups,
+        states,
+        coordinators_loading: store.loading(),
+        slow_records: slow_records::of_shard(broker),
+        loaded: broker.shares.count(),
+        outcomes: [&it.accepted, &it.released, &it.rejected, &it.expired, &it.exhausted]
+            .map(|it| it.get()),
+    }
+}
+
+/// Joins the groups of all shards with their states. Each comes with whether its shard is up.
+pub fn groups(survey: &Survey) -> Vec<(Progress, bool)> {
+    let fresh = survey.censuses().filter(|(_, is_up, _)| *is_up);
+    let states = fresh.flat_map(|(.., it)| &it.shares.states);
+    let states = HashMap::from_iter(states.map(|(key, state)| (key, state)));
+    let mut all = Vec::new();
+    for (_, is_up, census) in survey.censuses() {
+        all.extend(
+            census.shares.groups.iter().map(|it| (progress(it, &census.image, &states), is_up)),
+        );
+    }
+    all
+}
+
+/// Writes the metrics of this broker as a leader.
+pub fn write(out: &mut Exposition, survey: &Survey) {
+    let shards = || survey.censuses().map(|(.., it)| &it.shares);
+    let sessions = survey.shared.share_sessions().count();
+    out.single("uringlog_share_sessions", "Open sessions of share consumers.", Some(sessions));
+    let loaded: usize = shards().map(|it| it.loaded).sum();
+    let help = "Partitions that share groups read here, counted once for each group.";
+    out.single("uringlog_share_partitions", help, Some(loaded));
+    let held: usize = shards().map(|it| it.slow_records.len()).sum();
+    let help = "Partitions in which a slow record holds a share group up.";
+    out.single("uringlog_share_partitions_held_up", help, Some(held));
+    let series = Vec::from_iter(OUTCOMES.iter().map(|it| Labels::of("outcome", it)).zip(0_usize..));
+    let help = "Records delivered to share groups, by the outcome of the delivery.";
+    out.family("uringlog_share_records_total", help, &series, |at| {
+        Some(shards().map(|it| it.outcomes[*at]).sum::<u64>())
+    });
+}
+
+/// Asks each share coordinator separately, so that a silent one costs only its own states.
+async fn remote_states(
+    broker: &Rc<BrokerShard>,
+    groups: &[ShareProgress],
+) -> Vec<(ShareKey, StateSummary)> {
+    let image = broker.image();
+    let topic = image.topic(Kind::ShareState.topic_name());
+    let Some(topic) = topic.filter(|it| image.is_of_cluster() && it.partition_count() != 0) else {
+        return Vec::new();
+    };
+    let mut by_coordinator = BTreeMap::<PartitionId, Vec<ShareKey>>::new();
+    for key in groups.iter().flat_map(|it| &it.partitions) {
+        let number = partition_for(&key.to_string(), topic.partition_count());
+        let leader = topic.registration(number).and_then(|it| it.leader());
+        if leader.is_some_and(|it| it != broker.shared.node) {
+            by_coordinator.entry(number).or_default().push(key.clone());
+        }
+    }
+    let calls = by_coordinator.into_values().map(|keys| async move {
+        let answer =
+            tokio::time::timeout(PATIENCE, share_state::summarize(broker, keys.clone())).await;
+        keys.into_iter().zip(answer.unwrap_or_default())
+    });
+    let answers = join_all(calls).await.into_iter().flatten();
+    answers.filter_map(|(key, state)| Some((key, state.ok()?))).collect()
+}
+
+fn progress(
+    group: &ShareProgress,
+    image: &Image,
+    states: &HashMap<&ShareKey, &StateSummary>,
+) -> Progress {
+    let of_topic = |keys: &[ShareKey]| {
+        let topic = image.topic_by_id(keys[0].topic)?.name.as_str().into();
+        let known = keys.iter().filter_map(|key| {
+            let state = states.get(key)?;
+            Some(((key.partition, state.start?), u32::try_from(state.done_count).unwrap_or(0)))
+        });
+        let (committed, done) = known.unzip();
+        // As in a subscribed topic, a partition without a start offset makes the lag incomplete.
+        Some(TopicProgress {
+            topic,
+            is_subscribed: true,
+            committed,
+            committed_at: Vec::new(),
+            done,
+        })
+    };
+    let topics = group.partitions.chunk_by(|one, next| one.topic == next.topic);
+    Progress {
+        group: group.group.clone(),
+        state: group.state,
+        members: group.readers.len(),
+        members_max: group.members_max,
+        offsets: 0,
+        topics: topics.filter_map(of_topic).collect(),
+        epoch: group.epoch,
+        readers: group.readers.clone(),
+        is_share: true,
+    }
+}

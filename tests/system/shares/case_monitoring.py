@@ -1,0 +1,111 @@
+"""Share groups in the metrics, on the status page and in `top`."""
+
+from system.cluster.observing import metrics, status
+from system.support import lib, sharing
+from system.support.cases import case, equal, full_case
+from system.support.sharing import REJECT, RELEASE
+
+HELD_UP = "uringlog_share_partitions_held_up"
+
+
+def monitored(trial, *settings):
+    server = trial.server(*settings, shards=2)
+    server.flags["http"] = f"127.0.0.1:{lib.free_port()}"
+    return server.start()
+
+
+def wait_for(server, series, value):
+    """A scrape of a slow machine can have a shard's earlier figures."""
+    lib.wait_until(lambda: metrics(server).get(series) == value, f"{series} {value}", pause=0.2)
+
+
+def diagnosed(queue, cause):
+    def look():
+        group = status(queue.server, group=queue.group)["group"]
+        return group and group["cause"] == cause and group["lag"] is not None and group
+
+    return lib.wait_until(look, f"the cause {cause}", pause=0.2)
+
+
+def fill_window(server, finished):
+    """Returns a queue of 300 records, a member's session, and its 100 deliveries. So many of the
+    last ones are accepted."""
+    queue = server.queue(100, 200, partition_max_record_locks=100)
+    session = queue.session(member_id=queue.member().join().id)
+    taken = session.take(100)
+    session.settle(taken[-finished:])
+    return queue, session, taken
+
+
+@case
+def a_record_that_outlasts_its_lock_is_named_until_it_is_rejected(trial):
+    server = monitored(trial)
+    queue, session, taken = fill_window(server, finished=30)
+    lag = f'uringlog_group_lag_records{{group="{queue.group}"}}'
+    wait_for(server, lag, 270)
+    equal(metrics(server)[HELD_UP], 0)
+
+    # The locks keep their deadlines, as if they were renewed.
+    queue.configure(record_lock_duration_ms=1000)
+    group = diagnosed(queue, "slow_record")
+    [partition], [finding] = group["partitions"], group["findings"]
+    equal((group["share"], partition["done_count"], partition["member"]), (True, 30, session.id))
+    assert f"Offset 0 holds up {queue.topic}-0." in finding["explanation"], finding
+    labels = f'group="{queue.group}",topic="{queue.topic}",partition="0"'
+    wait_for(server, f"uringlog_group_partition_slow_record_offset{{{labels}}}", 0)
+
+    session.settle(taken[:70], REJECT)
+    wait_for(server, HELD_UP, 0)
+    wait_for(server, lag, 200)
+    wait_for(server, 'uringlog_share_records_total{outcome="rejected"}', 70)
+
+
+@full_case
+def a_full_window_is_a_problem_only_if_most_of_it_is_finished(trial):
+    server = monitored(trial)
+    busy, *_ = fill_window(server, finished=30)
+    held, other, _ = fill_window(server, finished=99)
+    wait_for(server, HELD_UP, 1)
+    equal([it["group"] for it in status(server)["lagging"]], [held.group])
+    equal(diagnosed(busy, None)["lag"], 270)
+    shown = server.cli("top", "--once", "--group", held.group).stdout.decode()
+    assert "share group" in shown and "likely cause: slow record. Offset 0" in shown, shown
+
+    held.configure(partition_max_record_locks=4000)
+    equal(other.take(1)[0].offset, 100)
+    diagnosed(held, None)
+
+
+@full_case
+def the_lag_of_a_group_without_members_survives_a_restart(trial):
+    server = monitored(trial)
+    queue = server.queue(10, partitions=server.topic(4), delivery_count_limit=2)
+    session = queue.session()
+    taken = session.take(40)
+    session.settle([it for it in taken if it.offset % 2])
+    session.settle(taken[:1], RELEASE)
+    session.settle(session.take(1), RELEASE)
+    wait_for(server, 'uringlog_share_records_total{outcome="exhausted"}', 1)
+    server.restart()
+    equal(diagnosed(queue, "no_members")["lag"], 19)
+    equal(sharing.delete_group(server.ask, queue.group).ErrorCode, 0)
+    wait_for(server, "uringlog_groups", 0)
+
+
+@full_case
+def the_command_for_a_start_offset_beyond_the_end_repairs_it(trial):
+    server = monitored(trial)
+    queue = server.queue(5)
+    equal(sharing.alter_offsets(server.ask, queue.group, {queue.partition: 2**63 - 1}).ErrorCode, 0)
+    wait_for(server, "uringlog_committed_offsets_beyond_end", 1)
+    [problem] = [it for it in status(server)["problems"] if queue.group in it]
+    equal(server.cli(*problem.partition("run: uringlog ")[2].split()).returncode, 0)
+    wait_for(server, "uringlog_committed_offsets_beyond_end", 0)
+
+
+@full_case
+def the_limits_of_members_and_sessions_warn(trial):
+    server = monitored(trial, "group.share.max.size=1", "group.share.max.share.sessions=1")
+    fill_window(server, finished=1)
+    server.wait_to_say("Raise group.share.max.size")
+    server.wait_to_say("Raise group.share.max.share.sessions")

@@ -76,6 +76,7 @@ impl Place {
         let levels = [
             ("metadata.version", metadata_version),
             ("group.version", 1),
+            ("share.version", 1),
             ("transaction.version", 2),
         ];
         let level =

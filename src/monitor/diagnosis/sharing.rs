@@ -9,8 +9,9 @@ use crate::coordinator::share::ShareGroupConfig;
 use crate::monitor::listing::bounded;
 
 /// The advice for a slow record.
-pub const SLOW_RECORD_REMEDY: &str = "Let its consumer finish or reject the record, or stop that consumer so that another gets it. \
-     A higher share.partition.max.record.locks lets the others work further ahead.";
+pub const SLOW_RECORD_REMEDY: &str = "Let its consumer finish or reject the record, or stop that \
+     consumer so that another gets it. A higher share.partition.max.record.locks lets the others \
+     work further ahead.";
 
 /// Members that finish their batches less far apart are ordinary work.
 const QUIET_MS_MIN: i64 = 10_000;

@@ -69,6 +69,8 @@ pub struct Source {
     pub partition: RemotePartition,
     /// The segment.
     pub segment: RemoteSegment,
+    /// The segment in which the read has begun.
+    pub(super) reader: Reader,
 }
 
 /// One request: for consecutive blocks or, without any, for the table.
@@ -108,14 +110,7 @@ impl Source {
     /// # Errors
     /// [`Miss`].
     pub fn table(&self) -> Result<Arc<BlockTable>, Miss> {
-        self.table_for(self.segment.id)
-    }
-
-    /// The segment's table, for the reader of this or an earlier segment.
-    pub(super) fn table_for(&self, reader: Reader) -> Result<Arc<BlockTable>, Miss> {
-        let Content::Table(table) = self.get(reader, None)? else {
-            unreachable!("the key is a table's")
-        };
+        let Content::Table(table) = self.get(None)? else { unreachable!("the key is a table's") };
         Ok(table)
     }
 
@@ -124,7 +119,7 @@ impl Source {
     /// # Errors
     /// [`Miss`].
     pub fn block(&self, block: Block) -> Result<Bytes, Miss> {
-        let content = self.get(self.segment.id, Some(block))?;
+        let content = self.get(Some(block))?;
         let Content::Block(bytes) = content else { unreachable!("the key is a block's") };
         Ok(bytes)
     }
@@ -167,15 +162,19 @@ impl Source {
         admitted.into_iter().for_each(|it| self.tier.start(it));
     }
 
-    fn get(&self, reader: Reader, block: Option<Block>) -> Result<Content, Miss> {
+    fn get(&self, block: Option<Block>) -> Result<Content, Miss> {
         let (segment, (key, bytes)) = (self.segment, entry_of(&self.segment, block));
         let download = || Download {
             partition: self.partition.clone(),
             segment,
             blocks: Vec::from_iter(block),
         };
-        let found =
-            lock(&self.tier.downloads.cache).get(reader, (key, bytes), download, Instant::now());
+        let found = lock(&self.tier.downloads.cache).get(
+            self.reader,
+            (key, bytes),
+            download,
+            Instant::now(),
+        );
         self.tier.start_downloads();
         let failure = match found {
             Ok(found) => return found.ok_or(Miss::Pending),

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Tier;
+use super::cache::Reader;
 use super::downloads::{Miss, Source};
 use super::slice::{IN_USE_FOR, RemoteSlice};
 use crate::format::batch::BatchHeader;
@@ -71,13 +72,16 @@ impl<'a> RemoteReader<'a> {
     /// # Errors
     /// [`Miss`].
     pub async fn read(&self, read: RemoteRead) -> Result<Option<RemoteRecords>, Miss> {
+        let mut first = None;
         for span in self.spans_from(read.offset) {
-            let (source, offset) = (self.source(span), read.offset.max(span.segment.base));
+            let reader = *first.get_or_insert(span.segment.id);
+            let source = Source { reader, ..self.source(span) };
+            let offset = read.offset.max(span.segment.base);
             let next = |all: &[Block]| all.get(all.partition_point(|it| it.end <= offset)).copied();
             let Some(block) = next(&source.table()?.blocks) else { continue };
             // The block comes last, so that it holds no memory while a table waits for some.
             let mut aborted = match read.is_committed {
-                true => self.aborted(span, offset..block.end.min(span.end)).await?,
+                true => self.aborted(reader, offset..block.end.min(span.end)).await?,
                 false => Vec::new(),
             };
             let bytes = source.block(block)?;
@@ -149,13 +153,13 @@ impl<'a> RemoteReader<'a> {
 
     /// An abort is indexed in the segment of its marker, so the search goes on through later
     /// segments until all transactions of the range have ended.
-    async fn aborted(&self, first: Span, offsets: Range<Offset>) -> Result<Vec<Ended>, Miss> {
+    async fn aborted(&self, reader: Reader, offsets: Range<Offset>) -> Result<Vec<Ended>, Miss> {
         let mut found = Vec::new();
         for (number, span) in self.spans_from(offsets.start).enumerate() {
             if 0 < number && span.segment.range_of(IndexPart::Transactions).is_empty() {
                 continue;
             }
-            let table = self.source(span).table_for(first.segment.id)?;
+            let table = Source { reader, ..self.source(span) }.table()?;
             let (all, _) = table.transactions.as_chunks::<{ aborted::ENTRY_BYTES }>();
             let passed = all.partition_point(|entry| {
                 aborted::whole_entries(entry).all(|it| it.last_offset < offsets.start.to_wire())
@@ -215,7 +219,8 @@ impl<'a> RemoteReader<'a> {
     }
 
     fn source(&self, Span { segment, .. }: Span) -> Source {
-        Source { tier: self.tier.clone(), partition: self.catalog.partition.clone(), segment }
+        let (tier, partition) = (self.tier.clone(), self.catalog.partition.clone());
+        Source { tier, partition, segment, reader: segment.id }
     }
 }
 

@@ -120,9 +120,12 @@ impl Restart {
             Ok((all.into_names(), of_last.into_names()))
         });
         let (all, of_last) = listed.await.map_err(explain)?;
-        let manifests = self.manifests(of_last, Some).await.map_err(explain)?;
-        let having = manifests.iter().filter(|it| has_record(it, last, epoch));
-        let Some(newest) = having.max_by_key(|it| it.uploaded) else { return Ok(None) };
+        let with_last = |it: Manifest| has_record(&it, last, epoch).then_some(it);
+        let mut having = self.manifests(of_last, with_last).await.map_err(explain)?;
+        if having.is_empty() {
+            having = self.manifests(all.clone(), with_last).await.map_err(explain)?;
+        }
+        let Some(newest) = having.iter().max_by_key(|it| it.uploaded) else { return Ok(None) };
         let text = self.index_part(newest.segment, IndexPart::Epochs).await?;
         let epochs = LeaderEpochs::from_text(&text).map_err(|error| error.to_string())?;
         let fitting = self.manifests(all, |it| fit(&it, &epochs, end)).await.map_err(explain)?;

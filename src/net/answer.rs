@@ -19,8 +19,6 @@ use crate::units::{byte_count, usize_of};
 
 /// Longer answers leave in pieces, which count against the memory for responses.
 const SMALL_BYTES_MAX: usize = 16 << 10;
-/// More bytes than this are sent by themselves, and not copied together with their neighbours.
-const JOINED_BYTES_MAX: usize = 64 << 10;
 
 /// A piece of an answer's frame.
 pub enum AnswerPart {
@@ -207,14 +205,6 @@ pub async fn send(
                 progress();
                 bytes = 0;
             },
-            AnswerPart::Bytes(large) if JOINED_BYTES_MAX < large.len() => {
-                send_gathered(transport, std::mem::take(&mut gathered), !transport.is_encrypted())
-                    .await?;
-                transport.send(large).await?;
-                progress();
-                bytes = 0;
-                continue;
-            }
             AnswerPart::Bytes(bytes) => AnswerPart::Bytes(bytes),
         };
         bytes += part.length();

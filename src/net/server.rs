@@ -210,6 +210,7 @@ impl<S: Service> Server<S> {
             Ok(socket) => socket,
             Err(error) => {
                 self.service.rejected(peer, &error.to_string());
+                peer_state.token.into_iter().for_each(|it| self.service.ended(it));
                 return self.dispatcher.left(self.shard);
             }
         };

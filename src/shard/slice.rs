@@ -8,6 +8,7 @@
 //! at the moment at which it is read, and keeps nothing from being evicted.
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,7 +25,7 @@ use crate::shard::partition::{Partition, PartitionCell};
 use crate::shard::reader::{ReadError, fill_start};
 use crate::shard::storage::{EngineKind, Storage};
 use crate::shard::truncation::CutFlag;
-use crate::units::{ByteCount, Offset, Position, u64_of, usize_of};
+use crate::units::{ByteCount, Offset, Position, byte_count, u64_of, usize_of};
 
 /// Whole batches of one segment's file, ready to be sent. While it exists the file stays open.
 pub struct ReadSlice {
@@ -234,6 +235,14 @@ impl ReadSlice {
         let sent = self.pin()?.partition.cell.meter.bytes_out.clone();
         let loan = Loan { file, cached: self.cached().downgrade(), sent };
         Some(LentSlice { loan, at: self.at, length: self.length, cut: self.cut.clone() })
+    }
+}
+
+impl LentSlice {
+    /// Keeps only a range of its bytes.
+    pub fn narrow(self, range: Range<usize>) -> LentSlice {
+        assert!(byte_count(range.end) <= self.length);
+        LentSlice { at: self.at + byte_count(range.start), length: byte_count(range.len()), ..self }
     }
 }
 

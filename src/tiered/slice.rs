@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::downloads::Source;
+use super::downloads::{Miss, Source};
 use crate::format::remote::Block;
 
 /// A block is protected for this time after each use, unless its last byte was sent.
@@ -24,6 +24,21 @@ impl RemoteSlice {
     /// The bytes that are left.
     pub fn length(&self) -> usize {
         self.range.len()
+    }
+
+    /// Keeps only a range of its bytes.
+    pub fn narrow(self, Range { start, end }: Range<usize>) -> RemoteSlice {
+        RemoteSlice { range: self.range.start + start..self.range.start + end, ..self }
+    }
+
+    /// Looks at the bytes in the cache.
+    ///
+    /// # Errors
+    /// [`Miss`].
+    pub fn look<T>(&self, look: impl FnOnce(&[u8]) -> T) -> Result<T, Miss> {
+        let bytes = self.source.block(self.block)?;
+        self.source.release(self.block, IN_USE_FOR);
+        Ok(look(&bytes[self.range.clone()]))
     }
 
     /// Takes a copy of the next bytes off.

@@ -22,7 +22,7 @@ use super::topics::{CurrentLeader, NodeEndpoint};
 use super::versions::api;
 use super::write::Writer;
 use crate::format::share_delivery::{Acknowledgement, Acquired, NamedPartition};
-use crate::units::{ByteCount, byte_count, u64_of};
+use crate::units::{ByteCount, u64_of};
 
 /// The first version with renewals and exact limits.
 const RENEWAL_FROM: i16 = 2;
@@ -90,16 +90,9 @@ pub struct SharePartitionAnswer {
     pub acknowledge_message: Option<String>,
     /// The leader, if this broker is not.
     pub leader: Option<CurrentLeader>,
-    /// The records that the member has acquired.
-    pub delivery: Delivery,
-}
-
-/// Whole batches, and the offsets in them that a member has acquired.
-#[derive(Default, Debug)]
-pub struct Delivery {
-    /// The batches, in pieces.
-    pub batches: Vec<Bytes>,
-    /// The offsets, in ascending order.
+    /// The size of the batches, which the caller sends.
+    pub records_length: ByteCount,
+    /// The offsets in them that the member has acquired, in ascending order.
     pub acquired: Vec<Acquired>,
 }
 
@@ -194,25 +187,18 @@ impl Body {
     }
 }
 
-impl Delivery {
-    /// The size of the batches.
-    pub fn length(&self) -> ByteCount {
-        byte_count(self.batches.iter().map(Bytes::len).sum())
-    }
-}
-
 impl ShareAnswer {
     /// The size of all batches.
     pub fn records_length(&self) -> ByteCount {
-        ByteCount(self.partitions.values().map(|it| it.delivery.length().0).sum())
+        ByteCount(self.partitions.values().map(|it| it.records_length.0).sum())
     }
 
-    /// The frame in pieces, among which the batches are not copied.
+    /// The frame in pieces. Between them belong the batches of each partition that has some.
     ///
     /// # Errors
     /// [`WireError::AnswerTooLarge`].
     pub fn encode(&self, header: &RequestHeader) -> Result<Vec<Bytes>, WireError> {
-        let (is_fetch, mut cuts) = (header.api_key == api::SHARE_FETCH, Vec::new());
+        let (is_fetch, mut cuts) = (header.api_key == api::SHARE_FETCH, vec![0]);
         let mut writer =
             Writer::answer(header.correlation_id, true, 64 * (1 + self.partitions.len()));
         writer.i32(self.throttle_ms);
@@ -230,28 +216,15 @@ impl ShareAnswer {
             for ((_, index), partition) in topic {
                 writer.i32(*index);
                 let at = partition.encode(&mut writer, is_fetch)?;
-                cuts.extend(
-                    partition
-                        .delivery
-                        .batches
-                        .iter()
-                        .filter(|it| !it.is_empty())
-                        .map(|it| (at, it.clone())),
-                );
+                cuts.extend((partition.records_length.0 != 0).then_some(at));
             }
             writer.no_tags();
         }
         writer.node_list(&self.nodes);
         writer.no_tags();
         let written = writer.finish(self.records_length())?.freeze();
-        let (mut pieces, mut done) = (Vec::new(), 0);
-        for (at, batches) in cuts {
-            pieces.extend((done < at).then(|| written.slice(done..at)));
-            pieces.push(batches);
-            done = at;
-        }
-        pieces.push(written.slice(done..));
-        Ok(pieces)
+        cuts.push(written.len());
+        Ok(cuts.windows(2).map(|it| written.slice(it[0]..it[1])).collect())
     }
 }
 
@@ -267,10 +240,10 @@ impl SharePartitionAnswer {
         writer.no_tags();
         let mut at = writer.len();
         if is_fetch {
-            writer.records_length(self.delivery.length())?;
+            writer.records_length(self.records_length)?;
             at = writer.len();
-            writer.array(Some(self.delivery.acquired.len()));
-            for Acquired { offsets, count } in &self.delivery.acquired {
+            writer.array(Some(self.acquired.len()));
+            for Acquired { offsets, count } in &self.acquired {
                 writer.i64(offsets.start.to_wire());
                 writer.i64(offsets.end.to_wire() - 1);
                 writer.i16(*count);

@@ -50,7 +50,7 @@ pub(super) use self::follower::{DEBUGGING_REPLICA, check_sound};
 use self::leader::Follower;
 use self::limits::Limits;
 pub(super) use self::part::check_epoch;
-use self::part::{Consumer, Part, Reader, Reading, Transfer, Wanted};
+use self::part::{Consumer, Part, Reader, Reading, Wanted};
 use self::quiet::{Found, Seen};
 use crate::broker::api::caller::Caller;
 use crate::broker::state::BrokerShard;
@@ -267,12 +267,7 @@ impl<'a> Round<'a> {
                 let news = part.wanted.iter().map(refuse).collect();
                 return Found { seen: vec![Seen::NOTHING; part.wanted.len()], news };
             };
-            let receive = |transfer| match transfer {
-                Transfer::Remote(slice) => Some(AnswerPart::Remote(slice)),
-                Transfer::Lent(lent) => Some(AnswerPart::Slice(broker.engine.borrow_slice(lent))),
-                Transfer::Copied(bytes) => Some(AnswerPart::Bytes(bytes)),
-            };
-            readings.map(receive)
+            readings.map(|it| Some(it.receive(&broker.engine)))
         })
     }
 

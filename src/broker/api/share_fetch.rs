@@ -2,9 +2,8 @@
 //!
 //! - A request first continues its session, then has its acknowledgements made durable, and then,
 //!   if it is a ShareFetch, acquires `records`.
-//! - Epoch 0 opens a session. Epoch -1 closes it and releases its locks, after the
-//! acknowledgements. - A client that is over its byte rate acquires nothing, and so uses no
-//! attempts up.
+//! - Epoch 0 opens a session. Epoch -1 acknowledges, closes it and releases its locks.
+//! - A client that is over its byte rate acquires nothing, and so uses no attempts up.
 
 mod records;
 
@@ -14,7 +13,6 @@ use std::time::Duration;
 
 use super::caller::Caller;
 use super::leader_hints::Hints;
-use super::throttle;
 use crate::broker::authorization::Resource;
 use crate::broker::shares::acknowledge::{Member, Unconfirmed};
 use crate::broker::state::BrokerShard;
@@ -48,7 +46,11 @@ struct Call<'a> {
     /// The partitions that are new to the session, in ascending order.
     added: Vec<NamedPartition>,
     answer: ShareAnswer,
+    batches: Batches,
 }
+
+/// The batches of the partitions in which records were acquired.
+type Batches = BTreeMap<NamedPartition, Vec<AnswerPart>>;
 
 /// Answers a request of either API.
 pub async fn answer(
@@ -63,9 +65,10 @@ pub async fn answer(
     let begun = check(broker, caller, &request).and_then(|key| {
         let continued = continue_session(broker, &connection, &key, &request);
         let (session, added) = continued.map_err(|error| session_error(broker, error))?;
-        Ok(Call { broker, header, caller, key, session, added, answer: ShareAnswer::default() })
+        let (answer, batches) = Default::default();
+        Ok(Call { broker, header, caller, key, session, added, answer, batches })
     });
-    let answer = match begun {
+    match begun {
         Ok(call) => call.run(request).await,
         Err(code) => {
             // Clients repeat this request without a pause.
@@ -74,11 +77,17 @@ pub async fn answer(
                     tokio::time::sleep(patience(broker, request.limits.unwrap_or_default()));
                 broker.stopping.unless_closing(pause).await;
             }
-            ShareAnswer { error: Some(code), ..ShareAnswer::default() }
+            join(header, &ShareAnswer { error: Some(code), ..Default::default() }, Batches::new())
         }
-    };
+    }
+}
+
+fn join(header: &RequestHeader, answer: &ShareAnswer, batches: Batches) -> Answer {
+    let mut batches = batches.into_values();
+    let parts =
+        |piece| [AnswerPart::Bytes(piece)].into_iter().chain(batches.next().unwrap_or_default());
     match answer.encode(header) {
-        Ok(pieces) => Answer::Parts(pieces.into_iter().map(AnswerPart::Bytes).collect()),
+        Ok(pieces) => Answer::Parts(pieces.into_iter().flat_map(parts).collect()),
         Err(error) => Answer::Close(error.to_string()),
     }
 }
@@ -151,7 +160,7 @@ fn name_of(location: Location) -> NamedPartition {
 }
 
 impl Call<'_> {
-    async fn run(mut self, request: ShareRequest) -> ShareAnswer {
+    async fn run(mut self, request: ShareRequest) -> Answer {
         let Call { broker, header, caller: Caller { connection, .. }, .. } = self;
         let member = Member::new(broker, self.key.clone(), self.session.number);
         self.answer.lock_duration_ms = member.config.lock_duration_ms;
@@ -161,18 +170,12 @@ impl Call<'_> {
         }
         if request.epoch == CLOSING_EPOCH {
             member.release(broker.clone()).await;
-        } else if let Some(limits) = request.limits.filter(|_| !request.is_renewal) {
-            self.answer.throttle_ms = throttle::delivered(broker, header, 0, connection);
-            if self.answer.throttle_ms == 0 {
-                let (deadline, is_exact) = (began + patience(broker, limits), request.is_exact);
-                self.fetch(records::Asked { limits, deadline, is_exact, epoch: request.epoch })
-                    .await;
-                let bytes = self.answer.records_length().0;
-                self.answer.throttle_ms = throttle::delivered(broker, header, bytes, connection);
-            }
+        } else if let Some(limits) = request.limits {
+            let (deadline, is_exact) = (began + patience(broker, limits), request.is_exact);
+            self.fetch(records::Asked { limits, deadline, is_exact, epoch: request.epoch }).await;
         }
         Hints::of(broker, connection).for_shares(broker, &mut self.answer);
-        self.answer
+        join(header, &self.answer, self.batches)
     }
 
     async fn acknowledge(

@@ -45,15 +45,16 @@ pub fn fetched(
     mute(connection, wait_ms)
 }
 
-/// Counts records that a share consumer has acquired. They are sent even if it has to wait.
+/// Counts the records that a share consumer has acquired, and returns how long it has to wait for
+/// further ones. Its connection is not muted, since that would hold its acknowledgements back.
 pub fn delivered(
     broker: &BrokerShard,
     header: &RequestHeader,
     bytes: u64,
     connection: &ConnectionInfo,
-) -> i32 {
+) -> u64 {
     let Some(limit) = limit(broker, CONSUMER_BYTE_RATE, header, connection) else { return 0 };
-    mute(connection, meters(broker).record(&limit, bytes, broker.uptime_ms()))
+    meters(broker).record(&limit, bytes, broker.uptime_ms())
 }
 
 /// The most bytes that the client's rate can give at once; `None` when it has no quota.

@@ -1,11 +1,15 @@
 //! Records that a shard has read into memory for another shard's answer. They stay there until the
 //! client takes them, so slow readers make the allowance of the next answers shrink.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::{Bytes, BytesMut};
 
+use crate::net::AnswerPart;
+use crate::shard::{Engine, LentSlice};
+use crate::tiered::slice::RemoteSlice;
 use crate::units::ByteCount;
 
 /// For all answers together; one gets a quarter of what is left.
@@ -13,6 +17,16 @@ const COPIED_BYTES_MAX: u64 = 64 << 20;
 
 /// What an answer gets when nothing is left: as much as a connection gathers in any case.
 const ALLOWANCE_MIN: u64 = 256 << 10;
+
+/// Records on their way to the shard of the connection.
+pub(crate) enum Transfer {
+    /// A range of a file, to be spliced there.
+    Lent(LentSlice),
+    /// So few that they would be copied anyway.
+    Copied(Bytes),
+    /// Records from the bucket, whose cache all shards share.
+    Remote(Box<RemoteSlice>),
+}
 
 /// The bytes of all such copies.
 pub struct Copies {
@@ -30,6 +44,26 @@ pub struct Charge {
 struct Charged {
     bytes: BytesMut,
     _charge: Charge,
+}
+
+impl Transfer {
+    /// Keeps only a range of the bytes.
+    pub fn narrow(self, range: Range<usize>) -> Transfer {
+        match self {
+            Transfer::Lent(lent) => Transfer::Lent(lent.narrow(range)),
+            Transfer::Copied(bytes) => Transfer::Copied(bytes.slice(range)),
+            Transfer::Remote(slice) => Transfer::Remote(Box::new(slice.narrow(range))),
+        }
+    }
+
+    /// The records as the connection's shard sends them.
+    pub fn receive(self, engine: &Engine) -> AnswerPart {
+        match self {
+            Transfer::Lent(lent) => AnswerPart::Slice(engine.borrow_slice(lent)),
+            Transfer::Copied(bytes) => AnswerPart::Bytes(bytes),
+            Transfer::Remote(slice) => AnswerPart::Remote(slice),
+        }
+    }
 }
 
 impl Copies {

@@ -7,7 +7,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::{find, name, read, uptime};
 use crate::broker::share_state;
@@ -23,6 +23,9 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 /// The pause after a failed load doubles between these bounds.
 const RETRY_AFTER_MIN: Duration = Duration::from_millis(50);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(2);
+
+/// The share coordinator has no such state.
+const UNINITIALIZED: ErrorCode = ErrorCode::InvalidRequest;
 
 /// Begins to load a share-partition, if the shard has room for it.
 pub fn start(broker: &Rc<BrokerShard>, key: ShareKey, partition: &Partition) -> Option<Rc<Loaded>> {
@@ -43,18 +46,23 @@ pub fn start(broker: &Rc<BrokerShard>, key: ShareKey, partition: &Partition) -> 
     Some(loaded)
 }
 
-async fn run(broker: Rc<BrokerShard>, loaded: Rc<Loaded>, latest: Offset) {
+async fn run(broker: Rc<BrokerShard>, loaded: Rc<Loaded>, mut latest: Offset) {
     let mut pause = RETRY_AFTER_MIN;
     while is_wanted(&broker, &loaded) {
         let state = Box::pin(load(&broker, &loaded, latest)).await;
         let failure = state.as_ref().err().copied();
         broker.shares.install(&loaded, state.ok());
         let Some(code) = failure else { break };
-        // A member may still fetch after its group's state was deleted.
-        if pause == RETRY_AFTER_MAX && code != ErrorCode::InvalidRequest {
+        if pause == RETRY_AFTER_MAX && loaded.last_used.get().elapsed() < pause {
             report(&broker, &loaded.key, "gets no records until its state can be loaded", code);
         }
-        sleep(pause).await;
+        drop(timeout(pause, loaded.work.notified()).await);
+        // The records from before a state was initialized are not the group's.
+        if code == UNINITIALIZED
+            && let Ok((partition, _)) = find(&broker, &loaded.key)
+        {
+            latest = partition.cursors().high_watermark;
+        }
         pause = (2 * pause).min(RETRY_AFTER_MAX);
     }
     if let Err(code) = serve(&broker, &loaded).await {
@@ -106,6 +114,14 @@ async fn load(
 
 async fn serve(broker: &Rc<BrokerShard>, loaded: &Loaded) -> Result<(), ErrorCode> {
     while is_wanted(broker, loaded) {
+        if loaded.stage.get() == Stage::Loading {
+            match Box::pin(share_state::read(broker, &loaded.key, loaded.leader_epoch)).await {
+                Ok(stored) if loaded.look(|it| it.continues(&stored)) == Some(true) => {}
+                Ok(_) | Err(UNINITIALIZED) => break,
+                Err(code) => return Err(code),
+            }
+            broker.shares.install(loaded, None);
+        }
         let (now, deadline) = (uptime(broker), loaded.look(SharePartition::deadline).flatten());
         if deadline.is_some_and(|it| it <= now) {
             let config = broker.share_config(&loaded.key.group);
@@ -139,8 +155,13 @@ fn report(broker: &BrokerShard, key: &ShareKey, effect: &str, code: ErrorCode) {
     // An election, a reset and a topic's deletion are no faults.
     if !matches!(code, FencedLeaderEpoch | FencedStateEpoch | UnknownTopicOrPartition) {
         broker.mention(|| {
-            let (name, code) = (name(broker, key), code.name());
-            format!("{name} {effect} ({code}); check the partitions of __share_group_state")
+            let remedy = match code {
+                UNINITIALIZED => {
+                    "that state is gone, so stop the members and run `uringlog group reset`"
+                }
+                _ => "check the partitions of __share_group_state",
+            };
+            format!("{} {effect} ({}); {remedy}", name(broker, key), code.name())
         });
     }
 }

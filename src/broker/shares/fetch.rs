@@ -8,17 +8,18 @@ use std::time::Duration;
 use futures_util::future::select_all;
 use tokio::time::{Instant, sleep_until};
 
-use super::read::{Batch, Batches, Found, Read};
+use super::batches::Batch;
+use super::read::{Found, Read};
 use super::{driver, find, key_of, uptime};
+use crate::broker::clients::copies::Transfer;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::Location;
 use crate::broker::state::share_partitions::{Loaded, Stage};
-use crate::coordinator::share::{Demand, SessionKey, SharePartition};
+use crate::coordinator::share::{Acquired, Demand, SessionKey, SharePartition};
 use crate::shard::{Partition, ReaderEnd, Watch};
 use crate::tiered::downloads::Miss;
 use crate::units::{ByteCount, Offset, Timestamp, u64_of};
 use crate::wire::error::ErrorCode;
-use crate::wire::share_fetch::Delivery;
 
 /// The size of one read, unless its first batch is larger.
 const READ_BYTES_MAX: u64 = 1 << 20;
@@ -47,6 +48,13 @@ pub struct Wanted {
     pub location: Location,
     /// Whether the session fetches it for the first time.
     pub is_new: bool,
+}
+
+/// The offsets that a fetch has acquired in a partition, and whole batches that have them.
+#[derive(Default)]
+pub struct Delivery {
+    pub acquired: Vec<Acquired>,
+    pub batches: Vec<Transfer>,
 }
 
 /// The partitions that have given records or an error.
@@ -110,17 +118,19 @@ impl Fetcher {
         delivery: &mut Delivery,
     ) -> Result<(), ErrorCode> {
         let key = key_of(&self.session.group, wanted.location);
-        let (partition, mut loaded) = find(broker, &key)?;
+        let (partition, loaded) = find(broker, &key)?;
         if partition.cell.log().check_readable().is_err() || partition.refuses_reads() {
             return Err(ErrorCode::KafkaStorageError);
-        }
-        // Nobody tells the leader of a reset or a deletion. Both need a group without members.
-        if let Some(doubtful) = loaded.take_if(|it| wanted.is_new && it.is_at_rest()) {
-            broker.shares.unload(&doubtful);
         }
         let Some(loaded) = loaded.or_else(|| driver::start(broker, key, &partition)) else {
             return Ok(());
         };
+        // Nobody tells the leader of a reset or a deletion. Both need a group without members.
+        if wanted.is_new || loaded.newest_session.get() < self.demand.owner.session {
+            loaded.newest_session.update(|it| it.max(self.demand.owner.session));
+            loaded.stage.set(Stage::Loading);
+            loaded.work.notify_one();
+        }
         self.has_met_loading |= loaded.stage.get() == Stage::Loading;
         loaded.last_used.set(Instant::now());
         let log_start = partition.cursors().log_start;
@@ -132,8 +142,20 @@ impl Fetcher {
             return Ok(());
         }
         let outcome = Box::pin(self.acquire(broker, &partition, &loaded, delivery)).await;
-        partition.cell.meter.bytes_out.fetch_add(delivery.length().0, Ordering::Relaxed);
-        broker.engine.core.stats.bytes_out.add(delivery.length().0);
+        // A slice of a file counts itself when it is sent.
+        let bytes = u64_of(
+            delivery
+                .batches
+                .iter()
+                .map(|it| match it {
+                    Transfer::Lent(_) => 0,
+                    Transfer::Copied(bytes) => bytes.len(),
+                    Transfer::Remote(slice) => slice.length(),
+                })
+                .sum(),
+        );
+        partition.cell.meter.bytes_out.fetch_add(bytes, Ordering::Relaxed);
+        broker.engine.core.stats.bytes_out.add(bytes);
         let (pause, outcome) = match outcome {
             Ok(()) => return Ok(()),
             Err(Miss::Pending) => (PENDING_PAUSE, Ok(())),
@@ -156,8 +178,7 @@ impl Fetcher {
             (Offset(0)..self.end_of(partition), self.demand.config.is_committed);
         for _ in 0..READS_MAX {
             let Some(wanted) = self.wanted(broker, loaded, rest.clone()) else { break };
-            let allowance = broker.shared.copies.allowance();
-            let bytes_max = ByteCount(self.bytes_left.min(allowance).min(READ_BYTES_MAX));
+            let bytes_max = ByteCount(self.bytes_left.min(READ_BYTES_MAX));
             rest.start = wanted.start;
             let read = Read { broker, partition, wanted, end: rest.end, bytes_max, is_committed };
             if self.bytes_lacking != 0 {
@@ -165,9 +186,6 @@ impl Fetcher {
                 let found = Read { bytes_max, ..read }.measure().await;
                 self.bytes_lacking = found.map_or(0, |it| self.bytes_lacking.saturating_sub(it.0));
                 break;
-            }
-            if allowance == 0 {
-                return Err(Miss::Pending);
             }
             let found = read.run().await?;
             // The release at a session's end would miss the locks that are taken after it.
@@ -177,7 +195,13 @@ impl Fetcher {
                 break;
             }
             let next = broker.shares.update(loaded, |state| match found {
-                Found::Batches(it) => self.take(state, &it, rest.clone(), uptime(broker), delivery),
+                Found::Batches(batches, _) if batches.is_empty() => Err(Miss::Failed),
+                Found::Batches(batches, bytes) => {
+                    let (now, acquired) = (uptime(broker), &mut delivery.acquired);
+                    let sent = self.take(state, batches, &mut rest, now, acquired);
+                    delivery.batches.extend(sent.map(|it| bytes.narrow(it)));
+                    Ok(rest.start)
+                }
                 Found::Gap(end) => {
                     state.pass_over(rest.start..end);
                     Ok(end)
@@ -189,38 +213,34 @@ impl Fetcher {
         Ok(())
     }
 
-    /// Acquires from the batches of a read at the start of `rest`, and archives the offsets that
-    /// have no records for consumers. Returns the offset at which the next read may begin.
+    /// Acquires from the batches at the start of `rest`, and archives the offsets that have no
+    /// records for consumers. Returns the bytes from the first acquired batch to the last.
     fn take(
         &mut self,
         state: &mut SharePartition,
-        batches: &Batches,
-        mut rest: Range<Offset>,
+        batches: Vec<Batch>,
+        rest: &mut Range<Offset>,
         now: Timestamp,
-        delivery: &mut Delivery,
-    ) -> Result<Offset, Miss> {
-        let mut next = Some(batches.at(0).ok_or(Miss::Failed)?);
-        let mut piece = 0..0;
-        while let Some(Batch { range, offsets, is_deliverable }) = next
-            && state.wanted(rest.clone(), &self.demand).is_some()
-        {
-            let (offsets, size) = (offsets.start.max(rest.start)..offsets.end, u64_of(range.len()));
-            state.pass_over(rest.start..if is_deliverable { offsets.start } else { offsets.end });
-            (rest.start, next) = (offsets.end, batches.at(range.end));
+        acquired: &mut Vec<Acquired>,
+    ) -> Option<Range<usize>> {
+        let mut sent: Option<Range<usize>> = None;
+        for Batch { range, offsets, is_deliverable } in batches {
+            let size = u64_of(range.end - sent.as_ref().map_or(range.start, |it| it.end));
             if self.demand.has_records && self.bytes_left < size {
                 self.demand.records_left = 0;
             }
-            if state.acquire(offsets.clone(), &mut self.demand, now, &mut delivery.acquired) {
+            if state.wanted(rest.clone(), &self.demand).is_none() {
+                break;
+            }
+            let offsets = offsets.start.max(rest.start)..offsets.end;
+            state.pass_over(rest.start..if is_deliverable { offsets.start } else { offsets.end });
+            rest.start = offsets.end;
+            if state.acquire(offsets, &mut self.demand, now, acquired) {
                 self.bytes_left = self.bytes_left.saturating_sub(size);
-                if piece.end != range.start {
-                    delivery.batches.push(batches.bytes.slice(piece.clone()));
-                    piece.start = range.start;
-                }
-                piece.end = range.end;
+                sent = Some(sent.map_or(range.start, |it| it.start)..range.end);
             }
         }
-        delivery.batches.push(batches.bytes.slice(piece));
-        Ok(rest.start)
+        sent
     }
 
     fn wanted(
@@ -231,7 +251,7 @@ impl Fetcher {
     ) -> Option<Range<Offset>> {
         loaded.look(|state| {
             self.demand.span_max = broker.shares.span_max(state);
-            state.wanted(within, &self.demand)
+            state.wanted(within, &self.demand).filter(|_| loaded.stage.get() == Stage::Running)
         })?
     }
 

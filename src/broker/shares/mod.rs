@@ -5,6 +5,8 @@
 
 mod driver;
 
+mod batches;
+
 mod read;
 
 pub(crate) mod fetch;

@@ -1,20 +1,18 @@
 //! Reads the batches that have a share-partition's next offsets, from the disk or from the bucket.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
-use futures_util::FutureExt;
+use bytes::BytesMut;
 
+use super::batches::{Batch, Walk};
+use crate::broker::clients::copies::Transfer;
 use crate::broker::state::BrokerShard;
-use crate::format::{legacy, stored};
-use crate::log::producers::Ended;
 use crate::log::{self, Cause};
 use crate::shard::{Partition, ReadError, ReadSlice};
 use crate::tiered::downloads::Miss;
 use crate::tiered::reader::{RemoteRead, RemoteReader, RemoteRecords};
-use crate::units::{ByteCount, Offset, Timestamp, byte_count, usize_of};
+use crate::units::{ByteCount, Offset, Timestamp, usize_of};
 use crate::wire::error::ErrorCode;
 
 /// The longest search by time in the bucket. It is repeated after that.
@@ -35,26 +33,10 @@ pub struct Read<'a> {
 
 /// The result of a read.
 pub enum Found {
-    Batches(Batches),
+    /// Consecutive batches of the log, and their bytes.
+    Batches(Vec<Batch>, Transfer),
     /// The log has no batch before this offset.
     Gap(Offset),
-}
-
-/// Consecutive batches of the log.
-pub struct Batches {
-    pub bytes: Bytes,
-    /// The markers of the aborted transactions, by producer and first offset.
-    aborted: BTreeMap<(i64, Offset), Offset>,
-}
-
-/// One of them.
-pub struct Batch {
-    /// Its place in the bytes.
-    pub range: Range<usize>,
-    /// Its offsets. A message of an old format names only its last, so it claims all before.
-    pub offsets: Range<Offset>,
-    /// Whether it has records for the group's consumers.
-    pub is_deliverable: bool,
 }
 
 impl Read<'_> {
@@ -74,10 +56,28 @@ impl Read<'_> {
         };
         let aborted =
             self.is_committed.then(|| self.partition.aborted_in(self.wanted.start, &slice));
-        let charge = self.broker.shared.copies.charge(slice.length);
+        let mut walk = Walk::new(usize_of(slice.length.0), &aborted.unwrap_or_default());
+        let transfer = self.transfer(slice, &mut walk).await?;
+        Ok(Found::Batches(walk.batches, transfer))
+    }
+
+    /// As for a Fetch, a small slice is copied if there is memory, and any other is lent.
+    async fn transfer(&self, slice: ReadSlice, walk: &mut Walk) -> Result<Transfer, Miss> {
+        let (shared, allowance) = (&self.broker.shared, self.broker.shared.copies.allowance());
+        if (!slice.is_small() || allowance < slice.length.0)
+            && let Some(lent) = slice.lend(shared.lent_files_max)
+        {
+            walk.read(slice).await.map_err(|it| self.miss(it))?;
+            return Ok(Transfer::Lent(lent));
+        }
+        if allowance == 0 {
+            return Err(Miss::Pending);
+        }
+        let charge = shared.copies.charge(slice.length);
         let bytes = slice.read_into(BytesMut::zeroed(usize_of(slice.length.0))).await;
         let bytes = charge.attach(bytes.map_err(|it| self.miss(it))?);
-        Ok(batches(bytes, aborted.unwrap_or_default()))
+        walk.take(&bytes);
+        Ok(Transfer::Copied(bytes))
     }
 
     /// The bytes up to the end of the log, or `None` if a wait would bring no more.
@@ -107,13 +107,13 @@ impl Read<'_> {
         let (offset, is_committed) = (self.wanted.start, self.is_committed);
         for (end, bytes_max) in [(self.wanted.end, self.bytes_max), (self.end, ByteCount(0))] {
             let read = RemoteRead { offset, end, bytes_max, at_least_one: true, is_committed };
-            let Some(RemoteRecords { mut slice, aborted }) = reader.read(read).await? else {
+            let Some(RemoteRecords { slice, aborted }) = reader.read(read).await? else {
                 return Ok(Found::Gap(reader.offsets.end.min(self.end)));
             };
             if slice.length() != 0 {
-                let charge = self.broker.shared.copies.charge(byte_count(slice.length()));
-                let bytes = slice.take(usize::MAX).now_or_never().and_then(Result::ok);
-                return Ok(batches(charge.attach(bytes.ok_or(Miss::Pending)?.into()), aborted));
+                let mut walk = Walk::new(slice.length(), &aborted);
+                slice.look(|bytes| walk.take(bytes))?;
+                return Ok(Found::Batches(walk.batches, Transfer::Remote(Box::new(slice))));
             }
         }
         Ok(Found::Gap(self.end))
@@ -131,29 +131,6 @@ impl Read<'_> {
         }
         self.broker.complain(|| format!("{}: {error}", self.partition.directory().display()));
         Miss::Failed
-    }
-}
-
-fn batches(bytes: Bytes, all: Vec<Ended>) -> Found {
-    let mut aborted = BTreeMap::new();
-    aborted.extend(all.iter().map(|it| ((it.producer_id.0, it.first_offset), it.last_offset)));
-    Found::Batches(Batches { bytes, aborted })
-}
-
-impl Batches {
-    /// The batch that begins at a place in the bytes.
-    pub fn at(&self, at: usize) -> Option<Batch> {
-        let rest = self.bytes.get(at..)?;
-        let header = stored::header(rest).ok().filter(|it| it.size <= byte_count(rest.len()))?;
-        let (range, last) = (at..at + usize_of(header.size.0), header.last_offset()?);
-        if legacy::is_at(rest) {
-            return Some(Batch { range, offsets: Offset(0)..last + 1, is_deliverable: true });
-        }
-        let producer = header.producer_id.0;
-        let begun = self.aborted.range((producer, Offset(0))..=(producer, last)).next_back();
-        let is_aborted = header.is_transactional() && begun.is_some_and(|it| last < *it.1);
-        let is_deliverable = header.record_count != 0 && !header.is_control() && !is_aborted;
-        Some(Batch { range, offsets: header.base()?..last + 1, is_deliverable })
     }
 }
 

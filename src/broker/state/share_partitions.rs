@@ -73,6 +73,8 @@ pub(crate) struct Loaded {
     /// `None` before it is loaded, and after it is unloaded.
     state: RefCell<Option<SharePartition>>,
     pub stage: Cell<Stage>,
+    /// The greatest number among the sessions that have fetched it.
+    pub newest_session: Cell<u64>,
     /// The number of writes that have begun, and of those that have succeeded.
     pub writes: Cell<(u64, u64)>,
     /// Wakes the driver.
@@ -92,7 +94,7 @@ pub(crate) struct Loaded {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stage {
-    /// The first attempt to load it is under way.
+    /// A new session waits for the stored state to be read, and no records are handed out.
     Loading,
     /// It is loaded, or its loading is being repeated.
     Running,
@@ -142,6 +144,7 @@ impl SharePartitions {
             leader_epoch,
             state: RefCell::new(None),
             stage: Stage::Loading.into(),
+            newest_session: Cell::new(0),
             writes: Cell::default(),
             work: Notify::new(),
             available: Notify::new(),
@@ -156,11 +159,11 @@ impl SharePartitions {
         Some(loaded)
     }
 
-    /// Ends an attempt to load, which has failed if there is no state.
+    /// Ends an attempt to load, with the state if there is a new one.
     pub(crate) fn install(&self, loaded: &Loaded, state: Option<SharePartition>) {
         if loaded.stage.get() != Stage::Unloaded {
             self.in_flight.update(|it| it + state.as_ref().map_or(0, span));
-            assert!(loaded.state.replace(state).is_none());
+            assert!(state.and_then(|it| loaded.state.replace(Some(it))).is_none());
             loaded.stage.set(Stage::Running);
             loaded.available.notify_waiters();
         }

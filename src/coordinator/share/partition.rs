@@ -99,6 +99,11 @@ impl SharePartition {
         loaded
     }
 
+    /// Whether a stored state is the result of the changes that were taken, and not of a reset.
+    pub fn continues(&self, stored: &StoredState) -> bool {
+        (stored.state_epoch, stored.start) == (self.state_epoch, self.taken_start)
+    }
+
     /// The offsets from the start offset to the last one that was handed out or archived.
     pub fn in_flight(&self) -> Range<Offset> {
         self.start..self.offsets.end().unwrap_or(self.start)

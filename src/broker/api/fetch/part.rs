@@ -4,22 +4,22 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 
 use super::leader::{self, Follower};
 use super::limits::{Limits, ReadLimit};
 use super::quiet::{Found, Seen};
 use super::{follower, gap, remote};
+use crate::broker::clients::copies::Transfer;
 use crate::broker::metadata::errors;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::Location;
 use crate::log::producers::Ended;
 use crate::log::{self, Cause, Cursors};
 use crate::net::AnswerPart;
-use crate::shard::{LentSlice, Partition, ReadError, ReadSlice};
+use crate::shard::{Partition, ReadError, ReadSlice};
 use crate::tiered::downloads::Progress;
 use crate::tiered::reader::RemoteRead;
-use crate::tiered::slice::RemoteSlice;
 use crate::units::{BrokerId, ByteCount, LeaderEpoch, Offset, u64_of, usize_of};
 use crate::wire::error::ErrorCode;
 use crate::wire::fetch::{AbortedTransaction, EpochEnd, FetchPartition, PartitionAnswer, Records};
@@ -80,16 +80,6 @@ pub struct Reading<R> {
     pub lost_to: Option<Offset>,
     /// Where a copy counts, if it is sent; a slice counts itself.
     pub meter: Option<Arc<AtomicU64>>,
-}
-
-/// Records on their way to the shard of the connection.
-pub enum Transfer {
-    /// A range of a file, to be spliced there.
-    Lent(LentSlice),
-    /// So few that they would be copied anyway.
-    Copied(Bytes),
-    /// Records from the bucket, whose cache all shards share.
-    Remote(Box<RemoteSlice>),
 }
 
 impl Part {

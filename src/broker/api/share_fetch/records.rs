@@ -14,12 +14,13 @@ use crate::broker::api::throttle;
 use crate::broker::authorization::Resource;
 use crate::broker::clients::quota::CONSUMER_BYTE_RATE;
 use crate::broker::shares::acknowledge::Member;
-use crate::broker::shares::fetch::{Fetcher, Wanted};
+use crate::broker::shares::fetch::{Delivery, Fetcher, Wanted};
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::UNRESPONSIVE;
 use crate::coordinator::share::{Demand, SPAN_MAX};
 use crate::format::acl::Operation;
-use crate::units::{u64_of, usize_of};
+use crate::net::AnswerPart;
+use crate::units::{byte_count, u64_of, usize_of};
 use crate::wire::share_fetch::ShareLimits;
 
 /// A waiting request looks at its connection, rights and settings at least at this interval.
@@ -50,6 +51,11 @@ impl Call<'_> {
         let (broker, count) = (self.broker, self.session.partitions.len());
         let mut bytes_min = u64::try_from(asked.limits.bytes_min).ok().filter(|it| 1 < *it);
         while let Some(mut fetcher) = self.fetcher(&asked) {
+            // A request that takes nothing still has its new partitions loaded.
+            let takes_nothing = fetcher.demand.records_left == 0;
+            if takes_nothing && self.added.is_empty() {
+                return;
+            }
             if fetcher.demand.config.has_dead_letters {
                 return self.refuse_dead_letters(asked.deadline).await;
             }
@@ -66,7 +72,9 @@ impl Call<'_> {
             let has_error = self.answer.partitions.values().any(|it| it.error.is_some());
             let deadline = asked.deadline + if is_loading { LOAD_WAIT_MAX } else { Duration::ZERO };
             let is_over = deadline <= now || parts.is_empty() || (has_error && !is_loading);
-            if fetcher.demand.has_records || (is_over && lacked == 0) {
+            if fetcher.demand.has_records || takes_nothing || (is_over && lacked == 0) {
+                let bytes = self.answer.records_length().0;
+                throttle::delivered(broker, self.header, bytes, self.caller.connection);
                 return;
             }
             if lacked != 0 && (is_over || fetcher.bytes_lacking == 0) {
@@ -86,10 +94,7 @@ impl Call<'_> {
                     sleep_until(deadline.min(now + POLL_PAUSE)).boxed_local()
                 }
             };
-            // A client that has gone meanwhile must not use up an attempt of the next records.
-            if broker.stopping.unless_closing(waiting).await.is_none()
-                || self.caller.connection.has_hung_up()
-            {
+            if broker.stopping.unless_closing(waiting).await.is_none() {
                 return;
             }
         }
@@ -102,15 +107,19 @@ impl Call<'_> {
         let may_read = self.caller.may(Operation::Read, Resource::Group(&self.key.group));
         let Member { owner, config, .. } = Member::new(broker, self.key.clone(), number);
         self.answer.lock_duration_ms = config.lock_duration_ms;
-        let quota = throttle::bytes_at_once(
-            broker,
-            CONSUMER_BYTE_RATE,
-            self.header,
-            self.caller.connection,
-        );
+        let (header, connection) = (self.header, self.caller.connection);
+        let quota = throttle::bytes_at_once(broker, CONSUMER_BYTE_RATE, header, connection);
         let bytes_max = u64::try_from(limits.bytes_max.min(quota.unwrap_or(i32::MAX))).unwrap_or(0);
-        let records_left = u64::try_from(limits.records_max).unwrap_or(0);
-        (is_open && may_read && !broker.stopping.is_paused()).then(|| Fetcher {
+        let mut records_left =
+            u64::try_from(limits.records_max).ok().filter(|_| bytes_max != 0).unwrap_or(0);
+        let wait_ms = throttle::delivered(broker, header, 0, connection);
+        if wait_ms != 0 && records_left != 0 {
+            // A client that fetches ahead still holds locks, which must outlast the pause.
+            let wait_ms = wait_ms.min(u64::from(config.lock_duration_ms.unsigned_abs()) / 4);
+            (self.answer.throttle_ms, records_left) = (throttle::mute(connection, wait_ms), 0);
+        }
+        let is_there = is_open && !connection.has_hung_up();
+        (is_there && may_read && !broker.stopping.is_paused()).then(|| Fetcher {
             session: self.key.clone(),
             demand: Demand {
                 owner,
@@ -120,9 +129,7 @@ impl Call<'_> {
                 has_records: false,
                 span_max: SPAN_MAX,
             },
-            bytes_left: bytes_max
-                .min(broker.shared.config.fetch_bytes_max.0)
-                .min(broker.shared.copies.allowance()),
+            bytes_left: bytes_max.min(broker.shared.config.fetch_bytes_max.0),
             bytes_lacking: 0,
             has_met_loading: false,
         })
@@ -168,8 +175,14 @@ impl Call<'_> {
         };
         for (location, outcome) in outcomes {
             let answer = self.answer.partitions.entry(name_of(location)).or_default();
-            (answer.error, answer.delivery) =
-                (outcome.as_ref().err().copied(), outcome.unwrap_or_default());
+            answer.error = outcome.as_ref().err().copied();
+            if let Ok(Delivery { acquired, batches }) = outcome {
+                let parts =
+                    Vec::from_iter(batches.into_iter().map(|it| it.receive(&self.broker.engine)));
+                answer.records_length = byte_count(parts.iter().map(AnswerPart::length).sum());
+                answer.acquired = acquired;
+                self.batches.insert(name_of(location), parts);
+            }
         }
     }
 

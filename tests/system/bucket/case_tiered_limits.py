@@ -1,11 +1,9 @@
 """Cold reads keep the limits of their requests and of the server's memory."""
 
-import re
 import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
-from pathlib import Path
 
 from system.bucket import proxy
 from system.bucket.tiered import TieredServer, evicted, records, value
@@ -125,7 +123,6 @@ def a_hundred_cold_readers_stay_within_the_memory_budget(trial):
         results = pool.map(read, range(STALLED, READERS))
         equal(server.fill(20, "local").read_all("local"), records(0, 20))
         list(results)
-    status = Path(f"/proc/{server.process.pid}/status").read_text()
-    peak = int(re.search(r"VmHWM:\s+(\d+)", status)[1]) << 10
+    peak = server.memory_bytes("VmHWM")
     print(f"  the reads took {time.monotonic() - began:.0f} s, and at most {peak >> 20} MiB")
     assert peak < BUDGET

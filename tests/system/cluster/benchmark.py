@@ -4,43 +4,26 @@ Each follower in turn replicates a topic of its own from the same Apache leader,
 batches of 16 KB at a fixed rate. CPU time is that of the follower's process, user and system.
 """
 
-import os
 import random
-import re
 import statistics
 import time
 from collections import namedtuple
-from pathlib import Path
 
 from system.cluster import replicas
 from system.cluster.cluster import Layout
-from system.support import lib, raw
+from system.support import lib, nodes, raw
 from system.support.protocol import Codec
 
 PARTITIONS, RECORDS, VALUE_BYTES = 4, 16, 1010
 ROUNDS, WARM_UP_TURNS = 5, 5
 FEWER_FETCHES = ("replica.fetch.min.bytes=131072", "replica.fetch.wait.max.ms=10")
-# As kafka-server-start.sh and Kafka's defaults have them.
+# These are Kafka's defaults.
 LAYOUT = Layout(
     broker_settings=("log.cleaner.dedupe.buffer.size=134217728", "log.cleaner.backoff.ms=15000"),
-    environment={
-        "KAFKA_HEAP": "-Xmx1G -Xms1G",
-        "KAFKA_JVM": "-server -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:MaxInlineLevel=15 "
-        "-XX:InitiatingHeapOccupancyPercent=35 -XX:+ExplicitGCInvokesConcurrent",
-    },
+    environment=nodes.PRODUCTION_JVM,
 )
 
 Turn = namedtuple("Turn", "cpu_per_gb resident_mb rate_mb")
-
-
-def cpu_seconds(node):
-    fields = Path(f"/proc/{node.process.pid}/stat").read_text().rsplit(")", 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-
-def resident_mb(node):
-    status = Path(f"/proc/{node.process.pid}/status").read_text()
-    return int(re.search(r"VmRSS:\s+(\d+)", status)[1]) * 1024 / 1e6
 
 
 def send(leader, topic, seconds, rate_mb):
@@ -73,14 +56,15 @@ def turn(cluster, follower, seconds, rate_mb):
     for index in range(PARTITIONS):
         admin.produce(topic, index, [b"the follower is fetching"])
     starts = [admin.offset(topic, index) for index in range(PARTITIONS)]
-    began, cpu = time.monotonic(), cpu_seconds(follower)
+    began, cpu = time.monotonic(), follower.cpu_seconds()
     batches, size = send(cluster.brokers[0], topic, seconds, rate_mb)
     # With a minimum ISR of 2, the high watermark says what the follower has.
     for index, start in enumerate(starts):
         end = start + batches * RECORDS
         lib.wait_until(lambda i=index, end=end: admin.offset(topic, i) == end, "the follower")
-    cpu, sent_mb = cpu_seconds(follower) - cpu, batches * PARTITIONS * size / 1e6
-    result = Turn(cpu / sent_mb * 1000, resident_mb(follower), sent_mb / (time.monotonic() - began))
+    cpu, sent_mb = follower.cpu_seconds() - cpu, batches * PARTITIONS * size / 1e6
+    resident_mb = follower.memory_bytes("VmRSS") / 1e6
+    result = Turn(cpu / sent_mb * 1000, resident_mb, sent_mb / (time.monotonic() - began))
     admin.delete_topic(topic)
     return result
 

@@ -10,6 +10,13 @@ from pathlib import Path
 
 from system.support import lib
 
+# With this environment, an Apache node has the JVM options of kafka-server-start.sh.
+PRODUCTION_JVM = {
+    "KAFKA_HEAP": "-Xmx1G -Xms1G",
+    "KAFKA_JVM": "-server -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:MaxInlineLevel=15 "
+    "-XX:InitiatingHeapOccupancyPercent=35 -XX:+ExplicitGCInvokesConcurrent",
+}
+
 
 def kafka(*arguments, **environment):
     """Runs scripts/kafka, and returns what it has printed."""
@@ -116,6 +123,15 @@ class Node:
 
     def can_answer(self):
         return self.is_ready and self.is_running() and not self.is_paused
+
+    def cpu_seconds(self):
+        fields = Path(f"/proc/{self.process.pid}/stat").read_text().rsplit(")", 1)[1].split()
+        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+    def memory_bytes(self, field):
+        """`field` is VmRSS for the resident memory, or VmHWM for its peak."""
+        status = Path(f"/proc/{self.process.pid}/status").read_text()
+        return int(re.search(rf"{field}:\s+(\d+)", status)[1]) << 10
 
     def wait_for_end(self, seconds=None):
         """The exit status."""

@@ -7,7 +7,7 @@ group read `in`, write each record to `out` and commit their offsets in the same
 (consume-transform-produce). A group of three readers counts what arrives in `out`. Meanwhile the
 server is killed (-9) and started again, and now and then a copier or a reader is. Or the server is
 stopped in order a few times, while Java's producer and librdkafka write as fast as they can
-(full_load.py).
+(full_load.py). A share group reads `out` as well (share_group.py).
 
 At the end everything is read back. In `in`, each key has its numbers from 0 without a gap and
 without one twice, and nothing that was acknowledged is missing. In `out`, as read_committed
@@ -34,7 +34,7 @@ from confluent_kafka import (
 )
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from system.chaos import small_memory, tiering
+from system.chaos import share_group, small_memory, tiering
 from system.support import full_load, history, lib, reading, server
 
 PARTITIONS = 6
@@ -204,6 +204,7 @@ class Chaos:
         self.configs = tiering.CONFIGS if arguments.tiered else {}
         self.clients, self.kills = {}, {"server": 0, "client": 0, "stuck client": 0}
         self.stop_share, self.stops = 0 if arguments.stock else arguments.stops, 0
+        self.outages = []
         # A disk that stalls for longer than a stop responds leaves other producers in doubt.
         self.kinds = full_load.IDEMPOTENT_KINDS if arguments.memory else full_load.ALL_KINDS
 
@@ -245,6 +246,14 @@ class Chaos:
             path.touch()
             self.kills["stuck client"] += 1
 
+    @contextlib.contextmanager
+    def outage(self):
+        """Starts the server again afterwards, and notes when it was down."""
+        began = time.monotonic()
+        yield
+        self.broker.start()
+        self.outages.append((began, time.monotonic()))
+
     def kill_until_the_end(self):
         while time.time() < self.ends_at:
             self.restart_stuck()
@@ -256,9 +265,9 @@ class Chaos:
                 self.restart(self.random.choice(names))
                 self.kills["client"] += 1
             else:
-                self.broker.kill()
-                time.sleep(self.random.uniform(0, 1))
-                self.broker.start()
+                with self.outage():
+                    self.broker.kill()
+                    time.sleep(self.random.uniform(0, 1))
                 self.kills["server"] += 1
 
     def stop_under_full_load(self):
@@ -268,9 +277,9 @@ class Chaos:
         with full_load.FullLoad(self.bootstrap, topic, self.kinds) as load:
             load.wait_for_progress()
             for _ in range(STOPS):
-                status = self.broker.stop()
-                assert status == 0, f"the stop has ended with status {status}"
-                self.broker.start()
+                with self.outage():
+                    status = self.broker.stop()
+                    assert status == 0, f"the stop has ended with status {status}"
                 self.stops += 1
                 load.wait_for_progress()
         admin.delete_topics([topic])[topic].result(DRAIN_S)
@@ -348,10 +357,10 @@ def main():
         work = Path(work)
         settings = ("offsets.topic.num.partitions=4", "transaction.state.log.num.partitions=4")
         if arguments.stock:
-            broker = server.StockKafka(work / "kafka", 1)
+            broker = server.StockKafka(work / "kafka", 1, share_group.SETTINGS)
         else:
             broker = server.Broker(work / "uringlog", arguments.binary, "auto", "device",
-                                   arguments.shards, settings)
+                                   arguments.shards, settings + share_group.SETTINGS)
         pressure = arguments.memory and small_memory.Pressure(broker, arguments.memory, undo)
         tier = arguments.tiered and tiering.Tiering(broker, PLACES, arguments.seed, undo)
         broker.start()
@@ -360,6 +369,7 @@ def main():
         chaos = Chaos(broker, arguments, work)
         try:
             chaos.start()
+            workers = share_group.ShareGroup(broker.bootstrap, arguments.seed, undo)
             if tier:
                 tier.start()
             chaos.kill_until_the_end()
@@ -370,6 +380,7 @@ def main():
             report.equal("records that the copiers have not copied", chaos.drain(), 0)
             report.step(f"killed: {chaos.kills}; stopped in order: {chaos.stops}")
             chaos.check(report)
+            workers.check(report, chaos.outages, DRAIN_S + 10 * arguments.minutes)
         finally:
             for process, _, _ in chaos.clients.values():
                 process.kill()

@@ -1,40 +1,19 @@
 """Tiered topics on a file system that is smaller than they are."""
 
-import os
 import random
 import shutil
-import subprocess
 import time
-from contextlib import contextmanager
 
 from confluent_kafka import Producer
 
 from system.bucket import proxy
 from system.bucket.tiered import KEPT, TieredServer, time_of
 from system.support import fetching, lib, raw, reading, record_batch
-from system.support.cases import Skipped, equal, full_case
+from system.support.cases import equal, full_case
+from system.support.disks import small_disk
 
 RECORD_BYTES = 50_000
 NOISE = random.Random(0).randbytes(1 << 20)
-
-
-@contextmanager
-def small_disk(server, size):
-    """Puts the server's data on an ext4, which is lost with the server at the end."""
-    image, mount = server.work / "image", server.work / "disk"
-    mount.mkdir()
-    image.touch()
-    os.truncate(image, size)
-    steps = (["mkfs.ext4", "-qF", "-m0", "-b4096", image], ["mount", "-o", "loop", image, mount])
-    if not shutil.which("mkfs.ext4") or any(lib.run(it).returncode for it in steps):
-        raise Skipped("a small disk needs root, mkfs.ext4 and loop devices")
-    server.data = mount / "data"
-    try:
-        yield
-    finally:
-        server.kill()
-        subprocess.run(["umount", "--lazy", mount], check=True)
-        image.unlink()
 
 
 def numbered(number):

@@ -15,6 +15,7 @@ MKFS = {
 }
 # Copies of one XFS are mounted side by side.
 OPTIONS = {"ext4": "loop", "xfs": "loop,nouuid"}
+DEVICES = ("/dev/fuse", "/dev/loop-control")
 WAIT_S = 120
 LIBC = ctypes.CDLL(None)
 MNT_DETACH = 2
@@ -78,7 +79,8 @@ def unmount(folder):
 def recorded(image, trace, folder):
     """Yields a file to mount in place of the image. The trace is complete afterwards."""
     folder.mkdir(exist_ok=True)
-    command = lib.python("power_cuts.recorder", image, trace, folder)
+    # scripts/dev/suite puts the Python that has mfusepy on the PATH.
+    command = ["python3", "-P", "-m", "system.power_cuts.recorder", image, trace, folder]
     # Out of reach of Ctrl-C, because the file system above needs it to unmount.
     recorder = subprocess.Popen(command, start_new_session=True)
     disk = folder / "disk"

@@ -9,14 +9,13 @@ from system.support.cases import equal
 from system.support.nodes import Uringlog
 
 HOUR_MS = 3_600_000
-# No lock, member or write times out on a slow machine, unless a case asks for that.
+# No lock or member times out on a slow machine, unless a case asks for that.
 SETTINGS = (
     "journal.bytes=4194304",
     "uringlog.reserve.bytes=0",
     "offsets.topic.num.partitions=2",
     "transaction.state.log.num.partitions=1",
     "share.coordinator.state.topic.num.partitions=2",
-    "share.coordinator.write.timeout.ms=120000",
     "group.share.min.record.lock.duration.ms=1000",
     f"group.share.max.record.lock.duration.ms={HOUR_MS}",
     f"group.share.record.lock.duration.ms={HOUR_MS}",

@@ -282,7 +282,8 @@ class Outcome:
 
 
 def deliveries_in(partition, fetched):
-    batches = [it for it in record_batch.split(fetched.Records or b"") if not it.is_control]
+    batches = record_batch.split(fetched.Records or b"")
+    batches = [it for it in batches if it.magic == 2 and not it.is_control]
     values = {offset: value for it in batches for offset, _, value in it.records()}
     return [
         Delivery(partition, offset, it.DeliveryCount, values.get(offset))

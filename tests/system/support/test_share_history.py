@@ -4,7 +4,13 @@ import math
 import unittest
 from dataclasses import replace
 
-from system.support.share_history import ACCEPTED, REJECTED, RELEASED, Attempt, violations
+from system.support.share_history import (
+    ACCEPTED,
+    REJECTED,
+    RELEASED,
+    Attempt,
+    violations,
+)
 
 FIRST = Attempt("one", 0, 7, b"a", 1, 0, 1, kept_until=4, verdict=RELEASED, confirmed_at=5)
 SECOND = Attempt("two", 0, 7, b"a", 2, 6, 7, kept_until=8, verdict=ACCEPTED, confirmed_at=9)

@@ -16,9 +16,9 @@ use crate::shard::now;
 use crate::units::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, u64_of};
 
 /// The share-partitions of a shard, without a memory budget.
-const LOADED_MAX: usize = 100_000;
+const SHARE_PARTITIONS_MAX: usize = 100_000;
 /// The offsets that all of them have in flight, without a memory budget.
-const IN_FLIGHT_MAX: usize = 10_000_000;
+const SHARE_OFFSETS_MAX: usize = 10_000_000;
 /// A share-partition may have so many offsets in flight even if the others have used the limit up.
 const SPAN_MIN: u64 = 16;
 /// So many bytes of a group's id count as a further share-partition.
@@ -106,9 +106,12 @@ impl SharePartitions {
         SharePartitions {
             stats: ShareStats::default(),
             loaded: RefCell::default(),
-            places_left: config.memory.limit(MemoryUse::SharePartitions, LOADED_MAX).into(),
+            places_left: config
+                .memory
+                .limit(MemoryUse::SharePartitions, SHARE_PARTITIONS_MAX)
+                .into(),
             in_flight: Cell::new(0),
-            in_flight_max: u64_of(config.memory.limit(MemoryUse::ShareLocks, IN_FLIGHT_MAX)),
+            in_flight_max: u64_of(config.memory.limit(MemoryUse::ShareLocks, SHARE_OFFSETS_MAX)),
             swept: Instant::now().into(),
         }
     }

@@ -28,6 +28,9 @@ const READS_MAX: usize = 256;
 /// The pause of a share-partition whose read has to wait for memory or a download, or has failed.
 const PENDING_PAUSE: Duration = Duration::from_millis(10);
 const FAILED_PAUSE: Duration = Duration::from_millis(500);
+/// A waiting fetch whose own lock has timed out leaves the records to other members for so long.
+/// Clients fetch in the background, so a stuck application would otherwise use up the attempts.
+const TIMED_OUT_PAUSE: Duration = Duration::from_millis(200);
 
 /// A fetch, with the limits that it has left. It goes from shard to shard.
 #[derive(Clone)]
@@ -40,6 +43,8 @@ pub struct Fetcher {
     pub bytes_lacking: u64,
     /// Whether it has met a share-partition that is being loaded.
     pub has_met_loading: bool,
+    /// Whether it ends at the first partition that gives records.
+    pub takes_one_partition: bool,
 }
 
 /// A partition of a fetch.
@@ -69,7 +74,10 @@ impl Fetcher {
             let mut delivery = Delivery::default();
             match self.visit_one(broker, wanted, &mut delivery).await {
                 _ if !delivery.acquired.is_empty() => {
-                    outcomes.push((wanted.location, Ok(delivery)))
+                    if self.takes_one_partition {
+                        self.demand.records_left = 0;
+                    }
+                    outcomes.push((wanted.location, Ok(delivery)));
                 }
                 Err(code) => outcomes.push((wanted.location, Err(code))),
                 Ok(()) => {}
@@ -102,12 +110,17 @@ impl Fetcher {
         if has_loaded || deadline <= Instant::now() {
             return;
         }
+        let session = self.demand.owner.session;
+        let timeout = all.iter().filter_map(|it| it.look(|it| it.deadline_of(session))?).min();
         let available = Vec::from_iter(all.iter().map(|it| Box::pin(it.available.notified())));
         tokio::select! {
             biased;
             _ = async { select_all(available).await }, if !all.is_empty() => {}
             () = watch.wait() => {}
             () = sleep_until(deadline) => {}
+        }
+        if timeout.is_some_and(|it| it <= uptime(broker)) {
+            sleep_until(Instant::now() + TIMED_OUT_PAUSE).await;
         }
     }
 

@@ -217,6 +217,11 @@ impl SharePartition {
         self.locks().map(|(.., deadline)| deadline).min()
     }
 
+    /// The time at which the next lock of one session times out, if that session has a lock.
+    pub fn deadline_of(&self, session: u64) -> Option<Timestamp> {
+        self.locks().filter(|it| it.1.session == session).map(|(.., deadline)| deadline).min()
+    }
+
     /// The first lock, if the window is full and so keeps back records before `end`.
     pub fn holder(&self, end: Offset, config: &ShareGroupConfig) -> Option<(Acquired, &Owner)> {
         let in_flight = self.in_flight();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::lag::Lag;
 use crate::cli::transaction::coordinated::{OPEN_STATES, age_ms, owner};
 use crate::client::{Client, ClientError, GroupDescription, TopicPartition};
-use crate::monitor::diagnosis::{Group, LogOffsets, Member, Partition, Transaction};
+use crate::monitor::diagnosis::{Group, LogOffsets, Member, Partition, Sharing, Transaction};
 
 /// Each takes a request.
 const PARTITIONS_ASKED_MAX: usize = 100;
@@ -63,7 +63,10 @@ pub(in crate::cli) fn group<'a>(group: &'a GroupDescription, lags: &'a [Lag]) ->
         epoch: 0,
         members: members.collect(),
         partitions: lags.iter().map(partition).collect(),
-        share: None,
+        share: group.is_share().then(|| Sharing {
+            config: super::share::config(lags),
+            assigned: group.members.iter().map(|it| it.assigned.len()).collect(),
+        }),
     }
 }
 
@@ -83,7 +86,11 @@ fn partition(lag: &Lag) -> Partition<'_> {
     Partition {
         topic: &lag.topic,
         number: lag.partition,
-        member: lag.reader.as_ref().map(|(member, _)| member.as_str()),
+        member: lag
+            .reader
+            .as_ref()
+            .filter(|_| lag.share.is_none())
+            .map(|(member, _)| member.as_str()),
         is_subscribed: lag.reader.is_some(),
         committed: lag.committed,
         commit_age_ms: None,
@@ -91,7 +98,9 @@ fn partition(lag: &Lag) -> Partition<'_> {
         log,
         readable_from: None,
         transaction,
-        ..Partition::default()
+        done: lag.done().unwrap_or(0),
+        is_held_up: lag.share.as_ref().is_some_and(|it| it.is_held_up),
+        holder: None,
     }
 }
 

@@ -16,6 +16,7 @@ use crate::client::{
     Asker, Broker, Client, ClientError, Committed, GroupDescription, TopicPartition, timestamp,
 };
 use crate::coordinator::group::beyond_end::BeyondEnd;
+use crate::coordinator::share::ShareGroupConfig;
 use crate::monitor::diagnosis::{Cause, Diagnosis};
 use crate::wire::share_client::PartitionOffset;
 
@@ -41,8 +42,9 @@ pub(in crate::cli) struct Lag {
 pub(in crate::cli) struct ShareLag {
     /// The unfinished offsets from the start offset on, as the coordinator counts them.
     pub lag: Option<i64>,
-    /// The size of the group's window, if a slow record holds the partition up.
-    pub full_window: Option<u32>,
+    pub config: ShareGroupConfig,
+    /// Whether a slow record holds the partition up.
+    pub is_held_up: bool,
 }
 
 impl Lag {
@@ -51,6 +53,12 @@ impl Lag {
         let from = self.committed?.max(self.log_start.unwrap_or(0));
         let span = (self.high_watermark? - from).max(0);
         self.share.as_ref().map_or(Some(span), |share| Some(share.lag?.min(span)))
+    }
+
+    /// The number of offsets after a share group's start offset that are finished or deleted.
+    pub(super) fn done(&self) -> Option<i64> {
+        self.share.as_ref()?;
+        Some((self.high_watermark? - self.committed? - self.lag()?).max(0))
     }
 
     pub(super) fn at(&self) -> TopicPartition {
@@ -150,7 +158,7 @@ pub(super) fn share_rows(group: &GroupDescription, offsets: &[PartitionOffset]) 
     for one in offsets {
         let row = entry(&mut rows, &TopicPartition::new(&one.topic, one.key.index));
         row.committed = one.start;
-        row.share = Some(ShareLag { lag: one.lag, full_window: None });
+        row.share = Some(ShareLag { lag: one.lag, ..ShareLag::default() });
     }
     with_readers(group, rows)
 }

@@ -238,6 +238,7 @@ async fn describe<W: Write>(
         groups.push((group, lags));
     }
     cause::add_transactions(client, &mut groups).await;
+    share::add_configs(client, &mut groups).await;
     slow_record::mark(client, &mut groups).await;
     if !output.json && !names.is_empty() {
         let headings: String = groups.iter().map(|(group, _)| heading(group)).collect();

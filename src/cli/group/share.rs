@@ -1,12 +1,14 @@
 //! The parts of the group commands that differ for share groups.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use super::lag::Lag;
 use super::selection::Selection;
 use crate::cli::args::clients::Deletion;
 use crate::cli::command::CommandError;
 use crate::client::{Client, ClientError, GroupDescription, Resource};
 use crate::coordinator::group::beyond_end::shell_word;
+use crate::coordinator::share::{ShareGroupConfig, ShareSettings};
 use crate::wire::error::ErrorCode;
 
 /// Forgets the group's progress in the selected topics.
@@ -31,10 +33,36 @@ pub(super) async fn delete_offsets(
     Ok(())
 }
 
-/// A group's setting in lower case, or `None` if the user may not read it.
-pub(in crate::cli) async fn setting(client: &Client, group: &str, name: &str) -> Option<String> {
-    let all = client.settings(&Resource::Group(group.to_owned())).await.ok()?;
-    Some(all.into_iter().find(|it| it.name == name)?.value?.trim().to_ascii_lowercase())
+/// A group's settings in lower case. There are none if the user may not read them.
+pub(in crate::cli) async fn settings(client: &Client, group: &str) -> BTreeMap<String, String> {
+    let all = client.settings(&Resource::Group(group.to_owned())).await.unwrap_or_default();
+    all.into_iter().filter_map(|it| Some((it.name, it.value?.trim().to_lowercase()))).collect()
+}
+
+/// Reads the settings of the share groups whose diagnosis depends on them.
+pub(in crate::cli) async fn add_configs(
+    client: &Client,
+    groups: &mut [(GroupDescription, Vec<Lag>)],
+) {
+    for (group, rows) in groups {
+        if !group.is_share() || !group.has_members() || rows.iter().all(|it| it.lag() == Some(0)) {
+            continue;
+        }
+        let own = settings(client, &group.id).await;
+        let mut config = ShareSettings::default().of_group(&own);
+        // The broker's bounds may be wider than the default ones, which `of_group` has applied.
+        let number = |name: &str| own.get(name)?.parse::<i32>().ok();
+        let locks_max = number("share.partition.max.record.locks").map(i32::unsigned_abs);
+        let lock_duration_ms = number("share.record.lock.duration.ms");
+        config.locks_max = locks_max.unwrap_or(config.locks_max);
+        config.lock_duration_ms = lock_duration_ms.unwrap_or(config.lock_duration_ms);
+        rows.iter_mut().flat_map(|it| &mut it.share).for_each(|it| it.config = config);
+    }
+}
+
+/// The settings that [`add_configs`] has found, or else the defaults.
+pub(super) fn config(rows: &[Lag]) -> ShareGroupConfig {
+    rows.iter().find_map(|it| Some(it.share.as_ref()?.config)).unwrap_or_default()
 }
 
 /// Adds a remedy to the errors that mean something else for a share group.

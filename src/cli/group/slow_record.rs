@@ -2,18 +2,24 @@
 //!
 //! Kafka's protocol shows no locks, only the start offset and the lag. The number of finished
 //! records after the start offset follows from those and the log's end. A partition is held up if
-//! they fill most of the group's window, and a second look finds no progress.
+//! they fill most of the group's window, and later looks find no progress.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::lag::Lag;
-use super::share::setting;
-use crate::client::{Asker, Client, GroupDescription, TopicPartition, timestamp};
-use crate::coordinator::share::ShareGroupConfig;
+use futures_util::future::join_all;
+use tokio::time::Instant;
 
-/// The time between the two looks.
+use super::lag::Lag;
+use super::share;
+use crate::client::{Asker, Client, GroupDescription, TopicPartition, timestamp};
+use crate::monitor::diagnosis::is_slow_record;
+
+/// The time between two looks.
 const PAUSE: Duration = Duration::from_secs(2);
+/// If only so many records of a window are unfinished, one pause decides. More may be a consumer's
+/// ordinary batch, which gets as much time as on the status page.
+const FEW_RECORDS: i64 = 10;
 
 /// A share-partition at one look.
 #[derive(Clone, Copy)]
@@ -34,7 +40,7 @@ impl Window {
     }
 
     fn is_mostly_done(self, locks_max: i64) -> bool {
-        0 < self.lag && locks_max < self.end - self.start && locks_max / 2 <= self.done()
+        0 < self.lag && locks_max < self.end - self.start && locks_max / 2 < self.done()
     }
 
     fn is_held_since(self, before: Window, locks_max: i64) -> bool {
@@ -45,33 +51,29 @@ impl Window {
     }
 }
 
-/// Marks the rows that are held up. It takes time only if some row seems to be.
+/// Marks the rows that are held up. It takes time only while some row seems to be.
 pub(super) async fn mark(client: &Client, groups: &mut [(GroupDescription, Vec<Lag>)]) {
-    let mut suspects = Vec::new();
-    for (group, rows) in groups.iter_mut().filter(|it| it.0.has_members()) {
-        if !rows.iter().filter_map(Window::of).any(|it| 0 < it.done()) {
-            continue;
-        }
-        let own = setting(client, &group.id, "share.partition.max.record.locks").await;
-        let locks_max = own.and_then(|it| it.parse().ok());
-        let locks_max = locks_max.unwrap_or(ShareGroupConfig::default().locks_max);
-        if rows.iter().filter_map(Window::of).any(|it| it.is_mostly_done(locks_max.into())) {
-            suspects.push((group, rows, locks_max));
-        }
-    }
-    if !suspects.is_empty() {
+    let groups = groups.iter_mut().filter(|it| it.0.is_share() && it.0.has_members());
+    join_all(groups.map(|(group, rows)| watch(client, &group.id, rows))).await;
+}
+
+async fn watch(client: &Client, group: &str, rows: &mut [Lag]) {
+    let config = share::config(rows);
+    let (locks_max, began) = (i64::from(config.locks_max), Instant::now());
+    let suspects = rows.iter_mut().filter_map(|row| Some((Window::of(row)?, row)));
+    let mut suspects = Vec::from_iter(suspects.filter(|it| it.0.is_mostly_done(locks_max)));
+    while !suspects.is_empty() {
         tokio::time::sleep(PAUSE).await;
-    }
-    for (group, rows, locks_max) in suspects {
-        let windows = look_again(client, &group.id, rows).await.unwrap_or_default();
-        for row in rows {
-            if let (Some(before), Some(now)) = (Window::of(row), windows.get(&row.at()))
-                && now.is_held_since(before, locks_max.into())
-                && let Some(share) = &mut row.share
-            {
-                share.full_window = Some(locks_max);
-            }
-        }
+        let wanted = Vec::from_iter(suspects.iter().map(|it| it.1.at()));
+        let windows = look_again(client, group, &wanted).await.unwrap_or_default();
+        let quiet_ms = i64::try_from(began.elapsed().as_millis()).unwrap_or(i64::MAX);
+        suspects.retain_mut(|(before, row)| {
+            let now = windows.get(&row.at()).filter(|it| it.is_held_since(*before, locks_max));
+            let (Some(now), Some(share)) = (now, &mut row.share) else { return false };
+            share.is_held_up = locks_max - now.done() <= FEW_RECORDS
+                || is_slow_record(&config, now.done(), quiet_ms);
+            !share.is_held_up
+        });
     }
 }
 
@@ -79,10 +81,9 @@ pub(super) async fn mark(client: &Client, groups: &mut [(GroupDescription, Vec<L
 async fn look_again(
     client: &Client,
     group: &str,
-    rows: &[Lag],
+    wanted: &[TopicPartition],
 ) -> Option<BTreeMap<TopicPartition, Window>> {
-    let wanted = Vec::from_iter(rows.iter().filter(|it| Window::of(it).is_some()).map(Lag::at));
-    let ends = client.try_lookup_offsets(&wanted, timestamp::LATEST, Asker::Consumer).await.ok()?;
+    let ends = client.try_lookup_offsets(wanted, timestamp::LATEST, Asker::Consumer).await.ok()?;
     let ends = BTreeMap::from_iter(ends);
     let offsets = client.share_offsets(group).await.ok()?;
     Some(BTreeMap::from_iter(offsets.iter().filter_map(|it| {

@@ -8,7 +8,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::Query;
-use crate::cli::group::{cause, lag, listed};
+use crate::cli::group::{cause, lag, listed, share};
 use crate::client::Client;
 use crate::monitor::diagnosis::{Diagnosis, History};
 use crate::monitor::groups::{LAGGING_NAMED_MAX, more_lagging};
@@ -44,6 +44,7 @@ impl Lags {
         let all = client.list_groups().await.inspect_err(|it| problems.push(it.to_string()));
         let mut found = listed::lags(client, &all.unwrap_or_default(), LAG_WAIT).await;
         cause::add_transactions(client, &mut found.groups).await;
+        let _ = tokio::time::timeout(LAG_WAIT, share::add_configs(client, &mut found.groups)).await;
         problems.extend(found.failures.first().map(ToString::to_string));
         problems.extend(lag::beyond_ends(&found.groups).take(BEYOND_ENDS_MAX));
         let now_ms = i64::try_from(self.began.elapsed().as_millis()).unwrap_or(i64::MAX);

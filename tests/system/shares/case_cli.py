@@ -32,8 +32,8 @@ def follow_advice(server, said):
     return done.stdout
 
 
-def consume(queue, *options):
-    done = succeed(queue.server, "consume", queue.topic, "--share", queue.group, *options)
+def consume(queue, count):
+    done = succeed(queue.server, "consume", queue.topic, "--share", queue.group, "-Fn", count)
     return sorted(map(int, done.stdout.split()))
 
 
@@ -62,7 +62,7 @@ def describe(queue):
 @case
 def a_count_acquires_no_other_record(trial):
     queue = trial.common().queue(9)
-    equal((consume(queue, "-n", 1), consume(queue, "-n", 5)), ([0], [1, 2, 3, 4, 5]))
+    equal((consume(queue, 1), consume(queue, 5)), ([0], [1, 2, 3, 4, 5]))
     equal([(it.offset, it.count) for it in queue.session().take(3)], [(6, 1), (7, 1), (8, 1)])
 
 
@@ -75,7 +75,7 @@ def a_record_that_the_reader_leaves_in_the_pipe_comes_again(trial):
         await_output(head)
         head.stdout.close()
         equal((head.wait(lib.DEADLINE_S), head.stderr.read()), (0, b""))
-    equal(consume(queue, "-n", 3), [2, 3, 4])
+    equal(consume(queue, 3), [2, 3, 4])
 
 
 @case
@@ -101,7 +101,7 @@ def a_new_group_says_how_to_read_the_records_that_it_skips(trial):
     first = succeed(server, *line)
     equal(first.stdout, b"")
     follow_advice(server, first.stderr)
-    second = succeed(server, *line, "-n", 1)
+    second = succeed(server, *line, "-Fn", 1)
     equal((second.stdout, second.stderr), (b"old\n", b""))
 
 
@@ -120,7 +120,7 @@ def the_group_commands_show_reset_and_delete_a_share_group(trial):
     session.close()
     member.leave()
     succeed(server, *reset)
-    equal(consume(queue, "-n", 3), [7, 8, 9])
+    equal(consume(queue, 3), [7, 8, 9])
     succeed(server, "group", "delete-offsets", queue.group, "-t", queue.topic)
     equal(describe(queue)["partitions"], [])
     succeed(server, "group", "delete", queue.group)
@@ -131,7 +131,7 @@ def the_group_commands_show_reset_and_delete_a_share_group(trial):
 def a_list_has_the_lag_of_both_kinds_of_group(trial):
     server = trial.common()
     queue = server.queue(10)
-    consume(queue, "-n", 3)
+    consume(queue, 3)
     other = f"other-{queue.group}"
     succeed(server, "group", "reset", other, "-t", queue.topic, "--to-offset", 1, "--execute")
     for action in ("list", "describe"):
@@ -160,11 +160,11 @@ def a_slow_worker_holds_one_record_and_a_signal_gives_it_back(trial):
         slow = worker(trial, queue, "--follow")
         equal([read_line(slow) for _ in range(3)], [0, 1, 2])
         await_output(slow)
-        equal(consume(queue, "-n", 46, "--follow"), list(range(4, 50)))
+        equal(consume(queue, 46), list(range(4, 50)))
         lib.wait_until(lambda queue=queue: describe(queue)["lag"] == 1, "the acceptances")
         slow.send_signal(number)
         equal(slow.wait(lib.DEADLINE_S), status)
-        equal(consume(queue, "-n", 1, "--follow"), [3])
+        equal(consume(queue, 1), [3])
         equal(len(sharing.describe(queue.server.ask, queue.group).Members), int(status != 0))
 
 
@@ -173,7 +173,7 @@ def a_written_record_does_not_block_the_window_and_is_named_if_unread(trial):
     queue = trial.common().queue(300, record_lock_duration_ms=8000, partition_max_record_locks=100)
     stuck = worker(trial, queue)
     await_output(stuck)
-    equal(consume(queue, "-n", 299, "--follow"), list(range(1, 300)))
+    equal(consume(queue, 299), list(range(1, 300)))
     stuck.stdout.close()
     equal(follow_advice(queue.server, stuck.stderr.read()), b"0\n")
 

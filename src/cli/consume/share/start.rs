@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::ShareOptions;
 use crate::cli::command::CommandError;
 use crate::cli::consume::{ConsumeOptions, From};
-use crate::cli::group::share::{command, set_command, setting};
+use crate::cli::group::share::{command, set_command, settings};
 use crate::cli::misspelt;
 use crate::client::{Asker, Client, Isolation, TopicPartition, timestamp};
 
@@ -90,6 +90,10 @@ pub(super) async fn hint_of_skipping(
         misspelt::group_hint(client, group).await,
         reset_command(group, &topics, "--to-earliest")
     ))
+}
+
+async fn setting(client: &Client, group: &str, name: &str) -> Option<String> {
+    settings(client, group).await.remove(name)
 }
 
 fn reset_command(group: &str, topics: &[String], goal: &str) -> String {

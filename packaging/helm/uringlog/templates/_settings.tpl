@@ -50,6 +50,8 @@
   {{- $defaults = dict
     "initial.broker.registration.timeout.ms" 600000
     "offsets.topic.replication.factor" $copies
+    "share.coordinator.state.topic.replication.factor" $copies
+    "share.coordinator.state.topic.min.isr" (max 1 (sub $copies 1))
     "transaction.state.log.replication.factor" $copies
     "transaction.state.log.min.isr" (max 1 (sub $copies 1)) }}
 {{- end }}

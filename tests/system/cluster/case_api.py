@@ -90,7 +90,8 @@ def the_cluster_is_described_as_by_an_apache_broker(cluster):
         {it.ApiKey: it for it in ask(one.address, "ApiVersions", 2).ApiKeys}
         for one in (node, cluster.brokers[1])
     )
-    assert all(ours[key] == theirs[key] for key in (19, 20, 44, 55, 57, 64, 80, 81))
+    keys = 19, 20, 44, 55, 57, 64, *range(76, 82), *range(83, 88), 90, 91, 92
+    assert all(ours[key] == theirs[key] for key in keys)
     software = {"ClientSoftwareName": "a", "ClientSoftwareVersion": "1"}
     assert b"share.version" in undecoded(node, "ApiVersions", 4, **software)
 

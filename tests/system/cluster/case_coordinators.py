@@ -20,7 +20,7 @@ from system.cluster.coordination import (
 from system.support import lib
 from system.support.protocol import ask
 
-INCONSISTENT_GROUP_PROTOCOL, GROUP_ID_NOT_FOUND = 23, 69
+INCONSISTENT_GROUP_PROTOCOL, NON_EMPTY_GROUP, GROUP_ID_NOT_FOUND = 23, 68, 69
 
 
 def listed_at(node):
@@ -124,8 +124,9 @@ def share_groups_and_streams_groups_outlast_a_time_at_uringlog(cluster):
     for group in (share, streams):
         assert group.join(node).ErrorCode == INCONSISTENT_GROUP_PROTOCOL
         assert group.try_to_commit(node, 9) == GROUP_ID_NOT_FOUND
+    for group, refusal in ((share, NON_EMPTY_GROUP), (streams, GROUP_ID_NOT_FOUND)):
         deleted = ask(node.address, "DeleteGroups", 2, GroupsNames=[group.id])
-        assert deleted.Results[0].ErrorCode == GROUP_ID_NOT_FOUND
+        assert deleted.Results[0].ErrorCode == refusal
     make_leader(cluster, OFFSETS, 1)
     assert streams.committed() == 7
     types = listed_at(cluster.node(1))

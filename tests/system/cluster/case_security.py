@@ -2,11 +2,13 @@
 
 import contextlib
 import re
+from functools import partial
 
 from system.cluster import secured
 from system.cluster.admin import TOPIC, fetch, fetch_request
 from system.cluster.cases import NOTHING, case
 from system.cluster.cluster import TRANSACTIONS, Cluster, Layout
+from system.cluster.queues import Queue, place
 from system.cluster.readers import values_at
 from system.cluster.secured import (
     CLUSTER,
@@ -16,7 +18,7 @@ from system.cluster.secured import (
     broker_settings,
 )
 from system.cluster.writers import Writer
-from system.support import lib, locked, raw
+from system.support import lib, locked, raw, sharing
 from system.support.protocol import exchange
 
 TOPIC_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED, INVALID_TXN_STATE = 29, 31, 48
@@ -41,6 +43,42 @@ def it_leads_over_sasl_ssl_for_those_with_cluster_action(cluster):
     with secured_cluster(cluster, uringlogs=1) as other:
         check_that_a_client_is_no_broker(other)
         check_a_broker_without_the_right(other)
+
+
+@case(needs=NOTHING)
+def share_state_travels_over_sasl_ssl_for_those_with_cluster_action(cluster):
+    with secured_cluster(cluster, uringlogs=1) as other:
+        other.place_internal_topics()
+        for brokers in ((2, 1, 1), (2, 1, 2), (1, 2, 1)):
+            queue = Queue(other).place(*brokers).join()
+            queue.fill(3)
+            assert (queue.accept(1), queue.lags()) == ({0: 1}, {0: 2})
+        check_rights_to_share_state(other, queue)
+
+
+def check_rights_to_share_state(cluster, queue):
+    """The queue's first record is accepted, and uringlog is its share coordinator."""
+    guest = partial(exchange, raw.Connection(cluster.node(2).address, user="guest"))
+    changes = sharing.initialize_state, sharing.write_state, sharing.delete_state
+    for request in (*changes, sharing.read_state, sharing.summarize_state):
+        refused = request(guest, queue.group, queue.partitions[0])
+        assert refused.ErrorCode == CLUSTER_AUTHORIZATION_FAILED, request
+
+    # The other brokers take this leader for a guest.
+    weak = node_of(cluster, "guest", controller_user="broker").start()
+    stalled = Queue(cluster, replicas=[weak.id]).join()
+    stalled.fill(1)
+    session = stalled.session()
+
+    def has_complained():
+        assert not session.fetch(MaxWaitMs=500).ok().deliveries
+        return "CLUSTER_ACTION" in weak.said()
+
+    lib.wait_until(has_complained, "a complaint")
+    allow_guest(cluster.admin, CLUSTER, "kafka-cluster", CLUSTER_ACTION)
+    session.settle(session.take(1))
+    place(cluster, queue.topic, weak.id)
+    assert queue.accept(2) == {1: 1, 2: 1}
 
 
 def node_of(cluster, user, without=(), controller_user=None):

@@ -14,15 +14,24 @@ from collections import Counter, defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from system.cluster import compaction, faults, replicas, secured, tiering
+from system.cluster import (
+    compaction,
+    faults,
+    queues,
+    replicas,
+    secured,
+    share_consumers,
+    tiering,
+)
 from system.cluster.admin import checked, patiently
 from system.cluster.clients import RETRIABLE, name_of
 from system.cluster.cluster import FIRST_CONTROLLER, OFFSETS, TRANSACTIONS, Layout
 from system.cluster.hosts import HostedCluster, host_of
 from system.cluster.readers import stable_offsets
 from system.cluster.workload import Workload
-from system.support import history, lib
+from system.support import history, lib, share_history
 from system.support.nodes import Uringlog
+from system.support.sharing import STATE_TOPIC
 
 # Apache brokers and uringlog brokers. With four, a reassignment has somewhere to go.
 KINDS = {"uringlog": (0, 4), "mixed": (2, 2), "secured": (1, 3), "stock": (4, 0)}
@@ -59,7 +68,10 @@ def layout_of(given):
     common = (patient, "log.segment.delete.delay.ms=1000", "connections.max.reauth.ms=90000")
     # Kafka's default. It is also the time that an answer may take.
     common += ("broker.heartbeat.interval.ms=2000",)
-    common += ("log.cleaner.backoff.ms=1500",)
+    common += (
+        "log.cleaner.backoff.ms=1500",
+        "share.coordinator.state.topic.prune.interval.ms=7000",
+    )
     quorum = ("controller.quorum.fetch.timeout.ms=4000", "metadata.max.idle.interval.ms=2000")
     layout = Layout(
         controllers=given.controllers,
@@ -101,8 +113,12 @@ class Run:
         return self.cluster.controllers + self.cluster.brokers
 
     @property
-    def topics(self):
+    def unpruned_topics(self):
         return [self.workload.topic, self.workload.compacted, OFFSETS, TRANSACTIONS]
+
+    @property
+    def topics(self):
+        return [*self.unpruned_topics, STATE_TOPIC]
 
     def until(self, condition, what):
         def holds():
@@ -127,6 +143,7 @@ class Run:
         if self.given.history == "secured":
             secured.allow_guest_as_client(self.admin)
         self.cluster.place_internal_topics()
+        queues.create_state_topic(self.cluster)
         self.rounds = faults.rounds(self.cluster.brokers, self.given.seed, self.given.faults)
         print(f"  {self.cluster.brokers} on {self.cluster.disks[self.cluster.brokers[0]].kind}")
         end = time.monotonic() + self.given.minutes * 60
@@ -219,7 +236,7 @@ class Run:
 
     def compare_stable_offsets(self):
         """Each replica's must reach the high watermark that its leader has now."""
-        places = itertools.product(self.topics, self.workload.indexes)
+        places = itertools.product(self.unpruned_topics, self.workload.indexes)
         ends = {place: self.admin.offset(*place) for place in places}
 
         def rule():
@@ -312,6 +329,7 @@ class Run:
         self.workload.read_to_the_end(ends)
         self.workload.fetch_last_offsets(lambda call: patiently(call, RETRIABLE))
         require_none(history.violations(seen, logs))
+        self.check_share_group()
         # The cleaner may replace segments while they are read.
         self.settle(self.epoch_faults)
         self.scan_logs()
@@ -322,6 +340,25 @@ class Run:
         self.counts["offsets committed"] += sum(kind == history.COMMITTED for kind, _ in events)
         self.counts["leader epochs"] += sum(it.epoch for it in self.workload.known[topic])
         print(f"  {time.strftime('%T')} all rules hold; so far {self.summary()}", flush=True)
+
+    def check_share_group(self):
+        """The group must finish the records that a `read_committed` consumer has read."""
+        seen, attempts = self.workload.history, self.workload.attempts
+        consumer = self.workload.share_consumers[0]
+        logs = {it: {} for it in consumer.partitions}
+        for index, offset, name in seen.reads[seen.committed_readers[0]]:
+            logs[consumer.partitions[index]][offset] = name
+        self.counts["shared deliveries during faults"] += len(attempts)
+
+        def unfinished():
+            self.workload.watcher.step()
+            for partition in logs:
+                with contextlib.suppress(OSError):
+                    consumer.consume(partition)
+            return share_history.skipped(attempts, logs)
+
+        self.settle(unfinished)
+        require_none(share_consumers.violations(self.cluster, consumer.group, attempts, logs))
 
     def compare_plain(self):
         self.cluster.wait_until_equal(self.workload.topic)
@@ -348,7 +385,7 @@ class Run:
         return False
 
     def epoch_faults(self):
-        for topic in self.topics:
+        for topic in self.unpruned_topics:
             for _, folder in compaction.folders(self.cluster, topic):
                 if log := replicas.batches(folder):
                     found = replicas.epoch_faults(log, replicas.epoch_entries(folder))
@@ -384,7 +421,9 @@ class Run:
         """What the logs do not tell: the clients' last errors, and each broker's view."""
         if self.workload:
             print("\n".join(self.workload.describe()))
-            (self.cluster.work / "history.txt").write_text(history.text_of(self.workload.history))
+            text = history.text_of(self.workload.history)
+            text += "".join(f"{it}\n" for it in self.workload.attempts)
+            (self.cluster.work / "history.txt").write_text(text)
             for (name, view), ids in sorted(self.views().items()):
                 print(f"{name} is {view} for the brokers {ids}")
         for node in self.nodes:

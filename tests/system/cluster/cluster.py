@@ -9,17 +9,28 @@ from system.cluster import replicas
 from system.cluster.admin import EARLIEST, Admin
 from system.support import lib
 from system.support.nodes import Apache, Attached, Member, Uringlog, kafka
+from system.support.sharing import STATE_TOPIC
 
 FIRST_CONTROLLER = 100
 # Long enough that a busy machine fences nobody. A killed node waits this long to register again.
 SESSION_MS = 6000
 HEARTBEAT = "broker.heartbeat.interval.ms=1000"
+# The controllers need the bounds too, because they check a group's settings.
+SHARE_SETTINGS = (
+    "share.coordinator.state.topic.num.partitions=3",
+    "group.share.min.record.lock.duration.ms=1000",
+    "group.share.max.record.lock.duration.ms=3600000",
+    "group.share.max.session.timeout.ms=3600000",
+    "group.share.max.delivery.count.limit=25",
+)
 CONTROLLER_SETTINGS = (
+    *SHARE_SETTINGS,
     f"broker.session.timeout.ms={SESSION_MS}",
     "auto.leader.rebalance.enable=false",
     "remote.log.storage.system.enable=true",
 )
 BROKER_SETTINGS = (
+    *SHARE_SETTINGS,
     HEARTBEAT,
     "initial.broker.registration.timeout.ms=300000",
     "replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector",
@@ -27,7 +38,6 @@ BROKER_SETTINGS = (
     "replica.fetch.backoff.ms=200",
     "offsets.topic.replication.factor=2",
     "offsets.topic.num.partitions=3",
-    "share.coordinator.state.topic.num.partitions=1",
     "transaction.state.log.replication.factor=2",
     "transaction.state.log.num.partitions=3",
     "log.cleaner.dedupe.buffer.size=8000000",
@@ -37,6 +47,7 @@ BROKER_SETTINGS = (
 # Of the uringlog nodes that are among a cluster's `brokers`.
 LAG_MS = 6000
 URINGLOG_SETTINGS = (
+    *SHARE_SETTINGS,
     HEARTBEAT,
     "initial.broker.registration.timeout.ms=300000",
     "replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector",
@@ -154,7 +165,7 @@ class Cluster:
         self.place_internal_topics()
 
     def become_all_uringlog(self):
-        for topic in (OFFSETS, TRANSACTIONS):
+        for topic in (OFFSETS, TRANSACTIONS, STATE_TOPIC):
             self.admin.delete_topic(topic)
         third = self.brokers[2] if self.brokers[2:] else self.uringlog_broker(3).start()
         gone, self.brokers = self.brokers[:2], [third]

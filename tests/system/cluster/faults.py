@@ -19,6 +19,7 @@ from system.cluster.workload import LARGE_ONE_IN
 from system.support import history, lib
 from system.support.full_load import ALL_KINDS, IDEMPOTENT_KINDS, FullLoad
 from system.support.nodes import Uringlog
+from system.support.sharing import STATE_TOPIC
 
 BELOW_HIGH_WATERMARK = "below the high watermark"
 # A leader looks for slow followers twice in the lag time, the controller for silent brokers about
@@ -135,7 +136,9 @@ class Fault:
         """Flips a bit in each replica of the compacted topic and of another, while the broker runs
         or after a kill. The cleaner or the journal may happen to replace the bit."""
         compacted, planted = self.workload.compacted, {}
-        topics = [compacted, self.chance.choice([it for it in self.topics if it != compacted])]
+        # Damage below the log start of the pruned topic would rightly stay.
+        others = [it for it in self.topics if it not in (compacted, STATE_TOPIC)]
+        topics = [compacted, self.chance.choice(others)]
 
         def flip():
             for folder in (self.broker.folder(it, index) for it in topics for index in range(3)):

@@ -13,8 +13,9 @@ class SteadyLoad:
     """One idempotent writer with acks=all for each partition of a new topic. Any error but those
     that clients retry fails the case."""
 
-    def __init__(self, cluster, topic):
+    def __init__(self, cluster, topic, pause_s=0.005):
         self.cluster, self.admin, self.topic = cluster, cluster.admin, topic
+        self.pause_s = pause_s
         self.acknowledged = [[] for _ in self.admin.partitions(topic)]
         self.is_over = threading.Event()
         self.pool = ThreadPoolExecutor(len(self.acknowledged))
@@ -38,7 +39,7 @@ class SteadyLoad:
         writer = Writer(self.admin, self.topic, self.leader)
         writer.become_idempotent()
         for number in itertools.takewhile(
-            lambda _: not self.is_over.wait(0.005), itertools.count()
+            lambda _: not self.is_over.wait(self.pause_s), itertools.count()
         ):
             value = b"%d" % number
             self.acknowledged[index].append((writer.write(index, [value]), value))

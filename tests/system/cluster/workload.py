@@ -7,6 +7,7 @@ import time
 import traceback
 from collections import namedtuple
 
+from system.cluster import share_consumers
 from system.cluster.clients import (
     ClassicMember,
     Consumer,
@@ -16,6 +17,7 @@ from system.cluster.clients import (
     Updater,
     Watcher,
 )
+from system.cluster.queues import configure_group
 from system.support.history import FETCHED, History
 
 Known = namedtuple("Known", "leader epoch replicas")
@@ -53,7 +55,10 @@ class Workload:
         members = [ClassicMember(self, "classic"), ConsumerMember(self, "consumer")]
         self.committers = [*self.transactors, *members]
         self.consumers = [Consumer(self, it) for it in ("leader", "replica", "replica, committed")]
-        self.clients = [*self.writers, *self.committers, *self.consumers]
+        self.share_group, self.attempts = f"{topic}-share", []
+        configure_group(cluster, self.share_group, share_consumers.SETTINGS)
+        self.share_consumers = [share_consumers.ShareConsumer(self, it) for it in (1, 2)]
+        self.clients = [*self.writers, *self.committers, *self.consumers, *self.share_consumers]
         self.clients += [self.updater, self.watcher]
         self.threads = []
 

@@ -43,8 +43,6 @@ pub struct Fetcher {
     pub bytes_lacking: u64,
     /// Whether it has met a share-partition that is being loaded.
     pub has_met_loading: bool,
-    /// Whether it ends at the first partition that gives records.
-    pub takes_one_partition: bool,
 }
 
 /// A partition of a fetch.
@@ -74,9 +72,6 @@ impl Fetcher {
             let mut delivery = Delivery::default();
             match self.visit_one(broker, wanted, &mut delivery).await {
                 _ if !delivery.acquired.is_empty() => {
-                    if self.takes_one_partition {
-                        self.demand.records_left = 0;
-                    }
                     outcomes.push((wanted.location, Ok(delivery)));
                 }
                 Err(code) => outcomes.push((wanted.location, Err(code))),

@@ -50,11 +50,7 @@ impl Call<'_> {
     pub(super) async fn fetch(&mut self, asked: Asked) {
         let (broker, count) = (self.broker, self.session.partitions.len());
         let mut bytes_min = u64::try_from(asked.limits.bytes_min).ok().filter(|it| 1 < *it);
-        let mut was_loading = false;
         while let Some(mut fetcher) = self.fetcher(&asked) {
-            // Kafka answers with the first partition that it has loaded, and librdkafka's tests
-            // rely on that.
-            fetcher.takes_one_partition = was_loading;
             // A request that takes nothing still has its new partitions loaded.
             let takes_nothing = fetcher.demand.records_left == 0;
             if takes_nothing && self.added.is_empty() {
@@ -73,7 +69,6 @@ impl Call<'_> {
             }
             drop(room);
             let is_loading = parts.iter().any(|it| it.is_loading);
-            was_loading |= is_loading;
             let has_error = self.answer.partitions.values().any(|it| it.error.is_some());
             let deadline = asked.deadline + if is_loading { LOAD_WAIT_MAX } else { Duration::ZERO };
             let is_over = deadline <= now || parts.is_empty() || (has_error && !is_loading);
@@ -137,7 +132,6 @@ impl Call<'_> {
             bytes_left: bytes_max.min(broker.shared.config.fetch_bytes_max.0),
             bytes_lacking: 0,
             has_met_loading: false,
-            takes_one_partition: false,
         })
     }
 

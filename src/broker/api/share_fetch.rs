@@ -145,7 +145,8 @@ fn session_error(broker: &BrokerShard, error: SessionError) -> ErrorCode {
         SessionError::TooManySessions => "raise group.share.max.share.sessions",
         SessionError::TooManyPartitions => "fetch fewer partitions, or give the server more memory",
     };
-    broker.mention(|| format!("a share consumer is refused at the limit of sessions; {remedy}"));
+    broker
+        .warn_rarely(|| format!("a share consumer is refused at the limit of sessions; {remedy}"));
     ErrorCode::ShareSessionLimitReached
 }
 

@@ -1,7 +1,8 @@
 //! From the layers below to Kafka's error codes: lists and nothing more.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::fmt;
+use std::panic::Location;
 use std::time::{Duration, Instant};
 
 use crate::coordinator::transactions::Refused;
@@ -102,6 +103,8 @@ pub struct Complaints {
     suppressed: Cell<u64>,
     /// When the last of the rare lines was written.
     rare: Cell<Option<Instant>>,
+    /// The places in the code that have lately written a rare warning.
+    warned: RefCell<Vec<(&'static Location<'static>, Instant)>>,
 }
 
 impl Default for Complaints {
@@ -111,6 +114,7 @@ impl Default for Complaints {
             written: Cell::new(0),
             suppressed: Cell::new(0),
             rare: Cell::new(None),
+            warned: RefCell::default(),
         }
     }
 }
@@ -145,6 +149,17 @@ impl Complaints {
             self.suppressed.set(self.suppressed.get() + 1);
         }
         is_admitted
+    }
+
+    /// Writes a warning about a lasting condition, once a minute for each place in the code.
+    #[track_caller]
+    pub fn warn_rarely(&self, now: Instant, line: &dyn Fn() -> String) {
+        let (mut warned, place) = (self.warned.borrow_mut(), Location::caller());
+        warned.retain(|(_, last)| now.duration_since(*last) < RARE);
+        if warned.iter().all(|(other, _)| *other != place) {
+            warned.push((place, now));
+            Self::warn(&line());
+        }
     }
 
     /// Writes a line about what clients do again and again in good faith, once a minute.

@@ -5,6 +5,7 @@
 //! anew.
 
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::timeout;
@@ -30,7 +31,7 @@ const UNINITIALIZED: ErrorCode = ErrorCode::InvalidRequest;
 /// Begins to load a share-partition, if the shard has room for it.
 pub fn start(broker: &Rc<BrokerShard>, key: ShareKey, partition: &Partition) -> Option<Rc<Loaded>> {
     let Some(loaded) = broker.shares.add(key, partition.leader_epoch()) else {
-        broker.mention(|| {
+        broker.warn_rarely(|| {
             format!(
                 "shard {} has {} share-partitions, which is its limit, so further ones wait for \
                  their turn; give the server more memory",
@@ -152,9 +153,10 @@ fn is_wanted(broker: &BrokerShard, loaded: &Loaded) -> bool {
 
 fn report(broker: &BrokerShard, key: &ShareKey, effect: &str, code: ErrorCode) {
     use ErrorCode::{FencedLeaderEpoch, FencedStateEpoch, UnknownTopicOrPartition};
-    // An election, a reset and a topic's deletion are no faults.
-    if !matches!(code, FencedLeaderEpoch | FencedStateEpoch | UnknownTopicOrPartition) {
-        broker.mention(|| {
+    // An election, a reset, a topic's deletion and a stop are no faults.
+    let is_usual = matches!(code, FencedLeaderEpoch | FencedStateEpoch | UnknownTopicOrPartition);
+    if !is_usual && !broker.shared.is_stopping.load(Ordering::Relaxed) {
+        broker.warn_rarely(|| {
             let remedy = match code {
                 UNINITIALIZED => {
                     "that state is gone, so stop the members and run `uringlog group reset`"

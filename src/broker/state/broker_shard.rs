@@ -434,6 +434,12 @@ impl BrokerShard {
         self.complaints.write(Instant::now(), line);
     }
 
+    /// Warns of a lasting condition that the operator has to end, once a minute.
+    #[track_caller]
+    pub fn warn_rarely(&self, line: impl Fn() -> String) {
+        self.complaints.warn_rarely(Instant::now(), &line);
+    }
+
     /// Writes a line about what clients do again and again in good faith, once a minute.
     pub fn mention(&self, line: impl FnOnce() -> String) {
         self.complaints.write_rarely(Instant::now(), line);

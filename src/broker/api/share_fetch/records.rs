@@ -188,7 +188,7 @@ impl Call<'_> {
 
     /// Records that this broker archived would be missing from the dead-letter topic.
     async fn refuse_dead_letters(&self, deadline: Instant) {
-        self.broker.mention(|| {
+        self.broker.warn_rarely(|| {
             format!(
                 "share group {:?} gets no records from this broker, which writes no dead letters; \
                  delete the group's errors.deadletterqueue.topic.name",

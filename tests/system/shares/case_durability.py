@@ -97,6 +97,16 @@ def a_reset_takes_effect_after_the_last_session_has_closed(trial):
     equal(counts(drain(queue, 3)), [(1, 1), (2, 1)])
 
 
+@case
+def a_group_that_is_deleted_and_created_again_has_none_of_its_old_locks(trial):
+    queue = trial.common().queue(3)
+    old = queue.session()
+    old.settle(old.take(3)[:1])
+    equal(sharing.delete_group(queue.server.ask, queue.group).ErrorCode, 0)
+    queue.member().join()
+    equal(counts(drain(queue, 3)), [(0, 1), (1, 1), (2, 1)])
+
+
 @full_case
 def an_answer_waits_for_the_disk_and_a_timeout_meanwhile_releases_nothing(trial):
     server = trial.server()

@@ -1,5 +1,6 @@
 """Share-partitions over logs with transactions, retention, compaction and old formats."""
 
+import random
 import struct
 import zlib
 
@@ -77,6 +78,40 @@ def read_committed_waits_for_an_open_transaction_and_passes_a_long_aborted_one(t
     start_waiting(session, acks_of(held))
     transaction.end(commits=False)
     equal(counts(session.receive().ok().deliveries), [(321, 1)])
+
+
+def fill_with_mixed_sizes(server):
+    """Returns the partitions of a new topic, its end, and its committed values."""
+    queue = server.queue(partitions=server.topic(1, {"segment.bytes": 1 << 20}))
+    chance, transaction, committed = random.Random(1), Transaction(queue, "mixed"), []
+    for size in (10, 100_000, 1500, 10, 10, 250_000, 20_000, 1300) * 2:
+        committed += [chance.randbytes(size) for _ in range(3)]
+        if chance.random() < 0.3:
+            transaction.write(bytes(size)).end(commits=False)
+        end = server.append(queue.partition, committed[-3:]) + 3
+    return queue.partitions, end, committed
+
+
+def check_mixed_sizes(server, partitions, end, committed):
+    for limits in ({}, {"MaxBytes": 310_000}, {"MaxRecords": 7, "ShareAcquireMode": 1}):
+        queue = server.queue(partitions=partitions, isolation_level="read_committed")
+        assert values(drain(queue, end, **limits)) == committed, limits
+
+
+@case
+def small_and_large_batches_arrive_whole_from_several_segments(trial):
+    server = trial.common()
+    check_mixed_sizes(server, *fill_with_mixed_sizes(server))
+
+
+@full_case
+def batches_arrive_whole_from_each_engine_before_and_after_a_restart(trial):
+    for engine, durability in (("auto", "device"), ("plain-file", "page-cache")):
+        server = trial.server(shards=4)
+        server.flags |= {"engine": engine, "durability": durability}
+        filled = fill_with_mixed_sizes(server.start())
+        check_mixed_sizes(server, *filled)
+        check_mixed_sizes(server.restart(), *filled)
 
 
 @case

@@ -12,7 +12,7 @@ def options():
     parser = cases.parser("share-tests", __doc__)
     parser.add_argument("--benchmark", action="store_true", help="only compare CPU time with Kafka")
     add = parser.add_argument_group("sizes of the benchmark").add_argument
-    add("--records", type=int, default=1_000_000, help="the records of a turn (1000000)")
+    add("--records", type=int, default=500_000, help="the records of a turn (500000)")
     add("--warm-up-s", type=int, default=90, help="the length of Kafka's warm-up (90)")
     add("--rounds", type=int, default=5, help="the turns of each broker (5)")
     return parser.parse_args()

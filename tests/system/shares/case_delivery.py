@@ -199,7 +199,7 @@ def by_duration_starts_at_the_first_record_that_is_young_enough(trial):
         equal(offsets(drain(queue, 6)), list(range(start, 6)))
 
 
-@case
+@full_case
 def extreme_limits_of_a_fetch_lose_no_record(trial):
     queue = trial.common().queue()
     session, taken = queue.session(), []

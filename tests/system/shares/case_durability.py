@@ -36,7 +36,7 @@ def a_kill_keeps_acknowledgements_and_forgets_locks(trial):
     equal(offsets(drain(latest, 3)), [2])
 
 
-@case
+@full_case
 def an_orderly_stop_answers_waiting_fetches_and_archives_nothing(trial):
     server = trial.server(shards=2).start()
     queue = server.queue(3, delivery_count_limit=2)
@@ -87,7 +87,7 @@ def a_reset_takes_effect_although_an_old_session_holds_records(trial):
     equal(counts(drain(queue, 4)), [(1, 1), (2, 1), (3, 1)])
 
 
-@case
+@full_case
 def a_reset_takes_effect_after_the_last_session_has_closed(trial):
     server = trial.common()
     queue = server.queue(3)

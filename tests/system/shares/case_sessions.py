@@ -125,7 +125,7 @@ def a_session_ends_only_with_the_connection_that_opened_it(trial):
     equal(counts(queue.session().poll()), [(2, 3)])
 
 
-@case
+@full_case
 def a_session_survives_when_its_connection_moves_among_four_shards(trial):
     server, page = trial.server(shards=4), f"127.0.0.1:{lib.free_port(1)}"
     server.flags |= {"http": page, "durability": "page-cache"}

@@ -110,7 +110,7 @@ pub(super) fn code(error: GroupError) -> ErrorCode {
         GroupError::UnsupportedVersion => ErrorCode::UnsupportedVersion,
         GroupError::UnstableOffsetCommit => ErrorCode::UnstableOffsetCommit,
         GroupError::ShareGroupBusy => ErrorCode::CoordinatorLoadInProgress,
-        GroupError::FencedStateEpoch => ErrorCode::FencedStateEpoch,
+        GroupError::FencedStateEpoch(_) => ErrorCode::FencedStateEpoch,
     }
 }
 

@@ -25,21 +25,21 @@ const REPORT_BACKOFF: Duration = Duration::from_secs(1);
 /// Starts a task of the coordinator of this partition. The task is given up when the coordinator
 /// moves or is loaded again, because a late Delete would remove its successor's state.
 pub fn on_effect(broker: &Rc<BrokerShard>, partition: PartitionId, task: Arc<StateTask>) {
-    let coordinator = move |broker: &BrokerShard| {
-        let store = &broker.coordinators.groups;
-        (store.leadership(partition), store.reloads(partition))
-    };
-    let (owner, broker) = (coordinator(broker), broker.clone());
+    let broker = broker.clone();
     runtime::spawn(async move {
+        let store = &broker.coordinators.groups;
         let replaced = async {
-            while coordinator(&broker) == owner {
+            // The reload may also have come while the task waited for its records to be durable.
+            while store.leadership(partition).is_some()
+                && store.look(partition, |it| it.awaits(&task)) == Some(true)
+            {
                 sleep(CHECK_INTERVAL).await;
             }
         };
         tokio::select! {
             biased;
             () = replaced => {}
-            () = run(&broker, partition, task) => {}
+            () = run(&broker, partition, task.clone()) => {}
         }
     });
 }
@@ -47,9 +47,10 @@ pub fn on_effect(broker: &Rc<BrokerShard>, partition: PartitionId, task: Arc<Sta
 async fn run(broker: &Rc<BrokerShard>, partition: PartitionId, task: Arc<StateTask>) {
     broker.served().await;
     let failed = change_state(broker, &task).await;
-    // A failure for a topic that was deleted meanwhile is no cause for a warning.
+    // The group repeats a fenced reset, and forgets a topic that was deleted meanwhile.
+    let mut failures = failed.iter().filter(|it| !matches!(it.1, GroupError::FencedStateEpoch(_)));
     let exists = |key: &ShareKey| broker.image().topic_by_id(key.topic).is_some();
-    if let Some((key, error)) = failed.iter().find(|(key, _)| exists(key)) {
+    if let Some((key, error)) = failures.find(|(key, _)| exists(key)) {
         let name = broker.partition_name((key.topic, key.partition));
         broker.complain(|| format!("share group {:?}, {name}: {error}", key.group));
     }
@@ -75,16 +76,21 @@ async fn change_state(
             (keys.clone(), share_state::delete(broker, keys.clone()).await)
         }
     };
-    let mut failed = BTreeMap::new();
+    let (mut failed, mut fenced) = (BTreeMap::new(), Vec::new());
+    let failure = |code: ErrorCode| GroupError::ShareStateFailed(code.name());
     for (key, outcome) in keys.into_iter().zip(outcomes) {
-        let error = match (outcome, &task.change) {
+        match (outcome, &task.change) {
             // A fenced partition has state that has outlived the group's records, and keeps it.
-            (Ok(()), _) | (Err(ErrorCode::FencedStateEpoch), StateChange::Initialize(_)) => {
-                continue;
+            (Ok(()), _) | (Err(ErrorCode::FencedStateEpoch), StateChange::Initialize(_)) => {}
+            (Err(ErrorCode::FencedStateEpoch), StateChange::Reset(_)) => fenced.push(key),
+            (Err(code), _) => {
+                failed.insert(key, failure(code));
             }
-            (Err(ErrorCode::FencedStateEpoch), _) => GroupError::FencedStateEpoch,
-            (Err(code), _) => GroupError::ShareStateFailed(code.name()),
-        };
+        }
+    }
+    let summaries = share_state::summarize(broker, fenced.clone()).await;
+    for (key, summary) in fenced.into_iter().zip(summaries) {
+        let error = summary.map_or_else(failure, |it| GroupError::FencedStateEpoch(it.state_epoch));
         failed.insert(key, error);
     }
     failed

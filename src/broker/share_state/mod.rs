@@ -143,6 +143,11 @@ async fn ask(
     let mut backoff = BACKOFF_MIN;
     loop {
         match attempt::ask(broker, key, operation.clone()).await {
+            // The first copy may still arrive, and would empty the state after the second. Only a
+            // higher state epoch fences it, so the caller has to try again.
+            Err(UNANSWERED) if matches!(operation, StateOperation::Initialize(_)) => {
+                return Err(ErrorCode::CoordinatorNotAvailable);
+            }
             Err(code) if is_retriable(broker, key, code) => {}
             outcome => return outcome,
         }

@@ -90,7 +90,7 @@ pub enum GroupError {
     /// A call to the share coordinator has failed with the named error.
     #[error("the share coordinator has failed with {0}; see the brokers' logs")]
     ShareStateFailed(&'static str),
-    /// The stored state is newer than the group's records.
+    /// The stored state has this epoch, and is newer than the group's records.
     #[error("the stored state is from an earlier group with this id; delete the offsets first")]
-    FencedStateEpoch,
+    FencedStateEpoch(i32),
 }

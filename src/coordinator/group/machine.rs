@@ -191,7 +191,7 @@ impl GroupCoordinator {
 
     fn take_record(&mut self, entry: Entry<'_>) -> Result<(), RecordError> {
         let key = match Key::decode(entry.key) {
-            Err(RecordError::Type(10..=15)) => return self.shares.replay(entry),
+            Err(RecordError::Type(10..=15)) => return self.replay_share(entry),
             Err(RecordError::Type(17..=23)) => return Ok(self.unserved.replay(entry)?),
             key => key?,
         };

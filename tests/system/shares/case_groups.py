@@ -84,6 +84,17 @@ def a_reset_fences_older_writes_and_sets_the_lag(trial):
 
 
 @case
+def a_recreated_group_fences_writes_for_the_deleted_one(trial):
+    queue = trial.common().queue(10)
+    key = queue.server.ask, queue.group, queue.partition
+    old_epoch = sharing.summarize_state(*key).StateEpoch
+    equal(sharing.delete_group(*key[:2]).ErrorCode, 0)
+    equal(reset(queue, {queue.partition: 2}), [0])
+    late = sharing.write_state(*key, StateEpoch=old_epoch, StartOffset=9)
+    equal((late.ErrorCode, offsets(queue)), (Error.FENCED_STATE_EPOCH, [(2, 8)]))
+
+
+@case
 def deleting_removes_the_state_and_frees_the_id(trial):
     queue = trial.common().queue()
     ask, group = queue.server.ask, queue.group
@@ -149,15 +160,18 @@ def a_member_that_joins_during_a_deletion_gets_state(trial):
             equal(member.leave().ErrorCode, 0)
 
 
-@full_case
-def state_that_has_outlived_its_group_is_kept_until_it_is_deleted(trial):
+@case
+def state_that_has_outlived_its_group_is_kept_until_a_reset(trial):
     queue = trial.common().queue(5)
     key = queue.server.ask, queue.group, queue.partition
     equal(sharing.delete_group(*key[:2]).ErrorCode, 0)
     equal(sharing.initialize_state(*key, StateEpoch=1000, StartOffset=3).ErrorCode, 0)
     queue.member().join().leave()
-    equal(reset(queue, {queue.partition: 0}), [Error.FENCED_STATE_EPOCH])
     equal(offsets(queue), [(3, 2)])
+    equal(reset(queue, {queue.partition: 1}), [0])
+    equal((offsets(queue), sharing.summarize_state(*key).StateEpoch), ([(1, 4)], 1001))
+    equal(sharing.initialize_state(*key, StateEpoch=2**31 - 1, StartOffset=3).ErrorCode, 0)
+    equal(reset(queue, {queue.partition: 0}), [Error.FENCED_STATE_EPOCH])
     sharing.delete_offsets(*key[:2], queue.topic)
     equal(reset(queue, {queue.partition: 0}), [0])
 

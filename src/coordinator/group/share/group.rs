@@ -14,7 +14,7 @@ use crate::format::group_records::{
 use crate::units::{PartitionId, TopicId};
 
 /// The epochs of a group that has no record of them, as in Kafka.
-const FIRST_EPOCH: i32 = 1;
+pub const FIRST_EPOCH: i32 = 1;
 
 /// The tombstones of a group without members. Kafka fails to load them in another order.
 pub const TOMBSTONES: [ShareGroupRecord; 3] = [

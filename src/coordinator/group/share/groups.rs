@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::coordinator::group::answer::Answer;
-use crate::coordinator::group::classic::Timer;
 use crate::coordinator::group::error::GroupError;
 use crate::coordinator::group::machine::{GroupCoordinator, GroupOutput};
-use crate::coordinator::group::share::group::{ShareGroup, TOMBSTONES, member_tombstones};
+use crate::coordinator::group::share::deleted::DeletedEpochs;
+use crate::coordinator::group::share::group::{FIRST_EPOCH, ShareGroup};
 use crate::coordinator::group::share::transition::Transition;
-use crate::coordinator::group::share::{ShareAnswer, ShareLimits, ShareRequest};
-use crate::coordinator::{Entry, Record, Ticket};
+use crate::coordinator::group::share::{ShareAnswer, ShareLimits, ShareRequest, StateTask};
+use crate::coordinator::{Entry, Ticket};
 use crate::format::group_records::{RecordError, ShareGroupRecord, TEXT_BYTES_MAX};
 use crate::units::Timestamp;
 
@@ -21,53 +21,35 @@ pub enum ShareTimer {
     Session(Arc<str>, Arc<str>),
     /// A group starts the task that is due.
     Retry(Arc<str>),
-    /// The tombstones of superseded groups are written.
-    Superseded,
 }
 
 #[derive(Debug)]
 pub struct ShareGroups {
     pub by_id: BTreeMap<Arc<str>, ShareGroup>,
     pub limits: ShareLimits,
-    /// The unwritten tombstones of groups whose ids belong to consumer groups.
-    superseded: Vec<Record>,
+    /// The groups whose ids belong to consumer groups. They get no tombstones, because Kafka fails
+    /// to load any record of a share group while a consumer group has its id.
+    hidden: BTreeMap<Arc<str>, ShareGroup>,
+    deleted: DeletedEpochs,
 }
 
 impl ShareGroups {
     pub fn new(limits: ShareLimits) -> ShareGroups {
-        ShareGroups { by_id: BTreeMap::new(), limits, superseded: Vec::new() }
+        ShareGroups {
+            by_id: BTreeMap::new(),
+            limits,
+            hidden: BTreeMap::new(),
+            deleted: DeletedEpochs::default(),
+        }
     }
 
     pub fn has(&self, id: &str) -> bool {
         self.by_id.contains_key(id)
     }
 
-    pub fn replay(&mut self, entry: Entry<'_>) -> Result<(), RecordError> {
-        let (id, record) = ShareGroupRecord::decode(entry.key, entry.value)?;
-        if entry.value.is_some() {
-            self.ensure(id);
-        }
-        if let Some(group) = self.by_id.get_mut(id) {
-            group.apply(record);
-            if !group.is_stored {
-                self.by_id.remove(id);
-            }
-        }
-        Ok(())
-    }
-
-    fn ensure(&mut self, id: &str) {
-        if !self.has(id) {
-            let id: Arc<str> = id.into();
-            self.by_id.insert(id.clone(), ShareGroup::new(id));
-        }
-    }
-
-    fn supersede(&mut self, id: &str) {
-        tracing::warn!("share group {id:?} is deleted, because a consumer group uses its id");
-        let group = self.by_id.remove(id).expect("the group was loaded");
-        let tombstones = group.members.keys().flat_map(member_tombstones).chain(TOMBSTONES);
-        self.superseded.extend(tombstones.map(|it| group.encode(&it)));
+    fn create(&mut self, id: &str, epoch: i32) {
+        let id: Arc<str> = id.into();
+        self.by_id.insert(id.clone(), ShareGroup { epoch, ..ShareGroup::new(id) });
     }
 }
 
@@ -78,27 +60,45 @@ impl Drop for ShareGroups {
 }
 
 impl GroupCoordinator {
-    /// Starts the timers. Writes wait for them, because a load must succeed on a full disk.
-    pub(crate) fn shares_loaded(&mut self, now: Timestamp, out: &mut GroupOutput) {
-        for id in Vec::from_iter(self.shares.by_id.keys().cloned()) {
-            // Releases without share groups let a consumer group take such an id.
-            if self.offsets.has_any(&id)
-                || self.groups.get(&id).is_some_and(|it| it.len() != 0)
-                || self.consumers.get(&id).is_some_and(|it| !it.is_empty())
+    /// Whether this coordinator has started the task, and still waits for its outcome.
+    pub fn awaits(&self, task: &Arc<StateTask>) -> bool {
+        let running = self.shares.by_id.get(&task.group).and_then(|it| it.running.as_ref());
+        running.is_some_and(|it| Arc::ptr_eq(&it.task, task))
+    }
+
+    pub(crate) fn replay_share(&mut self, entry: Entry<'_>) -> Result<(), RecordError> {
+        let (id, record) = ShareGroupRecord::decode(entry.key, entry.value)?;
+        if entry.value.is_some() {
+            // The id was free at this point, but replaying deleted offsets leaves an empty group.
+            if self.groups.get(id).is_some_and(|it| it.len() == 0 && !self.offsets.has_any(&it.id))
             {
-                self.shares.supersede(&id);
-                self.timers.start(Timer::Share(ShareTimer::Superseded), now, 0);
-                continue;
+                self.groups.remove(id);
             }
-            self.groups.remove(&id);
-            self.consumers.remove(&id);
-            self.share_transition(&id, now, out, |it| {
-                it.limits.charge(it.group);
-                for member in Vec::from_iter(it.group.members.keys().cloned()) {
-                    it.start_session(&member);
-                }
-                it.retry_after(0);
-            });
+            if !self.shares.has(id) {
+                self.shares.create(id, FIRST_EPOCH);
+            }
+        }
+        if let Some(group) = self.shares.by_id.get_mut(id) {
+            group.apply(record);
+            if !group.is_stored {
+                self.shares.deleted.insert(id, group.epoch);
+                self.shares.by_id.remove(id);
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn shares_loaded(&mut self, now: Timestamp, out: &mut GroupOutput) {
+        for (id, group) in std::mem::take(&mut self.shares.by_id) {
+            // Releases without share groups let a consumer group take such an id.
+            if self.has_consumer_group(&id) {
+                tracing::warn!(
+                    "share group {id:?} is not served; delete the consumer group that has its id"
+                );
+                self.shares.hidden.insert(id, group);
+            } else {
+                self.serve_share_group(group, now, out);
+            }
         }
     }
 
@@ -110,8 +110,10 @@ impl GroupCoordinator {
         now: Timestamp,
     ) -> GroupOutput {
         let mut out = GroupOutput::nothing();
-        if request.may_write() {
-            self.write_superseded(&mut out);
+        if !self.has_consumer_group(id)
+            && let Some(group) = self.shares.hidden.remove(id)
+        {
+            self.serve_share_group(group, now, &mut out);
         }
         let outcome = self.find_share_group(id, &request).and_then(|()| {
             self.share_transition(id, now, &mut out, |it| it.handle(ticket, request))
@@ -133,7 +135,6 @@ impl GroupCoordinator {
                 self.share_transition(&id, now, out, |it| it.remove_member(&member));
             }
             ShareTimer::Retry(id) => self.share_transition(&id, now, out, |it| it.start_due_task()),
-            ShareTimer::Superseded => self.write_superseded(out),
         }
     }
 
@@ -143,9 +144,21 @@ impl GroupCoordinator {
         }
     }
 
-    fn write_superseded(&mut self, out: &mut GroupOutput) {
-        let tombstones = std::mem::take(&mut self.shares.superseded);
-        self.write_all(out, tombstones);
+    /// Starts the timers. Writes wait for them, because a load must succeed on a full disk.
+    fn serve_share_group(&mut self, group: ShareGroup, now: Timestamp, out: &mut GroupOutput) {
+        let id = group.id.clone();
+        self.shares.by_id.insert(id.clone(), group);
+        self.share_transition(&id, now, out, |it| {
+            it.limits.charge(it.group);
+            for member in Vec::from_iter(it.group.members.keys().cloned()) {
+                it.start_session(&member);
+            }
+            it.retry_after(0);
+        });
+    }
+
+    fn has_consumer_group(&self, id: &str) -> bool {
+        self.groups.contains_key(id) || self.is_modern(id)
     }
 
     /// Succeeds if the group exists. A join or a reset creates it.
@@ -153,7 +166,7 @@ impl GroupCoordinator {
         if self.shares.has(id) {
             return Ok(());
         }
-        if self.groups.contains_key(id) || self.is_modern(id) || self.unserved.has(id) {
+        if self.has_consumer_group(id) || self.unserved.has(id) {
             return Err(GroupError::OtherKindOfGroup);
         }
         let joins = matches!(request, ShareRequest::Heartbeat(beat) if beat.joins());
@@ -166,7 +179,7 @@ impl GroupCoordinator {
         if self.settings.groups_max <= self.count() {
             return Err(GroupError::CoordinatorNotAvailable);
         }
-        self.shares.ensure(id);
+        self.shares.create(id, self.shares.deleted.get(id).unwrap_or(FIRST_EPOCH));
         Ok(())
     }
 
@@ -193,6 +206,10 @@ impl GroupCoordinator {
         let Transition { group, limits, records, .. } = transition;
         if !group.is_stored {
             limits.release(group);
+            // Without records, this is a group whose first request was refused.
+            if !records.is_empty() {
+                self.shares.deleted.insert(id, group.epoch);
+            }
             self.shares.by_id.remove(id);
         } else if !records.is_empty() {
             limits.charge(group);

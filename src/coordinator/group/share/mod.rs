@@ -23,6 +23,8 @@ mod tasks;
 
 mod admin;
 
+mod deleted;
+
 mod groups;
 
 pub use group::ShareMember;

@@ -19,10 +19,13 @@ use crate::units::Offset;
 const RETRY_MIN_MS: i64 = 1_000;
 const RETRY_MAX_MS: i64 = 30_000;
 
+/// A reset overtakes no higher state epoch than this, so that the group never runs out of epochs.
+const OVERTAKEN_EPOCH_MAX: i32 = i32::MAX / 2;
+
 /// A task in flight.
 #[derive(Debug)]
 pub struct Running {
-    task: Arc<StateTask>,
+    pub task: Arc<StateTask>,
     /// The request that is answered when the task ends.
     pub waiting: Option<Waiting>,
 }
@@ -64,6 +67,12 @@ impl Transition<'_> {
     /// Takes the outcome of a task. A repeated report, or one from before a reload, is ignored.
     pub fn finish_task(&mut self, task: &StateTask, mut failed: BTreeMap<ShareKey, GroupError>) {
         let Some(running) = self.group.running.take_if(|it| *it.task == *task) else { return };
+        if let Some(stored) = highest_fencing_epoch(&failed)
+            && (self.group.epoch..=OVERTAKEN_EPOCH_MAX).contains(&stored)
+        {
+            self.write_epoch(stored + 1);
+            return self.start_task(task.change.clone(), running.waiting);
+        }
         let mut topics = self.group.topics.clone();
         match &task.change {
             StateChange::Initialize(starts) | StateChange::Reset(starts) => {
@@ -149,4 +158,13 @@ impl Transition<'_> {
         }
         (starts, refusal)
     }
+}
+
+/// Only a reset fails in this way, on state that has outlived the group's records.
+fn highest_fencing_epoch(failed: &BTreeMap<ShareKey, GroupError>) -> Option<i32> {
+    let epochs = failed.values().filter_map(|error| match error {
+        GroupError::FencedStateEpoch(stored) => Some(*stored),
+        _ => None,
+    });
+    epochs.max()
 }

@@ -6,7 +6,7 @@ use crate::coordinator::group::classic::Timer;
 use crate::coordinator::group::consumer::hash;
 use crate::coordinator::group::machine::GroupOutput;
 use crate::coordinator::group::settings::GroupSettings;
-use crate::coordinator::group::share::group::ShareGroup;
+use crate::coordinator::group::share::group::{FIRST_EPOCH, ShareGroup};
 use crate::coordinator::group::share::limits::{Headroom, ShareLimits};
 use crate::coordinator::group::topics::Topics;
 use crate::coordinator::{Record, Timers};
@@ -37,9 +37,30 @@ impl Transition<'_> {
     pub fn raise_epoch(&mut self) {
         self.group.assigned_version = None;
         if self.group.epoch == self.old_epoch {
-            let epoch = ShareEpoch { epoch: self.old_epoch.saturating_add(1), hash: self.hash() };
-            self.write(ShareGroupRecord::Epoch(Some(epoch)));
+            if self.old_epoch == FIRST_EPOCH {
+                self.list_remaining_partitions();
+            }
+            self.write_epoch(self.old_epoch.saturating_add(1));
         }
+    }
+
+    pub fn write_epoch(&mut self, epoch: i32) {
+        self.write(ShareGroupRecord::Epoch(Some(ShareEpoch { epoch, hash: self.hash() })));
+    }
+
+    /// A group that Kafka has created by a reset has no epoch yet, and lists only the partitions
+    /// that were reset. The others must not count as added later.
+    fn list_remaining_partitions(&mut self) {
+        let (mut topics, mut headroom) = (self.group.topics.clone(), self.headroom());
+        for (id, topic) in topics.iter_mut().filter(|(_, it)| !it.is_deleting) {
+            if let Some((name, count)) = self.topics.by_id(*id)
+                && headroom.reserve_topic(*id, name, count).is_ok()
+            {
+                let rest = (0..count.cast_signed()).filter(|it| !topic.initialized.contains(it));
+                topic.initializing.extend(rest);
+            }
+        }
+        self.write_topics(topics);
     }
 
     pub fn hash(&self) -> i64 {

@@ -5,13 +5,14 @@ use std::sync::atomic::Ordering;
 
 use super::members::Consumer;
 use super::world::{GROUP, Logged, World, identity};
-use crate::coordinator::Ticket;
 use crate::coordinator::group::answer::Beat;
 use crate::coordinator::group::share::{
     MEMBER_BYTES, ShareAnswer, ShareHeartbeat, ShareRequest, StartOffset, StateChange, StateTask,
 };
 use crate::coordinator::group::{Answer, GroupError, GroupSettings, Request};
 use crate::coordinator::share::ShareKey;
+use crate::coordinator::{Origin, Record, Ticket};
+use crate::format::group_records::{ShareGroupRecord, ShareTopic};
 use crate::units::{Offset, PartitionId};
 
 pub const FAILURE: GroupError = GroupError::ShareStateFailed("COORDINATOR_NOT_AVAILABLE");
@@ -139,8 +140,10 @@ fn a_failed_or_lost_initialization_is_repeated_with_a_higher_epoch() {
     assert_eq!((world.share_join("a"), world.task.is_some()), (Ok(vec![0]), false));
     world.wait(1_000);
     let lost = world.task.clone().expect("a retry");
+    assert!(world.machine.awaits(&lost));
     world.restart();
     world.wait(1);
+    assert!(!world.machine.awaits(&lost));
     world.ask_share(ShareRequest::Finished(lost.clone(), BTreeMap::new())).expect("ignored");
     assert_eq!(world.share_join("a"), Ok(vec![0]));
     let last = world.finish(&[]);
@@ -207,15 +210,67 @@ fn a_share_group_keeps_its_id_until_it_is_deleted() {
 }
 
 #[test]
-fn a_consumer_group_that_has_taken_the_id_of_a_share_group_keeps_it() {
-    let (mut world, mut consumers) = (joining(1), World::new());
-    assert_eq!(consumers.commit(identity("", -1), 5), Ok(()));
-    world.log.append(&mut consumers.log);
-    for _ in 0..2 {
+fn a_consumer_group_that_has_taken_the_id_hides_the_share_group_until_it_is_deleted() {
+    for offset in [Some(5), None] {
+        let (mut world, mut consumers) = (emptied(), World::new());
+        match offset {
+            Some(offset) => assert_eq!(consumers.commit(identity("", -1), offset), Ok(())),
+            None => drop(consumers.new_id()),
+        }
+        world.log.append(&mut consumers.log);
+        let written = world.log.len();
         world.restart();
         world.wait(1);
-        assert_eq!((world.fetch(false), world.machine.count()), (Ok(Some(5)), 1));
-        assert_eq!(world.tombstone_types(), [14, 13, 10, 12, 15, 11]);
+        assert_eq!(world.share_join("a"), Err(GroupError::OtherKindOfGroup));
+        assert_eq!((world.fetch(false), world.machine.count()), (Ok(offset), 1));
+        assert_eq!(world.log.len(), written);
+        world.ask(Request::Delete(GROUP.to_owned()));
+        assert_eq!(world.tombstone_types().last(), Some(&2));
+        assert_eq!(world.share_join("a"), Ok(vec![0, 1]));
+        world.restart();
+        assert_eq!(world.share_join("a"), Ok(vec![0, 1]));
+    }
+}
+
+#[test]
+fn deleted_offsets_do_not_hide_a_later_share_group() {
+    let (mut world, mut consumers) = (emptied(), World::new());
+    assert_eq!(consumers.commit(identity("", -1), 5), Ok(()));
+    consumers.ask(Request::Delete(GROUP.to_owned()));
+    consumers.log.pop().expect("the group's own tombstone");
+    world.log = [consumers.log, world.log].concat();
+    world.restart();
+    assert_eq!(world.share_join("a"), Ok(vec![0, 1]));
+}
+
+#[test]
+fn partitions_that_kafkas_first_reset_left_out_follow_the_groups_setting() {
+    let mut world = World::new();
+    world.set_topic("jobs", 2);
+    let topic =
+        ShareTopic { name: "jobs".into(), initialized: [0].into(), ..ShareTopic::default() };
+    let id = world.topic_id("jobs").expect("the topic exists");
+    let topics = ShareGroupRecord::Topics(Some([(id, topic)].into()));
+    let record = Record { key: topics.key(GROUP), value: topics.value() };
+    world.log.push(Logged::Record(record, Origin::Own));
+    for _ in 0..2 {
+        world.restart();
+        assert_eq!(world.share_join("a"), Ok(vec![0]));
+        assert_eq!(world.finish(&[1]).change, initialize(&world, 1, None));
+    }
+}
+
+#[test]
+fn a_recreated_group_continues_the_epochs_of_the_deleted_one() {
+    let mut world = emptied();
+    for restarts in [false, true] {
+        world.send_share(ShareRequest::Delete);
+        let deletion = world.finish(&[]);
+        if restarts {
+            world.restart();
+        }
+        world.send_share(ShareRequest::Reset(vec![world.start_offset("jobs", 0, Some(7))]));
+        assert_eq!(world.finish(&[]).epoch, deletion.epoch + 1);
     }
 }
 

@@ -8,7 +8,9 @@ use std::time::Instant;
 
 use crate::format::batch::RecordBatch;
 use crate::log::recovery::ReplicaOpening;
-use crate::log::{AppendError, OpenOptions, Opening, PartitionLog, RecoveryReport, ReplicateError};
+use crate::log::{
+    AppendError, LogState, OpenOptions, Opening, PartitionLog, RecoveryReport, ReplicateError,
+};
 use crate::shard::engine::{Engine, PartitionSpec, now};
 use crate::shard::error::EngineError;
 use crate::shard::partition::{HighWatermarkWait, Partition, PartitionCell, Term};
@@ -95,6 +97,24 @@ impl Partition {
     /// Takes the leader's log start, as far as the high watermark allows.
     pub fn follow_log_start(&self, offset: Offset) {
         self.cell.log_mut().follow_log_start(offset);
+    }
+
+    /// Makes the stored records durable, in the page-cache tier too. Returns `false` if the log
+    /// stops serving or is truncated first. It polls, so it suits only rare events.
+    pub async fn sync_stored(&self) -> bool {
+        const LOOK_EVERY: std::time::Duration = std::time::Duration::from_millis(10);
+        let end = self.stored_end();
+        while self.cursors().durable_end < end {
+            if self.core.is_stopped()
+                || self.state() != LogState::Serving
+                || self.stored_end() < end
+            {
+                return false;
+            }
+            self.core.change(&self.cell, |log| log.sync_segments());
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+        true
     }
 
     /// Another broker leads the partition in `epoch`, so this one [resigns](Partition::resign).

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::broker::coordinator_routing::{SHARE_STATE, internal_topic};
+use crate::broker::coordinator_routing::{SHARE_STATE, internal_topic, locate};
 use crate::broker::coordinators::Kind;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::broker_calls::Group;
@@ -40,11 +40,17 @@ pub async fn ask_here(
     key: &ShareKey,
     operation: StateOperation,
 ) -> StateOutcome {
+    let (text, initializes) = (key.to_string(), matches!(operation, StateOperation::Initialize(_)));
     let request = StateRequest::Operate(key.clone(), operation);
-    let answer = SHARE_STATE.ask(broker, &key.to_string(), request).await?;
+    let answer = SHARE_STATE.ask(broker, &text, request).await?;
+    // The group is about to store that this state exists. In the page-cache tier a power cut could
+    // keep that record and lose this one, which would stop the queue until it is reset.
+    if initializes && answer.is_ok() {
+        sync(broker, &text).await?;
+    }
     let full = |why: &str| {
         let partition = || broker.partition_name((key.topic, key.partition));
-        broker.mention(|| {
+        broker.complain(|| {
             format!("share group {:?} is held up in {}: {why}", key.group, partition())
         });
         ErrorCode::PolicyViolation
@@ -59,7 +65,7 @@ pub async fn ask_here(
         ),
         StateError::TooManyRanges => full(
             "its share coordinator has too many ranges of unfinished records; delete unused share \
-             groups, or lower share.partition.max.record.locks",
+             groups, raise the memory budget, or lower share.partition.max.record.locks",
         ),
     })
 }
@@ -78,6 +84,14 @@ pub(super) async fn ask(
         Some(remote) => Box::pin(remote.ask(broker, key, operation)).await,
         None => ask_here(broker, key, operation).await,
     }
+}
+
+async fn sync(broker: &BrokerShard, key: &str) -> Result<(), ErrorCode> {
+    let location = locate(broker, Kind::ShareState, key)?;
+    let synced = broker.peers.ask(location.shard, move |broker| async move {
+        broker.open_partition(location.topic, location.partition)?.sync_stored().await.then_some(())
+    });
+    synced.await.ok().flatten().ok_or(ErrorCode::CoordinatorNotAvailable)
 }
 
 impl Remote {

@@ -128,9 +128,15 @@ async fn ask_all(
     operations: Vec<(ShareKey, StateOperation)>,
 ) -> Vec<StateOutcome> {
     let (mut outcomes, until) = (Vec::new(), Instant::now() + RETRY_FOR);
+    let unavailable: StateOutcome = Err(ErrorCode::CoordinatorNotAvailable);
     for some in operations.chunks(IN_FLIGHT_MAX) {
         outcomes.extend(join_all(some.iter().map(|(key, it)| ask(broker, key, it, until))).await);
+        // A coordinator that stalls would cost each further chunk its timeout.
+        if outcomes[outcomes.len() - some.len()..].contains(&unavailable) {
+            break;
+        }
     }
+    outcomes.resize(operations.len(), unavailable);
     outcomes
 }
 
@@ -180,7 +186,7 @@ async fn ensure_topic(broker: &Rc<BrokerShard>) -> Result<(), ErrorCode> {
     if !broker.is_member() {
         return ensure_internal_topic(broker, Kind::ShareState).await.map(drop).map_err(
             |refusal| {
-                broker.mention(|| format!("share groups get no records: {}", refusal.message));
+                broker.complain(|| format!("share groups get no records: {}", refusal.message));
                 refusal.code
             },
         );

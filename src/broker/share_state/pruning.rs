@@ -24,9 +24,6 @@ const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// An active segment of this size is rolled, so that the pruned records leave the disk.
 const ROLL_BYTES_MIN: ByteCount = ByteCount(1 << 20);
 
-/// The interval between checks whether the snapshots are synced.
-const SYNC_LOOK_EVERY: Duration = Duration::from_millis(20);
-
 /// The shard's task, which ends with its engine.
 pub async fn run(broker: Rc<BrokerShard>) {
     broker.served().await;
@@ -59,6 +56,10 @@ async fn prune(broker: &BrokerShard, id: PartitionId, is_due: bool) -> Option<()
     let (start, end) = (log.cursors().log_start, log.cursors().next);
     let is_wanted = store.look(id, |it| {
         let surplus = (end - start).saturating_sub(u64_of(it.count()));
+        // After a loss of metadata, a missing topic may come back.
+        if core.background.keeps_all(now()) && it.has_deleted_topics() {
+            return false;
+        }
         SURPLUS_RECORDS_MAX <= surplus || is_due && (0 < surplus || it.has_deleted_topics())
     })?;
     if !is_wanted || !may_go_on() {
@@ -68,12 +69,7 @@ async fn prune(broker: &BrokerShard, id: PartitionId, is_due: bool) -> Option<()
     store.ask_partition(id, StateRequest::SnapshotAll).await.ok()?.ok()?;
     // In the page-cache tier a power cut could keep the new log start and lose the snapshots. That
     // would take all state, and not only the last acknowledgements.
-    let committed = log.cursors().high_watermark;
-    while may_go_on() && log.cursors().durable_end < committed {
-        core.change(&log.cell, |it| it.sync_segments());
-        sleep(SYNC_LOOK_EVERY).await;
-    }
-    may_go_on().then(|| log.advance_log_start(end).ok())?
+    (log.sync_stored().await && may_go_on()).then(|| log.advance_log_start(end).ok())?
 }
 
 fn roll_if_large(broker: &BrokerShard, log: &Partition) {

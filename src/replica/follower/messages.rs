@@ -230,4 +230,6 @@ pub struct Append {
     pub log_start: Offset,
     /// What to tell the [`Throttle`](super::Throttle).
     pub throttled_bytes: ByteCount,
+    /// Whether the log reaches the leader's high watermark with these batches.
+    pub is_caught_up: bool,
 }

@@ -105,6 +105,7 @@ fn of_records(row: Row, Asked { facts, ends, is_first }: Asked) -> Reaction {
         restart_at,
         batches,
         high_watermark,
+        is_caught_up: theirs <= next,
         log_start: row.log_start.unwrap_or_default().min(high_watermark),
         throttled_bytes: if facts.is_throttled { bytes } else { ByteCount(0) },
     };

@@ -44,13 +44,15 @@ pub(super) async fn run(driver: Rc<Driver>) {
     }
 }
 
-/// The read-only replicas that another broker leads.
+/// The read-only replicas that another broker leads. Those of share state are left out, because
+/// they lack the snapshots that replace their records.
 fn by_leader(driver: &Driver) -> BTreeMap<BrokerId, Vec<Key>> {
     let (broker, mut all) = (&driver.broker, BTreeMap::<_, Vec<_>>::new());
     let image = broker.image();
     for key in broker.engine.suspects().iter().map(|it| (it.topic, it.partition)) {
         let leader = || image.topic_by_id(key.0)?.registration(key.1)?.leader();
-        let leader = read_only(driver, key).and_then(|_| leader());
+        let leader =
+            read_only(driver, key).filter(|_| !driver.is_share_state(key)).and_then(|_| leader());
         if let Some(leader) = leader.filter(|it| *it != broker.shared.node) {
             all.entry(leader).or_default().push(key);
         }

@@ -23,6 +23,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::broker::control::roles;
+use crate::broker::coordinators::Kind;
 use crate::broker::metadata::image::Image;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::membership::Membership;
@@ -115,6 +116,10 @@ impl Driver {
         let throttle = self.has_rate.get().then(|| self.membership.throttle());
         let throttled_until = throttle.and_then(|mut it| it.exceeded_until(now));
         Moment { now, broker_epoch: self.membership.broker_epoch(), throttled_until }
+    }
+
+    fn is_share_state(&self, (topic, _): Key) -> bool {
+        self.broker.image().topic(Kind::ShareState.topic_name()).is_some_and(|it| it.id == topic)
     }
 }
 

@@ -25,6 +25,13 @@ fn start(driver: &Rc<Driver>, Task { ticket, action }: Task) {
     };
     let key = ticket.key;
     match action {
+        Action::Append(append)
+            if append.restart_at.is_none()
+                && partition.cursors().log_start < append.log_start
+                && driver.is_share_state(key) =>
+        {
+            spawn(driver, ticket, store_and_prune(driver, partition, append));
+        }
         Action::Append(append) if append.batches.is_empty() => {
             partition.follow_high_watermark(append.high_watermark);
             partition.follow_log_start(append.log_start);
@@ -60,6 +67,30 @@ fn store(
         waiting.await.map_err(|error| error.replica_message())?;
         // A log start inside these batches had to wait for the high watermark.
         partition.follow_log_start(log_start);
+        Ok(())
+    }
+}
+
+/// Share state needs the snapshots that the leader wrote before it moved its log start. A replica
+/// keeps the earlier records until those snapshots are durable here, because it may become leader.
+fn store_and_prune(
+    driver: &Driver,
+    partition: Partition,
+    append: Append,
+) -> impl Future<Output = Result<(), String>> + use<> {
+    let Append { high_watermark, log_start, is_caught_up, .. } = append;
+    let stored = (!append.batches.is_empty())
+        .then(|| store(driver, partition.clone(), Append { log_start: Offset(0), ..append }));
+    if stored.is_none() {
+        partition.follow_high_watermark(high_watermark);
+    }
+    async move {
+        if let Some(stored) = stored {
+            stored.await?;
+        }
+        if is_caught_up && partition.sync_stored().await {
+            partition.follow_log_start(log_start);
+        }
         Ok(())
     }
 }

@@ -30,7 +30,10 @@ pub const SHARE_STATES_MAX: usize = 20_000;
 /// A share-partition counts once more for every so many bytes of its group's name.
 const NAME_BYTES_PER_STATE: usize = 512;
 
-/// A coordinator has room for one largest state, and so many ranges for each state that it allows.
+/// A coordinator has room for the ranges of one wholly fragmented window of the usual maximum size.
+const RANGES_MIN: usize = 4096;
+
+/// It has room for so many more ranges for each share-partition that it allows.
 const RANGES_PER_STATE: usize = 8;
 
 /// The settings of a share coordinator, and the topics that exist.
@@ -105,7 +108,7 @@ impl ShareCoordinator {
 
     /// Whether a state is left of a topic that was deleted while this coordinator could not write.
     pub fn has_deleted_topics(&self) -> bool {
-        self.states.keys().any(|key| self.check_partition(key).is_err())
+        self.states.keys().any(|key| !self.has_topic(key))
     }
 
     fn operate(
@@ -180,11 +183,16 @@ impl ShareCoordinator {
     /// A state may always keep its size or stay small, so a full coordinator can drain, and the
     /// fragmented states of some groups do not stop the other groups.
     fn check_ranges(&self, state: &KeyState, change: &StoredState) -> Result<(), StateError> {
-        let all_max = STATE_RANGES_MAX + RANGES_PER_STATE * self.context.states_max;
+        let all_max = RANGES_MIN + RANGES_PER_STATE * self.context.states_max;
         let (own, free) = (state.range_count(), all_max.saturating_sub(self.ranges));
         let own_max = (own + free).clamp(RANGES_PER_STATE, STATE_RANGES_MAX).max(own);
         let fits = change.batches.len() <= STATE_RANGES_MAX && state.fits(change, own_max);
         fits.then_some(()).ok_or(StateError::TooManyRanges)
+    }
+
+    /// A partition that a loss of metadata has taken may be added again, so only its topic counts.
+    fn has_topic(&self, key: &ShareKey) -> bool {
+        self.context.topics.by_id(key.topic).is_some()
     }
 
     fn check_partition(&self, key: &ShareKey) -> Result<(), StateError> {
@@ -201,7 +209,7 @@ impl ShareCoordinator {
 
     fn snapshot_all(&mut self, now: Timestamp, output: &mut StateOutput) {
         for key in Vec::from_iter(self.states.keys().cloned()) {
-            let snapshot = self.check_partition(&key).map(|()| self.states[&key].snapshot(now));
+            let snapshot = self.has_topic(&key).then(|| self.states[&key].snapshot(now));
             self.write(&key, &snapshot.unwrap_or(ShareRecord::Tombstone), output);
         }
     }

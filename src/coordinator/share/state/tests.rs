@@ -186,8 +186,10 @@ fn a_snapshot_follows_so_many_updates_across_reloads() {
 fn the_state_of_a_deleted_topic_goes_at_once_or_with_the_next_pruning() {
     let mut world = World::new(500, 9);
     world.ok(&key(0), initialize(1, None));
-    world.ok(&ShareKey { topic: TopicId([1; 16]), ..key(0) }, initialize(1, None));
+    world.ok(&ShareKey { topic: TopicId([1; 16]), ..key(2) }, initialize(1, None));
     world.handle(StateRequest::TopicsDeleted([TOPIC].into())).expect("it is never refused");
+    world.machine.context.topics = Arc::new(Partitions(1));
+    world.snapshot_all();
     world.reload();
     assert_eq!((world.machine.count(), world.machine.has_deleted_topics()), (1, false));
     world.machine.context.topics = Arc::new(Partitions(0));
@@ -213,7 +215,7 @@ fn a_full_coordinator_refuses_only_new_states() {
 
 #[test]
 fn the_largest_state_fits_a_batch_and_can_shrink_but_not_grow() {
-    let mut world = World::new(500, 65);
+    let mut world = World::new(500, (STATE_RANGES_MAX - RANGES_MIN) / RANGES_PER_STATE + 65);
     let large = ShareKey { group: "g".repeat(TEXT_BYTES_MAX).into(), ..key(0) };
     let apart = |count: usize| {
         Vec::from_iter((1..).take(count).map(|it: u64| batch(2 * it..2 * it + 1, Archived, 1)))

@@ -164,9 +164,17 @@ impl Tracker {
             };
             self.found.insert(key, found);
         });
+        for (group, _) in &survey.share_groups {
+            for topic in &group.topics {
+                let keys = topic
+                    .unanswered
+                    .iter()
+                    .map(|it| (group.group.clone(), topic.topic.clone(), *it));
+                self.found.extend(keys.filter_map(|it| before.remove_entry(&it)));
+            }
+        }
         // The others are deleted, unless this survey lacks groups.
-        let loading = survey.coordinators_loading() + survey.share_coordinators_loading();
-        if loading != 0 || survey.shards.iter().any(|it| !it.is_up) {
+        if survey.coordinators_loading() != 0 || survey.shards.iter().any(|it| !it.is_up) {
             self.found.append(&mut before);
         }
         news

@@ -5,6 +5,7 @@
 use std::collections::HashMap;
 
 use crate::broker::coordinators::Kind;
+use crate::broker::metadata::registration::Role;
 use crate::coordinator::group::progress::{Progress, TopicProgress};
 use crate::coordinator::share::ShareKey;
 use crate::monitor::census::State;
@@ -104,12 +105,14 @@ impl<'a> GroupLag<'a> {
         let image = &survey.newest()?.image;
         for one in partitions {
             one.is_subscribed = one.member.take().is_some();
-            one.holder = image.topic(one.topic).and_then(|topic| {
-                let partition = PartitionId(one.number.unsigned_abs());
+            let partition = PartitionId(one.number.unsigned_abs());
+            if let Some(topic) = image.topic(one.topic)
+                && image.role(topic, partition, survey.shared.node) == Role::Leader
+            {
                 let key = ShareKey { group: group.clone(), topic: topic.id, partition };
-                slow_records::holder(survey, &key, now)
-            });
-            one.is_held_up = one.holder.is_some();
+                one.holder = slow_records::holder(survey, &key, now);
+                one.is_held_up = Some(one.holder.is_some());
+            }
         }
         let assigned = readers.iter().map(|it| it.assigned.iter().map(|it| it.1.len()).sum());
         let config = image.share_config(&survey.shared.config.coordinators.shares, group);
@@ -133,7 +136,8 @@ impl<'a> TopicLag<'a> {
     }
 
     fn add_to(&self, all: &mut Vec<Partition<'a>>, now: Timestamp) {
-        let TopicProgress { is_subscribed, committed, committed_at, .. } = self.progress;
+        let TopicProgress { is_subscribed, committed, committed_at, unanswered, .. } =
+            self.progress;
         let partition = |row: &'a Row<'a>, at: Option<usize>| Partition {
             is_subscribed: *is_subscribed,
             committed: at.map(|at| committed[at].1.to_wire()),
@@ -141,6 +145,8 @@ impl<'a> TopicLag<'a> {
             commit_age_ms: at
                 .and_then(|at| committed_at.get(at))
                 .map(|it| now.0.saturating_sub(it.0).max(0)),
+            // Without its state, a share group would seem to stand at the log start.
+            log: partition_of(row).log.filter(|_| unanswered.binary_search(&row.number).is_err()),
             ..partition_of(row)
         };
         let rows = self.rows;

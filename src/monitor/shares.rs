@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use tokio::time::{Instant, timeout_at};
 
 use crate::broker::coordinators::Kind;
 use crate::broker::metadata::image::Image;
@@ -22,10 +23,13 @@ use crate::monitor::census::Pace;
 use crate::monitor::exposition::{Exposition, Labels};
 use crate::monitor::slow_records;
 use crate::monitor::survey::Survey;
-use crate::units::PartitionId;
+use crate::units::BrokerId;
 
 /// The wait for other brokers. It is a part of the time that a survey waits for the shard.
 const PATIENCE: Duration = Duration::from_millis(800);
+
+/// A shard's calls that are under way to one broker. Acknowledgements wait in the same queue.
+const CALLS_PER_BROKER_MAX: usize = 4;
 
 const OUTCOMES: [&str; 5] = ["accepted", "released", "rejected", "expired", "exhausted"];
 
@@ -104,7 +108,7 @@ pub fn write(out: &mut Exposition, survey: &Survey) {
     });
 }
 
-/// Asks each share coordinator separately, so that a silent one costs only its own states.
+/// Asks each broker separately, so that a silent one costs only its own states.
 async fn remote_states(
     broker: &Rc<BrokerShard>,
     groups: &[ShareProgress],
@@ -114,21 +118,36 @@ async fn remote_states(
     let Some(topic) = topic.filter(|it| image.is_of_cluster() && it.partition_count() != 0) else {
         return Vec::new();
     };
-    let mut by_coordinator = BTreeMap::<PartitionId, Vec<ShareKey>>::new();
+    let mut by_broker = BTreeMap::<BrokerId, Vec<ShareKey>>::new();
     for key in groups.iter().flat_map(|it| &it.partitions) {
         let number = partition_for(&key.to_string(), topic.partition_count());
         let leader = topic.registration(number).and_then(|it| it.leader());
-        if leader.is_some_and(|it| it != broker.shared.node) {
-            by_coordinator.entry(number).or_default().push(key.clone());
+        if let Some(leader) = leader.filter(|it| *it != broker.shared.node) {
+            by_broker.entry(leader).or_default().push(key.clone());
         }
     }
-    let calls = by_coordinator.into_values().map(|keys| async move {
-        let answer =
-            tokio::time::timeout(PATIENCE, share_state::summarize(broker, keys.clone())).await;
-        keys.into_iter().zip(answer.unwrap_or_default())
-    });
-    let answers = join_all(calls).await.into_iter().flatten();
-    answers.filter_map(|(key, state)| Some((key, state.ok()?))).collect()
+    let (mut calls, until) = (Vec::new(), Instant::now() + PATIENCE);
+    for keys in by_broker.values() {
+        let parts = keys.chunks(keys.len().div_ceil(CALLS_PER_BROKER_MAX));
+        calls.extend(parts.map(|it| summarize_until(broker, it, until)));
+    }
+    join_all(calls).await.concat()
+}
+
+/// Asks for one group after another, since a request has only one. Returns the answers in time.
+async fn summarize_until(
+    broker: &Rc<BrokerShard>,
+    keys: &[ShareKey],
+    until: Instant,
+) -> Vec<(ShareKey, StateSummary)> {
+    let mut states = Vec::new();
+    for keys in keys.chunk_by(|one, next| one.group == next.group) {
+        let call = share_state::summarize(broker, keys.to_vec());
+        let Ok(answers) = timeout_at(until, call).await else { break };
+        states
+            .extend(keys.iter().zip(answers).filter_map(|(key, it)| Some((key.clone(), it.ok()?))));
+    }
+    states
 }
 
 fn progress(
@@ -143,6 +162,8 @@ fn progress(
             Some(((key.partition, state.start?), u32::try_from(state.done_count).unwrap_or(0)))
         });
         let (committed, done) = known.unzip();
+        let unanswered =
+            keys.iter().filter(|it| !states.contains_key(it)).map(|it| it.partition).collect();
         // As in a subscribed topic, a partition without a start offset makes the lag incomplete.
         Some(TopicProgress {
             topic,
@@ -150,6 +171,7 @@ fn progress(
             committed,
             committed_at: Vec::new(),
             done,
+            unanswered,
         })
     };
     let topics = group.partitions.chunk_by(|one, next| one.topic == next.topic);

@@ -22,7 +22,7 @@ pub fn of_shard(broker: &BrokerShard) -> Vec<HeldUp> {
     let (mut all, now) = (broker.held_up_shares(), now());
     all.retain(|it| {
         let config = broker.share_config(&it.key.group);
-        is_slow_record(&config, it.done.into(), now.0 - it.quiet_since.0)
+        is_slow_record(it.window, it.done.into(), now.0 - it.quiet_since.0)
             || i64::from(config.lock_duration_ms) < now.0 - it.since.0
     });
     all

@@ -18,7 +18,7 @@ use crate::broker::control::leftovers;
 use crate::broker::control::metadata_log::{MetadataError, MetadataLog, formatted_users};
 use crate::broker::listeners::first_user;
 use crate::broker::metadata::errors::Refusal;
-use crate::broker::metadata::features::{FEATURES, METADATA_VERSION};
+use crate::broker::metadata::features::{FEATURES, METADATA_VERSION, SHARE_VERSION, SHARES_SINCE};
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::metadata::new_topics::{self, NewTopic};
 use crate::broker::state::commands::{
@@ -197,7 +197,9 @@ impl Controller {
     /// who may log in.
     async fn raise_features(&mut self) -> Result<(), MetadataError> {
         let is_missing = |name: &str| self.log.image().feature(name).is_none();
-        let missing = FEATURES.into_iter().filter(|(name, _)| is_missing(name));
+        let is_old = self.log.image().feature(METADATA_VERSION).is_some_and(|it| it < SHARES_SINCE);
+        let known = FEATURES.into_iter().filter(|(name, _)| !(is_old && *name == SHARE_VERSION));
+        let missing = known.filter(|(name, _)| is_missing(name));
         let record =
             |(name, level)| MetadataRecord::FeatureLevel { name: str::to_owned(name), level };
         let (shared, mut records) = (&self.broker.shared, Vec::from_iter(missing.map(record)));

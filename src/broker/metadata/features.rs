@@ -25,6 +25,9 @@ pub const SHARE_VERSION: &str = "share.version";
 /// The level of Kafka 4.3.
 pub const SHARE_VERSION_LEVEL: i16 = 1;
 
+/// The `metadata.version` of Kafka 4.1. An older Kafka refuses a log that has `share.version`.
+pub const SHARES_SINCE: i16 = 27;
+
 /// What a new cluster of Kafka 4.3 has; what is missing is added at the start.
 pub const FEATURES: [(&str, i16); 4] = [
     (METADATA_VERSION, METADATA_VERSION_LEVEL),

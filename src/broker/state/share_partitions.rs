@@ -62,6 +62,8 @@ pub struct HeldUp {
     pub since: Timestamp,
     /// The number of later offsets that are done.
     pub done: i32,
+    /// The size of the window, which a shortage of memory makes smaller than its setting.
+    pub window: u32,
     /// The time since which no record has been accepted or rejected, and not before `since`.
     pub quiet_since: Timestamp,
 }
@@ -266,10 +268,21 @@ impl BrokerShard {
             let partition = self.open_partition(key.topic, key.partition)?;
             let (end, config) = (partition.cursors().high_watermark, self.share_config(&key.group));
             loaded.look(|state| {
+                let window = u32::try_from(self.shares.span_max(state)).ok()?.min(config.locks_max);
+                let config = ShareGroupConfig { locks_max: window, ..config };
                 let (first, owner) = state.holder(end, &config)?;
                 let (offset, member) = (first.offsets.start, owner.member.clone());
                 let (done, quiet_since) = (state.done_count(), loaded.quiet_since.get().max(since));
-                Some(HeldUp { key, offset, member, count: first.count, since, done, quiet_since })
+                Some(HeldUp {
+                    key,
+                    offset,
+                    member,
+                    count: first.count,
+                    since,
+                    done,
+                    window,
+                    quiet_since,
+                })
             })?
         };
         self.shares.loaded.borrow().values().filter_map(held_up).collect()

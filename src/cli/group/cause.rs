@@ -99,7 +99,7 @@ fn partition(lag: &Lag) -> Partition<'_> {
         readable_from: None,
         transaction,
         done: lag.done().unwrap_or(0),
-        is_held_up: lag.share.as_ref().is_some_and(|it| it.is_held_up),
+        is_held_up: lag.share.as_ref().and_then(|it| it.is_held_up.then_some(true)),
         holder: None,
     }
 }

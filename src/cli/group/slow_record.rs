@@ -71,7 +71,7 @@ async fn watch(client: &Client, group: &str, rows: &mut [Lag]) {
             let now = windows.get(&row.at()).filter(|it| it.is_held_since(*before, locks_max));
             let (Some(now), Some(share)) = (now, &mut row.share) else { return false };
             share.is_held_up = locks_max - now.done() <= FEW_RECORDS
-                || is_slow_record(&config, now.done(), quiet_ms);
+                || is_slow_record(config.locks_max, now.done(), quiet_ms);
             !share.is_held_up
         });
     }

@@ -76,6 +76,8 @@ pub struct TopicProgress {
     pub committed_at: Vec<Timestamp>,
     /// The number of finished offsets after each of those. Empty in a consumer group.
     pub done: Vec<u32>,
+    /// The partitions whose state a share coordinator has not given, in ascending order.
+    pub unanswered: Vec<PartitionId>,
 }
 
 /// An offset as a coordinator found it in its log.
@@ -130,6 +132,7 @@ impl GroupCoordinator {
             committed: vec![],
             committed_at: vec![],
             done: vec![],
+            unanswered: vec![],
         };
         for ((topic, number), committed) in self.offsets.of_group(id) {
             if topics.last().is_none_or(|last| last.topic != *topic) {

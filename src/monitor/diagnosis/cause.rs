@@ -85,7 +85,8 @@ impl<'a> Diagnosis<'a> {
 fn cause(group: &Group<'_>, partition: &Partition<'_>, history: Option<&History>) -> Option<Cause> {
     let now_ms = history.map_or(0, |it| it.now_ms);
     let reader = history.and_then(|it| it.reader(partition));
-    let is_read = partition.is_held_up || reader.is_some_and(|it| it.commits_unjoined(now_ms));
+    let is_read =
+        partition.holder.is_some() || reader.is_some_and(|it| it.commits_unjoined(now_ms));
     if group.has_no_member_for(partition) && !is_read {
         let has_records = 0 < partition.readable() || partition.is_at_transaction();
         return (partition.committed.is_some() && has_records).then_some(Cause::NoMembers);

@@ -61,8 +61,8 @@ pub struct Partition<'a> {
     pub committed: Option<i64>,
     /// The number of later offsets that a share group has finished.
     pub done: i64,
-    /// Whether a slow record is known to hold the group up, whatever its history shows.
-    pub is_held_up: bool,
+    /// Whether a slow record holds the group up. With `None`, the history decides.
+    pub is_held_up: Option<bool>,
     /// The lock on that record, if the partition's leader has reported it.
     pub holder: Option<Holder<'a>>,
     /// Kafka's protocol doesn't tell it.

@@ -155,8 +155,7 @@ impl<'a> Diagnosis<'a> {
             () if !any(|it| 0 < it.backlog()) => "It has no lag.",
             () if self.history.is_none() => "Its progress is not followed, so no cause is known.",
             () if is_share && lacks_offsets => {
-                "Some partitions have no known start offset. No member has fetched from them yet, \
-                 or their share coordinator does not answer."
+                "Some partitions have no start offset, because no member has fetched from them."
             }
             () if is_share => "Nothing is seen to hold it up. Its lag includes records in work.",
             () if lacks_offsets => {

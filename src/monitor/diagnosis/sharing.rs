@@ -9,9 +9,10 @@ use crate::coordinator::share::ShareGroupConfig;
 use crate::monitor::listing::bounded;
 
 /// The advice for a slow record.
-pub const SLOW_RECORD_REMEDY: &str = "Let its consumer finish or reject the record, or stop that \
-     consumer so that another gets it. A higher share.partition.max.record.locks lets the others \
-     work further ahead.";
+pub const SLOW_RECORD_REMEDY: &str = "Let its consumer finish or reject the record. If that \
+    consumer stops or exceeds share.record.lock.duration.ms, the record is delivered again, or \
+    skipped at share.delivery.count.limit. A higher share.partition.max.record.locks lets the \
+    others work further ahead.";
 
 /// Members that finish their batches less far apart are ordinary work.
 const QUIET_MS_MIN: i64 = 10_000;
@@ -40,18 +41,19 @@ pub struct Holder<'a> {
 
 /// Whether a window waits for its first record: most of it is `done`, and nothing has been finished
 /// for `quiet_ms`. A full window alone is normal, since four consumers fill it with one poll each.
-pub fn is_slow_record(config: &ShareGroupConfig, done: i64, quiet_ms: i64) -> bool {
-    i64::from(config.locks_max / 2) < done && QUIET_MS_MIN <= quiet_ms
+pub fn is_slow_record(window: u32, done: i64, quiet_ms: i64) -> bool {
+    i64::from(window / 2) < done && QUIET_MS_MIN <= quiet_ms
 }
 
 impl Sharing {
-    /// Whether that is known, or the stored state shows records beyond a window that waits.
+    /// Without a verdict, the stored state has to show records beyond a window that waits.
     pub(super) fn has_slow_record(&self, partition: &Partition<'_>, quiet_ms: i64) -> bool {
         let has_more = partition.committed.zip(partition.log).is_some_and(|(start, log)| {
             let end = if self.config.is_committed { log.stable } else { log.end };
             log.start <= start && i64::from(self.config.locks_max) < end.saturating_sub(start)
         });
-        partition.is_held_up || (has_more && is_slow_record(&self.config, partition.done, quiet_ms))
+        let is_slow = is_slow_record(self.config.locks_max, partition.done, quiet_ms);
+        partition.is_held_up.unwrap_or(has_more && is_slow)
     }
 
     /// A consumer may take a whole lock for its records, and so may the next one after a failure.

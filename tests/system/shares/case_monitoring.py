@@ -8,8 +8,8 @@ from system.support.sharing import REJECT, RELEASE
 HELD_UP = "uringlog_share_partitions_held_up"
 
 
-def monitored(trial, *settings):
-    server = trial.server(*settings, shards=2)
+def monitored(trial, *settings, shards=2):
+    server = trial.server(*settings, shards=shards)
     server.flags["http"] = f"127.0.0.1:{lib.free_port()}"
     return server.start()
 
@@ -64,6 +64,10 @@ def a_record_that_outlasts_its_lock_is_named_until_it_is_rejected(trial):
 def a_full_window_is_a_problem_only_if_most_of_it_is_finished(trial):
     server = monitored(trial)
     busy, *_ = fill_window(server, finished=30)
+    # Nobody holds this group's first record; its member just does not poll.
+    _, idle, taken = fill_window(server, finished=99)
+    idle.settle(taken[:1], RELEASE)
+    wait_for(server, f'uringlog_group_lag_records{{group="{idle.group}"}}', 201)
     held, other, _ = fill_window(server, finished=99)
     wait_for(server, HELD_UP, 1)
     equal([it["group"] for it in status(server)["lagging"]], [held.group])
@@ -109,3 +113,27 @@ def the_limits_of_members_and_sessions_warn(trial):
     fill_window(server, finished=1)
     server.wait_to_say("Raise group.share.max.size")
     server.wait_to_say("Raise group.share.max.share.sessions")
+
+
+@full_case
+def a_slow_record_is_named_in_a_window_that_memory_has_narrowed(trial):
+    server = monitored(trial, f"uringlog.memory.bytes.max={32 << 20}", shards=1)
+    server.queue(2000, partitions=server.topic(16)).session().take(32_000)
+    queue = server.queue(2000)
+    session = queue.session(member_id=queue.member().join().id)
+    taken = session.poll(MaxRecords=2000, ShareAcquireMode=1)
+    assert len(taken) < 1000
+    session.settle(taken[1:])
+    diagnosed(queue, "slow_record")
+
+
+@full_case
+def a_missing_state_is_not_taken_for_a_backlog(trial):
+    server = monitored(trial)
+    queue = server.queue(5)
+    equal(sharing.alter_offsets(server.ask, queue.group, {queue.partition: 9}).ErrorCode, 0)
+    wait_for(server, "uringlog_committed_offsets_beyond_end", 1)
+    equal(sharing.delete_state(server.ask, queue.group, queue.partition).ErrorCode, 0)
+    wait_for(server, f'uringlog_group_lag_unknown_partitions{{group="{queue.group}"}}', 1)
+    [partition] = status(server, group=queue.group)["group"]["partitions"]
+    equal((partition["beyond_end"], partition["high_watermark"]), (True, None))

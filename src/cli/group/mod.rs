@@ -12,7 +12,7 @@ pub mod selection;
 
 pub(super) mod share;
 
-mod slow_record;
+pub(super) mod slow_record;
 
 use std::collections::HashMap;
 use std::io::Write;

@@ -118,7 +118,10 @@ pub(super) async fn run<W: Write>(
     let is_share = check_group(client, options).await?;
     let (mut committed, mut known) = (Vec::new(), Vec::new());
     if is_share {
-        for one in client.complete_share_offsets(&options.group).await.map_err(advised)? {
+        let named = &options.topic;
+        let is_needed = |topic: &str| named.is_empty() || named.iter().any(|it| it.topic == topic);
+        let offsets = client.checked_share_offsets(&options.group, &is_needed).await;
+        for one in offsets.map_err(advised)? {
             let at = TopicPartition::new(&one.topic, one.key.index);
             committed.extend(one.start.map(|offset| commit(&at, offset)));
             known.push(at);

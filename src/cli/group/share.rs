@@ -54,7 +54,9 @@ pub(in crate::cli) async fn add_configs(
         let number = |name: &str| own.get(name)?.parse::<i32>().ok();
         let locks_max = number("share.partition.max.record.locks").map(i32::unsigned_abs);
         let lock_duration_ms = number("share.record.lock.duration.ms");
-        config.locks_max = locks_max.unwrap_or(config.locks_max);
+        // An unknown window is never full, and an unknown isolation level may be either one.
+        config.locks_max = locks_max.unwrap_or(u32::MAX);
+        config.is_committed |= own.is_empty();
         config.lock_duration_ms = lock_duration_ms.unwrap_or(config.lock_duration_ms);
         rows.iter_mut().flat_map(|it| &mut it.share).for_each(|it| it.config = config);
     }

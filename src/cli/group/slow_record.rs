@@ -62,6 +62,10 @@ async fn watch(client: &Client, group: &str, rows: &mut [Lag]) {
     let (locks_max, began) = (i64::from(config.locks_max), Instant::now());
     let suspects = rows.iter_mut().filter_map(|row| Some((Window::of(row)?, row)));
     let mut suspects = Vec::from_iter(suspects.filter(|it| it.0.is_mostly_done(locks_max)));
+    // Records in an open transaction do not wait for the window.
+    suspects.retain(|(window, row)| {
+        !config.is_committed || row.last_stable.is_none_or(|it| locks_max < it - window.start)
+    });
     while !suspects.is_empty() {
         tokio::time::sleep(PAUSE).await;
         let wanted = Vec::from_iter(suspects.iter().map(|it| it.1.at()));
@@ -70,10 +74,49 @@ async fn watch(client: &Client, group: &str, rows: &mut [Lag]) {
         suspects.retain_mut(|(before, row)| {
             let now = windows.get(&row.at()).filter(|it| it.is_held_since(*before, locks_max));
             let (Some(now), Some(share)) = (now, &mut row.share) else { return false };
-            share.is_held_up = locks_max - now.done() <= FEW_RECORDS
+            share.is_held_up = (1..=FEW_RECORDS).contains(&(locks_max - now.done()))
                 || is_slow_record(config.locks_max, now.done(), quiet_ms);
             !share.is_held_up
         });
+    }
+}
+
+/// The windows of each group at the previous look of `top`.
+#[derive(Default)]
+pub(in crate::cli) struct Windows(BTreeMap<String, BTreeMap<TopicPartition, Window>>);
+
+impl Windows {
+    /// A row's done count includes the records that arrived between two requests. This keeps the
+    /// earlier count unless it has surely risen, so that a history sees no false progress.
+    pub(in crate::cli) async fn steady(
+        &mut self,
+        client: &Client,
+        groups: &mut [(GroupDescription, Vec<Lag>)],
+    ) {
+        let mut earlier = std::mem::take(&mut self.0);
+        for (group, rows) in groups.iter_mut().filter(|it| it.0.is_share() && it.0.has_members()) {
+            let earlier = earlier.remove(&group.id).unwrap_or_default();
+            let doubtful = |row: &Lag| {
+                let (old, new) = (*earlier.get(&row.at())?, Window::of(row)?);
+                (old.start == new.start && old.end < new.end).then_some((old, new))
+            };
+            let wanted =
+                Vec::from_iter(rows.iter().filter(|it| doubtful(it).is_some()).map(Lag::at));
+            if !wanted.is_empty() {
+                let sure = look_again(client, &group.id, &wanted).await.unwrap_or_default();
+                for row in rows.iter_mut() {
+                    if let (Some((old, new)), Some(sure)) = (doubtful(row), sure.get(&row.at()))
+                        && sure.start == old.start
+                        && sure.done() <= old.done()
+                        && let Some(share) = &mut row.share
+                    {
+                        share.lag = Some(old.lag.saturating_add(new.end - old.end));
+                    }
+                }
+            }
+            let windows = rows.iter().filter_map(|row| Some((row.at(), Window::of(row)?)));
+            self.0.insert(group.id.clone(), windows.collect());
+        }
     }
 }
 

@@ -5,9 +5,10 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use serde_json::Value;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::Query;
+use crate::cli::group::slow_record::Windows;
 use crate::cli::group::{cause, lag, listed, share};
 use crate::client::Client;
 use crate::monitor::diagnosis::{Diagnosis, History};
@@ -21,11 +22,12 @@ const BEYOND_ENDS_MAX: usize = 10;
 pub struct Lags {
     began: Instant,
     histories: HashMap<String, History>,
+    windows: Windows,
 }
 
 impl Lags {
     pub fn new() -> Lags {
-        Lags { began: Instant::now(), histories: HashMap::new() }
+        Lags { began: Instant::now(), histories: HashMap::new(), windows: Windows::default() }
     }
 
     /// Whether further looks may show why the group lags.
@@ -44,7 +46,8 @@ impl Lags {
         let all = client.list_groups().await.inspect_err(|it| problems.push(it.to_string()));
         let mut found = listed::lags(client, &all.unwrap_or_default(), LAG_WAIT).await;
         cause::add_transactions(client, &mut found.groups).await;
-        let _ = tokio::time::timeout(LAG_WAIT, share::add_configs(client, &mut found.groups)).await;
+        let _ = timeout(LAG_WAIT, share::add_configs(client, &mut found.groups)).await;
+        let _ = timeout(LAG_WAIT, self.windows.steady(client, &mut found.groups)).await;
         problems.extend(found.failures.first().map(ToString::to_string));
         problems.extend(lag::beyond_ends(&found.groups).take(BEYOND_ENDS_MAX));
         let now_ms = i64::try_from(self.began.elapsed().as_millis()).unwrap_or(i64::MAX);

@@ -25,27 +25,21 @@ impl Client {
         &self,
         group: &str,
     ) -> Result<Vec<PartitionOffset>, ClientError> {
-        self.ask_share_offsets(group, false).await
+        self.checked_share_offsets(group, &|_| false).await
     }
 
-    /// Like [`Client::share_offsets`], but the error of any partition fails the call.
-    pub(crate) async fn complete_share_offsets(
+    /// Like [`Client::share_offsets`], but an error in a topic that `is_needed` fails the call.
+    pub(crate) async fn checked_share_offsets(
         &self,
         group: &str,
-    ) -> Result<Vec<PartitionOffset>, ClientError> {
-        self.ask_share_offsets(group, true).await
-    }
-
-    async fn ask_share_offsets(
-        &self,
-        group: &str,
-        needs_all: bool,
+        is_needed: &(dyn Fn(&str) -> bool + Sync),
     ) -> Result<Vec<PartitionOffset>, ClientError> {
         let attempt = move || async move {
             let connection = self.try_coordinator(group).await?;
             let answer = call(&connection, &DescribeOffsets(&[group])).await?;
             let found = only(&connection, answer, "groups")?;
-            let own = found.partitions.iter().map(|it| &it.status).filter(|_| needs_all);
+            let own =
+                found.partitions.iter().filter(|it| is_needed(&it.topic)).map(|it| &it.status);
             for status in std::iter::once(&found.status).chain(own) {
                 check(status, "ask for the offsets of", group)?;
             }

@@ -175,6 +175,7 @@ def a_written_record_does_not_block_the_window_and_is_named_if_unread(trial):
     await_output(stuck)
     equal(consume(queue, 299), list(range(1, 300)))
     stuck.stdout.close()
+    equal(stuck.wait(lib.DEADLINE_S), 1)
     equal(follow_advice(queue.server, stuck.stderr.read()), b"0\n")
 
 
@@ -189,6 +190,29 @@ def the_lock_of_a_partly_written_record_is_renewed(trial):
     equal([(it.offset, it.count) for it in session.take(2)], [(1, 1), (1, 2)])
     assert slow.communicate(timeout=lib.DEADLINE_S) == (LARGER_THAN_A_PIPE + b"\n", b"")
     equal(describe(queue)["lag"], 1)
+
+
+@full_case
+def a_record_in_the_pipe_stays_locked_while_it_hinders_nobody(trial):
+    queue = trial.common().queue(2, record_lock_duration_ms=8000)
+    slow, session = worker(trial, queue), queue.session()
+    await_output(slow)
+    equal([(it.offset, it.count) for it in session.take(2)], [(1, 1), (1, 2)])
+    slow.stdout.close()
+    equal((slow.wait(lib.DEADLINE_S), consume(queue, 1)), (0, [0]))
+
+
+@full_case
+def offsets_that_compaction_has_removed_do_not_count(trial):
+    cleaner = "log.cleaner.backoff.ms=100", "log.cleaner.dedupe.buffer.size=4194304"
+    server = trial.server("log.initial.task.delay.ms=0", *cleaner).start()
+    configs = {"cleanup.policy": "compact", "segment.ms": 1000, "min.cleanable.dirty.ratio": 0}
+    queue = server.queue(partitions=server.topic(1, configs))
+    for key, first in ((b"a", 0), (b"b", 100)):
+        server.append(queue.partition, [b"%d" % (first + it) for it in range(100)], key, 1)
+    server.append(queue.partition, [b"200"], b"c")
+    lib.wait_until(lambda: server.cli("consume", queue.topic).stdout == b"99\n199\n200\n", "gaps")
+    equal((consume(queue, 1), consume(queue, 2), describe(queue)["lag"]), ([99], [199, 200], 0))
 
 
 @full_case

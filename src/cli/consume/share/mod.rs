@@ -72,15 +72,10 @@ pub async fn run(options: &ConsumeOptions, share: &ShareOptions) -> Result<(), C
         () = stopping => Ok(()),
     };
     let _ = timeout(CLOSE_WAIT_MAX, worker.finish()).await;
-    let Worker { consumer, is_unconfirmed, .. } = worker;
+    let (settled, consumer) = (worker.check_settled(), worker.consumer);
     let _ = timeout(CLOSE_WAIT_MAX, async { tokio::join!(consumer.close(), member.leave()) }).await;
-    worked.map_err(|error| advised(error, group))?;
-    if is_unconfirmed {
-        let text = "the broker has not confirmed the last printed records; the next run may print \
-                    them again";
-        return Err(CommandError::Usage(text.to_owned()));
-    }
-    Ok(())
+    // A broken pipe counts as success, so it must not hide an unsettled record.
+    settled.and(worked.map_err(|error| advised(error, group)))
 }
 
 async fn join(

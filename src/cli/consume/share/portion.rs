@@ -134,6 +134,12 @@ impl Portion {
         current.chain(&self.waiting).map(|it| it.acknowledged(Verdict::Renew)).collect()
     }
 
+    /// The partition of a record that lies in the pipe and is still locked.
+    pub(super) fn locked_unread(&self) -> Option<PartitionKey> {
+        let (record, stage) = self.current.as_ref()?;
+        (*stage == Stage::Written).then_some(record.key)
+    }
+
     /// The partition and offset of a record that has been accepted and still lies in the pipe.
     pub(super) fn accepted_unread(&self) -> Option<(PartitionKey, i64)> {
         let (record, stage) = self.current.as_ref()?;

@@ -12,12 +12,13 @@ use super::portion::Portion;
 use super::sink::Sink;
 use crate::cli::command::CommandError;
 use crate::cli::consume::ConsumeOptions;
+use crate::cli::group::share::command;
 use crate::cli::output::{plural, say};
-use crate::client::Client;
 use crate::client::share::{Acquired, Polled, ShareConsumer};
+use crate::client::{Client, timestamp};
 use crate::tasks;
 use crate::units::usize_of;
-use crate::wire::share_client::Verdict;
+use crate::wire::share_client::{PartitionKey, Verdict};
 
 /// Records that one fetch acquires: a quarter of Kafka's default window.
 const PORTION_RECORDS_MAX: usize = 500;
@@ -28,6 +29,8 @@ const TICK_MIN: Duration = Duration::from_millis(50);
 const TICK_MAX: Duration = Duration::from_secs(1);
 /// Locks are renewed for this long, so a reader that hangs does not stop a partition for ever.
 const HOLD_MAX: Duration = Duration::from_secs(300);
+/// Other workers may finish this many records past one in the pipe: half of the smallest window.
+const LEAD_MAX: i64 = 50;
 /// Without `--follow`, the time for which a worker waits for records that are not available.
 const IDLE_MAX: Duration = Duration::from_secs(3);
 
@@ -76,13 +79,23 @@ impl Worker<'_> {
     pub(super) async fn finish(&mut self) {
         lock(&self.portion).drop_waiting();
         self.acknowledge().await;
+    }
+
+    /// Fails if the accepted records are not exactly those that the output has taken.
+    pub(super) fn check_settled(&self) -> Result<(), CommandError> {
         if let Some((key, offset)) = lock(&self.portion).accepted_unread() {
             let (topic, index) = (self.consumer.topic_name(key.topic), key.index);
-            say(&format!(
-                "warning: one accepted record was not read from the pipe; to print it again, run: \
+            return Err(CommandError::Usage(format!(
+                "one accepted record was not read from the pipe; to print it again, run: \
                  uringlog consume --partition {index} --from {offset} -n 1 -- {topic}"
-            ));
+            )));
         }
+        if self.is_unconfirmed {
+            let text = "the broker has not confirmed the last printed records; the next run may \
+                        print them again";
+            return Err(CommandError::Usage(text.to_owned()));
+        }
+        Ok(())
     }
 
     /// Prints and accepts at most `records_max` records. Returns the time that the output took.
@@ -109,18 +122,35 @@ impl Worker<'_> {
             lock(&self.portion).release_first_deliveries();
             if acquired.lock_duration / 2 <= renewed.elapsed() {
                 renewed = Instant::now();
-                lock(&self.portion).accept_written();
-                let renewals = lock(&self.portion).renewals();
-                // Renewals go alone, since a group that forbids them refuses the whole request.
-                if HOLD_MAX < began.elapsed() || self.consumer.acknowledge(renewals).await.is_err()
-                {
-                    lock(&self.portion).drop_waiting();
-                }
+                self.renew(began, acquired.lock_duration / 4).await;
             }
             self.acknowledge().await;
         };
         self.acknowledge().await;
         written.map_err(CommandError::Output)
+    }
+
+    /// Keeps the portion's locks. A record in the pipe is accepted instead if its lock cannot be
+    /// kept, or would soon stop the other workers.
+    async fn renew(&mut self, began: Instant, patience: Duration) {
+        let renewals = lock(&self.portion).renewals();
+        // Renewals go alone, since a group that forbids them refuses the whole request.
+        if HOLD_MAX < began.elapsed() || self.consumer.acknowledge(renewals).await.is_err() {
+            lock(&self.portion).drop_waiting();
+            lock(&self.portion).accept_written();
+        }
+        let Some(key) = lock(&self.portion).locked_unread() else { return };
+        if timeout(patience, self.done_count(key)).await.is_ok_and(|it| Some(LEAD_MAX) <= it) {
+            lock(&self.portion).accept_written();
+        }
+    }
+
+    /// The number of finished records after the partition's start offset.
+    async fn done_count(&self, key: PartitionKey) -> Option<i64> {
+        let offsets = self.client.share_offsets(self.group).await.ok()?;
+        let own = offsets.iter().find(|it| it.key == key)?;
+        let end = self.client.list_offsets(&own.topic, key.index, timestamp::LATEST).await.ok()?;
+        Some(end.offset.saturating_sub(own.start?).saturating_sub(own.lag?))
     }
 
     async fn acknowledge(&mut self) {
@@ -141,13 +171,26 @@ impl Worker<'_> {
     /// An empty answer does not show that the queue is empty: the leader may be loading its state.
     async fn is_finished(&self, idle_since: Instant) -> Result<bool, CommandError> {
         let is_late = IDLE_MAX <= idle_since.elapsed();
-        let mut offsets = self.client.complete_share_offsets(self.group).await?;
-        offsets.retain(|it| self.options.topics.iter().any(|name| **name == *it.topic));
+        let topics = &self.options.topics;
+        let is_read = |topic: &str| topics.iter().any(|it| it == topic);
+        let mut offsets = self.client.checked_share_offsets(self.group, &is_read).await?;
+        offsets.retain(|it| is_read(&it.topic));
         let lag = offsets.iter().filter_map(|it| it.lag).fold(0, i64::saturating_add);
         if is_late && 0 < lag {
             say(&format!(
                 "no record is available, but the group's lag is {lag}: other workers or an open \
                  transaction may hold the rest; --follow waits for it"
+            ));
+        }
+        if is_late && let Some(one) = offsets.iter().find(|it| it.start.is_none()) {
+            let unplaced = offsets.iter().filter(|it| it.start.is_none() && it.topic == one.topic);
+            let indexes = Vec::from_iter(unplaced.map(|it| it.key.index.to_string()));
+            let selection = format!("{}:{}", &*one.topic, indexes.join(","));
+            let options = format!(" --topic={selection} --to-earliest --execute");
+            say(&format!(
+                "warning: the group has no stored position in {selection}, so it may miss \
+                 records there; to set one, stop its workers and run: {}",
+                command("reset", self.group, &options)
             ));
         }
         Ok(is_late || offsets.iter().all(|it| it.lag == Some(0)))

@@ -101,7 +101,7 @@ async fn load(
     if log_end < end {
         broker.complain(|| {
             format!(
-                "{} has reached offset {end}, but the log ends at {log_end}, so the group will skip \
+                "{} has reached offset {end}, but the log ends at {log_end}, so the group skips \
                  new records; stop its members and run `uringlog group reset`",
                 name(broker, &loaded.key)
             )

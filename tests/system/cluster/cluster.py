@@ -299,8 +299,9 @@ class Cluster:
         for node_id in {it.id for it in self.added} - ours:
             self.admin.unregister(node_id)
         self.added.clear()
-        # A late Metadata request can create a deleted topic again, on a node that is gone. Only a
+        # A late request can create a deleted topic again, on a node that is gone. Only a
         # cluster of our own has an assignment, and an attached one may have other people's topics.
         if self.internal_assignment:
-            for topic in (it for it in self.admin.topics() if it.startswith("topic-")):
+            prefixes = "topic-", STATE_TOPIC
+            for topic in (it for it in self.admin.topics() if it.startswith(prefixes)):
                 self.admin.delete_topic(topic)

@@ -399,7 +399,7 @@ add(
     f"--alter --entity-type brokers --entity-name {{broker}} --delete-config {VERIFICATION}",
 )
 
-# Last: it makes a topic of its own.
+# This tool makes a topic of its own, so it comes after the lists of topics.
 add(
     "e2e-latency",
     "e2e-latency",
@@ -420,3 +420,45 @@ add(
     "--files {data}/records-0/00000000000000000000.index --verify-index-only",
     "--files {data}/records-9/00000000000000000000.log",
 )
+
+SHARES = "share-groups"
+WORKER = "--topic jobs --group s1 --timeout-ms 60000 --formatter-property print.delivery=true"
+RESET = "--reset-offsets --group s1"
+add(SHARES, "topics", "--create --topic jobs --partitions 1")
+add(SHARES, "console-producer", "--topic jobs --sync", stdin="a\nb\nc\n")
+add(SHARES, "configs", "--alter --group s1 --add-config share.auto.offset.reset=earliest")
+add(SHARES, "console-share-consumer", f"{WORKER} --max-messages 3 --release")
+add(SHARES, SHARES, "--describe --group s1", f"{RESET} --topic jobs --to-earliest --execute")
+add(
+    SHARES,
+    "console-share-consumer",
+    f"{WORKER} --max-messages 1 --reject",
+    f"{WORKER} --max-messages 2",
+)
+add(SHARES, "all-groups", "--list --share")
+add(SHARES, "groups", "--describe --group s1")
+add(
+    SHARES,
+    SHARES,
+    "--list --state",
+    "--describe --group s1 --verbose",
+    "--describe --group s1 --state",
+    "--describe --group s1 --members",
+    "--describe --group missing",
+    f"{RESET} --all-topics --to-latest --dry-run",
+    f"{RESET} --topic jobs:0 --to-datetime 2020-01-01T00:00:00.000 --execute",
+    f"{RESET} --topic missing --to-latest --execute",
+    "--reset-offsets --group s2 --topic measured --to-earliest --execute",
+    "--describe --all-groups",
+)
+add(SHARES, "share-consumer-perf-test", "--topic measured --group s2 --num-records 40000 --timeout 60000")
+add(
+    SHARES,
+    SHARES,
+    "--delete-offsets --group s1 --topic jobs --topic missing",
+    "--describe --group s1",
+    "--delete --group s1 --group missing",
+    "--delete --all-groups",
+    "--list",
+)
+add(SHARES, "topics", "--describe --topic __share_group_state")

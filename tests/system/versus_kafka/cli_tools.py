@@ -72,12 +72,12 @@ CREATED_WITH_THREE = r"^topics --create .*--replication-factor 3"
 EXPLAINED = [
     (
         r"^api-versions",
-        r"^.\w+\((?:7[6-9]|8[013-9]|9[0-2])\): .*",
-        "share groups, streams groups and changes of voters are not served",
+        r"^.\w+\(8[0189]\): .*",
+        "streams groups and changes of voters are not served",
     ),
     (
         r"^features describe",
-        r"^-Feature: (?:eligible\.leader\.replicas|kraft|share|streams)\.version .*",
+        r"^-Feature: (?:eligible\.leader\.replicas|kraft|streams)\.version .*",
         "features of parts that are not served are not supported",
     ),
     (
@@ -217,7 +217,7 @@ def substitutions(server):
 
 
 # The numbers of some tools are measurements, or count what happened to be batched together.
-MEASURED = ("producer-perf", "consumer-perf", "metadata-quorum", "e2e-latency")
+MEASURED = ("producer-perf", "consumer-perf", "share-consumer-perf-test", "metadata-quorum", "e2e-latency")
 # How often progress is shown is a matter of speed.
 PROGRESS = re.compile(r"N records sent, N records/sec \(N MB/sec\), N ms avg latency, N ms max latency\.")
 

@@ -141,8 +141,8 @@ NOT_RUN = """
 ## What is not run
 
 - librdkafka's tests that talk to no broker (0000, 0009, 0062, 0066, 0078, and whatever the runner
-  counts as local or a mock), the endless one (8000), and 2.15's of share groups (0170 to 0190),
-  which uringlog does not serve.
+  counts as local or a mock), the endless one (8000), and 0190, which needs a broker plugin for
+  client metrics.
 - What librdkafka's runner skips by itself: 0028 and 0047 (known issues of the client), 0092
   (message versions that Kafka 4 has removed), 0097, 0126, 0135 and 0142 (TLS, SASL), 0101
   (followers), 1000 (by hand)."""

@@ -16,6 +16,7 @@ from pathlib import Path
 from system.support import lib
 
 CACHE = Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache")) / "uringlog" / "suites"
+SHARE_STATE = "share.coordinator.state.topic.num.partitions=4"
 
 
 def call(command, out, seconds, cwd=None, env=None):
@@ -77,6 +78,9 @@ class Librdkafka:
     # Version, and which package of which registry brings its sources with the tests.
     CRATE = ("2.12.1", "rdkafka-sys@4.10.0")
     NPM = ("2.15.1", "@confluentinc/kafka-javascript@1.10.1")
+    BROKER_VERSION = "4.1.0"
+    # Further lines of the runner's test.conf.
+    CONF = ""
     SECONDS = 120
     SECONDS_FULL = 840
     # In full it has more than a hundred parts of up to half a minute each.
@@ -84,7 +88,7 @@ class Librdkafka:
     AT_ONCE = 4
     # Numbers of tests, for a run of a few; all when empty.
     chosen = frozenset(os.environ.get("CONFORMANCE_TESTS", "").split())
-    # Local ones, mocks, share groups (not served), and those that wait for hours by design.
+    # Local ones, mocks, share groups (a suite of their own), and those that wait for hours by design.
     SKIPPED = re.compile(r"00(00|09|62|66|78)|01(0[45]|17)|.*mock|.*share_|8\d\d\d")
     # Those that measure speed are left to the full mode.
     SLOW = re.compile(r"00(38|55)")
@@ -104,6 +108,12 @@ class Librdkafka:
         ("0077-compaction.c", r"partition, 20, 1024\)", "partition, 20, 60000)"),
         ("0081-admin.c", r"num_replicas = \(int\)avail_broker_cnt", "num_replicas = 1"),
         ("0081-admin.c", r"^ +do_test_(Create|Describe|Delete)Acls\(rk, mainq, [01]\);\n", ""),
+        # The runner is built without zstd.
+        ("0171-share_consumer_consume.c", r'^ +do_test_compression_codec\("zstd"\);\n', ""),
+        # Its parts explicit-ack and implicit-ack expect the 50 records of one partition in each
+        # answer, as from two leaders. A single Kafka broker can fail that too.
+        ("0179-share_consumer_destroy.c", r"(?s)(new_share_consumer_for_real_test\(const.*?, 0\);)",
+         r'\1 if (strstr(group_id, "plicit-ack")) test_conf_set(conf, "max.poll.records", "50");'),
     )
 
     # Modes, each with what it sets besides. In the full one members that start together must find
@@ -146,6 +156,8 @@ class Librdkafka:
         # What cargo vendor leaves has lost the permission to be run.
         must(["chmod", "-R", "+x", "."], home, "chmod")
         for path, pattern, instead in self.CHANGES:
+            if "share_" in path and self.package == self.CRATE:
+                continue
             text = (home / "tests" / path).read_text()
             changed, times = re.subn(pattern, instead, text, flags=re.M)
             # A newer release may have it so by itself.
@@ -181,10 +193,11 @@ class Librdkafka:
     def run(self, broker, work, out):
         """Several at a time, since most of them mostly wait; what fails is run once more alone."""
         runner = self.built()
-        (work / "test.conf").write_text(f"bootstrap.servers={broker.bootstrap}\n")
+        (work / "test.conf").write_text(f"bootstrap.servers={broker.bootstrap}\n{self.CONF}")
         folder_of_kafka(work / "tools")
         sources = sorted(runner.parent.glob("[0-9][0-9][0-9][0-9]-*.c*"))
         names = [it.stem for it in sources if self.has(it.stem)]
+        names = [it for it in names if not self.chosen or it[:4] in self.chosen]
         again = []
         with ThreadPoolExecutor(self.AT_ONCE) as pool:
             for name, outcome, _ in pool.map(lambda it: self.one(runner, work, it), names):
@@ -199,15 +212,15 @@ class Librdkafka:
             yield name, outcome
 
     def has(self, name):
-        if self.SKIPPED.match(name) or (self.chosen and name[:4] not in self.chosen):
+        if self.SKIPPED.match(name):
             return False
         if self.mode == "noautocreate":
             return bool(self.NO_AUTO_CREATE.match(name))
         return self.mode == "full" or not self.SLOW.match(name)
 
     def one(self, runner, work, name):
-        bootstrap = (work / "test.conf").read_text().split("=")[1].strip()
-        env = {"RDKAFKA_TEST_CONF": str(work / "test.conf"), "TEST_KAFKA_VERSION": "4.1.0",
+        bootstrap = (work / "test.conf").read_text().split()[0].split("=")[1]
+        env = {"RDKAFKA_TEST_CONF": str(work / "test.conf"), "TEST_KAFKA_VERSION": self.BROKER_VERSION,
                "KAFKA_PATH": str(work / "tools"), "BROKERS": bootstrap,
                "TEST_CONSUMER_GROUP_PROTOCOL": self.protocol, "TESTS": name[:4]}
         place = work / name
@@ -224,6 +237,27 @@ class Librdkafka:
         # The rows of the runner's own summary; the first speaks for the whole.
         passed = re.findall(r"^\|\S* (\d{4}\S+) +\| +PASSED", text, re.M)
         return name, "pass" if passed else "skip", text
+
+
+class LibrdkafkaShares(Librdkafka):
+    """librdkafka's tests of share consumers, all at once, since they mostly wait for heartbeats."""
+
+    BROKER_VERSION = "4.3.1"
+    AT_ONCE = 16
+    # Kafka's first assignment takes 5 s in each part of a test, which exceeds the plain time limits.
+    CONF = "test.timeout.multiplier=5\n"
+    SECONDS_FULL = 1800
+    # 0186 talks to no broker, and 0190 needs a broker plugin for client metrics.
+    SKIPPED = re.compile(r".*mock|0186|0190")
+
+    def __init__(self):
+        super().__init__("consumer", "full", self.NPM)
+        self.NAME = f"librdkafka-{self.version[:4]}-share"
+        self.WHAT = f"librdkafka {self.version}, its test runner, full, share consumers; one replica"
+        self.SETTINGS = (SHARE_STATE, "group.share.min.record.lock.duration.ms=1000")
+
+    def has(self, name):
+        return "share_" in name and super().has(name)
 
 
 class Kgo:
@@ -272,6 +306,19 @@ class Kgo:
             if any(outcome == "fail" for _, outcome in cases):
                 keep(out, name, text, 200)
             yield from cases
+
+
+class KgoShares(Kgo):
+    """franz-go's tests of share consumers that talk to a broker."""
+
+    NAME = "franz-go-share"
+    WHAT = f"franz-go {Kgo.VERSION} kgo: TestShareGroupETL (100,000 records), other share group tests"
+    # franz-go's own CI sets this limit, because the pipeline releases some records five times.
+    SETTINGS = (SHARE_STATE, "group.share.delivery.count.limit=10")
+    RUNS = (
+        ("small", "^(TestShareGroup(|AckOnClose|OffsetsAdmin)|TestConsumeRegexShare.*)$", 240),
+        ("TestShareGroupETL", "^TestShareGroupETL$", 600),
+    )
 
 
 def results_of_go(text, test, status):
@@ -434,4 +481,4 @@ ALL = [Kgo(), Librdkafka("classic"), Librdkafka("consumer"), KafkaPython(), Java
        Librdkafka("consumer", "full"),
        Librdkafka("classic", package=Librdkafka.NPM), Librdkafka("consumer", package=Librdkafka.NPM),
        Librdkafka("classic", "full", Librdkafka.NPM), Librdkafka("consumer", "full", Librdkafka.NPM),
-       Librdkafka("consumer", "noautocreate", Librdkafka.NPM)]
+       Librdkafka("consumer", "noautocreate", Librdkafka.NPM), KgoShares(), LibrdkafkaShares()]

@@ -53,10 +53,15 @@ import java.util.TreeSet;
  * and "{n}" for the number of the run. Beside the program each key is asked with an empty request at
  * each version, and at one version too many. A case with "sources": {name: loopback address} sends
  * its test from each of them in turn, and a program with such cases has no empty requests.
+ * Each source first sends the steps of the case's "each", and "{source}" stands for its address.
+ *
+ * <p>A step may have a "clientId". With "reconnect" it is sent on a new connection, and with
+ * "until": pointer it is repeated until the answer has that field.
  */
 public class Differ {
     static final ObjectMapper JSON = new ObjectMapper();
     static final String HOME = "127.0.0.1";
+    static final String CLIENT_ID = "differ";
     static final int ANSWER_MS = 12_000;
     /** Some empty requests have no answer: Produce asks for none, with acks=0. */
     static final int ANSWER_TO_NOTHING_MS = 4_000;
@@ -69,19 +74,14 @@ public class Differ {
     /** How often is Kafka asked again for what it may not have heard of yet, and the pause before. */
     static final int LATER = 3;
     static final int LATER_MS = 400;
-    /** Keys that are not offered on purpose: share groups, telemetry. */
-    static final Set<Integer> LEFT_OUT = new TreeSet<>();
+    /** Keys that are not offered on purpose: changes of voters, streams groups. */
+    static final Set<Integer> LEFT_OUT = Set.of(80, 81, 88, 89);
     /** What differs between any two clusters, or between two moments. */
     static final Set<String> VOLATILE = Set.of("throttleTimeMs", "clusterId", "topicId", "host", "port",
         "memberId", "leader", "producerId", "sessionId", "logDir", "totalBytes", "usableBytes",
         "lastFetchTimestamp", "lastCaughtUpTimestamp", "replicaDirectoryId", "voterDirectoryId",
         "brokerEpoch", "logAppendTimeMs", "incarnationId", "transactionStartTimeMs", "lastTimestamp",
         "clientHost", "finalizedFeaturesEpoch");
-
-    static {
-        for (int key = 76; key <= 81; key++) LEFT_OUT.add(key);
-        for (int key = 83; key <= 92; key++) LEFT_OUT.add(key);
-    }
 
     /** One of the two brokers. */
     static final class Side {
@@ -92,6 +92,7 @@ public class Differ {
         int correlation;
         /** The loopback address that it connects from. */
         String source = HOME;
+        String clientId = CLIENT_ID;
 
         Side(String name, int port) {
             this.name = name;
@@ -114,7 +115,7 @@ public class Differ {
         JsonNode ask(ApiKeys api, short version, ByteBuffer body) throws IOException {
             if (socket == null) connect();
             RequestHeaderData header = new RequestHeaderData().setRequestApiKey(api.id)
-                .setRequestApiVersion(version).setCorrelationId(++correlation).setClientId("differ");
+                .setRequestApiVersion(version).setCorrelationId(++correlation).setClientId(clientId);
             boolean isKnown = api.isVersionEnabled(version, true);
             short headerVersion = isKnown ? api.requestHeaderVersion(version) : api.requestHeaderVersion(api.latestVersion());
             ByteBuffer head = MessageUtil.toByteBufferAccessor(header, headerVersion).buffer();
@@ -156,13 +157,28 @@ public class Differ {
     static JsonNode toJson(ApiKeys api, ApiMessage message, short version) {
         try {
             Class<?> converter = Class.forName(message.getClass().getName() + "JsonConverter");
-            if (api == ApiKeys.FETCH) {
-                return (JsonNode) converter.getMethod("write", message.getClass(), short.class, boolean.class)
+            if (api == ApiKeys.FETCH || api == ApiKeys.SHARE_FETCH) {
+                JsonNode json = (JsonNode) converter.getMethod("write", message.getClass(), short.class, boolean.class)
                     .invoke(null, message, version, false);
+                json.findValues("acquiredRecords").forEach(it -> joinRanges((ArrayNode) it));
+                return json;
             }
             return (JsonNode) converter.getMethod("write", message.getClass(), short.class).invoke(null, message, version);
         } catch (ReflectiveOperationException broken) {
             throw new IllegalStateException(broken);
+        }
+    }
+
+    /** Joins adjacent ranges with equal delivery counts, because a broker may split them anywhere. */
+    static void joinRanges(ArrayNode ranges) {
+        for (int at = ranges.size() - 1; at > 0; at--) {
+            ObjectNode earlier = (ObjectNode) ranges.get(at - 1);
+            JsonNode later = ranges.get(at);
+            boolean isAdjacent = earlier.get("lastOffset").asLong() + 1 == later.get("firstOffset").asLong();
+            if (isAdjacent && earlier.get("deliveryCount").equals(later.get("deliveryCount"))) {
+                earlier.set("lastOffset", later.get("lastOffset"));
+                ranges.remove(at);
+            }
         }
     }
 
@@ -232,7 +248,7 @@ public class Differ {
                 JsonNode known = side.saved.get(text.substring(1));
                 return known == null ? TextNode.valueOf("") : known;
             }
-            return TextNode.valueOf(text.replace("{n}", Integer.toString(runs)));
+            return TextNode.valueOf(text.replace("{n}", Integer.toString(runs)).replace("{source}", side.source));
         }
         if (template.isObject()) {
             ObjectNode filled = JSON.createObjectNode();
@@ -271,11 +287,24 @@ public class Differ {
     }
 
     JsonNode step(JsonNode step, short version, Side side) throws IOException {
+        if (step.has("reconnect")) side.connect();
+        side.clientId = filled(step.path("clientId"), side).asText(CLIENT_ID);
+        JsonNode answer = send(step, version, side);
+        for (int tries = 1; tries < TRIES && answer.at(step.path("until").asText()).isMissingNode(); tries++) {
+            pause(PAUSE_MS);
+            answer = send(step, version, side);
+        }
+        return answer;
+    }
+
+    JsonNode send(JsonNode step, short version, Side side) throws IOException {
         ApiKeys api = ApiKeys.valueOf(step.get("api").asText());
         JsonNode request = filled(step.get("request"), side);
         ByteBuffer body = MessageUtil.toByteBufferAccessor(fromJson(api, request, version), version).buffer();
         JsonNode answer = side.ask(api, version, body);
-        for (int tries = 1; tries < TRIES && isPassing(answer, tries); tries++) {
+        // A share session takes each epoch only once.
+        boolean mayRepeat = !request.has("shareSessionEpoch");
+        for (int tries = 1; mayRepeat && tries < TRIES && isPassing(answer, tries); tries++) {
             pause(PAUSE_MS);
             answer = side.ask(api, version, body);
         }
@@ -354,6 +383,9 @@ public class Differ {
         int later = 0;
         for (Map.Entry<String, JsonNode> source : test.get("sources").properties()) {
             connectFrom(source.getValue().asText());
+            for (Side of : List.of(kafka, uringlog)) {
+                for (JsonNode each : test.path("each")) step(each, versionOf(each), of);
+            }
             // Ours first: where it knows no such topic, Kafka need not be given time to hear of it.
             waitsForTopics = false;
             JsonNode ours = step(asked, version, uringlog);

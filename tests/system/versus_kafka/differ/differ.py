@@ -19,7 +19,7 @@ from collections import Counter, defaultdict
 from pathlib import Path
 
 from system.support import lib, server
-from system.versus_kafka.differ import program, rights
+from system.versus_kafka.differ import program, rights, shares
 
 HERE = Path(__file__).resolve().parent
 RESULTS = lib.ROOT / "results" / "differ.md"
@@ -44,7 +44,7 @@ SETTINGS = (
     "group.initial.rebalance.delay.ms=0",
 )
 # The records are years old: retention would delete them in the middle of a case.
-OF_BOTH = ("log.initial.task.delay.ms=86400000",)
+OF_BOTH = ("log.initial.task.delay.ms=86400000", *shares.SETTINGS)
 SHOWN = 100
 
 
@@ -118,7 +118,7 @@ def write_table(lines, acls, about):
 
 
 def run(work, binary, out, shards, acls):
-    more, cases = (rights.SETTINGS, rights.cases()) if acls else ((), program.CASES)
+    more, cases = (rights.SETTINGS, rights.cases()) if acls else ((), program.CASES + shares.cases())
     more += OF_BOTH
     ours = server.Broker(work / "ours", binary, "auto", "page-cache", shards, SETTINGS + more)
     stock = server.StockKafka(work / "kafka", 1, more)

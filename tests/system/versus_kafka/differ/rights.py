@@ -2,7 +2,7 @@
 rights. All are User:ANONYMOUS, told apart by their loopback address; 127.0.0.1 may do anything.
 """
 
-from system.versus_kafka.differ import program
+from system.versus_kafka.differ import program, shares
 from system.versus_kafka.differ.program import GROUP, TOPIC, TXN, case, step
 
 SETTINGS = (
@@ -221,4 +221,5 @@ def acl_calls():
 def cases():
     known = {it["case"]: it for it in program.CASES}
     asked = [*lists(), *(known[it] for it in BORROWED), *others(), *acl_calls()]
+    asked += shares.cases_for_acls()
     return [first(), *({"sources": SOURCES} | it for it in asked)]

@@ -173,6 +173,37 @@ EXPLAINED = [
         "warnings alone are logged unless one asks for more",
     ),
     (
+        ALL_OF_A_BROKER,
+        r"^\+share\.coordinator\.state\.topic\.(?:min\.isr|replication\.factor)=1 .*",
+        "there is one replica",
+    ),
+    (
+        ALL_OF_A_BROKER,
+        r"^\+(?:rsm\.config\.|share\.coordinator\.state\.topic\.prune\.).*",
+        "others are ours, or internal ones of Kafka's",
+    ),
+    (
+        ALL_OF_A_BROKER,
+        r"^\+metadata\.(?:log\.max\.record|max\.retention)\.\S+=null .*|"
+        r"^\+remote\.log\.manager\.task\.interval\.ms=1000 .*",
+        "metadata snapshots and uploads have other defaults",
+    ),
+    (
+        r"^(?:groups --describe --group s1|share-groups --describe --group missing)$",
+        r"Group \w+ (?:not found|is not a consumer group)\.|there is no group of this name",
+        "the refusal is worded otherwise",
+    ),
+    (
+        r"^share-groups --describe --group s1 --verbose",
+        r"^-s1 jobs 0 0 [0-2] 0$|^\+s1 jobs 0 0 3 0$",
+        "Kafka stores the start offset from before an acknowledgement",
+    ),
+    (
+        r"^topics --describe --topic __share_group_state",
+        r"segment\.bytes=104857600,retention\.ms=-1|retention\.ms=-1,segment\.bytes=104857600",
+        "the same configs come in another order",
+    ),
+    (
         r"^metadata-quorum describe --status",
         r'(?<="endpoints": \[)"(?:CONTROLLER://N:N|PLAINTEXT://HOST:PORT)"',
         "the voter has no listener of its own",

@@ -73,7 +73,7 @@ pub(in crate::cli) fn advised(error: CommandError, group: &str) -> CommandError 
     let advice = match error.code() {
         None if matches!(error, ClientError::Unsupported { .. }) => {
             "share groups need a newer uringlog, or Apache Kafka 4.2 or later; upgrade the \
-             brokers, or use a consumer group (consume --group)"
+             brokers, or use a consumer group with another name (consume --group)"
                 .to_owned()
         }
         Some(ErrorCode::UnsupportedVersion) => {

@@ -79,6 +79,16 @@ def a_record_that_the_reader_leaves_in_the_pipe_comes_again(trial):
 
 
 @case
+def a_worker_warns_when_its_reader_leaves_the_same_record_again(trial):
+    queue = trial.common().queue(1)
+    for is_repeated in (False, True):
+        broken = worker(trial, queue, "--follow")
+        await_output(broken)
+        broken.stdout.close()
+        equal(b"is unread after 2 deliveries" in broken.stderr.read(), is_repeated)
+
+
+@case
 def an_output_that_cannot_be_written_costs_no_attempt(trial):
     queue = trial.common().queue(1)
     with open("/dev/full", "wb") as full:

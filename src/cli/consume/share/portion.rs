@@ -25,7 +25,7 @@ pub(super) struct Portion {
 struct Record {
     key: PartitionKey,
     offset: i64,
-    is_first_delivery: bool,
+    delivery_count: i16,
     text: Vec<u8>,
 }
 
@@ -67,9 +67,9 @@ impl Portion {
                     self.due.push(gap(range.first, offset - 1));
                 }
                 range.first = offset.saturating_add(1);
-                let (mut text, is_first_delivery) = (Vec::new(), range.delivery_count <= 1);
+                let (mut text, delivery_count) = (Vec::new(), range.delivery_count);
                 style.print(&mut text, &Located { topic, partition: key.index, offset, record })?;
-                self.waiting.push_back(Record { key, offset, is_first_delivery, text });
+                self.waiting.push_back(Record { key, offset, delivery_count, text });
                 Ok(())
             },
         )?;
@@ -109,9 +109,9 @@ impl Portion {
     /// Leaves waiting records to other workers, but each only once. A release uses up a delivery
     /// attempt, so slow workers could otherwise pass a record around until it is archived.
     pub(super) fn release_first_deliveries(&mut self) {
-        let released = self.waiting.iter().filter(|it| it.is_first_delivery);
+        let released = self.waiting.iter().filter(|it| it.delivery_count <= 1);
         self.due.extend(released.map(|it| it.acknowledged(Verdict::Release)));
-        self.waiting.retain(|it| !it.is_first_delivery);
+        self.waiting.retain(|it| 1 < it.delivery_count);
     }
 
     /// Releases the waiting records after the first `kept`.
@@ -138,6 +138,12 @@ impl Portion {
     pub(super) fn locked_unread(&self) -> Option<PartitionKey> {
         let (record, stage) = self.current.as_ref()?;
         (*stage == Stage::Written).then_some(record.key)
+    }
+
+    /// The partition, offset and count of a repeated delivery that the output has not taken.
+    pub(super) fn unread_again(&self) -> Option<(PartitionKey, i64, i16)> {
+        let (it, _) = self.current.as_ref().filter(|it| it.1 != Stage::Accepted)?;
+        (1 < it.delivery_count).then_some((it.key, it.offset, it.delivery_count))
     }
 
     /// The partition and offset of a record that has been accepted and still lies in the pipe.

@@ -79,6 +79,13 @@ impl Worker<'_> {
     pub(super) async fn finish(&mut self) {
         lock(&self.portion).drop_waiting();
         self.acknowledge().await;
+        if let Some((key, offset, count)) = lock(&self.portion).unread_again() {
+            let (topic, index) = (self.consumer.topic_name(key.topic), key.index);
+            say(&format!(
+                "warning: offset {offset} of {topic}-{index} is unread after {count} deliveries, \
+                 and is skipped at share.delivery.count.limit; check the program that reads it"
+            ));
+        }
     }
 
     /// Fails if the accepted records are not exactly those that the output has taken.

@@ -128,6 +128,9 @@ async fn serve(broker: &Rc<BrokerShard>, loaded: &Loaded) -> Result<(), ErrorCod
             let config = broker.share_config(&loaded.key.group);
             broker.shares.update(loaded, |it| it.expire(now, &config));
         }
+        if loaded.look(SharePartition::has_untaken_release) == Some(true) {
+            loaded.available.notify_waiters();
+        }
         if let Some(change) = broker.shares.update(loaded, SharePartition::take_change).flatten() {
             loaded.writes.update(|(begun, succeeded)| (begun + 1, succeeded));
             Box::pin(share_state::write(broker, &loaded.key, change)).await?;

@@ -220,7 +220,7 @@ impl SharePartitions {
         } else if outcomes.accepted + outcomes.rejected != 0 {
             loaded.quiet_since.set(now());
         }
-        if has_moved || outcomes.released + outcomes.expired != 0 {
+        if has_moved {
             loaded.available.notify_waiters();
         }
         if state.has_change() {

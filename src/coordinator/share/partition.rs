@@ -30,6 +30,9 @@ pub struct SharePartition {
     /// The start offset of the last change that was taken.
     taken_start: Option<Offset>,
     untaken: RangeMap<(DeliveryState, i16)>,
+    /// Nothing is acquired until a release is taken, so a write raises an available record's count
+    /// by one at most. A failed write that arrives late could otherwise outrank an acceptance.
+    has_untaken_release: bool,
     outcomes: Outcomes,
 }
 
@@ -90,6 +93,7 @@ impl SharePartition {
             offsets: RangeMap::default(),
             taken_start: stored.start,
             untaken: RangeMap::default(),
+            has_untaken_release: false,
             outcomes: Outcomes::default(),
         };
         for StateBatch { offsets, state, count } in &stored.batches {
@@ -112,7 +116,8 @@ impl SharePartition {
     /// The offsets among `within` that the fetch would acquire next.
     pub fn wanted(&self, within: Range<Offset>, demand: &Demand) -> Option<Range<Offset>> {
         let span = demand.span_max.min(demand.config.locks_max.into());
-        self.next_run(within, demand, span, demand.records_left).map(|it| it.offsets)
+        let run = self.next_run(within, demand, span, demand.records_left);
+        run.filter(|_| !self.has_untaken_release).map(|it| it.offsets)
     }
 
     /// Locks the available offsets of one batch, as far as the limits allow, and adds them to
@@ -236,6 +241,11 @@ impl SharePartition {
         i32::try_from(done.sum::<u64>()).unwrap_or(i32::MAX)
     }
 
+    /// Whether fetches have to wait for the next [`SharePartition::take_change`].
+    pub fn has_untaken_release(&self) -> bool {
+        self.has_untaken_release
+    }
+
     /// Whether [`SharePartition::take_change`] has something to give.
     pub fn has_change(&self) -> bool {
         self.taken_start != Some(self.start) || self.untaken.count() != 0
@@ -244,7 +254,7 @@ impl SharePartition {
     /// Takes all that has changed since the last call, for the share coordinator.
     pub fn take_change(&mut self) -> Option<StoredState> {
         let untaken = self.has_change().then(|| std::mem::take(&mut self.untaken))?;
-        self.taken_start = Some(self.start);
+        (self.taken_start, self.has_untaken_release) = (Some(self.start), false);
         Some(StoredState {
             state_epoch: self.state_epoch,
             leader_epoch: self.leader_epoch,
@@ -349,6 +359,7 @@ impl SharePartition {
     fn unlock(&mut self, offsets: Range<Offset>, count: i16, config: &ShareGroupConfig) -> u64 {
         let records = length(&offsets);
         if count < config.delivery_count_max {
+            self.has_untaken_release = true;
             self.store(offsets, DeliveryState::Available, count);
         } else {
             self.outcomes.exhausted += records;

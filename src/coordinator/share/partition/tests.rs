@@ -82,6 +82,21 @@ fn loaded_holes_are_available_and_ranges_may_cut_through_batches() {
 }
 
 #[test]
+fn a_failed_write_that_arrives_late_undoes_no_acceptance() {
+    let mut durable = stored(Some(Offset(0)), Vec::new());
+    let (mut failed, mut next) = (load(&durable), load(&durable));
+    for _ in 0..2 {
+        fetch(&mut failed, demand(0, 2, true), 0);
+        failed.release(&owner(0), &config());
+    }
+    fetch(&mut next, demand(0, 2, true), 0);
+    let accepted = acknowledgements(&[(1, 1, &[ACCEPT])]).expect("it is well-formed");
+    assert_eq!(next.acknowledge(&owner(0), &accepted, &config(), Timestamp(0)), Ok(()));
+    [next.take_change(), failed.take_change()].iter().flatten().for_each(|it| durable.merge(it));
+    assert_eq!(fetch(&mut load(&durable), demand(0, 2, true), 0), [(0, 2), (2, 1)]);
+}
+
+#[test]
 fn a_bad_acknowledgement_changes_nothing() {
     let mut state = load(&stored(Some(Offset(0)), Vec::new()));
     (0..2).for_each(|member| drop(fetch(&mut state, demand(member, 5, true), 0)));
@@ -118,6 +133,7 @@ fn a_large_batch_is_cut_to_the_span_and_holds_the_partition_up() {
 struct Entry {
     count: i16,
     is_done: bool,
+    has_untaken_release: bool,
     /// The member and the deadline.
     lock: Option<(u64, i64)>,
 }
@@ -128,6 +144,7 @@ struct Model(Vec<Entry>);
 impl Entry {
     fn unlock(&mut self, is_done: bool) {
         (self.lock, self.is_done) = (None, is_done || 3 <= self.count);
+        self.has_untaken_release |= !self.is_done;
     }
 }
 
@@ -141,6 +158,9 @@ impl Model {
     }
 
     fn fetch(&mut self, member: u64, mut left: u64, is_exact: bool, now: i64) -> Vec<(u64, i16)> {
+        if self.0.iter().any(|it| it.has_untaken_release) {
+            return Vec::new();
+        }
         let touched = (1..).zip(&self.0).filter(|(_, it)| it.is_done || it.count != 0).last();
         let end = touched.map_or(0, |it| it.0).max(self.start() + 12);
         let (mut taken, mut skipped_batch) = (Vec::<(u64, i16)>::new(), None);
@@ -247,6 +267,7 @@ fn check_history(seed: u64) -> u64 {
             34 | 35 => (state, model) = (load(&durable), durable_model.clone()),
             _ => {
                 state.take_change().iter().for_each(|it| durable.merge(it));
+                model.0.iter_mut().for_each(|it| it.has_untaken_release = false);
                 durable_model = model.stored();
                 let done = model.entries(model.start()..LOG_END).map(|it| i32::from(it.is_done));
                 assert_eq!(durable.done_count, done.sum::<i32>(), "seed {seed}");

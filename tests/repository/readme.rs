@@ -28,6 +28,8 @@ const FOREIGN: &[&str] = &[
     "grep",
     "find",
     "printf",
+    "seq",
+    "while",
     "echo",
     "ls",
     "tail",

@@ -5,6 +5,7 @@ import time
 from system.bucket import proxy
 from system.bucket.source import DAY_MS
 from system.bucket.tiered import (
+    CATALOG,
     KEPT,
     LOCAL,
     NO_DELAY,
@@ -40,6 +41,9 @@ def offsets_and_epochs_survive_a_kill_and_a_stop(trial):
     server.wait_until(lambda: server.bases() == [8, 12], "the eviction")
     wanted = [(it, 0) for it in (14, 0, 13, 8, 11, 12)]
     equal(listed(), wanted)
+    # ListOffsets shows an upload before the catalog's file has it.
+    dump = "dump", server.folder("events") / CATALOG
+    server.wait_until(lambda: "nextOffset: 12" in trial.run(*dump).out, "the stored catalog")
     for end in (server.kill, server.stop, server.kill):
         end()
         server.start()

@@ -37,6 +37,23 @@ def metric(server, name):
     return int(dict(it.rsplit(" ", 1) for it in lines)[f"uringlog_{name}"])
 
 
+def wait_for_metric(server, name, value):
+    line = f"uringlog_{name} {value}"
+    server.wait_until(lambda: line in get(server, "metrics").splitlines(), line)
+
+
+def status_after_eviction(server):
+    """The monitor shows a slow shard's earlier figures, so this waits for the new local start."""
+    wanted = server.wait_until_evicted().bases()
+
+    def look():
+        found = status(server)
+        starts = [it["remote"]["local_start"] for it in found["partitions"] if it.get("remote")]
+        return starts == wanted and found
+
+    return server.wait_until(look, "the eviction in the status")
+
+
 def wait_for_problem(server, words):
     server.wait_until(lambda: words in str(status(server)["problems"]), words)
 
@@ -97,7 +114,7 @@ def the_monitor_shows_sizes_an_outage_and_a_missing_bucket(trial):
     server = monitored(trial).start().create_tiered(configs={"retention.bytes": 100_000})
     server.fill(13).wait_until_evicted()
     size = sum(len(trial.store.get(it)) for it in server.objects("log"))
-    [row] = status(server)["partitions"]
+    [row] = status_after_eviction(server)["partitions"]
     equal((row["size_bytes"], row["remote"]["size_bytes"]), (size // 12, size))
     equal((row["log_start"], row["remote"]["local_start"]), (0, 12))
     equal(["only_remote" in it for it in row["segments"]], [True, True, True, False])
@@ -108,18 +125,19 @@ def the_monitor_shows_sizes_an_outage_and_a_missing_bucket(trial):
 
     server.proxy.rule = proxy.only(["PUT log"], proxy.error(403, "AccessDenied"))
     wait_for_problem(server.fill(8), "allow them s3:PutObject")
-    equal(metric(server, "remote_upload_lag_bytes"), size // 3 * 2)
+    wait_for_metric(server, "remote_upload_lag_bytes", size // 3 * 2)
     equal(metric(server, 'remote_problems{work="upload"}'), 1)
     assert get(server, "readyz") and get(server, "livez")
     server.proxy.rule = proxy.forward
-    remote = status(server.wait_until_evicted())["remote"]
+    remote = status_after_eviction(server)["remote"]
     equal((remote["problems"], remote["upload_lag"]["segments"]), ([], 0))
     assert remote["failures"]["upload"] > 0
 
     server.flags["remote"] = None
     wait_for_problem(server.restart(), "no bucket for its tiered partitions (events-0)")
     equal(metric(server, "remote_misconfigured_partitions"), 1)
-    equal(server.said().count("no bucket for its tiered"), 1)
+    warning = "no bucket for its tiered"
+    equal(server.wait_to_say(warning).said().count(warning), 1)
 
 
 @full_case

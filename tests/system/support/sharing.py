@@ -167,7 +167,10 @@ class Member:
         """Returns when at least `count` partitions are assigned."""
 
         def is_assigned():
-            answer = when_loaded(self.heartbeat)
+            answer = self.heartbeat()
+            if answer.ErrorCode in NO_COORDINATOR:
+                # It may have taken effect, and only a full heartbeat gets the assignment again.
+                answer = when_loaded(partial(self.heartbeat, SubscribedTopicNames=self.topics))
             assert answer.ErrorCode == 0, answer
             return len(self.assigned) >= count
 

@@ -346,6 +346,8 @@ mod tests {
                 "ListOffsets",
                 "WriteTxnMarkers",
                 "DescribeLogDirs",
+                "ShareFetch",
+                "ShareAcknowledge",
                 "WriteShareGroupState",
                 "ReadShareGroupStateSummary",
                 "DescribeShareGroupOffsets"

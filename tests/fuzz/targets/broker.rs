@@ -6,6 +6,7 @@ use std::path::Path;
 use uringlog::config::AuthorizerConfig;
 use uringlog::wire::fetch::FetchRequest;
 use uringlog::wire::produce::ProduceFrame;
+use uringlog::wire::share_fetch::ShareRequest;
 use uringlog::wire::versions::{self, ADVERTISED, ApiRange, api};
 use uringlog::wire::{control, frame};
 
@@ -38,6 +39,7 @@ const THEMES: &[&[i16]] = &[
         api::TXN_OFFSET_COMMIT,
         api::END_TXN,
     ],
+    &[api::SHARE_GROUP_HEARTBEAT, api::PRODUCE, api::SHARE_FETCH, api::SHARE_ACKNOWLEDGE],
 ];
 
 #[test]
@@ -50,6 +52,9 @@ fn frames() {
             frame::split(bytes.into()).is_ok_and(|(header, body)| match header.api_key {
                 api::PRODUCE => ProduceFrame::walk(body, header.version).is_ok(),
                 api::FETCH => FetchRequest::decode(body, header.version).is_ok(),
+                api::SHARE_FETCH | api::SHARE_ACKNOWLEDGE => {
+                    ShareRequest::decode(&header, body, u64::MAX).is_ok()
+                }
                 _ => control::decode(&header, body).is_ok(),
             })
         });

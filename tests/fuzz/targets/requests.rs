@@ -22,7 +22,7 @@ const CONFIGS: &str = "cleanup.policy|compression.type|compression.gzip.level|de
     segment.bytes|segment.ms|segment.jitter.ms|segment.index.bytes|log.retention.ms|log.roll.ms|\
     producer.id.expiration.ms|consumer.session.timeout.ms|consumer.heartbeat.interval.ms";
 
-/// The broker decodes these two by hand, so it has no schema of them.
+/// The broker decodes these by hand, so it has no schema of them.
 static BY_HAND: LazyLock<Schemas> =
     LazyLock::new(|| schema::messages(include_str!("requests.txt")));
 
@@ -53,7 +53,9 @@ pub fn request(dice: &mut Dice, known: &Known, range: &ApiRange) -> Vec<u8> {
     let versions = (range.max - range.served_min + 1) as usize;
     let (key, version) = (range.key, range.served_min + dice.below(versions) as i16);
     let fields = match key {
-        api::PRODUCE | api::FETCH => &BY_HAND[&key].fields[..],
+        api::PRODUCE | api::FETCH | api::SHARE_FETCH | api::SHARE_ACKNOWLEDGE => {
+            &BY_HAND[&key].fields[..]
+        }
         _ => guard::request_fields(key).expect("every served API has a schema"),
     };
     let (is_flexible, tameness) = (range.is_flexible(version), dice.pick(&[1_000, 20, 6]));
@@ -93,6 +95,7 @@ impl Writer<'_> {
                 let count = self.dice.pick(match name {
                     _ if is_wild => &[0, 0, 3, 9],
                     "assignments" if self.key != api::SYNC_GROUP => &[0, 0, 0, 1],
+                    "acknowledgements" => &[0, 0, 1, 2],
                     "forgotten" | "topicPartitions" | "deletions" => &[0, 0, 0, 1],
                     _ if name.to_lowercase().contains("filter") => &[0, 0, 1, 2],
                     _ => &[1, 1, 1, 2],
@@ -171,6 +174,7 @@ impl Writer<'_> {
             "timestamp" => &[-6, -5, -4, -3, -2, -1, 0, records::THEN.0 + 4_000],
             "offset" => &[0, 0, 0, 1, 3, 8, -1],
             "value" => &[1.0, 1e9, 1e300, f64::NAN].map(|it| it.to_bits() as i64),
+            "acknowledgeTypes" => &[0, 1, 1, 2, 3, 4],
             "patternType" => &[1, 2, 3, 3, 4],
             "permissionType" => &[2, 3],
             _ if is_acl => &[1, 2, 2, 3, 4, 5],

@@ -15,6 +15,7 @@ use uringlog::config::{ServerConfig, Sources};
 use uringlog::server::{EngineChoice, Listen, Server, ServerOptions, StartError};
 use uringlog::wire::frame;
 use uringlog::wire::produce::ProduceFrame;
+use uringlog::wire::share_fetch::ShareRequest;
 use uringlog::wire::versions::{self, api};
 
 use super::dice::Dice;
@@ -180,6 +181,8 @@ fn may_stay_silent(request: &[u8]) -> bool {
         api::PRODUCE => ProduceFrame::walk(body, header.version).is_ok_and(|it| it.acks == 0),
         api::FETCH => uringlog::wire::fetch::FetchRequest::decode(body, header.version)
             .is_ok_and(|it| 10 < it.wait_max_ms),
+        api::SHARE_FETCH => ShareRequest::decode(&header, body, u64::MAX)
+            .is_ok_and(|it| it.limits.is_some_and(|it| 10 < it.wait_max_ms)),
         key => [api::JOIN_GROUP, api::SYNC_GROUP].contains(&key),
     }
 }

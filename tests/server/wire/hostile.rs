@@ -6,6 +6,7 @@ use uringlog::wire::error::WireError;
 use uringlog::wire::fetch::FetchRequest;
 use uringlog::wire::frame::{self, RequestHeader};
 use uringlog::wire::produce::ProduceFrame;
+use uringlog::wire::share_fetch::ShareRequest;
 use uringlog::wire::versions::api;
 use uringlog::wire::{control, guard};
 
@@ -27,6 +28,9 @@ fn decode(api_key: i16, version: i16, body: BytesMut) -> Result<(), WireError> {
     match api_key {
         api::PRODUCE => ProduceFrame::walk(body, version).map(drop),
         api::FETCH => FetchRequest::decode(body, version).map(drop),
+        api::SHARE_FETCH | api::SHARE_ACKNOWLEDGE => {
+            ShareRequest::decode(&header, body, u64::MAX).map(drop)
+        }
         _ => control::decode(&header, body).map(drop),
     }
 }

@@ -2,6 +2,7 @@
 
 mod admin_samples;
 mod groups;
+mod share_fetch;
 mod share_groups;
 mod share_state;
 mod transactions;
@@ -94,6 +95,7 @@ fn sample(key: i16, version: i16) -> (Sample, Option<Request>) {
     match key {
         api::PRODUCE => (Sample::new(key, version, &produce(version)), None),
         api::FETCH => (Sample::new(key, version, &fetch(version)), None),
+        api::SHARE_FETCH | api::SHARE_ACKNOWLEDGE => (share_fetch::sample(key, version), None),
         api::LIST_OFFSETS => control!(ListOffsets, list_offsets(version)),
         api::METADATA => control!(Metadata, metadata(version)),
         api::FIND_COORDINATOR => control!(FindCoordinator, find_coordinator(version)),

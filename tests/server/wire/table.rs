@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use uringlog::wire::versions::ADVERTISED;
 
 /// Key, lowest and highest version on Kafka 4.3.1's client listener, but for what belongs to parts
-/// that don't exist here: share groups and streams groups (76 to 79,
-/// 83 to 92), voters that come and go (80, 81). `kafka-broker-api-versions` prints it.
-const KAFKA: [(i16, i16, i16); 69] = [
+/// that don't exist here: streams groups (88, 89), voters that come and go (80, 81).
+/// `kafka-broker-api-versions` prints it.
+const KAFKA: [(i16, i16, i16); 71] = [
     (0, 0, 13),
     (1, 4, 18),
     (2, 1, 11),
@@ -69,6 +69,8 @@ const KAFKA: [(i16, i16, i16); 69] = [
     (75, 0, 0),
     (76, 1, 1),
     (77, 1, 1),
+    (78, 1, 2),
+    (79, 1, 2),
     (83, 0, 0),
     (84, 0, 0),
     (85, 0, 1),

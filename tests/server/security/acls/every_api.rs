@@ -98,6 +98,9 @@ table! {
     ConsumerGroupDescribeRequest _ => [group(Describe)],
     DeleteGroupsRequest _ => [group(Delete)],
     ShareGroupHeartbeatRequest _ => [widened(group(Read)), topic(Describe)],
+    ShareFetchRequest _ => [group(Read), topic(Read)],
+    // Its topics are checked only within a session, which tests/system/shares has.
+    ShareAcknowledgeRequest _ => [group(Read)],
     ShareGroupDescribeRequest _ => [widened(group(Describe))],
     DescribeShareGroupOffsetsRequest 0 => [widened(group(Describe)), topic(Describe)],
     DescribeShareGroupOffsetsRequest _ => [widened(group(Describe))],
@@ -150,6 +153,10 @@ fn denials<A: Decodable + Message + Debug>(mut body: Bytes, version: i16) -> Vec
     if version == 1 && type_name::<A>() == type_name::<ReadShareGroupStateSummaryResponse>() {
         // The codec lacks the done count, which only three empty lists of tags follow.
         body = [&body[..body.len() - 7], &[0; 3][..]].concat().into();
+    }
+    if version == 2 && type_name::<A>() == type_name::<ShareAcknowledgeResponse>() {
+        // The codec lacks the lock duration, which follows the error and its null message.
+        body = [&body[..7], &body[11..]].concat().into();
     }
     let answer = A::decode(&mut body, version.min(A::VERSIONS.max)).expect("it is an answer");
     let fields = format!("{answer:#?}");

@@ -25,6 +25,7 @@ use super::runner;
 /// Small limits, so that they are reached, and short intervals, so that the chores run.
 const SETTINGS: &str = "num.partitions=2 uringlog.partitions.max=24 \
     offsets.topic.num.partitions=1 transaction.state.log.num.partitions=1 \
+    share.coordinator.state.topic.num.partitions=1 \
     socket.request.max.bytes=2000000 uringlog.decompressed.bytes.max=2000000 \
     log.index.size.max.bytes=120 log.index.interval.bytes=100 log.retention.ms=-1 \
     log.initial.task.delay.ms=0 log.retention.check.interval.ms=20 log.cleaner.backoff.ms=20 \

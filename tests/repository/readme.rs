@@ -23,6 +23,7 @@ const SCRIPTS_PAGE: &str = "docs/cluster-recovery.md";
 const FOREIGN: &[&str] = &[
     "kcat",
     "kafka-reassign-partitions.sh",
+    "kafka-features.sh",
     "curl",
     "openssl",
     "grep",

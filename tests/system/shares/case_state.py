@@ -353,6 +353,8 @@ def queues_with_holes_go_to_kafka_and_back(trial):
     kafka.prepare()
     with open(kafka.work / "server.properties", "a") as properties:
         print(ONE_PARTITION, file=properties)
+        # A killed broker cannot register again before its old session has ended.
+        print("broker.session.timeout.ms=15000", file=properties)
     trial.callback(lambda: kafka.is_up() and kafka.end("kill"))
     kafka.start()
     check_deleted(server, deleted_here)

@@ -145,9 +145,7 @@ NOT_RUN = """
   client metrics.
 - What librdkafka's runner skips by itself: 0028 and 0047 (known issues of the client), 0092
   (message versions that Kafka 4 has removed), 0097, 0126, 0135 and 0142 (TLS, SASL), 0101
-  (followers), 1000 (by hand).
-- librdkafka's 0174 has no result above. It waits for each record that it produces, so it needs a
-  release build and an idle machine."""
+  (followers), 1000 (by hand)."""
 
 
 def told(suite, case, name):

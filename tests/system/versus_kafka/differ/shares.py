@@ -10,7 +10,7 @@ SETTINGS = (
     "group.share.assignment.interval.ms=0",
 )
 MEMBER, OTHER = "m-{source}", "other"
-UNKNOWN_ID, UNKNOWN = "Tm8gc3VjaCB0b3BpYyBpZA", "no-such-topic"
+UNKNOWN_ID, UNKNOWN = "Tm8gc3VjaCB0b3BpYyBpZA", "never-created"
 GAP, ACCEPT, RELEASE, REJECT, RENEW = range(5)
 AVAILABLE, ACKNOWLEDGED, ARCHIVED = 0, 2, 4
 OFFSET_MAX = (1 << 63) - 1

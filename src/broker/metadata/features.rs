@@ -55,7 +55,7 @@ pub const CORDON_SINCE: i16 = 30;
 /// From this one on every broker of a cluster knows networks as hosts of ACLs (KIP-1276).
 pub const NETWORKS_SINCE: i16 = 32;
 
-/// What a member of a cluster declares: name, lowest and highest level. It has no dead-letter
+/// The features that a member declares, with their lowest and highest levels. It has no dead-letter
 /// topics or streams groups, but the controllers register no broker that lacks a feature in use.
 pub const SUPPORTED: [(&str, i16, i16); 7] = [
     (ELR_VERSION, 0, 1),

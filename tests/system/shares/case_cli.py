@@ -66,30 +66,16 @@ def a_count_acquires_no_other_record(trial):
     equal([(it.offset, it.count) for it in queue.session().take(3)], [(6, 1), (7, 1), (8, 1)])
 
 
-def leave_records_in_pipes(trial, attempts, *options):
-    """Returns the lines that the workers write to standard error."""
-    queue, said = trial.common().queue(5, delivery_count_limit=attempts), []
+@case
+def a_record_that_the_reader_leaves_in_the_pipe_loses_only_one_attempt(trial):
+    queue = trial.common().queue(5, delivery_count_limit=2)
     for expected in range(2):
-        head = worker(trial, queue, *options)
+        head = worker(trial, queue, "--follow")
         equal(read_line(head), expected)
         await_output(head)
         head.stdout.close()
-        equal(head.wait(lib.DEADLINE_S), 0)
-        said += head.stderr.readlines()
+        equal((head.wait(lib.DEADLINE_S), head.stderr.read()), (0, b""))
     equal(consume(queue, 3), [2, 3, 4])
-    return said
-
-
-@case
-def a_record_that_the_reader_leaves_in_the_pipe_comes_again(trial):
-    """The third attempt is for a record that is released because its printing began late."""
-    said = leave_records_in_pipes(trial, 3, "--follow")
-    equal([it for it in said if b"is unread after 2 deliveries" not in it], [])
-
-
-@full_case
-def a_record_that_the_reader_leaves_in_the_pipe_loses_only_one_attempt(trial):
-    equal(leave_records_in_pipes(trial, 2), [])
 
 
 @case

@@ -109,6 +109,10 @@ impl Portion {
     /// Leaves waiting records to other workers, but each only once. A release uses up a delivery
     /// attempt, so slow workers could otherwise pass a record around until it is archived.
     pub(super) fn release_first_deliveries(&mut self) {
+        // The output is not slow if the printing thread has yet to offer it a record.
+        if self.current.is_none() && self.printed == 0 {
+            return;
+        }
         let released = self.waiting.iter().filter(|it| it.delivery_count <= 1);
         self.due.extend(released.map(|it| it.acknowledged(Verdict::Release)));
         self.waiting.retain(|it| 1 < it.delivery_count);
@@ -218,9 +222,18 @@ mod tests {
 
     #[test]
     fn a_slow_worker_keeps_records_that_have_lost_an_attempt() {
-        let mut portion = acquire(&[(10, 10, 2), (11, 11, 1)]);
+        let mut portion = acquire(&[(10, 11, 2), (12, 12, 1)]);
+        portion.begin_next();
         portion.release_first_deliveries();
-        check(portion.take_due(), &[(11, 11, Release)]);
-        check(portion.renewals(), &[(10, 10, Renew)]);
+        check(portion.take_due(), &[(12, 12, Release)]);
+        check(portion.renewals(), &[(10, 10, Renew), (11, 11, Renew)]);
+    }
+
+    #[test]
+    fn nothing_is_released_before_the_printing_has_begun() {
+        let mut portion = acquire(&[(10, 10, 1)]);
+        portion.release_first_deliveries();
+        check(portion.take_due(), &[]);
+        assert_eq!(portion.begin_next(), Some(b"10 ".to_vec()));
     }
 }

@@ -104,6 +104,14 @@ groups:
           summary: "Partitions on {{ $labels.instance }} where a slow record holds up a share group: {{ $value }}"
           description: The status page names the group, the offset and the consumer that has the record.
 
+      - alert: UringlogShareGroupStalled
+        expr: uringlog_share_partitions_stalled > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Partitions on {{ $labels.instance }} that give a share group no records: {{ $value }}"
+          description: The group's state cannot be loaded. The status page names the group and the remedy.
+
       - alert: UringlogShareRecordsSkipped
         expr: increase(uringlog_share_records_total{outcome="exhausted"}[15m]) > 0
         labels: {severity: warning}

@@ -7,7 +7,7 @@
 //! from which `diagnosis` tells why one lags. In a `cluster` only this broker's `replicas` count
 //! as partitions; the `overview` has the `placement` of all, and `remote` asks other brokers.
 //! The `verdict` judges those placements together with the controllers' `quorum`. Share groups
-//! enter a survey through `shares`, and their `slow_records` through the leaders.
+//! enter a survey through `shares`, and the leaders add `slow_records` and `stalled_shares`.
 //!
 //! This module is not a stable interface.
 
@@ -22,6 +22,8 @@ mod census;
 mod shares;
 
 mod slow_records;
+
+mod stalled_shares;
 
 mod host;
 

@@ -24,6 +24,7 @@ use crate::monitor::exposition::{Exposition, Labels};
 use crate::monitor::slow_records;
 use crate::monitor::survey::Survey;
 use crate::units::BrokerId;
+use crate::wire::error::ErrorCode;
 
 /// The wait for other brokers. It is a part of the time that a survey waits for the shard.
 const PATIENCE: Duration = Duration::from_millis(800);
@@ -40,6 +41,7 @@ pub struct ShareCensus {
     pub coordinators_loading: usize,
     /// In the order of the keys.
     pub slow_records: Vec<HeldUp>,
+    pub stalled: Vec<(ShareKey, ErrorCode)>,
     loaded: usize,
     outcomes: [u64; OUTCOMES.len()],
 }
@@ -70,6 +72,7 @@ pub async fn take(broker: &Rc<BrokerShard>, pace: &mut Pace) -> ShareCensus {
         states,
         coordinators_loading: store.loading(),
         slow_records: slow_records::of_shard(broker),
+        stalled: broker.shares.stalled(),
         loaded: broker.shares.count(),
         outcomes: [&it.accepted, &it.released, &it.rejected, &it.expired, &it.exhausted]
             .map(|it| it.get()),
@@ -101,6 +104,9 @@ pub fn write(out: &mut Exposition, survey: &Survey) {
     let held: usize = shards().map(|it| it.slow_records.len()).sum();
     let help = "Partitions in which a slow record holds a share group up.";
     out.single("uringlog_share_partitions_held_up", help, Some(held));
+    let stalled: usize = shards().map(|it| it.stalled.len()).sum();
+    let help = "Partitions that give a share group no records, because its state cannot be loaded.";
+    out.single("uringlog_share_partitions_stalled", help, Some(stalled));
     let series = Vec::from_iter(OUTCOMES.iter().map(|it| Labels::of("outcome", it)).zip(0_usize..));
     let help = "Records delivered to share groups, by the outcome of the delivery.";
     out.family("uringlog_share_records_total", help, &series, |at| {

@@ -21,7 +21,7 @@ use crate::monitor::segments::{Outlook, Run, Segments};
 use crate::monitor::survey::{Row, Survey, Topics, bytes_of};
 use crate::monitor::tiering::TieredStorage;
 use crate::monitor::window::{Rates, Window};
-use crate::monitor::{beyond_end, mismatches, slow_records};
+use crate::monitor::{beyond_end, mismatches, slow_records, stalled_shares};
 use crate::shard::now;
 use crate::units::Timestamp;
 
@@ -190,6 +190,7 @@ fn add_groups(status: &mut Value, groups: &Groups<'_>, query: &Query) {
     status["groups_omitted"] = more.into();
     let (lagging, more) = groups.lagging();
     let problems = status["problems"].as_array_mut().expect("they are a list");
+    problems.extend(stalled_shares::problems(groups.survey).into_iter().map(Value::from));
     let is_diagnosed =
         |name: &str| groups.all.binary_search_by(|it| (*it.progress.group).cmp(name)).is_ok();
     problems.extend(

@@ -26,6 +26,9 @@ use crate::units::LeaderEpoch;
 use crate::wire::error::ErrorCode;
 use crate::wire::share_state::StateOutcome;
 
+/// The share coordinator has no such state.
+pub const UNINITIALIZED: ErrorCode = ErrorCode::InvalidRequest;
+
 /// No operation is repeated later than this after the call.
 const RETRY_FOR: Duration = Duration::from_secs(5);
 

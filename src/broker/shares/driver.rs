@@ -8,10 +8,10 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::{find, name, read, uptime};
-use crate::broker::share_state;
+use crate::broker::share_state::{self, UNINITIALIZED};
 use crate::broker::state::BrokerShard;
 use crate::broker::state::share_partitions::{Loaded, Stage};
 use crate::coordinator::share::{OffsetReset, ShareKey, SharePartition};
@@ -24,9 +24,6 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 /// The pause after a failed load doubles between these bounds.
 const RETRY_AFTER_MIN: Duration = Duration::from_millis(50);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(2);
-
-/// The share coordinator has no such state.
-const UNINITIALIZED: ErrorCode = ErrorCode::InvalidRequest;
 
 /// Begins to load a share-partition, if the shard has room for it.
 pub fn start(broker: &Rc<BrokerShard>, key: ShareKey, partition: &Partition) -> Option<Rc<Loaded>> {
@@ -48,13 +45,17 @@ pub fn start(broker: &Rc<BrokerShard>, key: ShareKey, partition: &Partition) -> 
 }
 
 async fn run(broker: Rc<BrokerShard>, loaded: Rc<Loaded>, mut latest: Offset) {
-    let mut pause = RETRY_AFTER_MIN;
+    let (mut pause, mut previous_end) = (RETRY_AFTER_MIN, Instant::now());
     while is_wanted(&broker, &loaded) {
         let state = Box::pin(load(&broker, &loaded, latest)).await;
         let failure = state.as_ref().err().copied();
         broker.shares.install(&loaded, state.ok());
+        let is_overdue = pause == RETRY_AFTER_MAX && previous_end <= loaded.last_used.get();
+        previous_end = Instant::now();
+        // The report lasts through the pauses of consumers that are busy with other partitions.
+        loaded.stalled_by.update(|earlier| failure.filter(|_| is_overdue || earlier.is_some()));
         let Some(code) = failure else { break };
-        if pause == RETRY_AFTER_MAX && loaded.last_used.get().elapsed() < pause {
+        if is_overdue {
             report(&broker, &loaded.key, "gets no records until its state can be loaded", code);
         }
         drop(timeout(pause, loaded.work.notified()).await);

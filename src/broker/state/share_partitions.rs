@@ -14,6 +14,7 @@ use crate::config::{MemoryUse, ServerConfig};
 use crate::coordinator::share::{SPAN_MAX, ShareGroupConfig, ShareKey, SharePartition};
 use crate::shard::now;
 use crate::units::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, u64_of};
+use crate::wire::error::ErrorCode;
 
 /// The share-partitions of a shard, without a memory budget.
 const SHARE_PARTITIONS_MAX: usize = 100_000;
@@ -75,6 +76,8 @@ pub(crate) struct Loaded {
     /// `None` before it is loaded, and after it is unloaded.
     state: RefCell<Option<SharePartition>>,
     pub stage: Cell<Stage>,
+    /// The error with which the loading keeps failing while consumers wait for it.
+    pub stalled_by: Cell<Option<ErrorCode>>,
     /// The greatest number among the sessions that have fetched it.
     pub newest_session: Cell<u64>,
     /// The number of writes that have begun, and of those that have succeeded.
@@ -123,6 +126,13 @@ impl SharePartitions {
         self.loaded.borrow().len()
     }
 
+    /// The share-partitions that cannot be loaded, with the errors of their share coordinators.
+    pub fn stalled(&self) -> Vec<(ShareKey, ErrorCode)> {
+        let loaded = self.loaded.borrow();
+        let stalled = |it: &Rc<Loaded>| it.stalled_by.get().map(|code| (it.key.clone(), code));
+        loaded.values().filter_map(stalled).collect()
+    }
+
     pub(crate) fn get(&self, key: &ShareKey) -> Option<Rc<Loaded>> {
         self.loaded.borrow().get(key).cloned()
     }
@@ -149,6 +159,7 @@ impl SharePartitions {
             leader_epoch,
             state: RefCell::new(None),
             stage: Stage::Loading.into(),
+            stalled_by: Cell::new(None),
             newest_session: Cell::new(0),
             writes: Cell::default(),
             work: Notify::new(),

@@ -264,6 +264,15 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'uringlog_share_partitions_stalled{instance="ill"}', values: 1x60}
+      - {series: 'uringlog_share_partitions_stalled{instance="well"}', values: 0 1 1 0x57}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogShareGroupStalled", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
       - {series: 'uringlog_share_records_total{instance="ill", outcome="exhausted"}', values: 0x30 1x29}
       - {series: 'uringlog_share_records_total{instance="well", outcome="released"}', values: 0+9x60}
     promql_expr_test:

@@ -1,11 +1,15 @@
 """Share groups in the metrics, on the status page and in `top`."""
 
+import shlex
+
 from system.cluster.observing import metrics, status
+from system.shares.checks import offsets
 from system.support import lib, sharing
 from system.support.cases import case, equal, full_case
-from system.support.sharing import REJECT, RELEASE
+from system.support.sharing import REJECT, RELEASE, STATE_TOPIC
 
 HELD_UP = "uringlog_share_partitions_held_up"
+STALLED = "uringlog_share_partitions_stalled"
 
 
 def monitored(trial, *settings, shards=2):
@@ -58,6 +62,28 @@ def a_record_that_outlasts_its_lock_is_named_until_it_is_rejected(trial):
     wait_for(server, HELD_UP, 0)
     wait_for(server, lag, 200)
     wait_for(server, 'uringlog_share_records_total{outcome="rejected"}', 70)
+
+
+@case
+def lost_state_is_a_problem_until_the_advice_is_followed(trial):
+    server = monitored(trial)
+    queue = server.queue(3)
+    equal(server.cli("topic", "delete", STATE_TOPIC).returncode, 0)
+    session = queue.session()
+
+    def reported():
+        equal(session.fetch(MaxWaitMs=200).ok().deliveries, [])
+        problems = status(server)["problems"]
+        return metrics(server)[STALLED] == 1 and [it for it in problems if "has no state" in it]
+
+    [problem] = lib.wait_until(reported, "the report of the lost state")
+    assert f"group {queue.group} gets no records from {queue.topic}-0" in problem, problem
+    session.close()
+    advice = shlex.split(problem.rpartition("run: uringlog group reset ")[2])
+    done = lib.run([server.binary, "group", "reset", "-b", server.address, *advice])
+    assert done.returncode == 0, done.stderr
+    equal(offsets(queue.session().take(3)), [0, 1, 2])
+    wait_for(server, STALLED, 0)
 
 
 @full_case

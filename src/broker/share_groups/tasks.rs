@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use crate::broker::share_state;
 use crate::broker::state::BrokerShard;
-use crate::coordinator::group::share::{ShareRequest, StateChange, StateTask};
+use crate::coordinator::group::share::{ShareRequest, StartOffset, StateChange, StateTask};
 use crate::coordinator::group::{GroupError, Request};
 use crate::coordinator::share::{Initialization, ShareKey};
 use crate::shard::runtime;
@@ -65,8 +65,13 @@ async fn change_state(
     broker: &Rc<BrokerShard>,
     task: &StateTask,
 ) -> BTreeMap<ShareKey, GroupError> {
+    let (mut failed, mut fenced) = (BTreeMap::new(), Vec::new());
     let (keys, outcomes) = match &task.change {
         StateChange::Initialize(starts) | StateChange::Reset(starts) => {
+            let starts = match task.change {
+                StateChange::Initialize(_) => without_progress(broker, starts, &mut failed).await,
+                _ => starts.iter().collect(),
+            };
             let state = |start| Initialization { state_epoch: task.epoch, start };
             let states = starts.iter().map(|it| (it.key.clone(), state(it.start))).collect();
             let keys = Vec::from_iter(starts.iter().map(|it| it.key.clone()));
@@ -76,8 +81,6 @@ async fn change_state(
             (keys.clone(), share_state::delete(broker, keys.clone()).await)
         }
     };
-    let (mut failed, mut fenced) = (BTreeMap::new(), Vec::new());
-    let failure = |code: ErrorCode| GroupError::ShareStateFailed(code.name());
     for (key, outcome) in keys.into_iter().zip(outcomes) {
         match (outcome, &task.change) {
             // A fenced partition has state that has outlived the group's records, and keeps it.
@@ -94,4 +97,29 @@ async fn change_state(
         failed.insert(key, error);
     }
     failed
+}
+
+/// The partitions in which an initialization would lose nothing. State outlives the group's
+/// records if those, or a topic's metadata, are lost, and its epoch may be too low to protect it.
+async fn without_progress<'a>(
+    broker: &Rc<BrokerShard>,
+    starts: &'a [StartOffset],
+    failed: &mut BTreeMap<ShareKey, GroupError>,
+) -> Vec<&'a StartOffset> {
+    let keys = starts.iter().map(|it| it.key.clone()).collect();
+    let (summaries, mut unused) = (share_state::summarize(broker, keys).await, Vec::new());
+    for (wanted, summary) in starts.iter().zip(summaries) {
+        match summary {
+            Ok(it) if it.start.is_some() && (it.start != wanted.start || 0 < it.done_count) => {}
+            Ok(_) => unused.push(wanted),
+            Err(code) => {
+                failed.insert(wanted.key.clone(), failure(code));
+            }
+        }
+    }
+    unused
+}
+
+fn failure(code: ErrorCode) -> GroupError {
+    GroupError::ShareStateFailed(code.name())
 }

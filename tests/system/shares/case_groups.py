@@ -176,6 +176,17 @@ def state_that_has_outlived_its_group_is_kept_until_a_reset(trial):
     equal(reset(queue, {queue.partition: 0}), [0])
 
 
+@case
+def state_of_a_low_epoch_is_kept_when_its_group_is_created_again(trial):
+    for start in (0, 3):
+        queue = trial.common().queue(5, auto_offset_reset="latest")
+        key = queue.server.ask, queue.group, queue.partition
+        equal(sharing.delete_group(*key[:2]).ErrorCode, 0)
+        equal(sharing.initialize_state(*key, StateEpoch=2, StartOffset=start).ErrorCode, 0)
+        queue.member().join().leave()
+        equal(offsets(queue), [(start, 5 - start)])
+
+
 @full_case
 def long_subscriptions_stay_within_the_memory_budget(trial):
     server = trial.server(f"uringlog.memory.bytes.max={32 << 20}").start()

@@ -24,6 +24,8 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 /// The pause after a failed load doubles between these bounds.
 const RETRY_AFTER_MIN: Duration = Duration::from_millis(50);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(2);
+/// After a full share coordinator has refused a write, the window stays small for so long.
+const NARROW_FOR: Duration = Duration::from_secs(60);
 
 /// Begins to load a share-partition, if the shard has room for it.
 pub fn start(broker: &Rc<BrokerShard>, key: ShareKey, partition: &Partition) -> Option<Rc<Loaded>> {
@@ -67,7 +69,8 @@ async fn run(broker: Rc<BrokerShard>, loaded: Rc<Loaded>, mut latest: Offset) {
         }
         pause = (2 * pause).min(RETRY_AFTER_MAX);
     }
-    if let Err(code) = serve(&broker, &loaded).await {
+    let served = serve(&broker, &loaded).await;
+    if let Err(code) = served {
         report(
             &broker,
             &loaded.key,
@@ -76,6 +79,13 @@ async fn run(broker: Rc<BrokerShard>, loaded: Rc<Loaded>, mut latest: Offset) {
         );
     }
     broker.shares.unload(&loaded);
+    // With the same window, the next write would have as many ranges, and be refused as well.
+    if served == Err(ErrorCode::PolicyViolation)
+        && let Ok((partition, next)) = find(&broker, &loaded.key)
+        && let Some(next) = next.or_else(|| start(&broker, loaded.key.clone(), &partition))
+    {
+        next.narrow_until.set(Instant::now() + NARROW_FOR);
+    }
 }
 
 /// A start offset that the leader chooses is stored before any record is handed out. The next

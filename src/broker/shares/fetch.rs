@@ -258,7 +258,7 @@ impl Fetcher {
         within: Range<Offset>,
     ) -> Option<Range<Offset>> {
         loaded.look(|state| {
-            self.demand.span_max = broker.shares.span_max(state);
+            self.demand.span_max = broker.shares.span_max(loaded, state);
             state.wanted(within, &self.demand).filter(|_| loaded.stage.get() == Stage::Running)
         })?
     }

@@ -11,7 +11,9 @@ use tokio::time::Instant;
 
 use super::BrokerShard;
 use crate::config::{MemoryUse, ServerConfig};
-use crate::coordinator::share::{SPAN_MAX, ShareGroupConfig, ShareKey, SharePartition};
+use crate::coordinator::share::{
+    RANGES_PER_STATE, SPAN_MAX, ShareGroupConfig, ShareKey, SharePartition,
+};
 use crate::shard::now;
 use crate::units::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, u64_of};
 use crate::wire::error::ErrorCode;
@@ -92,6 +94,8 @@ pub(crate) struct Loaded {
     pub reading: Mutex<()>,
     /// No read is tried before this time.
     pub paused_until: Cell<Instant>,
+    /// Until this time the window is so small that even a full share coordinator stores its state.
+    pub narrow_until: Cell<Instant>,
     pub last_used: Cell<Instant>,
     start_since: Cell<Timestamp>,
     quiet_since: Cell<Timestamp>,
@@ -167,6 +171,7 @@ impl SharePartitions {
             written: Notify::new(),
             reading: Mutex::default(),
             paused_until: time.into(),
+            narrow_until: time.into(),
             last_used: time.into(),
             start_since: now().into(),
             quiet_since: now().into(),
@@ -212,7 +217,11 @@ impl SharePartitions {
     }
 
     /// The span that a share-partition may reach now.
-    pub(crate) fn span_max(&self, state: &SharePartition) -> u64 {
+    pub(crate) fn span_max(&self, loaded: &Loaded, state: &SharePartition) -> u64 {
+        if loaded.last_used.get() < loaded.narrow_until.get() {
+            // The other half is for the ranges that are stored beyond the window.
+            return u64_of(RANGES_PER_STATE / 2);
+        }
         (span(state) + self.in_flight_max.saturating_sub(self.in_flight.get()))
             .clamp(SPAN_MIN, SPAN_MAX)
     }
@@ -279,7 +288,8 @@ impl BrokerShard {
             let partition = self.open_partition(key.topic, key.partition)?;
             let (end, config) = (partition.cursors().high_watermark, self.share_config(&key.group));
             loaded.look(|state| {
-                let window = u32::try_from(self.shares.span_max(state)).ok()?.min(config.locks_max);
+                let window =
+                    u32::try_from(self.shares.span_max(loaded, state)).ok()?.min(config.locks_max);
                 let config = ShareGroupConfig { locks_max: window, ..config };
                 let (first, owner) = state.holder(end, &config)?;
                 let (offset, member) = (first.offsets.start, owner.member.clone());

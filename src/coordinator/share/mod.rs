@@ -17,7 +17,9 @@ mod ranges;
 pub use ranges::RangeMap;
 
 mod state;
-pub use state::{SHARE_STATES_MAX, ShareCoordinator, StateContext, StateError, StateRequest};
+pub use state::{
+    RANGES_PER_STATE, SHARE_STATES_MAX, ShareCoordinator, StateContext, StateError, StateRequest,
+};
 
 pub use crate::format::share_delivery::{Acknowledgement, Acquired, NamedPartition};
 

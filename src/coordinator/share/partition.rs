@@ -282,6 +282,7 @@ impl SharePartition {
         left: u64,
     ) -> Option<Acquired> {
         let end = within.end.min(self.in_flight().end.max(self.start + span));
+        let end = end.min(self.start + demand.span_max);
         let (run, count) = self.first_available(within.start..end)?;
         let count = count.saturating_add(1);
         let most = if goes_alone(count, &demand.config) {

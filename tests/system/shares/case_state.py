@@ -7,6 +7,7 @@ from contextlib import contextmanager
 
 from system.power_cuts import images
 from system.shares.case_durability import fill
+from system.shares.case_logs import Transaction
 from system.shares.checks import counts, drain, offsets
 from system.shares.trial import SETTINGS
 from system.support import fetching, lib, raw, sharing
@@ -278,6 +279,51 @@ def the_default_topics_fit_a_small_server_whose_limit_of_states_has_a_remedy(tri
     for group in groups:
         equal(errors("DeleteShareGroupState", group), set())
     equal(errors("InitializeShareGroupState", "new"), set())
+
+
+def use_up_ranges(queue):
+    """Gives further groups as many ranges as the only share coordinator takes."""
+    count, groups = 4096, (f"filler-{it}" for it in itertools.count())
+    while count > 8:
+        key = queue.server.ask, next(groups), queue.partition
+        equal(sharing.initialize_state(*key, StateEpoch=1, StartOffset=0).ErrorCode, 0)
+        ranges = sharing.state_batches(*((it, it, ACKNOWLEDGED, 1) for it in range(1, 2 * count, 2)))
+        if error := sharing.write_state(*key, StartOffset=0, StateBatches=ranges, **ANY_EPOCH).ErrorCode:
+            equal(error, POLICY_VIOLATION)
+            count //= 2
+
+
+@full_case
+def a_queue_advances_while_other_groups_have_used_up_the_ranges(trial):
+    server = trial.server(ONE_PARTITION, f"uringlog.memory.bytes.max={32 << 20}").start()
+    queue = server.queue()
+    transaction, session, accepted = Transaction(queue, "small"), queue.session(), []
+    # The leader stores each marker as a range of its own.
+    for _ in range(40):
+        transaction.write(b"job").end(commits=True)
+    use_up_ranges(queue)
+    equal(len(session.poll()), 40)
+    server.wait_to_say("delivers records again")
+    while len(accepted) < 40:
+        held = session.poll()
+        session.settle(held)
+        accepted += offsets(held)
+    equal(accepted, [*range(0, 80, 2)])
+
+
+@full_case
+def released_records_get_mixed_outcomes_while_the_ranges_are_used_up(trial):
+    server = trial.server(ONE_PARTITION, f"uringlog.memory.bytes.max={32 << 20}").start()
+    queue = server.queue(40)
+    session = queue.session()
+    session.settle(session.take(40), RELEASE)
+    use_up_ranges(queue)
+    session.acknowledge(sharing.acks_of(session.take(40)[1::2], REJECT))
+    server.wait_to_say("delivers records again")
+    while queue.stored() != (40, 0):
+        held = session.poll()
+        session.settle(held[1::2], REJECT)
+        session.settle(held[::2])
 
 
 @full_case

@@ -33,8 +33,8 @@ const NAME_BYTES_PER_STATE: usize = 512;
 /// A coordinator has room for the ranges of one wholly fragmented window of the usual maximum size.
 const RANGES_MIN: usize = 4096;
 
-/// It has room for so many more ranges for each share-partition that it allows.
-const RANGES_PER_STATE: usize = 8;
+/// The further ranges that a coordinator has room for, for each share-partition that it allows.
+pub const RANGES_PER_STATE: usize = 8;
 
 /// The settings of a share coordinator, and the topics that exist.
 #[derive(Clone, Debug)]

@@ -73,7 +73,7 @@ client.properties: |
 {{- $stores := dict }}
 {{- $copies := min 3 .Values.broker.replicas }}
 {{- $defaults := dict "default.replication.factor" $copies "min.insync.replicas" (max 1 (sub $copies 1)) }}
-{{- if hasKey .Values.broker.config "uringlog.remote" }}
+{{- if hasKey (.Values.broker.config | default dict) "uringlog.remote" }}
   {{- $_ := set $defaults "remote.log.storage.system.enable" "true" }}
 {{- end }}
 {{- $fixed := dict

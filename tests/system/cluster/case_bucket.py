@@ -7,6 +7,7 @@ from pathlib import Path
 from system.bucket.store import ACCESS_KEY, BUCKET, SECRET_KEY, Store
 from system.cluster.case_founding import make_standalone, values
 from system.cluster.cases import LEADING, case
+from system.cluster.tiering import NO_MINIO
 from system.support import lib
 
 URL = f"s3://{BUCKET}/broker"
@@ -15,7 +16,7 @@ URL = f"s3://{BUCKET}/broker"
 @case(needs=LEADING)
 def a_running_and_a_stopped_broker_are_restored_as_standalone_servers(cluster):
     if not (minio := shutil.which("minio")):
-        print("  SKIPPED: `scripts/test bucket-tests` has not installed MinIO yet")
+        print(f"  SKIPPED: {NO_MINIO}")
         return
     node, topic = cluster.node(1), cluster.topic([[1, 2]])
     with Store(cluster.work / "store", Path(minio)) as store:

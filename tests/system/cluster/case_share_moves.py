@@ -74,7 +74,7 @@ def uringlog_takes_all_roles_from_a_killed_apache_broker(cluster):
 @case(needs=NOTHING)
 def a_release_without_share_groups_is_upgraded_broker_by_broker(cluster):
     if not (released := os.environ.get("TEST_RELEASED_BINARY")):
-        print("  SKIPPED: TEST_RELEASED_BINARY does not name a build of uringlog 0.3.0 or 0.4.0")
+        print("  SKIPPED: TEST_RELEASED_BINARY does not name a build of uringlog 0.3.0")
         return
     with cluster.another("old", brokers=1, uringlogs=2) as old:
         old.binary = released

@@ -12,7 +12,7 @@ from system.support import lib, record_batch
 
 URL = f"s3://{BUCKET}/cluster"
 RESTARTED = "the earlier records are in the bucket"
-NO_MINIO = "`scripts/test bucket-tests` has not installed MinIO yet"
+NO_MINIO = "neither minio nor micromamba is installed"
 
 
 class HostProxy(proxy.Proxy):

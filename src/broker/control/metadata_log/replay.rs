@@ -404,6 +404,8 @@ mod tests {
         for bit in 0..8 * bytes.len() {
             let mut flipped = bytes.clone();
             crate::format::flipped_bit::flip(&mut flipped, bit);
+            // A file that is truncated and written again makes ext4 wait for the disk.
+            fs::remove_file(&newest).expect("removed");
             fs::write(&newest, flipped).expect("written");
             let replay = Replay::of_snapshot(directory.path()).expect("it is read");
             assert_eq!((replay.state.image.partition_count(), replay.damaged.len()), (2, 1));

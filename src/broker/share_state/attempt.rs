@@ -40,12 +40,14 @@ pub async fn ask_here(
     key: &ShareKey,
     operation: StateOperation,
 ) -> StateOutcome {
-    let (text, initializes) = (key.to_string(), matches!(operation, StateOperation::Initialize(_)));
+    let text = key.to_string();
+    let is_task = matches!(operation, StateOperation::Initialize(_) | StateOperation::Delete);
     let request = StateRequest::Operate(key.clone(), operation);
     let answer = SHARE_STATE.ask(broker, &text, request).await?;
-    // The group is about to store that this state exists. In the page-cache tier a power cut could
-    // keep that record and lose this one, which would stop the queue until it is reset.
-    if initializes && answer.is_ok() {
+    // The group is about to store that this state exists, or is gone. In the page-cache tier a
+    // power cut could keep that record and lose this one. The queue would then stop until it is
+    // reset, or continue with deleted progress.
+    if is_task && answer.is_ok() {
         sync(broker, &text).await?;
     }
     let full = |why: &str| {

@@ -216,6 +216,15 @@ def an_initialization_is_synced_in_page_cache_mode(trial):
 
 
 @full_case
+def a_deletion_is_synced_in_page_cache_mode(trial):
+    with power_cut(trial) as queue:
+        ask, group = queue.server.ask, queue.group
+        equal(sharing.alter_offsets(ask, group, {queue.partition: 7}).ErrorCode, 0)
+        equal(sharing.delete_group(ask, group).ErrorCode, 0)
+    equal(queue.stored(), (-1, -1))
+
+
+@full_case
 def no_setting_cuts_the_topic_or_refuses_its_records(trial):
     defaults = ("log.retention.bytes=1", "log.roll.ms=1", "message.max.bytes=1000")
     server = trial.server(ONE_PARTITION, *RETENTION, *defaults).start()

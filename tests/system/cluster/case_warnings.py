@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from confluent_kafka import Producer
 
 from system.cluster.admin import fetch_request
-from system.cluster.cases import LEADING, case
+from system.cluster.cases import NOTHING, case
 from system.cluster.steady import SteadyLoad
 from system.cluster.writers import Writer
 from system.support import lib
@@ -66,8 +66,15 @@ def bursts(cluster, topic):
     return repeating(send)
 
 
-@case(needs=LEADING)
+@case(needs=NOTHING)
 def a_rolling_restart_under_load_leaves_no_warning(cluster):
+    """The common cluster rightly warns of other cases' brokers that never told their retention."""
+    with cluster.another("quiet", brokers=0, uringlogs=3) as quiet:
+        quiet.start().place_internal_topics()
+        restart_without_warnings(quiet)
+
+
+def restart_without_warnings(cluster):
     # A start may warn of the machine, for example of its file system.
     started = cluster.join(shards=2)
     of_machine = set(map(kind, warnings(started.said())))

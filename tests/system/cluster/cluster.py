@@ -80,6 +80,10 @@ class Layout:
     uringlog_flags: dict = field(default_factory=dict)
     environment: dict = field(default_factory=dict)
 
+    @property
+    def controller_ids(self):
+        return range(FIRST_CONTROLLER, FIRST_CONTROLLER + self.controllers)
+
 
 class Cluster:
     """`controllers` and `brokers` outlast a case, unlike the nodes that it has `added`. Brokers
@@ -91,7 +95,7 @@ class Cluster:
         self.layout = layout or Layout()
         self.controllers, self.brokers = [], []
         self.admin = Admin(lambda: [it.address for it in self.brokers if it.can_answer()])
-        self.ids = itertools.count(first_id)
+        self.ids = (it for it in itertools.count(first_id) if it not in self.layout.controller_ids)
         self.added, self.topics = [], []
         self.internal_assignment = None
 
@@ -121,7 +125,7 @@ class Cluster:
 
     def format(self):
         layout = self.layout
-        ids = range(FIRST_CONTROLLER, FIRST_CONTROLLER + layout.controllers)
+        ids = layout.controller_ids
         quorum = ",".join(f"{it}@{self.new_address(it)}" for it in ids)
         settings = [*CONTROLLER_SETTINGS, *layout.controller_settings]
         self.script("format-controllers", self.work, quorum, *settings)

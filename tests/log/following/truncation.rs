@@ -192,3 +192,14 @@ fn a_cut_ends_a_round_of_the_cleaner_and_empties_a_log_that_was_cleaned_beyond_i
         }
     }
 }
+
+/// A round whose map is full ends inside of a segment.
+#[test]
+fn a_partly_cleaned_segment_is_wholly_dirty_once_a_cut_makes_it_active() {
+    let mut replica = committed(config(Durability::Device), (0..45).map(keyed).collect());
+    let base = replica.log.segments().nth(1).expect("the log has rolled").base;
+    replica.log.set_first_dirty(Some(base + 1));
+    let replica = truncate_to(replica, base.0 + 2);
+    assert_eq!(replica.log.cursors().log_end, base + 2);
+    assert_eq!(replica.log.first_dirty(), Some(base));
+}

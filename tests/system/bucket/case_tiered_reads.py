@@ -31,7 +31,8 @@ def compare_codecs(trial, **flags):
     server = TieredServer(trial, **flags).start()
     server.create_tiered(configs=KEPT | {"internal.segment.bytes": 8000}, partitions=3)
     sent = []
-    for seed, codec in enumerate(lib.CODECS):
+    # Without the last round, all batches of the last codec could fit the active segment.
+    for seed, codec in enumerate((*lib.CODECS, "none")):
         settings = {"compression.type": codec, "batch.num.messages": 20, "log_level": 0}
         producer = Producer({"bootstrap.servers": server.address, "max.in.flight": 1} | settings)
         producer.list_topics("events", lib.DEADLINE_S)

@@ -380,7 +380,8 @@ def topics_and_records():
         asked = {"topics": [{**by_name, "name": topic}], "topicNames": [topic], "timeoutMs": 5000}
         yield case(f"deletion of {name}", step("DELETE_TOPICS", asked), [create_topic()])
     yield case("metadata of a topic", metadata([TOPIC]), [create_topic()])
-    yield case("metadata of an unknown topic", metadata([unknown]))
+    # Old versions of Metadata create the topic, which the other cases must not find.
+    yield case("metadata of an unknown topic", metadata(["absent-{n}"]))
     yield case("metadata of no topics", metadata([]))
     yield case("metadata of an invalid name", metadata(["bad name!"]))
     yield case("a topic made by metadata", metadata(["auto-{n}"], True))

@@ -46,73 +46,99 @@
 
 // The layers, lowest first. Each uses only those before it, which the `tidy` test enforces.
 
+#[path = "engine/units.rs"]
 pub mod units;
 
+#[path = "engine/sorting.rs"]
 mod sorting;
 
+#[path = "engine/tasks.rs"]
 mod tasks;
 
+#[path = "engine/format/mod.rs"]
 pub mod format;
 
+#[path = "engine/disk/mod.rs"]
 pub mod disk;
 
+#[path = "engine/log/mod.rs"]
 pub mod log;
 
 #[cfg(feature = "server")]
+#[path = "coordinator/coordinator/mod.rs"]
 pub mod coordinator;
 
+#[path = "coordinator/replica/mod.rs"]
 pub mod replica;
 
+#[path = "engine/ring/mod.rs"]
 pub mod ring;
 
 #[cfg(feature = "server")]
+#[path = "protocol/wire/mod.rs"]
 pub mod wire;
 
 #[cfg(feature = "server")]
+#[path = "protocol/security/mod.rs"]
 pub mod security;
 
 #[cfg(feature = "server")]
+#[path = "protocol/bucket/mod.rs"]
 pub mod bucket;
 
 #[cfg(feature = "server")]
+#[path = "protocol/client/mod.rs"]
 pub mod client;
 
+#[path = "engine/shard/mod.rs"]
 pub mod shard;
 
 #[cfg(feature = "server")]
+#[path = "broker/tiered/mod.rs"]
 pub mod tiered;
 
 #[cfg(feature = "server")]
+#[path = "broker/net/mod.rs"]
 pub mod net;
 
 #[cfg(feature = "server")]
+#[path = "broker/config/mod.rs"]
 pub mod config;
 
 #[cfg(feature = "server")]
+#[path = "broker/broker/mod.rs"]
 pub mod broker;
 
 #[cfg(feature = "server")]
+#[path = "broker/monitor/mod.rs"]
 pub mod monitor;
 
 #[cfg(feature = "server")]
+#[path = "broker/server/mod.rs"]
 pub mod server;
 
 #[cfg(feature = "server")]
+#[path = "cli/query/mod.rs"]
 pub mod query;
 
 #[cfg(feature = "server")]
+#[path = "cli/inspect/mod.rs"]
 pub mod inspect;
 
 #[cfg(feature = "server")]
+#[path = "cli/backup/mod.rs"]
 pub mod backup;
 
 #[cfg(feature = "server")]
+#[path = "cli/ingest/mod.rs"]
 pub mod ingest;
 
 #[cfg(feature = "server")]
+#[path = "cli/rest/mod.rs"]
 pub mod rest;
 
 #[cfg(feature = "server")]
+#[path = "cli/cli/mod.rs"]
 pub mod cli;
 
 #[doc(inline)]

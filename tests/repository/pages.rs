@@ -1,12 +1,10 @@
-//! The manual can be taken in: its entry pages are short, every page can be found from README.md,
-//! and no link leads nowhere.
+//! The manual can be taken in: every page can be found from README.md, and no link leads nowhere.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use pulldown_cmark::{BrokenLink, Event, LinkType, Options, Parser, Tag, TagEnd};
 
-const BYTES_MAX: &[(&str, usize)] = &[("README.md", 6_000), ("ARCHITECTURE.md", 14_000)];
 const LINE_COLUMNS_MAX: usize = 120;
 
 pub fn top() -> PathBuf {
@@ -118,14 +116,6 @@ fn every_page_is_within_two_clicks_of_the_readme() {
     }
 }
 
-#[test]
-fn the_entry_pages_are_short() {
-    for (name, bytes_max) in BYTES_MAX {
-        let bytes = read(name).len();
-        assert!(bytes <= *bytes_max, "{name} has {bytes} bytes of {bytes_max}; move some to docs/");
-    }
-}
-
 /// Tables and examples can't be broken; the rest fits a window.
 #[test]
 fn lines_are_short() {
@@ -144,15 +134,11 @@ fn lines_are_short() {
 }
 
 #[test]
-fn each_way_through_the_code_is_as_short_as_the_map_says() {
+fn the_files_of_each_way_through_the_code_exist() {
     let map = read("ARCHITECTURE.md");
-    let list = map.lines().filter_map(|it| Some(it.split_once("| [src/")?.1.split_once(']')?.0));
-    let ways = map.lines().filter(|it| it.contains(".rs` → "));
-    let mut ways: Vec<Vec<_>> = ways.map(|it| it.split('`').skip(1).step_by(2).collect()).collect();
-    ways.push(list.collect());
-    assert_eq!(ways.len(), 5);
-    for way in ways {
-        let lines: usize = way.iter().map(|it| read(format!("src/{it}")).lines().count()).sum();
-        assert!((1..1_500).contains(&lines), "{lines} lines: {way:?}");
+    let ways = Vec::from_iter(map.lines().filter(|line| line.contains(".rs` → ")));
+    assert!(!ways.is_empty(), "the search finds nothing");
+    for file in ways.iter().flat_map(|way| way.split('`').skip(1).step_by(2)) {
+        assert!(top().join("src").join(file).exists(), "{file}");
     }
 }

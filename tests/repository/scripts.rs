@@ -113,14 +113,15 @@ fn affected(paths: &str) -> String {
 fn a_change_selects_the_tests_that_it_can_affect() {
     assert_eq!(affected("CHANGELOG.md\n"), "");
     assert_eq!(affected("tests/system/cluster/admin.py\n"), "cluster python");
-    assert_eq!(affected("src/cli/topic.rs\n"), "commands docs fuzz harness lib lint server");
+    assert_eq!(affected("src/cli/cli/topic.rs\n"), "commands docs fuzz harness lib lint server");
     assert_eq!(affected("docs/tour.md\ntests/log/ring.rs\n"), "commands docs lint log");
 }
 
 /// A new test program that is missing from these lists would never run.
 #[test]
 fn every_test_program_is_run_and_affected_by_the_log() {
-    let (script, of_log) = (read(top().join("scripts/test")), affected("src/log/append.rs\n"));
+    let (script, of_log) =
+        (read(top().join("scripts/test")), affected("src/engine/log/append.rs\n"));
     let listed = script.lines().find_map(|it| it.strip_prefix("programs=(")).expect("a list");
     for entry in fs::read_dir(top().join("tests")).expect("the repository is readable") {
         let entry = entry.expect("readable");

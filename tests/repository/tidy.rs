@@ -70,8 +70,8 @@ const BROKER_MODULES: &[&str] = &[
 ];
 /// Where `unsafe` may appear at all.
 const UNSAFE_PLACES: &[&str] = &[
-    "src/ring/",
-    "src/disk/mmap.rs",
+    "src/engine/ring/",
+    "src/engine/disk/mmap.rs",
     "bench-harness/src/sys.rs",
     "bench-harness/src/sys/",
     "bench-harness/benches/wake.rs",
@@ -80,8 +80,14 @@ const UNSAFE_PLACES: &[&str] = &[
     "tests/server/wire/allocations.rs",
 ];
 /// The pure core: no clock, file, thread, random number or async.
-const PURE_PLACES: &[&str] =
-    &["src/format/", "src/disk/plan.rs", "src/log/", "src/coordinator/", "src/replica/"];
+const PURE_PLACES: &[&str] = &[
+    "src/engine/format/",
+    "src/metadata/",
+    "src/engine/disk/plan.rs",
+    "src/engine/log/",
+    "src/coordinator/coordinator/",
+    "src/coordinator/replica/",
+];
 const IMPURE_WORDS: &[&str] = &[
     "std::fs",
     "std::net",
@@ -103,13 +109,13 @@ const IMPURE_WORDS: &[&str] = &[
 /// The code that works on a running server's data directory. It goes through `disk::fs`, which
 /// stays in that directory if another one takes its name.
 const DATA_DIRECTORY_PLACES: &[&str] = &[
-    "src/shard/",
-    "src/broker/files/",
-    "src/broker/background/",
-    "src/broker/control/",
-    "src/broker/cluster/",
-    "src/broker/backup/",
-    "src/broker/api/",
+    "src/engine/shard/",
+    "src/broker/broker/files/",
+    "src/broker/broker/background/",
+    "src/broker/broker/control/",
+    "src/broker/broker/cluster/",
+    "src/broker/broker/backup/",
+    "src/broker/broker/api/",
 ];
 const BY_PATH_WORDS: &[&str] =
     &["std::fs", "std::{fs", "File::open(", "File::create", ".exists()", "rustix::fs::open("];
@@ -181,33 +187,33 @@ fn every_rule_finds_its_violation() {
     let long = "x".repeat(LINE_COLUMNS_MAX + 1);
     let body = "    let a = 1;\n".repeat(FUNCTION_LINES_MAX);
     let cases: &[(&str, &str, &str)] = &[
-        ("src/log/a.rs", "use crate::shard::Engine;\n", "may not use"),
-        ("src/log/a.rs", "use crate::{shard::Engine, units};\n", "may not use"),
-        ("src/log/a.rs", "use crate::ring::Ring;\n", "may not use"),
-        ("src/ring/a.rs", "use crate::log::Cursors;\n", "don't know each other"),
-        ("src/broker/state/a.rs", "use crate::broker::control::opener;\n", "may not use"),
+        ("src/engine/log/a.rs", "use crate::shard::Engine;\n", "may not use"),
+        ("src/engine/log/a.rs", "use crate::{shard::Engine, units};\n", "may not use"),
+        ("src/engine/log/a.rs", "use crate::ring::Ring;\n", "may not use"),
+        ("src/engine/ring/a.rs", "use crate::log::Cursors;\n", "don't know each other"),
+        ("src/broker/broker/state/a.rs", "use crate::broker::control::opener;\n", "may not use"),
         (
-            "src/broker/files/a.rs",
+            "src/broker/broker/files/a.rs",
             "use crate::broker::{\n    metadata, state,\n};\n",
             "may not use",
         ),
-        ("src/broker/files/a.rs", "use super::super::state::Shared;\n", "may not use"),
-        ("src/broker/login.rs", "fn f() { super::service::g() }\n", "may not use"),
-        ("src/broker/api/a.rs", "use crate::broker::Server;\n", "re-export"),
-        ("src/broker/api/a.rs", "impl BrokerShard {\n    pub fn f() {}\n}\n", "method"),
-        ("src/broker/elsewhere.rs", "", "no layer"),
-        ("src/log/a.rs", "unsafe { f() }\n", "unsafe"),
-        ("src/log/a.rs", "fn f() { std::fs::read(p) }\n", "pure"),
-        ("src/shard/a.rs", "fn f() { std::fs::read(p) }\n", "by path"),
-        ("src/disk/plan.rs", "async fn f() {}\n", "pure"),
-        ("src/wire/a.rs", "let a = b as usize;\n", "as"),
-        ("src/wire/a.rs", "let a = b.unwrap();\n", "unwrap"),
-        ("src/wire/a.rs", "    /// Of a batch.\n", "subject"),
-        ("src/shard/a.rs", "use crate::coordinator::group;\n", "don't know each other"),
-        ("src/wire/a.rs", &long, "columns"),
-        ("src/wire/a.rs", &format!("fn f() {{\n{body}}}\n"), "function"),
-        ("src/elsewhere/a.rs", "", "no layer"),
-        ("src/wire/a.rs", "#[allow(dead_code)]\n", "expect"),
+        ("src/broker/broker/files/a.rs", "use super::super::state::Shared;\n", "may not use"),
+        ("src/broker/broker/login.rs", "fn f() { super::service::g() }\n", "may not use"),
+        ("src/broker/broker/api/a.rs", "use crate::broker::Server;\n", "re-export"),
+        ("src/broker/broker/api/a.rs", "impl BrokerShard {\n    pub fn f() {}\n}\n", "method"),
+        ("src/broker/broker/elsewhere.rs", "", "no layer"),
+        ("src/engine/log/a.rs", "unsafe { f() }\n", "unsafe"),
+        ("src/engine/log/a.rs", "fn f() { std::fs::read(p) }\n", "pure"),
+        ("src/engine/shard/a.rs", "fn f() { std::fs::read(p) }\n", "by path"),
+        ("src/engine/disk/plan.rs", "async fn f() {}\n", "pure"),
+        ("src/protocol/wire/a.rs", "let a = b as usize;\n", "as"),
+        ("src/protocol/wire/a.rs", "let a = b.unwrap();\n", "unwrap"),
+        ("src/protocol/wire/a.rs", "    /// Of a batch.\n", "subject"),
+        ("src/engine/shard/a.rs", "use crate::coordinator::group;\n", "don't know each other"),
+        ("src/protocol/wire/a.rs", &long, "columns"),
+        ("src/protocol/wire/a.rs", &format!("fn f() {{\n{body}}}\n"), "function"),
+        ("src/engine/elsewhere/a.rs", "", "no layer"),
+        ("src/protocol/wire/a.rs", "#[allow(dead_code)]\n", "expect"),
     ];
     for (path, text, expected) in cases {
         let mut errors = Vec::new();
@@ -257,10 +263,11 @@ fn check(path: &Path, text: &str, errors: &mut Vec<String>) {
             say(line, format!("the function is {length} lines long"));
         }
     }
-    if let Some(inside) = place.strip_prefix("src/") {
+    let in_crate = place.strip_prefix("src/").and_then(|rest| rest.split_once('/'));
+    if let Some((_crate, inside)) = in_crate {
         layers(inside, text).into_iter().for_each(|(line, what)| say(line, what));
     }
-    if let Some(inside) = place.strip_prefix("src/broker/").filter(|it| *it != "mod.rs") {
+    if let Some(inside) = place.strip_prefix("src/broker/broker/").filter(|it| *it != "mod.rs") {
         broker_layers(inside, text).into_iter().for_each(|(line, what)| say(line, what));
     }
 }
@@ -289,7 +296,7 @@ fn words(place: &str, line: &str) -> Vec<String> {
     if code.contains("#[allow(") || code.contains("#![allow(") {
         found.push("`allow`: use `expect` with a reason".to_owned());
     }
-    if place.starts_with("src/") && place != "src/units.rs" {
+    if place.starts_with("src/") && place != "src/engine/units.rs" {
         let integers = ["usize", "u64", "u32", "u16", "u8", "i64", "i32", "i16", "i8", "isize"];
         for integer in integers.iter().filter(|it| code.contains(&format!(" as {it}"))) {
             found.push(format!("`as {integer}` outside units.rs"));
@@ -329,7 +336,7 @@ fn functions(text: &str) -> Vec<(usize, usize)> {
 
 /// Uses of layers that stand above, or that are strangers.
 fn layers(inside: &str, text: &str) -> Vec<(usize, String)> {
-    if inside == "lib.rs" || inside == "main.rs" {
+    if inside == "lib.rs" {
         return Vec::new();
     }
     let layer = inside.split('/').next().unwrap_or_default().trim_end_matches(".rs");

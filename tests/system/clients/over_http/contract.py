@@ -21,7 +21,7 @@ from jsonschema import Draft202012Validator
 
 from system.support import lib, locked
 
-SOURCES = lib.ROOT / "src" / "rest"
+SOURCES = lib.ROOT / "src" / "cli" / "rest"
 FILE = json.loads((SOURCES / "openapi.json").read_text())
 BODY_BYTES_MAX = 10_000
 NDJSON, EVENTS = "application/x-ndjson", "text/event-stream"

@@ -13,18 +13,27 @@ pub mod scan;
 pub mod stored;
 
 #[cfg(feature = "server")]
+#[path = "../../metadata/format/share_delivery.rs"]
 pub mod share_delivery;
 pub mod varint;
 
+#[path = "../../metadata/format/acl.rs"]
 pub mod acl;
 pub mod compact;
+#[path = "../../metadata/format/consumer_protocol.rs"]
 pub mod consumer_protocol;
+#[path = "../../metadata/format/group_records/mod.rs"]
 pub mod group_records;
+#[path = "../../metadata/format/kraft.rs"]
 pub mod kraft;
+#[path = "../../metadata/format/kraft_snapshot.rs"]
 pub mod kraft_snapshot;
+#[path = "../../metadata/format/kraft_users.rs"]
 pub mod kraft_users;
 pub mod schema;
+#[path = "../../metadata/format/share_records.rs"]
 pub mod share_records;
+#[path = "../../metadata/format/share_state.rs"]
 pub mod share_state;
 pub mod transaction_records;
 pub mod transaction_state;

@@ -177,7 +177,7 @@ impl MarkFile {
 mod tests {
     use super::*;
 
-    const SAMPLE: &str = include_str!("../../../tests/data/samples/marks-1/cluster-marks.json");
+    const SAMPLE: &str = include_str!("../../../../tests/data/samples/marks-1/cluster-marks.json");
 
     fn sample() -> Marks {
         let old_copy = ["orders-0".to_owned(), "orders-1".to_owned()].into();

@@ -15,7 +15,7 @@ mod timers;
 pub mod group;
 
 #[cfg(test)]
-#[path = "../../tests/data/size.rs"]
+#[path = "../../../tests/data/size.rs"]
 mod size;
 pub mod transactions;
 

@@ -159,20 +159,26 @@ pub struct Topic {
 }
 
 /// `__cluster_metadata`.
-pub static METADATA: LazyLock<Topic> = LazyLock::new(|| topic(include_str!("metadata.txt")));
+pub static METADATA: LazyLock<Topic> =
+    LazyLock::new(|| topic(include_str!("../../../metadata/format/schema/metadata.txt")));
 /// `__consumer_offsets`.
-pub static GROUPS: LazyLock<Topic> = LazyLock::new(|| topic(include_str!("groups.txt")));
+pub static GROUPS: LazyLock<Topic> =
+    LazyLock::new(|| topic(include_str!("../../../metadata/format/schema/groups.txt")));
 /// `__transaction_state`.
 pub static TRANSACTIONS: LazyLock<Topic> =
     LazyLock::new(|| topic(include_str!("transactions.txt")));
 /// `__share_group_state`.
-pub static SHARE_STATE: LazyLock<Topic> = LazyLock::new(|| topic(include_str!("share_state.txt")));
+pub static SHARE_STATE: LazyLock<Topic> =
+    LazyLock::new(|| topic(include_str!("../../../metadata/format/schema/share_state.txt")));
 /// `__remote_log_metadata`.
-pub static REMOTE_LOG: LazyLock<Topic> = LazyLock::new(|| topic(include_str!("remote_log.txt")));
+pub static REMOTE_LOG: LazyLock<Topic> =
+    LazyLock::new(|| topic(include_str!("../../../metadata/format/schema/remote_log.txt")));
 /// Values of control records, by the type in their key.
-pub static CONTROL: LazyLock<Topic> = LazyLock::new(|| topic(include_str!("control.txt")));
+pub static CONTROL: LazyLock<Topic> =
+    LazyLock::new(|| topic(include_str!("../../../metadata/format/schema/control.txt")));
 /// What members of classic consumer groups write into `subscription` (0) and `assignment` (1).
-pub static CONSUMER: LazyLock<Topic> = LazyLock::new(|| topic(include_str!("consumer.txt")));
+pub static CONSUMER: LazyLock<Topic> =
+    LazyLock::new(|| topic(include_str!("../../../metadata/format/schema/consumer.txt")));
 
 /// Parses the field lists of messages.
 ///

@@ -37,109 +37,55 @@
 //! may change in any release.
 //!
 //! The default feature `server` adds the broker, the client and the command line.
-//! `default-features = false` leaves them and their dependencies out.
+//! `default-features = false` leaves them and their dependencies out. What remains is the crate
+//! `uringlog-engine`, which a program can also depend on directly.
 
-#![cfg_attr(
-    not(feature = "server"),
-    expect(dead_code, unused_imports, reason = "the server uses them")
-)]
+#[doc(inline)]
+pub use uringlog_engine::{disk, log, ring, shard, units};
 
-// The layers, lowest first. Each uses only those before it, which the `tidy` test enforces.
-
-#[path = "engine/units.rs"]
-pub mod units;
-
-#[path = "engine/sorting.rs"]
-mod sorting;
-
-#[path = "engine/tasks.rs"]
-mod tasks;
-
-#[path = "engine/format/mod.rs"]
-pub mod format;
-
-#[path = "engine/disk/mod.rs"]
-pub mod disk;
-
-#[path = "engine/log/mod.rs"]
-pub mod log;
+#[cfg(not(feature = "server"))]
+#[doc(inline)]
+pub use uringlog_engine::format;
+#[cfg(feature = "server")]
+#[doc(inline)]
+pub use uringlog_metadata::format;
 
 #[cfg(feature = "server")]
-#[path = "coordinator/coordinator/mod.rs"]
-pub mod coordinator;
-
-#[path = "coordinator/replica/mod.rs"]
-pub mod replica;
-
-#[path = "engine/ring/mod.rs"]
-pub mod ring;
+#[doc(inline)]
+pub use uringlog_protocol::{bucket, client, security, wire};
 
 #[cfg(feature = "server")]
-#[path = "protocol/wire/mod.rs"]
-pub mod wire;
+#[doc(inline)]
+pub use uringlog_coordinator::{coordinator, replica};
 
 #[cfg(feature = "server")]
-#[path = "protocol/security/mod.rs"]
-pub mod security;
+#[doc(inline)]
+pub use uringlog_broker::{config, monitor, net, server, tiered};
 
 #[cfg(feature = "server")]
-#[path = "protocol/bucket/mod.rs"]
-pub mod bucket;
+#[doc(inline)]
+pub use uringlog_cli::{backup, cli, ingest, inspect, query, rest};
 
+/// The Kafka broker: topics, partitions and the protocol's APIs on top of the shards.
+///
+/// This module is not a stable interface.
 #[cfg(feature = "server")]
-#[path = "protocol/client/mod.rs"]
-pub mod client;
+pub mod broker {
+    #[doc(inline)]
+    pub use uringlog_broker::broker::*;
 
-#[path = "engine/shard/mod.rs"]
-pub mod shard;
-
-#[cfg(feature = "server")]
-#[path = "broker/tiered/mod.rs"]
-pub mod tiered;
-
-#[cfg(feature = "server")]
-#[path = "broker/net/mod.rs"]
-pub mod net;
-
-#[cfg(feature = "server")]
-#[path = "broker/config/mod.rs"]
-pub mod config;
-
-#[cfg(feature = "server")]
-#[path = "broker/broker/mod.rs"]
-pub mod broker;
-
-#[cfg(feature = "server")]
-#[path = "broker/monitor/mod.rs"]
-pub mod monitor;
-
-#[cfg(feature = "server")]
-#[path = "broker/server/mod.rs"]
-pub mod server;
-
-#[cfg(feature = "server")]
-#[path = "cli/query/mod.rs"]
-pub mod query;
-
-#[cfg(feature = "server")]
-#[path = "cli/inspect/mod.rs"]
-pub mod inspect;
-
-#[cfg(feature = "server")]
-#[path = "cli/backup/mod.rs"]
-pub mod backup;
-
-#[cfg(feature = "server")]
-#[path = "cli/ingest/mod.rs"]
-pub mod ingest;
-
-#[cfg(feature = "server")]
-#[path = "cli/rest/mod.rs"]
-pub mod rest;
-
-#[cfg(feature = "server")]
-#[path = "cli/cli/mod.rs"]
-pub mod cli;
+    // The paths that earlier releases have.
+    #[doc(hidden)]
+    pub use crate::{
+        config, monitor,
+        monitor::{http, metrics},
+        server as start,
+        server::{
+            EngineChoice, Listen, Monitor, RecoverError, Recovery, Server, ServerOptions,
+            StartError, StopError, default_shards, lifecycle as server, recover,
+        },
+    };
+}
 
 #[doc(inline)]
 pub use format::batch::{Codec, RecordBatch};

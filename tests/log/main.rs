@@ -21,6 +21,7 @@ mod journal_segment_syncs;
 mod partition_log;
 mod programs;
 mod recovery;
+mod released_api;
 mod reopening;
 mod ring;
 mod runtime;

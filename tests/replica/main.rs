@@ -10,12 +10,10 @@ mod eligibility;
 mod follower;
 mod healing;
 mod hung_disk;
-#[cfg(feature = "server")]
 mod image;
 mod leader;
 mod lifecycle;
 mod lineage;
-#[cfg(feature = "server")]
 mod observer;
 mod remote;
 mod simulation;

@@ -18,7 +18,13 @@ pub fn read(page: impl AsRef<Path>) -> String {
 
 /// The pages that are written rather than generated, README.md first.
 pub fn manual() -> Vec<PathBuf> {
-    let entries = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "bench-harness/README.md"];
+    let entries = [
+        "README.md",
+        "ARCHITECTURE.md",
+        "CHANGELOG.md",
+        "src/engine/README.md",
+        "bench-harness/README.md",
+    ];
     let docs = files(&top().join("docs")).into_iter().filter(|path| is_page(path));
     let suites = linked(&top().join("docs/dev/testing.md"));
     let suites = suites.into_iter().filter(|path| path.ends_with("README.md"));
@@ -104,6 +110,16 @@ fn dead_links_of_every_kind_are_found() {
     fs::write(&page, text).expect("it can be written");
     let dead = ["#there", "gone.md", "other.md#comment", "gone.svg", "[undefined]"];
     assert_eq!(dead_links(&page), dead);
+}
+
+#[test]
+fn the_developers_index_lists_every_page() {
+    let index = top().join("docs/dev/README.md");
+    let listed = linked(&index);
+    for page in files(&top().join("docs/dev")).iter().filter(|page| **page != index) {
+        let page = page.canonicalize().expect("it was listed");
+        assert!(listed.contains(&page), "add {} to the index", page.display());
+    }
 }
 
 #[test]

@@ -18,17 +18,20 @@ const LAYERS: &[&str] = &[
     "units",
     "sorting",
     "tasks",
+    "logger",
+    "sys",
     "format",
     "disk",
     "log",
-    "coordinator",
-    "replica",
     "ring",
+    "shard",
+    "internals",
     "wire",
     "security",
     "bucket",
     "client",
-    "shard",
+    "coordinator",
+    "replica",
     "tiered",
     "net",
     "config",
@@ -71,6 +74,7 @@ const BROKER_MODULES: &[&str] = &[
 /// Where `unsafe` may appear at all.
 const UNSAFE_PLACES: &[&str] = &[
     "src/engine/ring/",
+    "src/engine/sys/",
     "src/engine/disk/mmap.rs",
     "bench-harness/src/sys.rs",
     "bench-harness/src/sys/",
@@ -120,8 +124,7 @@ const DATA_DIRECTORY_PLACES: &[&str] = &[
 const BY_PATH_WORDS: &[&str] =
     &["std::fs", "std::{fs", "File::open(", "File::create", ".exists()", "rustix::fs::open("];
 /// Layers that stand one above the other and still don't know each other.
-const STRANGERS: &[(&str, &str)] =
-    &[("ring", "log"), ("wire", "coordinator"), ("shard", "coordinator"), ("rest", "inspect")];
+const STRANGERS: &[(&str, &str)] = &[("ring", "log"), ("rest", "inspect")];
 /// What stands at the root of the repository.
 const ROOT: &[&str] = &[
     ".ci",
@@ -209,7 +212,29 @@ fn every_rule_finds_its_violation() {
         ("src/protocol/wire/a.rs", "let a = b as usize;\n", "as"),
         ("src/protocol/wire/a.rs", "let a = b.unwrap();\n", "unwrap"),
         ("src/protocol/wire/a.rs", "    /// Of a batch.\n", "subject"),
-        ("src/engine/shard/a.rs", "use crate::coordinator::group;\n", "don't know each other"),
+        (
+            "src/broker/broker/mod.rs",
+            "pub use crate::{
+    config, monitor,
+};
+",
+            "may not use",
+        ),
+        (
+            "src/engine/log/a.rs",
+            "use crate::{
+    disk::{Plan, Step},
+    shard,
+};
+",
+            "may not use",
+        ),
+        (
+            "src/engine/log/a.rs",
+            "tracing::warn!(\"text\");
+",
+            "logger",
+        ),
         ("src/protocol/wire/a.rs", &long, "columns"),
         ("src/protocol/wire/a.rs", &format!("fn f() {{\n{body}}}\n"), "function"),
         ("src/engine/elsewhere/a.rs", "", "no layer"),
@@ -279,7 +304,7 @@ fn words(place: &str, line: &str) -> Vec<String> {
     let mut found = Vec::new();
     let allowed = UNSAFE_PLACES.iter().any(|it| place.starts_with(it));
     if !allowed && has_word(code, "unsafe") {
-        found.push("unsafe belongs in ring and the mmap module".to_owned());
+        found.push("unsafe belongs in ring, sys and the mmap module".to_owned());
     }
     if PURE_PLACES.iter().any(|it| place.starts_with(it)) {
         for word in IMPURE_WORDS.iter().filter(|it| code.contains(**it)) {
@@ -289,6 +314,11 @@ fn words(place: &str, line: &str) -> Vec<String> {
     let doc = ["/// ", "//! "].iter().find_map(|it| line.trim_start().strip_prefix(it));
     if doc.is_some_and(|it| it.starts_with("Of ") || it.starts_with("The same")) {
         found.push("a doc comment names its subject".to_owned());
+    }
+    let levels = ["error", "warn", "info", "debug", "trace"];
+    let logs_directly = levels.iter().any(|level| code.contains(&format!("tracing::{level}!")));
+    if place.starts_with("src/") && logs_directly {
+        found.push("the target would name the crate: use `logger`".to_owned());
     }
     if code.contains(".unwrap()") {
         found.push("`unwrap`: say with `expect` what makes it safe".to_owned());
@@ -336,7 +366,8 @@ fn functions(text: &str) -> Vec<(usize, usize)> {
 
 /// Uses of layers that stand above, or that are strangers.
 fn layers(inside: &str, text: &str) -> Vec<(usize, String)> {
-    if inside == "lib.rs" {
+    // The macros of `logger` name themselves by the path that other crates see.
+    if inside == "lib.rs" || inside == "logger.rs" {
         return Vec::new();
     }
     let layer = inside.split('/').next().unwrap_or_default().trim_end_matches(".rs");
@@ -344,27 +375,23 @@ fn layers(inside: &str, text: &str) -> Vec<(usize, String)> {
         return vec![(1, format!("`{layer}` is no layer"))];
     };
     let mut found = Vec::new();
-    for (index, line) in text.lines().enumerate() {
-        for used in used_layers(line.split("//").next().unwrap_or_default()) {
+    let code = without_comments(text).join("\n");
+    for (at, root) in code.match_indices("crate::") {
+        let line = code[..at].matches('\n').count() + 1;
+        for used in first_segments(&code[at + root.len()..]) {
+            let used_rank = LAYERS.iter().position(|name| *name == used);
             if STRANGERS.contains(&(layer, used)) {
-                found.push((index + 1, format!("`{layer}` and `{used}` don't know each other")));
-            } else if LAYERS.iter().position(|it| *it == used).is_some_and(|it| rank < it) {
-                found.push((index + 1, format!("`{layer}` is below `{used}` and may not use it")));
+                found.push((line, format!("`{layer}` and `{used}` don't know each other")));
+            } else if Some(rank) < used_rank {
+                found.push((line, format!("`{layer}` is below `{used}` and may not use it")));
             }
         }
     }
     found
 }
 
-fn used_layers(code: &str) -> Vec<&'static str> {
-    let uses = |layer: &str| {
-        let direct = code.contains(&format!("crate::{layer}::"))
-            || code.contains(&format!("crate::{layer};"));
-        let grouped = code.contains("crate::{")
-            && (code.contains(&format!("{{{layer}::")) || code.contains(&format!(" {layer}::")));
-        direct || grouped
-    };
-    LAYERS.iter().copied().filter(|layer| uses(layer)).collect()
+fn without_comments(text: &str) -> Vec<&str> {
+    text.lines().map(|line| line.split("//").next().unwrap_or_default()).collect()
 }
 
 /// Uses of a module of `broker` that stands above this file's.
@@ -374,7 +401,7 @@ fn broker_layers(inside: &str, text: &str) -> Vec<(usize, String)> {
     let Some(rank) = rank_of(module) else {
         return vec![(1, format!("`{module}` is in no layer of the broker"))];
     };
-    let code = Vec::from_iter(text.lines().map(|it| it.split("//").next().unwrap_or_default()));
+    let code = without_comments(text);
     let mut found = if module == "state" { Vec::new() } else { exported_methods(&code) };
     let code = code.join("\n");
     let upwards = "super::".repeat(inside.trim_end_matches("/mod.rs").split('/').count());

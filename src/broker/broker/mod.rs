@@ -43,7 +43,7 @@ pub mod share_groups;
 
 mod shares;
 
-pub(crate) mod backup;
+pub mod backup;
 
 // 4. The APIs.
 
@@ -65,15 +65,4 @@ pub use files::{capacity, checkpoints, directory, sweep};
 #[doc(hidden)]
 pub use metadata::{
     alterations, errors, image, log_levels, new_topics as topics, placement, settings,
-};
-
-#[doc(hidden)]
-pub use crate::{
-    config, monitor,
-    monitor::{http, metrics},
-    server as start,
-    server::{
-        EngineChoice, Listen, Monitor, RecoverError, Recovery, Server, ServerOptions, StartError,
-        StopError, default_shards, lifecycle as server, recover,
-    },
 };

@@ -16,6 +16,7 @@ use crate::broker::clients::sessions::Session;
 use crate::broker::state::BrokerShard;
 use crate::broker::{api, login};
 use crate::config::MemoryUse;
+use crate::logger;
 use crate::net::{Answer, ConnectionInfo, Reply, Service};
 use crate::units::u64_of;
 use crate::wire::control::{self, Request, TransactionRequest};
@@ -256,7 +257,7 @@ async fn decode_aside(header: RequestHeader, body: BytesMut) -> Decoded {
             told.await.expect("the thread answers")
         }
         Err(error) => {
-            tracing::warn!(%error, "no thread for a large request: its shard decodes it");
+            logger::warn!(%error, "no thread for a large request: its shard decodes it");
             let decoded = control::decode_counted(&header, body);
             (header, decoded)
         }

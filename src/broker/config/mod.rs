@@ -48,7 +48,7 @@ mod server_settings;
 mod share_settings;
 mod sift;
 mod source;
-pub(crate) mod span;
+pub mod span;
 mod table;
 mod tiering;
 mod topic;

@@ -13,14 +13,14 @@ const FALLBACK_DEFAULTS: [(&str, &str); 2] = [(SYNCS, "pool"), (WRITES, "direct"
 
 impl ServerConfig {
     /// Takes the defaults for a host that refuses io_uring. Settings that are given stay.
-    pub(crate) fn fall_back_to_plain_files(&mut self) {
+    pub fn fall_back_to_plain_files(&mut self) {
         self.engine_defaults = &FALLBACK_DEFAULTS;
         self.has_sync_pool |= !self.given.contains_key(SYNCS);
         self.writes_plain_files_directly |= !self.given.contains_key(WRITES);
     }
 
     /// The plain-file engine's settings with the values in effect.
-    pub(crate) fn plain_files_summary(&self) -> String {
+    pub fn plain_files_summary(&self) -> String {
         let shown = |name: &str| format!("{name}={}", self.value(name).unwrap_or_default());
         [SYNCS, WRITES].map(shown).join(", ")
     }

@@ -3,10 +3,13 @@
 use std::str::FromStr;
 
 /// Milliseconds of each.
-pub(crate) const SECOND_MS: i64 = 1_000;
-pub(crate) const MINUTE_MS: i64 = 60 * SECOND_MS;
-pub(crate) const HOUR_MS: i64 = 60 * MINUTE_MS;
-pub(crate) const DAY_MS: i64 = 24 * HOUR_MS;
+pub const SECOND_MS: i64 = 1_000;
+/// One minute.
+pub const MINUTE_MS: i64 = 60 * SECOND_MS;
+/// One hour.
+pub const HOUR_MS: i64 = 60 * MINUTE_MS;
+/// One day.
+pub const DAY_MS: i64 = 24 * HOUR_MS;
 
 const SHORT_UNITS: &[(&str, i64)] = &[
     ("ms", 1),
@@ -36,7 +39,7 @@ impl FromStr for Span {
 }
 
 /// Parses a number without a sign.
-pub(crate) fn digits(text: &str) -> Option<i64> {
+pub fn digits(text: &str) -> Option<i64> {
     let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     text.parse().ok().filter(|_| is_number)
 }

@@ -14,6 +14,7 @@ use std::sync::{Arc, mpsc};
 use crate::broker::state::BrokerShard;
 use crate::coordinator::group::beyond_end::BeyondEnd;
 use crate::coordinator::group::progress::LoadedOffset;
+use crate::logger;
 use crate::monitor::census::State;
 use crate::monitor::exposition::Exposition;
 use crate::monitor::survey::{Row, Survey, Topics, row_of};
@@ -106,10 +107,10 @@ impl Tracker {
             news.extend(self.check_current(survey, topics, suspects));
         }
         for one in news.iter().take(LOGGED_MAX) {
-            tracing::warn!(target: LOGGER, "{}", one.sentence(LOGGED_NAME_BYTES_MAX));
+            logger::warn!(target: LOGGER, "{}", one.sentence(LOGGED_NAME_BYTES_MAX));
         }
         if let Some(more @ 1..) = news.len().checked_sub(LOGGED_MAX) {
-            tracing::warn!(target: LOGGER, "{}", rest(more));
+            logger::warn!(target: LOGGER, "{}", rest(more));
         }
         self.found.values().cloned().collect()
     }

@@ -10,6 +10,9 @@ use crate::broker::state::BrokerShard;
 use crate::broker::tiering::tiering_of;
 use crate::config::ServerConfig;
 use crate::coordinator::group::progress::Progress;
+use crate::internals::EngineInternals;
+use crate::internals::PartitionInternals;
+use crate::internals::Traffic;
 use crate::log::LogState;
 use crate::log::retention::{RetentionView, SegmentInfo};
 use crate::monitor::limits::{self, Usage};
@@ -20,7 +23,7 @@ use crate::monitor::shares::{self, ShareCensus};
 use crate::monitor::tiering::{Tiered, Unreadable};
 use crate::monitor::transactions::{self, Oldest, Unfinished};
 use crate::monitor::unserved::Unserved;
-use crate::shard::{Partition, ShardStats, Traffic, now, runtime};
+use crate::shard::{Partition, ShardStats, now, runtime};
 use crate::units::{BrokerId, Offset, PartitionId, Timestamp, TopicId, u64_of};
 
 /// A census lets clients have their turn after so long.
@@ -220,7 +223,7 @@ fn unserved(broker: &BrokerShard) -> Unserved {
 }
 
 fn of_open(partition: &Partition, now: Timestamp) -> Figures {
-    let log = partition.cell.log();
+    let log = partition.cell().log();
     let (state, cause) = match log.state() {
         LogState::Serving => (State::Serving, None),
         LogState::ReadOnly(cause) => (State::ReadOnly, Some(cause.to_string())),
@@ -252,7 +255,7 @@ fn of_open(partition: &Partition, now: Timestamp) -> Figures {
         bytes: Some(bytes),
         segments: Some(segments),
         tiered: None,
-        traffic: partition.cell.meter.read(),
+        traffic: partition.cell().meter.read(),
         replica: None,
     }
 }
@@ -260,7 +263,7 @@ fn of_open(partition: &Partition, now: Timestamp) -> Figures {
 /// Each transactional producer may have left a marker just before the last stable offset, and
 /// aborted transactions may end among those.
 fn skipped(partition: &Partition) -> u64 {
-    let log = partition.cell.log();
+    let log = partition.cell().log();
     let markers = u64_of(log.producers().with_markers(PRODUCERS_SAMPLED).min(MARKERS_MAX));
     let stable = log.last_stable();
     let mut first = stable;

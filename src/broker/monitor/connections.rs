@@ -15,6 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 
+use crate::logger;
 use crate::security::tls::ServerTls;
 use crate::tasks;
 
@@ -49,7 +50,7 @@ async fn greet(stream: TcpStream, peer: SocketAddr, tls: Option<Arc<ServerTls>>,
     let Some(tls) = tls else { return converse(Box::new(stream), peer, router).await };
     match tokio::time::timeout(IDLE_MAX, tls.accept(stream)).await {
         Ok(Ok(Some(stream))) => converse(Box::new(stream), peer, router).await,
-        Ok(Err(why)) => tracing::info!(target: LOGGER, %peer, "the HTTP port wants https: {why}"),
+        Ok(Err(why)) => logger::info!(target: LOGGER, %peer, "the HTTP port wants https: {why}"),
         Ok(Ok(None)) | Err(_) => {}
     }
 }
@@ -70,6 +71,6 @@ async fn converse(stream: Box<dyn Stream>, peer: SocketAddr, router: Router) {
     // `printf ... | nc` closes its half before the answer is there.
     http.half_close(true);
     if let Err(error) = http.serve_connection(TokioIo::new(stream), service).await {
-        tracing::debug!(target: LOGGER, %peer, %error, "a connection to the HTTP port ended");
+        logger::debug!(target: LOGGER, %peer, %error, "a connection to the HTTP port ended");
     }
 }

@@ -13,6 +13,7 @@ use tokio::sync::{Mutex, oneshot};
 
 use crate::broker::state::commands::ShardCommand;
 use crate::broker::state::{BrokerShard, Shared};
+use crate::logger;
 use crate::monitor::beyond_end::{self, Loaded, Tracker};
 use crate::monitor::census::{self, Census};
 use crate::monitor::histories::Histories;
@@ -218,7 +219,7 @@ impl Asking {
         let present = unserved.kinds().into_iter().filter(|(_, is_present)| *is_present);
         for ((kind, _), sentence) in present.zip(unserved.problems("this broker")) {
             if self.unserved.insert(kind) {
-                tracing::warn!(target: LOGGER, "{sentence}");
+                logger::warn!(target: LOGGER, "{sentence}");
             }
         }
     }
@@ -226,7 +227,7 @@ impl Asking {
     fn warn_of_tiering(&mut self, sentence: Option<String>) {
         let is_known = std::mem::replace(&mut self.is_tiering_reported, sentence.is_some());
         if let Some(sentence) = sentence.filter(|_| !is_known) {
-            tracing::warn!(target: LOGGER, "{sentence}");
+            logger::warn!(target: LOGGER, "{sentence}");
         }
     }
 

@@ -27,7 +27,7 @@ pub struct Host {
 
 impl Host {
     pub fn read(directory: &Path) -> Host {
-        let disk = crate::disk::fs::statvfs(directory).ok().filter(|it| it.f_blocks != 0);
+        let disk = crate::internals::fs::statvfs(directory).ok().filter(|it| it.f_blocks != 0);
         let (resident_bytes, file_bytes) = resident_and_file_bytes().unzip();
         Host {
             disk_bytes: disk.as_ref().map(|it| it.f_blocks.saturating_mul(it.f_frsize)),

@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 
 use crate::broker::listeners::Bound;
 use crate::broker::state::peers::SILENCE_MAX;
+use crate::logger;
 use crate::monitor::exposition::{Exposition, Format};
 use crate::monitor::lock::{Access, Lock};
 use crate::monitor::window::Windows;
@@ -23,6 +24,9 @@ use crate::tasks;
 
 /// The name under which operators filter these lines.
 const LOGGER: &str = "uringlog::broker::monitor::http";
+
+/// The style sheet of the status page, which the record browser shares.
+pub const PAGE_CSS: &str = include_str!("page/page.css");
 
 const INDEX: &str = "\
 This is the HTTP port of uringlog. Kafka clients use another one, which the status page names.
@@ -108,7 +112,7 @@ fn router(sources: Sources) -> Router {
     };
     Router::new()
         .route("/", file("html", include_str!("page/index.html")))
-        .route("/page.css", file("css", include_str!("page/page.css")))
+        .route("/page.css", file("css", PAGE_CSS))
         .route("/page.js", file("javascript", include_str!("page/page.js")))
         .route("/status", get(report).layer(Extension(Arc::<Windows>::default())))
         .route("/metrics", get(scrape))
@@ -127,7 +131,7 @@ async fn admit(
 ) -> Response {
     let access = lock.access(peer.ip(), request.headers());
     if access == Access::Nothing {
-        tracing::debug!(target: LOGGER, %peer, "a request to the HTTP port lacks the token");
+        logger::debug!(target: LOGGER, %peer, "a request to the HTTP port lacks the token");
         let challenge = [(header::WWW_AUTHENTICATE, "Basic realm=\"uringlog\"")];
         return (StatusCode::UNAUTHORIZED, challenge, TOKEN_WANTED).into_response();
     }

@@ -13,6 +13,7 @@ use crate::broker::metadata::settings::{CREDENTIALS_MAX, QUOTAS_MAX, RESOURCES_M
 use crate::broker::state::BrokerShard;
 use crate::config::MemoryUse;
 use crate::log::producers::PRODUCERS_MAX;
+use crate::logger;
 use crate::monitor::exposition::{Exposition, Labels};
 use crate::monitor::listing::bounded;
 use crate::monitor::survey::{Survey, Topics};
@@ -341,7 +342,7 @@ impl Warned {
             let places = self.0.entry(usage.limit).or_default();
             if places.len() < WARNED_MAX {
                 places.insert(usage.place.clone());
-                tracing::warn!(target: LOGGER, "{usage}");
+                logger::warn!(target: LOGGER, "{usage}");
             }
         }
     }

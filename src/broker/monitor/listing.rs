@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use twox_hash::XxHash3_64;
 
-use crate::format::text::steers;
+use crate::internals::text::steers;
 use crate::sorting::DynSort;
 
 /// As long as a topic's name may be; a group's may have 32 KiB.

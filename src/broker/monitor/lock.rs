@@ -9,7 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ring::digest::{SHA256, digest};
 
-use crate::format::text;
+use crate::internals::text;
 use crate::units::u64_of;
 
 /// Holds the token itself. It is no setting, so that nothing that shows settings can show it.

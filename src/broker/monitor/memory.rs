@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 
 use crate::config::Mebibytes;
+use crate::logger;
 use crate::monitor::survey::Survey;
 
 /// The name under which operators filter these lines.
@@ -86,7 +87,7 @@ impl Shortage {
         let is_recent = self.last_seen.is_some_and(|it| it.elapsed() < REMEMBERED);
         let sentence = (is_seen || is_recent).then(sentence)?;
         if !is_recent {
-            tracing::warn!(target: LOGGER, "{sentence}");
+            logger::warn!(target: LOGGER, "{sentence}");
         }
         if is_seen {
             self.last_seen = Some(Instant::now());

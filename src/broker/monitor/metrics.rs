@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use crate::internals::Traffic;
 use crate::monitor::census::State;
 use crate::monitor::cluster::Member;
 use crate::monitor::damage;
@@ -14,7 +15,7 @@ use crate::monitor::listing::{bounded, highest};
 use crate::monitor::survey::{Row, Survey, Topics, bytes_of};
 use crate::monitor::tiering::{self, TieredStorage};
 use crate::monitor::{beyond_end, mismatches, shares, slow_records};
-use crate::shard::{ShardStats, Traffic};
+use crate::shard::ShardStats;
 
 /// From this age on, an open transaction keeps its partition's series within the bound. Younger
 /// ones come and go, and their partitions would take turns.

@@ -1,5 +1,6 @@
 //! Indexes, snapshots and checkpoints that logs have found to disagree with them.
 
+use crate::internals::PartitionInternals;
 use crate::log::Mismatch;
 use crate::monitor::exposition::Exposition;
 use crate::monitor::survey::Survey;
@@ -18,7 +19,7 @@ pub struct Mismatches {
 
 impl Mismatches {
     pub fn of(partition: &Partition) -> Option<Mismatches> {
-        let log = partition.cell.log();
+        let log = partition.cell().log();
         let (newest, count) = (log.mismatches().last()?.clone(), log.mismatches().len());
         let folder = partition.directory().file_name().unwrap_or_default();
         Some(Mismatches { folder: folder.to_string_lossy().into_owned(), newest, count })

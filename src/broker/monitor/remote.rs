@@ -18,6 +18,7 @@ use crate::client::{
     Asker, ClientError, Connection, ConnectionOptions, Security, TopicPartition, join_address,
     lookup_at, timestamp,
 };
+use crate::logger;
 use crate::monitor::census::{Figures, State};
 use crate::monitor::quorum::Quorum;
 use crate::monitor::unserved::{STREAMS_GROUP_HEARTBEAT, Unserved};
@@ -133,7 +134,7 @@ async fn ask_all(
         other.is_unreachable = matches!(answer, Ok(Err(ClientError::Connect { .. })));
         match answer {
             Ok(Ok(found)) => return found,
-            Ok(Err(error)) => tracing::debug!(
+            Ok(Err(error)) => logger::debug!(
                 target: LOGGER,
                 "monitoring cannot ask {address}: {error}"
             ),
@@ -199,7 +200,7 @@ impl Other {
         }
         let (found, is_refused) = offsets(&connection, wanted).await?;
         if is_refused && found.is_empty() && self.refused_at.replace(Instant::now()).is_none() {
-            tracing::warn!(
+            logger::warn!(
                 target: LOGGER,
                 "the lag of groups in partitions at {address} stays unknown: allow this broker's \
                  principal to Describe all topics"

@@ -17,12 +17,13 @@ use std::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio::sync::mpsc;
 
+use crate::internals::SocketSet;
+use crate::logger;
 use crate::net::LOGGER;
 use crate::net::handshake::{self, Handshakes};
 use crate::net::limits::{ConnectionLimits, Excess, Permit};
 use crate::net::listener_policy::{ListenerPolicy, PeerState};
 use crate::net::transport::TlsSession;
-use crate::ring::SocketSet;
 use crate::shard::Watchdog;
 
 /// A shard that is silent for longer gets no connection while another one can take it.
@@ -188,7 +189,7 @@ impl Dispatcher {
         }
         if warned.1 < WARNINGS_PER_SECOND_MAX {
             warned.1 += 1;
-            tracing::warn!(target: LOGGER, "{line}");
+            logger::warn!(target: LOGGER, "{line}");
         }
     }
 

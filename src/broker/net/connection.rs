@@ -14,6 +14,8 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use smallvec::SmallVec;
 
+use crate::internals::EngineInternals;
+use crate::logger;
 use crate::net::answer::{self, Answer, AnswerParts, Reply, Rest};
 use crate::net::budget::Held;
 use crate::net::closing::Closing;
@@ -265,7 +267,7 @@ async fn receive<S: Service>(server: &Server<S>, connection: &Connection, head: 
             Ok(None) => break,
             Err(error) => {
                 server.reject(connection.info.peer, &error);
-                server.engine.core.stats.connections_refused.add(1);
+                server.engine.core().stats.connections_refused.add(1);
                 connection.give_up();
                 break;
             }
@@ -308,7 +310,7 @@ async fn take<S: Service>(
     frame: BytesMut,
     mut held: Held,
 ) -> bool {
-    let stats = &server.engine.core.stats;
+    let stats = &server.engine.core().stats;
     stats.requests.add(1);
     let pipelined = server.service.is_pipelined(&frame)
         && !matches!(connection.info.admission(), Admission::Pending(_));
@@ -334,7 +336,7 @@ async fn take<S: Service>(
     connection.push(reply.unblocked().await, held);
     connection.is_calling.set(false);
     if LONG_CALL < took {
-        server.engine.core.enter_and_reap();
+        server.engine.core().enter_and_reap();
     }
     pipelined || connection.below(1).await
 }
@@ -364,7 +366,7 @@ async fn answers<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>) 
             Answer::Nothing => (true, None),
             Answer::Close(reason) => {
                 server.service.rejected(connection.info.peer, &reason);
-                server.engine.core.stats.connections_refused.add(1);
+                server.engine.core().stats.connections_refused.add(1);
                 (false, None)
             }
         };
@@ -390,7 +392,7 @@ async fn answers<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>) 
         connection.closing.linger(&connection.transport, connection.last_progress()).await;
     }
     server.forget(&connection);
-    server.engine.core.stats.connections_closed.add(1);
+    server.engine.core().stats.connections_closed.add(1);
     connection.permit.take();
     connection.shut_down();
     let queue = std::mem::take(&mut *connection.queue.borrow_mut());
@@ -428,11 +430,11 @@ async fn send<S: Service>(
     match sent {
         Ok(()) => {
             progress();
-            server.engine.core.stats.answer.record(connection.last_progress() - due);
+            server.engine.core().stats.answer.record(connection.last_progress() - due);
             true
         }
         Err(error) => {
-            tracing::debug!(target: LOGGER, %peer, %error, "connection closed during an answer");
+            logger::debug!(target: LOGGER, %peer, %error, "connection closed during an answer");
             false
         }
     }

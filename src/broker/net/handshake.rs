@@ -5,6 +5,7 @@ use std::io;
 
 use tokio::sync::mpsc;
 
+use crate::logger;
 use crate::net::LOGGER;
 use crate::net::accept::{Arrival, Dispatcher};
 use crate::net::listener_policy::PeerState;
@@ -55,7 +56,7 @@ async fn shake(arrival: Arrival) -> io::Result<Option<Arrival>> {
     if policy.login_bytes_max.is_none() {
         peer_state.principal = tls.principal(&session).map_err(io::Error::other)?.into();
         let principal = &peer_state.principal;
-        tracing::info!(target: LOGGER, "{} is {} by TLS", arrival.peer, quoted(principal));
+        logger::info!(target: LOGGER, "{} is {} by TLS", arrival.peer, quoted(principal));
     }
     Ok(Some(Arrival {
         stream: stream.into_std()?,

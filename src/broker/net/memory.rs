@@ -10,7 +10,7 @@ use std::rc::Rc;
 
 use rustix::net::sockopt::{set_socket_recv_buffer_size, set_socket_send_buffer_size};
 
-use crate::ring::set_unsent_max;
+use crate::internals::set_unsent_max;
 use crate::units::{ByteCount, u64_of, usize_of};
 
 /// At most this much of a response is gathered in memory at a time.

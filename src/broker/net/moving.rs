@@ -2,6 +2,7 @@
 
 use std::net::TcpStream;
 
+use crate::internals::EngineInternals;
 use crate::net::accept::Arrival;
 use crate::net::connection::Connection;
 use crate::net::server::{Server, Service};
@@ -33,7 +34,7 @@ pub(super) fn depart<S: Service>(
     let service_state = Some(server.service.pack(&connection.info));
     connection.has_moved.set(true);
     server.forget(connection);
-    server.engine.core.stats.connections_moved.add(1);
+    server.engine.core().stats.connections_moved.add(1);
     let arrival = Arrival {
         stream,
         peer: connection.info.peer,

@@ -10,6 +10,9 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 
+use crate::internals::EngineInternals;
+use crate::internals::SocketGuard;
+use crate::logger;
 use crate::net::LOGGER;
 use crate::net::accept::{Arrival, Arrivals, Dispatcher};
 use crate::net::answer::Reply;
@@ -21,7 +24,6 @@ use crate::net::listener_policy::Admission;
 use crate::net::memory::{NetworkMemory, ResponseAccount, ResponseMemory, SocketBuffers};
 use crate::net::read_ahead::LargeBuffers;
 use crate::net::transport::Transport;
-use crate::ring::SocketGuard;
 use crate::shard::Engine;
 use crate::shard::runtime::{self, Socket};
 use crate::units::ByteCount;
@@ -49,7 +51,7 @@ pub trait Service: 'static {
 
     /// A connection ends because of what its client has sent: says so where an operator looks.
     fn rejected(&self, peer: SocketAddr, reason: &str) {
-        tracing::warn!(target: LOGGER, %peer, reason, "connection closed");
+        logger::warn!(target: LOGGER, %peer, reason, "connection closed");
     }
 }
 
@@ -154,7 +156,7 @@ impl<S: Service> Serving<S> {
         let mut unanswered = left.iter().filter(|it| it.is_working() && !grace.is_zero());
         if let Some(first) = unanswered.next() {
             let (peer, others, seconds) = (first.info.peer, unanswered.count(), grace.as_secs());
-            tracing::warn!(
+            logger::warn!(
                 target: LOGGER, %peer, others,
                 "connection closed: the stop could not send its responses within {seconds} s"
             );
@@ -172,7 +174,7 @@ impl<S: Service> Server<S> {
             | FrameError::Http
             | FrameError::NoMemory(_) => self.service.rejected(peer, &error.to_string()),
             FrameError::Cut { .. } | FrameError::Socket(_) => {
-                tracing::info!(target: LOGGER, %peer, %error, "connection closed");
+                logger::info!(target: LOGGER, %peer, %error, "connection closed");
             }
         }
     }
@@ -223,7 +225,7 @@ impl<S: Service> Server<S> {
         let connection = Rc::new(Connection::new(info, transport, permit));
         match service_state {
             Some(service_state) => self.service.unpack(&connection.info, service_state),
-            None => self.engine.core.stats.connections_opened.add(1),
+            None => self.engine.core().stats.connections_opened.add(1),
         }
         self.connections.borrow_mut().insert(id, connection.clone());
         self.size_socket_buffers(&connection);
@@ -254,8 +256,8 @@ impl<S: Service> Server<S> {
     /// Samples the requests that wait for memory; it is called once a second.
     fn count_waiting(&self) {
         let waiting = self.budget.waiting() + self.login_budget.waiting();
-        self.engine.core.stats.memory_waiting_requests.set(waiting);
-        self.engine.core.stats.memory_wait_seconds.add(u64::from(0 < waiting));
+        self.engine.core().stats.memory_waiting_requests.set(waiting);
+        self.engine.core().stats.memory_wait_seconds.add(u64::from(0 < waiting));
     }
 
     /// The connection is over, or another shard's.
@@ -276,7 +278,7 @@ async fn sweep<S: Service>(server: Rc<Server<S>>) {
     while !server.is_stopping() {
         tokio::time::sleep(LOOK_EVERY).await;
         let refused = server.dispatcher.refused.swap(0, Ordering::Relaxed);
-        server.engine.core.stats.connections_refused.add(refused);
+        server.engine.core().stats.connections_refused.add(refused);
         server.count_waiting();
         let spent = server.options.frames_bytes_max <= server.budget.used();
         for connection in server.all() {
@@ -290,7 +292,7 @@ async fn sweep<S: Service>(server: Rc<Server<S>>) {
                 server.service.rejected(peer, "no login within uringlog.login.timeout.ms");
                 connection.shut_down();
             } else if idle < still || stalled {
-                tracing::info!(target: LOGGER, %peer, stalled, "connection closed: nothing moved");
+                logger::info!(target: LOGGER, %peer, stalled, "connection closed: nothing moved");
                 connection.shut_down();
             }
         }

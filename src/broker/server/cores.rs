@@ -4,6 +4,7 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 use super::cgroup::Cgroups;
+use crate::logger;
 use crate::ring::affinity;
 
 /// The name under which operators filter these lines.
@@ -40,7 +41,7 @@ pub(super) struct Claim {
 pub(super) fn claim(shards: usize) -> Vec<Claim> {
     let cores = affinity::allowed_cores();
     if !affinity::may_pin() {
-        tracing::warn!(
+        logger::warn!(
             target: LOGGER,
             "shards are not pinned to cores: sched_setaffinity is not allowed here"
         );

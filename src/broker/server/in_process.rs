@@ -62,7 +62,7 @@ impl InProcess {
     }
 
     /// Loads the TLS of the port's connections to other brokers, and keeps it current.
-    pub(crate) fn security_to_brokers(&self) -> Result<Security, ConfigFault> {
+    pub fn security_to_brokers(&self) -> Result<Security, ConfigFault> {
         let outbound = &self.shared.listeners.outbound;
         let security = outbound.load(&self.config().rest_to_brokers())?;
         let (all, own) = self.settings().of_brokers(self.shared.node);

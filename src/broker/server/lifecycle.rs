@@ -31,6 +31,7 @@ use crate::broker::state::progress::Progress;
 use crate::config::{MemoryUse, ServerConfig};
 use crate::disk::faults::FaultHook;
 use crate::log::JournalError;
+use crate::logger;
 pub use crate::monitor::Monitor;
 use crate::monitor::unattended;
 use crate::net::{Acceptor, Dispatcher};
@@ -150,18 +151,18 @@ impl Server {
         let wanted = options.config.journal;
         match (recovers, &member, ports.addresses.first()) {
             (true, None, Some((_, address))) => {
-                tracing::warn!(
+                logger::warn!(
                     target: LOGGER,
                     "the last stop was not clean: recovering, and serving on {address}"
                 );
             }
-            (true, ..) => tracing::warn!(target: LOGGER, "the last stop was not clean: recovering"),
+            (true, ..) => logger::warn!(target: LOGGER, "the last stop was not clean: recovering"),
             (false, ..) => {}
         }
         let part_bytes = memory::replay_part_bytes(&options.config);
         let replay = |root: &DataDirectory| {
             let journals = journals::start(root.path(), root.id(), shards, wanted, part_bytes)?;
-            tracing::info!(target: LOGGER, "durability: {}", journals.line);
+            logger::info!(target: LOGGER, "durability: {}", journals.line);
             Ok(journals)
         };
         let member = member.map(|it| (it, gives_up));
@@ -200,7 +201,7 @@ impl Server {
                 if self.recovers {
                     let ms = self.shared.started.elapsed().as_millis();
                     let bytes_read: u64 = opened.iter().map(|(_, it)| it.checked.0).sum();
-                    tracing::warn!(
+                    logger::warn!(
                         target: LOGGER,
                         partitions = opened.len(), bytes_read, ms, "recovered"
                     );
@@ -212,7 +213,7 @@ impl Server {
             }
             if SAY_EVERY <= said.elapsed() {
                 let (done, total) = progress.counts();
-                tracing::warn!(target: LOGGER, "recovering: {done} of {total} partitions");
+                logger::warn!(target: LOGGER, "recovering: {done} of {total} partitions");
                 said = Instant::now();
             }
         }
@@ -335,7 +336,7 @@ impl Server {
             Some(fault @ ClusterFault::HungShard { .. }) => Err(StopError::Cluster(fault)),
             Some(fault) => {
                 if let Err(error) = self.close(Some(&departure)) {
-                    tracing::error!(target: LOGGER, "the next start recovers: {error}");
+                    logger::error!(target: LOGGER, "the next start recovers: {error}");
                 }
                 Err(StopError::Cluster(fault))
             }
@@ -474,7 +475,7 @@ pub(super) fn choose(
         (EngineChoice::Auto, Err(error)) => {
             config.fall_back_to_plain_files();
             let form = config.plain_files_summary();
-            tracing::warn!(target: LOGGER, "{error}. Serving with plain files instead ({form})");
+            logger::warn!(target: LOGGER, "{error}. Serving with plain files instead ({form})");
             Ok(Chosen { kind: EngineKind::PlainFile, runtime })
         }
     }

@@ -3,7 +3,7 @@
 use super::cgroup::Cgroups;
 use super::cores::default_shards;
 use crate::config::ServerConfig;
-use crate::disk::mmap;
+use crate::internals::heap;
 use crate::log::journal::REPLAY_PART_BYTES_MIN;
 use crate::units::{ByteCount, usize_of};
 
@@ -40,6 +40,6 @@ pub(super) fn replay_part_bytes(config: &ServerConfig) -> usize {
 pub fn tune_allocator(config: &ServerConfig) {
     if let Some(budget) = config.memory.bytes.filter(|it| it.0 < UNTUNED_FROM_BYTES) {
         let mapped_from = (budget.0 / MAPPED_FROM_FRACTION).max(MAPPED_FROM_BYTES_MIN);
-        mmap::limit_free_heap(usize_of(mapped_from), usize_of(KEPT_MULTIPLE * mapped_from));
+        heap::limit_free_heap(usize_of(mapped_from), usize_of(KEPT_MULTIPLE * mapped_from));
     }
 }

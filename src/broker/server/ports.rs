@@ -9,6 +9,7 @@ use rustix::io::Errno;
 
 use crate::broker::listeners::{Bound, Listeners};
 use crate::config::{ListenerConfig, canonical_host_name};
+use crate::logger;
 use crate::net::ListenSocket;
 use crate::server::lifecycle::{ServerOptions, StartError};
 use crate::sorting::DynSort;
@@ -133,7 +134,7 @@ impl Ports {
             match listen.bind(if listen.port == 0 { 0 } else { port }) {
                 Ok(bound) => ports.add(bound, 0, Some(shard)),
                 Err((address, error)) => {
-                    tracing::warn!(
+                    logger::warn!(
                         target: LOGGER,
                         "not listening on {address}: {error}; {first} is enough"
                     );
@@ -152,7 +153,7 @@ impl Ports {
     ) -> Result<SocketAddr, StartError> {
         let bound = bind(listen, |turn| {
             if turn == 0 {
-                tracing::warn!(
+                logger::warn!(
                     target: LOGGER,
                     "port {} is in use; waiting up to 5 s for it", listen.port
                 );
@@ -195,7 +196,7 @@ fn bind(listen: &Listen, mut wait: impl FnMut(u32)) -> Result<Bound, (SocketAddr
 fn own_host(listen: SocketAddr) -> String {
     if listen.ip().is_unspecified() {
         let name = canonical_host_name().to_owned();
-        tracing::info!(
+        logger::info!(
             target: LOGGER,
             "clients are told to connect to {name}; --advertise names another host"
         );

@@ -10,7 +10,8 @@ use crate::broker::files::settings_record::{self, Provenance, SettingsRecord, Un
 use crate::broker::files::{retention_survey, unclean_shutdown};
 use crate::broker::state::Shared;
 use crate::config::{Access, Retention, ServerConfig};
-use crate::disk::fs;
+use crate::internals::fs;
+use crate::logger;
 use crate::monitor::lock::TOKEN_VARIABLE;
 use crate::server::error::StartError;
 
@@ -49,7 +50,7 @@ impl Recorded {
                 access(config).weaker_than(earlier)
             }
             Ok(_) => {
-                tracing::warn!(
+                logger::warn!(
                     target: LOGGER,
                     "the backup does not record how its server was secured: check listeners and \
                      authorizer.class.name before clients come"
@@ -64,7 +65,7 @@ impl Recorded {
         if !config.allows_less_security() {
             return Err(StartError::LessSecurity(weaker));
         }
-        tracing::warn!(
+        logger::warn!(
             target: LOGGER,
             "this server has less security than the backup's: {}", weaker.join("; ")
         );
@@ -105,7 +106,7 @@ impl Recorded {
         if self.file.ok().flatten().as_ref() != Some(&record)
             && let Err(error) = record.write(root)
         {
-            tracing::warn!(
+            logger::warn!(
                 target: LOGGER,
                 "backups lack this server's settings until its next start: {error}"
             );
@@ -124,7 +125,7 @@ impl Recorded {
                 Provenance::Original => "comes from a cluster",
                 Provenance::Backup | Provenance::Restored => "was restored from a backup",
             };
-            tracing::warn!(
+            logger::warn!(
                 target: LOGGER,
                 "the data {past}, and the default retention could delete \
                  records that were kept so far. Until they are set explicitly, these values \

@@ -21,14 +21,16 @@ use crate::broker::tiering;
 use crate::broker::{share_groups, transactions};
 use crate::config::{MemoryBudget, MemoryUse, ServerConfig};
 use crate::disk::faults::FaultHook;
+use crate::internals::EngineInternals;
+use crate::internals::StateLimits;
 use crate::net::{self, Arrivals, NetworkMemory, NetworkOptions};
 use crate::ring::RingOptions;
 use crate::server::cores::{self, Claim};
 use crate::server::lifecycle::{Chosen, StartError};
 use crate::server::write_cache;
 use crate::shard::{
-    Channel, Engine, EngineError, EngineOptions, Inbox, JournalFile, Mailbox, StateLimits,
-    ThreadOptions, runtime, start_thread,
+    Channel, Engine, EngineError, EngineOptions, Inbox, JournalFile, Mailbox, ThreadOptions,
+    runtime, start_thread,
 };
 use crate::units::{ByteCount, usize_of};
 
@@ -212,9 +214,9 @@ impl Shards {
 /// A shard from its start to its end, on its thread.
 async fn run(start: ShardStart, channel: Rc<Channel<Message>>) -> Result<Closed, EngineError> {
     let engine = Engine::start(start.engine)?;
-    engine.core.background.reserve.get_or_init(|| start.shared.log_dir().reserve.clone());
+    engine.core().background.reserve.get_or_init(|| start.shared.log_dir().reserve.clone());
     if start.shared.config.has_sync_pool {
-        engine.core.sync_in_pool();
+        engine.core().sync_in_pool();
     }
     if let Some(limits) = state_limits(&start.shared.config.memory) {
         engine.limit_state(limits);
@@ -255,7 +257,7 @@ async fn run(start: ShardStart, channel: Rc<Channel<Message>>) -> Result<Closed,
         let _ =
             tokio::time::timeout(net::STOP_GRACE + peers::SILENCE_MAX, start.deserted.wait()).await;
         // The reserve has made room, and a read-only log can't be closed in order.
-        engine.core.resume_now();
+        engine.core().resume_now();
     }
     Ok(apply::close(&broker).await)
 }

@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::format::text;
+use crate::internals::text;
 
 const VERSION: u64 = 1;
 

@@ -14,11 +14,11 @@ use super::Tier;
 use super::cache::{Cache, Key, Reader};
 use super::objects::{Damage, ObjectError, Objects};
 use super::status::{Work, count};
-use crate::disk::mmap::trim_heap;
 use crate::disk::workers::Workers;
 use crate::format::remote::{
     Block, BlockTable, Catalog, ObjectKind, RemotePartition, RemoteSegment,
 };
+use crate::internals::heap::trim_heap;
 use crate::units::{Offset, u64_of, usize_of};
 
 /// The most downloads that a server runs at a time.

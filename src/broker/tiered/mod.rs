@@ -42,7 +42,7 @@ use self::downloads::Downloads;
 use self::status::Status;
 use crate::bucket::Bucket;
 use crate::disk::workers::Workers;
-use crate::shard::on;
+use crate::internals::on;
 use crate::units::{u64_of, usize_of};
 
 /// The most segments that a server uploads at a time.

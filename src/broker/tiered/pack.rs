@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use md5::{Digest, Md5};
 
-use crate::disk::fs::{self, File};
 use crate::format::batch::{ATTRIBUTES_AT, BatchHeader, HEADER_BYTES};
 use crate::format::names::{FileKind, SegmentFile};
 use crate::format::producer_snapshot::{self, ProducerEntry};
 use crate::format::record::RecordsIter;
 use crate::format::remote::{BlockTable, Manifest, RemotePartition, RemoteSegment, SegmentId};
 use crate::format::{control, legacy, stored};
+use crate::internals::fs::{self, File};
 use crate::log::epochs::LeaderEpochs;
 use crate::log::producers::Producers;
 use crate::log::recovery::{BatchKind, OpenTransactions, Tracker};

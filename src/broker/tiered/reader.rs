@@ -13,8 +13,10 @@ use super::slice::{IN_USE_FOR, RemoteSlice};
 use crate::format::batch::BatchHeader;
 use crate::format::remote::{Block, Catalog, IndexPart, Span};
 use crate::format::{aborted, stored};
+use crate::internals::PartitionInternals;
+use crate::internals::find_record;
 use crate::log::producers::Ended;
-use crate::shard::{FoundRecord, Partition, find_record};
+use crate::shard::{FoundRecord, Partition};
 use crate::sorting::DynSort;
 use crate::units::{ByteCount, Offset, Timestamp, byte_count, usize_of};
 
@@ -60,7 +62,7 @@ struct Batch {
 impl<'a> RemoteReader<'a> {
     /// Returns `None` if all records of the partition are on the disk.
     pub fn new(tier: &'a Arc<Tier>, partition: &'a Partition) -> Option<RemoteReader<'a>> {
-        let log = partition.cell.log();
+        let log = partition.cell().log();
         let offsets = log.cursors().log_start..log.remote_read_end();
         let catalog = log.catalog().filter(|_| !offsets.is_empty())?.clone();
         Some(RemoteReader { tier, partition, catalog, offsets })
@@ -192,7 +194,7 @@ impl<'a> RemoteReader<'a> {
         let (source, start) = (self.source(span), self.offsets.start);
         let bytes = self.tier.wait_for(|| source.block(block)).await.ok_or(Miss::Failed)?;
         source.release(block, Duration::ZERO);
-        let limit = self.partition.cell.log().config().decompressed_bytes_max;
+        let limit = self.partition.cell().log().config().decompressed_bytes_max;
         let served = batches(&bytes).filter(|it| (start..span.end).contains(&it.last));
         for Batch { header, range, .. } in served.filter(|it| least <= it.header.max_timestamp) {
             let found = find_record(&header, &bytes[range], start, limit, is_wanted);

@@ -6,6 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use crate::format::remote::RemotePartition;
+use crate::logger;
 
 /// The problems that are remembered. An outage gives each tiered partition one.
 const PROBLEMS_MAX: usize = 1000;
@@ -134,7 +135,7 @@ impl Status {
             problem.logged = Some(since);
             let line = problem.to_string();
             drop(state);
-            tracing::error!("{line}");
+            logger::error!("{line}");
         }
     }
 
@@ -144,7 +145,7 @@ impl Status {
             self.lock().problems.get_mut(&work).and_then(|it| it.remove(&partition.cloned()));
         if ended.is_some_and(|it| it.logged.is_some()) {
             let subject = partition.map_or("tiered storage".into(), ToString::to_string);
-            tracing::info!("{subject}: the {} problem is over", work.label());
+            logger::info!("{subject}: the {} problem is over", work.label());
         }
     }
 

@@ -16,7 +16,7 @@ use super::{Job, files};
 use crate::format::batch::HEADER_BYTES;
 use crate::format::loss_report::{Loss, LossKind};
 use crate::format::scan::{self, Scan, Window};
-use crate::shard::losses::LossReport;
+use crate::internals::losses::LossReport;
 use crate::units::{Position, TopicId, u64_of, usize_of};
 
 /// A piece is synced after so many bytes, so that it doesn't fill the memory with dirty pages.

@@ -13,8 +13,8 @@ use super::source::{Source, SourceState};
 use super::{BackupOptions, Summary, THREADS, accept, copy, folder, overlap, reuse};
 use crate::broker::files::directory::DataDirectory;
 use crate::broker::files::member;
-use crate::disk::parallel;
 use crate::format::properties::MetaProperties;
+use crate::internals::parallel;
 
 pub fn run(options: &BackupOptions, identity: &MetaProperties) -> Result<Summary, BackupError> {
     let mut destination = Destination::lock(&options.destination, &options.directory)?;

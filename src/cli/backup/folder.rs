@@ -28,12 +28,12 @@ use crate::format::checksums::OffsetCopy;
 use crate::format::id::CLUSTER_METADATA_ID;
 use crate::format::names::{CLUSTER_METADATA, FileKind, SegmentFile};
 use crate::format::partition_metadata;
+use crate::internals::coordinator_log;
+use crate::internals::losses::LossReport;
 use crate::log::recovery::{CoordinatorLog, Evidence, MarkerSource};
 use crate::log::{
     LogConfig, LogSpec, OpenError, OpenOptions, Opening, PartitionLog, RecoveryReport,
 };
-use crate::shard::coordinator_log;
-use crate::shard::losses::LossReport;
 use crate::shard::now;
 use crate::units::{ByteCount, LeaderEpoch, Offset, TopicId};
 

@@ -15,12 +15,12 @@ use crate::broker::files::directory::topic_id_in;
 use crate::broker::files::member;
 use crate::broker::metadata::image::Image;
 use crate::config::is_secret;
-use crate::disk::parallel;
 use crate::format::id;
 use crate::format::loss_report::Loss;
 use crate::format::names::{DirectoryState, PartitionDirectory};
 use crate::inspect::image;
-use crate::shard::losses::LossReport;
+use crate::internals::losses::LossReport;
+use crate::internals::parallel;
 use crate::units::BrokerId;
 
 /// The new backup, complete in the work folder.

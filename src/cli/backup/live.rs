@@ -22,7 +22,7 @@ use crate::disk::lock::LOCK_FILE;
 use crate::format::kraft_snapshot::SnapshotId;
 use crate::format::names::{CLUSTER_METADATA, DirectoryState, PartitionDirectory};
 use crate::format::remote::CATALOG_NAME;
-use crate::ring::peer_of;
+use crate::internals::peer_of;
 use crate::shard::now;
 use crate::units::{Offset, TopicId, u64_of};
 

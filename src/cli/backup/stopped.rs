@@ -23,7 +23,6 @@ use crate::broker::files::directory::{DataDirectory, folder_in, topic_id_in};
 use crate::broker::files::settings_record::SettingsRecord;
 use crate::broker::files::{offset_copies, tiered, unclean_shutdown};
 use crate::config::ServerConfig;
-use crate::disk::parallel;
 use crate::format::checkpoint::{FIRST_DIRTY, HIGH_WATERMARKS, LOG_STARTS, RECOVERY_POINTS};
 use crate::format::checksums::CHECKSUMS_NAME;
 use crate::format::names::{
@@ -32,6 +31,7 @@ use crate::format::names::{
 use crate::format::{
     clean_shutdown, durable_points, journal, journal_count, partition_metadata, root_files,
 };
+use crate::internals::parallel;
 use crate::server::{EngineChoice, Recovery, ServerOptions, recover};
 use crate::shard::now;
 use crate::units::{ByteCount, Offset, TopicId, u64_of, usize_of};

@@ -21,6 +21,8 @@ use super::gateway::{Gateway, Shared, Stage};
 use super::login::Login;
 use super::{browser, page, protocol, read};
 
+use crate::logger;
+
 /// The state of an HTTP connection that its requests need.
 pub(super) struct Peer {
     pub gateway: Gateway,
@@ -63,7 +65,7 @@ impl Peer {
             self.route(parts, body).await.unwrap_or_else(|error| (error.into_response(), None));
         let (status, headers) = (response.status(), response.headers_mut());
         traffic.count_request(status.as_u16());
-        tracing::debug!(peer = %self.address, %method, path = uri.path(), %status, "REST request");
+        logger::debug!(peer = %self.address, %method, path = uri.path(), %status, "REST request");
         browsers.mark(origin, headers);
         if status == StatusCode::UNAUTHORIZED {
             for challenge in logins.challenges() {

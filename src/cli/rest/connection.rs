@@ -17,6 +17,7 @@ use super::admission::Peer;
 use super::error::RestError;
 use super::gateway::{Shared, Stage};
 use super::login::Login;
+use crate::logger;
 use crate::security::tls::HANDSHAKE_RECORD;
 
 /// The size limit of a request's line and headers. A larger request gets a 431.
@@ -68,7 +69,7 @@ async fn converse(stream: Box<dyn Transport>, peer: Peer) {
     let mut watched = Watched { stream, activity: peer.activity.clone() };
     let outcome = exchange(&mut watched, peer.clone()).await;
     if let Err(error) = &outcome {
-        tracing::debug!(peer = %peer.address, %error, "a connection to the REST port ended");
+        logger::debug!(peer = %peer.address, %error, "a connection to the REST port ended");
     }
     let has_unread_body = peer.activity.state().has_unread_body;
     let first_silence_max = if outcome.map_or_else(|it| it.is_parse(), |()| has_unread_body) {

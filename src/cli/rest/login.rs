@@ -21,6 +21,7 @@ use crate::broker::listeners::mechanisms::{Enabled, Verifier};
 use crate::broker::metadata::errors::Complaints;
 use crate::client::Security;
 use crate::format::kraft_users::ScramRecord;
+use crate::logger;
 use crate::security::principal::ANONYMOUS;
 use crate::security::scram::{self, Scram};
 use crate::security::{quoted, unix_seconds};
@@ -271,7 +272,7 @@ fn verify(broker: &InProcess, offered: &Credentials, peer: SocketAddr) -> Result
         if let Some((user, proof)) = proved {
             let (principal, mechanism) = (format!("User:{user}"), enabled.mechanism.name());
             enabled.successes.count();
-            tracing::info!("{peer} is {} by {mechanism} at the REST port", quoted(&principal));
+            logger::info!("{peer} is {} by {mechanism} at the REST port", quoted(&principal));
             return Ok(Login { principal: principal.into(), proof });
         }
     }

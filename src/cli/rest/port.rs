@@ -21,6 +21,7 @@ use super::{connection, router};
 use crate::broker::listeners::Bound;
 use crate::client::Security;
 use crate::config::MemoryUse;
+use crate::logger;
 use crate::net::{STOP_GRACE, SocketBuffers};
 use crate::security::principal::ANONYMOUS;
 use crate::server::in_process::InProcess;
@@ -100,7 +101,7 @@ impl RestPort {
     pub fn stop(self) {
         self.drain();
         if self.thread.join().is_err() {
-            tracing::warn!("the thread of the REST port had panicked");
+            logger::warn!("the thread of the REST port had panicked");
         }
     }
 }
@@ -150,7 +151,7 @@ impl Connections {
         let requests = self.gateway.shared.in_progress.load(Ordering::SeqCst);
         if requests != 0 {
             let seconds = STOP_GRACE.as_secs();
-            tracing::warn!(
+            logger::warn!(
                 requests,
                 "REST port: the stop could not send its responses within {seconds} s"
             );
@@ -192,7 +193,7 @@ impl Connections {
         for Open { task, activity, peer, .. } in &self.open {
             let overdue = activity.state().overdue(&self.gateway.limits);
             if let Some(what) = overdue {
-                tracing::info!(%peer, "REST connection closed: it waited too long for {what}");
+                logger::info!(%peer, "REST connection closed: it waited too long for {what}");
                 task.abort();
             }
         }

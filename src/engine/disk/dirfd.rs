@@ -30,7 +30,7 @@ pub(crate) struct At {
 
 /// The identity of a file, which no other file has while this one is open.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Inode {
+pub struct Inode {
     device: u64,
     number: u64,
 }

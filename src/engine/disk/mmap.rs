@@ -12,6 +12,8 @@ use std::sync::{Arc, Weak};
 
 use memmap2::{Advice, MmapMut, MmapRaw};
 
+use crate::sys::prefetch::prefetch;
+
 const HUGE_PAGE_BYTES: usize = 2 << 20;
 /// In a longer copy the processor fetches ahead by itself.
 const PREFETCHED_BYTES_MAX: usize = 1 << 10;
@@ -204,44 +206,6 @@ impl fmt::Debug for ChunkSlice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "ChunkSlice({:?})", self.range)
     }
-}
-
-/// Has the processor fetch so many bytes into its cache, while the caller does something else.
-#[inline]
-pub(crate) fn prefetch<T>(start: *const T, bytes: usize) {
-    #[cfg(target_arch = "x86_64")]
-    for at in (0..bytes).step_by(64) {
-        use std::arch::x86_64::{_MM_HINT_T1, _mm_prefetch};
-        // SAFETY: a prefetch reads nothing and never faults, and every x86-64 processor has SSE.
-        unsafe { _mm_prefetch::<_MM_HINT_T1>(start.cast::<i8>().wrapping_add(at)) };
-    }
-    #[cfg(not(target_arch = "x86_64"))]
-    let _ = (start, bytes);
-}
-
-/// Returns the heap's free pages to the kernel. glibc keeps those that lie below a live allocation.
-pub fn trim_heap() {
-    #[cfg(target_env = "gnu")]
-    // SAFETY: it takes the allocator's locks, and touches no memory that is in use.
-    unsafe {
-        libc::malloc_trim(0);
-    }
-}
-
-/// Has glibc map each allocation of `mapped_from` bytes or more on its own, and keep at most
-/// `kept_max` free bytes at the top of a heap. By default it raises both as the program runs, up to
-/// 32 and 64 MiB. musl maps large allocations anyway.
-pub fn limit_free_heap(mapped_from: usize, kept_max: usize) {
-    #[cfg(target_env = "gnu")]
-    for (parameter, bytes) in
-        [(libc::M_MMAP_THRESHOLD, mapped_from), (libc::M_TRIM_THRESHOLD, kept_max)]
-    {
-        let bytes = libc::c_int::try_from(bytes).unwrap_or(libc::c_int::MAX);
-        // SAFETY: it sets a number under the allocator's lock, and touches no allocation.
-        unsafe { libc::mallopt(parameter, bytes) };
-    }
-    #[cfg(not(target_env = "gnu"))]
-    let _ = (mapped_from, kept_max);
 }
 
 #[cfg(test)]

@@ -38,7 +38,6 @@ pub mod workers;
 
 pub(crate) mod parallel;
 
-#[cfg(feature = "server")]
 pub mod log_file;
 
 pub(crate) mod pool;

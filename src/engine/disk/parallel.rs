@@ -8,7 +8,7 @@ use std::thread;
 ///
 /// Up to `threads_max` threads share the items, the caller's included. A single item starts no
 /// thread, and fewer threads do the work if the process can't have more.
-pub(crate) fn map<T, U: Send>(
+pub fn map<T, U: Send>(
     items: impl ExactSizeIterator<Item = T> + Send,
     threads_max: usize,
     work: impl Fn(T) -> U + Sync,
@@ -21,7 +21,7 @@ pub(crate) fn map<T, U: Send>(
 ///
 /// # Errors
 /// The error of the first item that failed.
-pub(crate) fn try_map<T, U: Send, E: Send>(
+pub fn try_map<T, U: Send, E: Send>(
     items: impl ExactSizeIterator<Item = T> + Send,
     threads_max: usize,
     work: impl Fn(T) -> Result<U, E> + Sync,

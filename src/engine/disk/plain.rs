@@ -482,7 +482,7 @@ pub fn broken_link(path: &Path) -> Option<std::io::Error> {
 }
 
 /// The magic number of the file system that a directory lies on.
-pub(crate) fn file_system_type(directory: &Path) -> Option<u32> {
+pub fn file_system_type(directory: &Path) -> Option<u32> {
     let found = loop {
         match fs::with_path(directory, rustix::fs::statfs) {
             Err(Errno::INTR) => {}

@@ -23,6 +23,7 @@ use crate::disk::fs::{self, File};
 use crate::disk::plain::file_system_type;
 use crate::disk::{DiskError, errors};
 use crate::format::root_files::RESERVE;
+use crate::logger;
 use crate::units::{ByteCount, Position};
 
 /// With less free space than so many reserves, the space is needed for records and recovery.
@@ -153,13 +154,13 @@ impl Reserve {
             return state.given_up == 0;
         }
         match self.refill(&mut state) {
-            Ok(()) => tracing::warn!("{RESERVE} has its space back"),
+            Ok(()) => logger::warn!("{RESERVE} has its space back"),
             // Somebody has removed it to free space, and the next `hold` begins anew.
             Err(error) if error.kind() == io::ErrorKind::NotFound => *state = State::default(),
             Err(error) if is_passing(&error) => return false,
             // Producers must not wait for what may never come. `hold` goes on trying.
             Err(error) => {
-                tracing::warn!("{RESERVE} stays smaller for now: {error}");
+                logger::warn!("{RESERVE} stays smaller for now: {error}");
                 state.whole -= std::mem::take(&mut state.given_up);
             }
         }
@@ -269,14 +270,14 @@ impl Loan {
             return false;
         }
         if state.given_up == 0 {
-            tracing::warn!("the disk is full: {RESERVE} makes room for {}", self.purpose);
+            logger::warn!("the disk is full: {RESERVE} makes room for {}", self.purpose);
         }
         // Counted first, because a failed sync leaves the file shorter too.
         state.given_up += bytes;
         state.loans += usize::from(!std::mem::replace(&mut self.has_piece, true));
         self.reserve.is_given_up.store(true, Ordering::Relaxed);
         let shortened = self.reserve.shorten(state.whole - state.given_up);
-        shortened.inspect_err(|error| tracing::warn!("cannot use {RESERVE}: {error}")).is_ok()
+        shortened.inspect_err(|error| logger::warn!("cannot use {RESERVE}: {error}")).is_ok()
     }
 }
 
@@ -302,7 +303,7 @@ pub fn allocate_ahead(path: &Path, at: Position, bytes: ByteCount) -> bool {
 pub fn release_if_short(root: &Path) {
     let found = fs::symlink_metadata(root.join(RESERVE));
     if found.is_ok_and(|it| it.is_file() && free_bytes(root) / ROOM_FACTOR < it.len()) {
-        tracing::warn!("the disk is nearly full: {RESERVE} makes room for this start");
+        logger::warn!("the disk is nearly full: {RESERVE} makes room for this start");
         remove(root);
     }
 }

@@ -24,7 +24,8 @@ pub(crate) const LENGTH_AT: usize = BASE_OFFSET_AT + size_of::<i64>();
 pub(crate) const LEADER_EPOCH_AT: usize = LENGTH_AT + size_of::<i32>();
 pub(crate) const MAGIC_AT: usize = LEADER_EPOCH_AT + size_of::<i32>();
 pub(crate) const CRC_AT: usize = MAGIC_AT + size_of::<i8>();
-pub(crate) const ATTRIBUTES_AT: usize = CRC_AT + size_of::<u32>();
+/// The position of the attributes in a batch. The CRC covers everything from here on.
+pub const ATTRIBUTES_AT: usize = CRC_AT + size_of::<u32>();
 const LAST_OFFSET_DELTA_AT: usize = ATTRIBUTES_AT + size_of::<i16>();
 const BASE_TIMESTAMP_AT: usize = LAST_OFFSET_DELTA_AT + size_of::<i32>();
 const MAX_TIMESTAMP_AT: usize = BASE_TIMESTAMP_AT + size_of::<i64>();

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use crate::units::usize_of;
 
 /// The number of buckets of an empty Java `HashMap`.
-pub(crate) const BUCKETS_MIN: usize = 16;
+pub const BUCKETS_MIN: usize = 16;
 
 const REPLACEMENT: char = '\u{fffd}';
 
@@ -43,19 +43,19 @@ fn surrogate(bytes: &[u8]) -> Option<usize> {
 }
 
 /// Java's `String.hashCode`: over the UTF-16 units of the text, wrapping around.
-pub(crate) fn java_hash(text: &str) -> i32 {
+pub fn java_hash(text: &str) -> i32 {
     text.encode_utf16()
         .fold(0, |hash: i32, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
 }
 
 /// The bucket of a key's hash in a Java `HashMap`, which iterates in the order of its buckets.
-pub(crate) fn java_bucket(hash: i32, buckets: usize) -> usize {
+pub fn java_bucket(hash: i32, buckets: usize) -> usize {
     let hash = hash.cast_unsigned();
     usize_of(u64::from(hash ^ (hash >> 16))) % buckets
 }
 
 /// The bucket of a key's hash after `count` keys were put. A map doubles when it is over 3/4 full.
-pub(crate) fn java_rank(hash: i32, count: usize) -> usize {
+pub fn java_rank(hash: i32, count: usize) -> usize {
     java_bucket(hash, (count * 4).div_ceil(3).next_power_of_two().max(BUCKETS_MIN))
 }
 

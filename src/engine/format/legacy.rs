@@ -110,10 +110,12 @@ pub(super) fn upgrade(
 /// One record as it stands in a file or in the value of a packed one. Kafka looks at each field
 /// when it is asked for it, so that of a damaged record some are shown.
 #[derive(Clone, Debug)]
-pub(crate) struct OldRecord {
+pub struct OldRecord {
+    /// The offset that is stored before the message.
     pub offset: i64,
     /// From the magic on.
     body: Vec<u8>,
+    /// The CRC that the message carries.
     pub crc: u32,
     /// Time of the packed record that it was in, if that one decides.
     append_time: Option<i64>,
@@ -130,6 +132,7 @@ impl OldRecord {
         Ok(OldRecord { offset, body, crc, append_time: None })
     }
 
+    /// Whether the CRC matches the bytes.
     pub fn is_valid(&self) -> bool {
         let mut computed = flate2::Crc::new();
         computed.update(&self.body);
@@ -150,6 +153,7 @@ impl OldRecord {
         self.reader_at(1)?.i8()
     }
 
+    /// The codec that the attributes name.
     pub fn codec(&self) -> Result<Codec, OldFault> {
         match self.attributes()? & CODEC_MASK {
             0 => Ok(Codec::None),
@@ -161,6 +165,7 @@ impl OldRecord {
         }
     }
 
+    /// The message's time.
     pub fn timestamp(&self) -> Result<i64, CompactError> {
         match (self.magic()?, self.append_time) {
             (0, _) => Ok(-1),
@@ -169,6 +174,7 @@ impl OldRecord {
         }
     }
 
+    /// The kind of the message's time, as Kafka's tools print it.
     pub fn time_label(&self) -> Result<&'static str, OldFault> {
         if !(0..=1).contains(&self.magic()?) {
             return Err(OldFault::Magic(self.magic()?));
@@ -189,18 +195,22 @@ impl OldRecord {
         Ok(self.key_at()? + size_of::<i32>() + key_bytes)
     }
 
+    /// The length of the key, or -1 for none.
     pub fn key_bytes(&self) -> Result<i32, CompactError> {
         self.reader_at(self.key_at()?)?.i32()
     }
 
+    /// The length of the value, or -1 for none.
     pub fn value_bytes(&self) -> Result<i32, CompactError> {
         self.reader_at(self.value_at()?)?.i32()
     }
 
+    /// The message's key.
     pub fn key(&self) -> Result<Option<&[u8]>, CompactError> {
         take(self.reader_at(self.key_at()?)?)
     }
 
+    /// The message's value.
     pub fn value(&self) -> Result<Option<&[u8]>, CompactError> {
         take(self.reader_at(self.value_at()?)?)
     }

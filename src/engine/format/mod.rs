@@ -1,5 +1,5 @@
-//! Kafka's on-disk formats: record batches, indexes, checkpoint files and the records of internal
-//! topics. The layer encodes and decodes bytes, and has no I/O and no clock.
+//! Kafka's on-disk formats: record batches, indexes, checkpoint files and the journal. The layer
+//! encodes and decodes bytes, and has no I/O and no clock.
 //!
 //! This module is not a stable interface.
 
@@ -11,30 +11,11 @@ pub mod outline;
 pub mod record;
 pub mod scan;
 pub mod stored;
-
-#[cfg(feature = "server")]
-#[path = "../../metadata/format/share_delivery.rs"]
-pub mod share_delivery;
 pub mod varint;
 
-#[path = "../../metadata/format/acl.rs"]
-pub mod acl;
 pub mod compact;
-#[path = "../../metadata/format/consumer_protocol.rs"]
-pub mod consumer_protocol;
-#[path = "../../metadata/format/group_records/mod.rs"]
-pub mod group_records;
-#[path = "../../metadata/format/kraft.rs"]
-pub mod kraft;
-#[path = "../../metadata/format/kraft_snapshot.rs"]
-pub mod kraft_snapshot;
-#[path = "../../metadata/format/kraft_users.rs"]
-pub mod kraft_users;
+pub mod metadata_log;
 pub mod schema;
-#[path = "../../metadata/format/share_records.rs"]
-pub mod share_records;
-#[path = "../../metadata/format/share_state.rs"]
-pub mod share_state;
 pub mod transaction_records;
 pub mod transaction_state;
 

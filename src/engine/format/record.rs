@@ -138,7 +138,7 @@ impl<'a> RecordsIter<'a> {
     }
 
     /// Bytes of the payload after the records read so far.
-    pub(crate) fn bytes_left(&self) -> usize {
+    pub fn bytes_left(&self) -> usize {
         self.rest.len()
     }
 
@@ -219,7 +219,8 @@ fn decode(body: &[u8], base_timestamp: Timestamp) -> Result<RecordView<'_>, Reco
     })
 }
 
-pub(crate) type Header<'a> = (&'a [u8], Option<&'a [u8]>);
+/// The name and the value of a record's header.
+pub type Header<'a> = (&'a [u8], Option<&'a [u8]>);
 
 fn take_header<'a>(rest: &mut &'a [u8]) -> Result<Header<'a>, RecordError> {
     let left = u64_of(rest.len());

@@ -117,7 +117,7 @@ fn bytes_from(window: Window<'_>, at: Position) -> &[u8] {
 
 /// Whether all bytes are zero. Comparing them with themselves, shifted by one, uses `memcmp`, which
 /// is fast on a preallocated tail.
-pub(crate) fn are_zeros(bytes: &[u8]) -> bool {
+pub fn are_zeros(bytes: &[u8]) -> bool {
     bytes.split_first().is_none_or(|(first, rest)| *first == 0 && bytes.starts_with(rest))
 }
 

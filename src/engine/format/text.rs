@@ -1,7 +1,7 @@
 //! Text as people and their editors leave it.
 
 /// The text without a byte order mark; `None` when it is no UTF-8.
-pub(crate) fn of(bytes: &[u8]) -> Option<&str> {
+pub fn of(bytes: &[u8]) -> Option<&str> {
     str::from_utf8(bytes).ok().map(|text| text.trim_start_matches('\u{feff}'))
 }
 
@@ -11,6 +11,6 @@ pub(super) fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
 }
 
 /// Whether a character steers a terminal, ends a line or turns the text around it.
-pub(crate) fn steers(character: char) -> bool {
+pub fn steers(character: char) -> bool {
     character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }

@@ -63,7 +63,7 @@ fn encode_key(id: &str) -> Vec<u8> {
 }
 
 /// The value that a state has.
-pub(crate) fn encode_value(it: &Transaction) -> Vec<u8> {
+pub fn encode_value(it: &Transaction) -> Vec<u8> {
     let mut value = VALUE_VERSION.to_be_bytes().to_vec();
     value.extend_from_slice(&it.producer_id.0.to_be_bytes());
     value.extend_from_slice(&it.epoch.0.to_be_bytes());
@@ -97,7 +97,7 @@ pub(crate) fn encode_value(it: &Transaction) -> Vec<u8> {
 }
 
 /// The value of a state takes no more than this, which costs less to find out than the value.
-pub(crate) fn value_bytes_max(it: &Transaction) -> usize {
+pub fn value_bytes_max(it: &Transaction) -> usize {
     /// All but the partitions: 38 bytes, five for their count, up to 31 of tags.
     const FIXED: usize = 80;
     /// As if each were of a topic of its own: two lengths, the number, a byte for tags.

@@ -141,13 +141,13 @@ pub struct Transaction {
 const LAST_USABLE_EPOCH: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
 
 /// Whether the epochs of a producer id are used up.
-pub(crate) fn is_exhausted(epoch: ProducerEpoch) -> bool {
+pub fn is_exhausted(epoch: ProducerEpoch) -> bool {
     LAST_USABLE_EPOCH <= epoch
 }
 
 impl Transaction {
     /// That of an id that is new to the coordinator, before its first record.
-    pub(crate) fn new(producer_id: ProducerId, timeout_ms: i32, now: Timestamp) -> Transaction {
+    pub fn new(producer_id: ProducerId, timeout_ms: i32, now: Timestamp) -> Transaction {
         Transaction {
             producer_id,
             previous_producer_id: ProducerId::NONE,
@@ -164,12 +164,12 @@ impl Transaction {
     }
 
     /// Where each change starts from: what is now, with the present producer id as the former one.
-    pub(crate) fn next(&self, state: State) -> Transaction {
+    pub fn next(&self, state: State) -> Transaction {
         Transaction { state, previous_producer_id: self.producer_id, ..self.clone() }
     }
 }
 
 /// One more, or the largest.
-pub(crate) fn raised(epoch: ProducerEpoch) -> ProducerEpoch {
+pub fn raised(epoch: ProducerEpoch) -> ProducerEpoch {
     ProducerEpoch(epoch.0.saturating_add(1))
 }

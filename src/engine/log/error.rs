@@ -205,7 +205,7 @@ impl AppendError {
     }
 
     /// The message for a replica, which is recovered without a restart.
-    pub(crate) fn replica_message(&self) -> String {
+    pub fn replica_message(&self) -> String {
         match self {
             _ if self.is_not_leader() => NOT_LEADER.to_owned(),
             AppendError::Offline { reason } => format!("the partition is offline: {reason}"),

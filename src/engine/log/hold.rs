@@ -7,24 +7,24 @@ use crate::units::{Offset, Position, usize_of};
 impl PartitionLog {
     /// Retention and compaction go on, but rename no segment until [`PartitionLog::release_names`].
     /// Says whether the names are final: a swap that has begun is finished.
-    pub(crate) fn hold_names(&mut self) -> bool {
+    pub fn hold_names(&mut self) -> bool {
         self.housekeeping.holds_names = true;
         !self.cleaning.is_swapping() || matches!(self.state, LogState::Offline(_))
     }
 
     /// Says whether they were held until now. A resume forgets it.
-    pub(crate) fn release_names(&mut self) -> bool {
+    pub fn release_names(&mut self) -> bool {
         std::mem::take(&mut self.housekeeping.holds_names)
     }
 
     /// The segment and the position of the high watermark.
-    pub(crate) fn watermark_position(&self) -> (Offset, Position) {
+    pub fn watermark_position(&self) -> (Offset, Position) {
         (self.readable.segment, self.readable.at)
     }
 
     /// The bytes before an earlier [`PartitionLog::watermark_position`] that only the write cache
     /// has. `None` if the log has gone offline with them.
-    pub(crate) fn unwritten_before(&self, (segment, at): (Offset, Position)) -> Option<Vec<u8>> {
+    pub fn unwritten_before(&self, (segment, at): (Offset, Position)) -> Option<Vec<u8>> {
         if at == Position(0) || (segment, at) <= self.written_end() {
             return Some(Vec::new());
         }

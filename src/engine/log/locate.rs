@@ -170,7 +170,6 @@ impl PartitionLog {
 
     /// The range from `offset` to `limit`, if it has batches, lies in the active segment, and its
     /// start is known exactly. It never asks for a load.
-    #[cfg(feature = "server")]
     pub(crate) fn locate_exact_tail(&mut self, offset: Offset, limit: ReadLimit) -> Option<Slice> {
         if offset < self.active.base {
             return None;
@@ -179,7 +178,8 @@ impl PartitionLog {
         (slice.exact && slice.next_segment.is_none() && slice.at < slice.end).then_some(slice)
     }
 
-    pub(crate) fn check_readable(&self) -> Result<(), ReadError> {
+    /// Fails if the log's state allows no reads.
+    pub fn check_readable(&self) -> Result<(), ReadError> {
         match self.state {
             LogState::Serving | LogState::ReadOnly(_) => Ok(()),
             LogState::Offline(cause) => Err(ReadError::Offline(cause)),

@@ -8,6 +8,7 @@ use super::recovery::RecoveryReport;
 use crate::format::checkpoint::EPOCHS_NAME;
 use crate::format::checksums::OffsetCopy;
 use crate::format::names::{FileKind, SegmentFile, Suffix};
+use crate::logger;
 use crate::units::Offset;
 
 /// A log remembers so many, the newest.
@@ -28,7 +29,7 @@ impl PartitionLog {
         if self.mismatches.contains(&mismatch) {
             return;
         }
-        tracing::warn!("{}: {} {}", self.directory.display(), mismatch.file, mismatch.finding);
+        logger::warn!("{}: {} {}", self.directory.display(), mismatch.file, mismatch.finding);
         if self.mismatches.len() == MISMATCHES_MAX {
             self.mismatches.remove(0);
         }

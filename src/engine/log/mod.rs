@@ -58,7 +58,7 @@ mod hold;
 
 mod mismatches;
 
-mod index_check;
+pub(crate) mod index_check;
 
 mod txn_indexes;
 

@@ -31,7 +31,7 @@ impl SegmentInfo {
     pub const UNREAD: Timestamp = Timestamp(i64::MAX);
 
     /// Whether this describes the same segment as `earlier`, whose timestamp may have been unread.
-    pub(crate) fn is_still(self, earlier: SegmentInfo) -> bool {
+    pub fn is_still(self, earlier: SegmentInfo) -> bool {
         [self, SegmentInfo { largest_timestamp: Self::UNREAD, ..self }].contains(&earlier)
     }
 

@@ -20,6 +20,7 @@ use rustc_hash::FxHashMap;
 use crate::disk::mmap::Mapping;
 use crate::disk::plan::Blocks;
 use crate::disk::{Aligned, Plan, Step};
+use crate::logger;
 use crate::ring::limits;
 use crate::units::u64_of;
 
@@ -185,8 +186,8 @@ fn report(bytes: usize, why: &io::Error) {
              (`ulimit -l`) helps when memory is what was refused"
         );
         match PINNED_BYTES.load(Ordering::Relaxed) {
-            0 => tracing::warn!("{message}"),
-            _ => tracing::info!("{message}"),
+            0 => logger::warn!("{message}"),
+            _ => logger::info!("{message}"),
         }
     });
 }

@@ -32,8 +32,7 @@ pub(crate) fn set_receive_low_water(socket: &OwnedFd, bytes: u16) -> io::Result<
 ///
 /// # Errors
 /// As setsockopt(2).
-#[cfg(feature = "server")]
-pub(crate) fn set_unsent_max(socket: BorrowedFd<'_>, bytes: usize) -> io::Result<()> {
+pub fn set_unsent_max(socket: BorrowedFd<'_>, bytes: usize) -> io::Result<()> {
     let bytes = c_int::try_from(bytes).unwrap_or(c_int::MAX);
     set_option(socket.as_raw_fd(), libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, bytes)
 }
@@ -65,7 +64,7 @@ pub(crate) fn undelivered_bytes(socket: &OwnedFd) -> io::Result<libc::c_int> {
 ///
 /// # Errors
 /// As getsockopt(2).
-pub(crate) fn peer_of(socket: BorrowedFd<'_>) -> io::Result<libc::ucred> {
+pub fn peer_of(socket: BorrowedFd<'_>) -> io::Result<libc::ucred> {
     let mut peer = libc::ucred { pid: 0, uid: u32::MAX, gid: u32::MAX };
     let mut length = libc::socklen_t::try_from(size_of_val(&peer)).expect("it has 12 bytes");
     let (socket, value, length) = (socket.as_raw_fd(), (&raw mut peer).cast(), &raw mut length);

@@ -36,7 +36,7 @@
 mod admission;
 mod buffers;
 mod chain;
-mod descriptor;
+pub(crate) mod descriptor;
 mod direct;
 mod disk;
 mod durable;
@@ -54,8 +54,7 @@ mod pipes;
 mod read_ahead;
 mod setup;
 mod slots;
-#[cfg(feature = "server")]
-mod socket_set;
+pub(crate) mod socket_set;
 mod splice;
 mod syscall_fallback;
 mod writeback;
@@ -64,9 +63,6 @@ pub mod affinity;
 pub mod limits;
 pub mod probe;
 
-pub(crate) use descriptor::peer_of;
-#[cfg(feature = "server")]
-pub(crate) use descriptor::set_unsent_max;
 pub(crate) use descriptor::{duplicate, set_receive_low_water, undelivered_bytes};
 pub use disk::{RingCounters, RingDisk};
 pub use error::{Cause, RingError};
@@ -74,8 +70,7 @@ pub(crate) use extents::{is_unwritten, stays_unwritten};
 pub use inline::Writes;
 pub use links::Links;
 pub use setup::{RingOptions, SetupFlags};
-#[cfg(feature = "server")]
-pub(crate) use socket_set::{SocketGuard, SocketSet};
+pub(crate) use socket_set::SocketSet;
 pub use splice::{SendError, SendFinished, Source, TRANSFERS_MAX};
 pub use writeback::sync_range;
 pub(crate) use writeback::take_writeback_error;

@@ -54,7 +54,7 @@ impl Default for RingOptions {
 impl RingOptions {
     /// Cut down to a table that the kernel takes: its files, and a slot for each entry, may be no
     /// more than the process's limit of descriptors, though they are none.
-    pub(crate) fn fitted(self, nofile: Option<u64>) -> RingOptions {
+    pub fn fitted(self, nofile: Option<u64>) -> RingOptions {
         const TABLE_MAX: u32 = 1 << 20;
         let most =
             nofile.and_then(|it| u32::try_from(it).ok()).unwrap_or(TABLE_MAX).clamp(16, TABLE_MAX);

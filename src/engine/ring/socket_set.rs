@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Cheap to clone. It is locked only when a connection begins, moves or ends.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct SocketSet(Arc<Mutex<State>>);
+pub struct SocketSet(Arc<Mutex<State>>);
 
 #[derive(Default, Debug)]
 struct State {
@@ -20,12 +20,13 @@ struct State {
 }
 
 /// Keeps a socket open and in the set.
-pub(crate) struct SocketGuard {
+pub struct SocketGuard {
     set: SocketSet,
     socket: Rc<OwnedFd>,
 }
 
 impl SocketSet {
+    /// Adds a socket, which stays in the set until the guard is dropped.
     pub fn insert(&self, socket: Rc<OwnedFd>) -> SocketGuard {
         self.state().sockets.insert(socket.as_raw_fd(), false);
         SocketGuard { set: self.clone(), socket }
@@ -48,6 +49,7 @@ impl SocketSet {
         self.state().is_refusing
     }
 
+    /// Sets whether new connections are refused.
     pub fn set_refusing(&self, is_refusing: bool) {
         self.state().is_refusing = is_refusing;
     }

@@ -12,6 +12,7 @@ use tokio::sync::Notify;
 use crate::disk::reserve::Reserve;
 use crate::disk::{Disk, DiskError};
 use crate::log::{Completed, OpenError, Retained, SegmentInfo};
+use crate::logger;
 use crate::shard::engine::{Core, now};
 use crate::shard::journals::nonce;
 use crate::shard::partition::PartitionCell;
@@ -159,7 +160,7 @@ impl Interval {
 impl Core {
     /// One retention pass over every log; the files follow through the housekeeping lane. Producers
     /// that have been silent for long go with it.
-    pub fn retain(&self, now: Timestamp) {
+    pub(crate) fn retain(&self, now: Timestamp) {
         self.background.has_retained.set(true);
         for cell in self.cells() {
             cell.log_mut().expire_producers(now);
@@ -176,7 +177,7 @@ impl Core {
         let blocked_by = retained.blocked_by.filter(|it| it.timestamp != SegmentInfo::UNREAD);
         if let Some(future) = blocked_by.filter(|it| now.0 + SKEW_MS_MAX < it.timestamp.0) {
             self.stats.retention_blocked.add(1);
-            tracing::warn!(
+            logger::warn!(
                 partition = %cell.directory.display(),
                 segment = future.segment.0,
                 timestamp = future.timestamp.0,
@@ -223,7 +224,7 @@ impl Core {
         self.in_turn(|logs| logs.tick(now, nonce()));
         if had_cache && !has_cache() {
             // The shard has been idle for seconds, so the memory of its requests can go too.
-            crate::disk::mmap::trim_heap();
+            crate::sys::heap::trim_heap();
         }
         self.storage.borrow_mut().unregister_dropped();
         // Slices of cleaning queue up: appends wait for one of them at most.
@@ -235,7 +236,7 @@ impl Core {
     }
 
     /// A housekeeping plan is over, and may have sealed or replaced segments.
-    pub fn housekeeping_completed(&self, cell: &Rc<PartitionCell>, completed: &Completed) {
+    pub(crate) fn housekeeping_completed(&self, cell: &Rc<PartitionCell>, completed: &Completed) {
         if completed.has_freed {
             self.take_back_reserve();
         }
@@ -257,7 +258,7 @@ impl Core {
 
     /// Counts loaded segments of a log against the shard's limits; beyond them those that were read
     /// longest ago are forgotten.
-    pub fn note_loaded(&self, cell: &PartitionCell, segments: &[Offset]) {
+    pub(crate) fn note_loaded(&self, cell: &PartitionCell, segments: &[Offset]) {
         segments.iter().for_each(|segment| self.note_segment(cell, *segment));
         let victims = self.sealed.borrow_mut().over_limit();
         for (number, segment) in victims {
@@ -272,7 +273,7 @@ impl Core {
     }
 
     /// A housekeeping plan of this log is over: the next one need not wait for the next look.
-    pub fn queue_housekeeping(&self, cell: &Rc<PartitionCell>) {
+    pub(crate) fn queue_housekeeping(&self, cell: &Rc<PartitionCell>) {
         let is_due = cell.log().next_due().is_some_and(|due| due <= now());
         if is_due {
             let mut due = self.background.due.borrow_mut();
@@ -302,7 +303,7 @@ impl Core {
 
     /// Partitions that are read-only for want of space recover to their log end and serve again,
     /// when there is space. All of a shard's lie on one file system.
-    pub fn resume(&self, now: Timestamp) {
+    pub(crate) fn resume(&self, now: Timestamp) {
         // The reserve comes before the producers.
         if !self.take_back_reserve() {
             return;
@@ -315,7 +316,7 @@ impl Core {
                     Err(DiskError::NoSpace | DiskError::TooManyFiles(_)) => return,
                     Err(error) => {
                         let partition = cell.directory.display();
-                        tracing::error!(%partition, %error, "cannot resume writing");
+                        logger::error!(%partition, %error, "cannot resume writing");
                     }
                 }
             }
@@ -323,7 +324,6 @@ impl Core {
     }
 
     /// Tries to make read-only partitions writable again, however recently they were tried.
-    #[cfg(feature = "server")]
     pub fn resume_now(&self) {
         self.cells().iter().for_each(|cell| cell.resume_not_before.set(None));
         self.resume(now());
@@ -345,7 +345,7 @@ impl Core {
                 let end = cell.log().cursors().high_watermark;
                 cell.waiting.borrow_mut().release(end);
                 cell.waiting.borrow_mut().release_stored(|| cell.log().stored_end());
-                tracing::warn!(partition = %directory, "there is space again: writing goes on");
+                logger::warn!(partition = %directory, "there is space again: writing goes on");
             }
             Err(OpenError::Disk { error, .. })
                 if error.is_shortage() && cell.log().can_sync_segments() =>
@@ -353,7 +353,7 @@ impl Core {
                 return Some(error);
             }
             Err(error) => {
-                tracing::error!(partition = %directory, %error, "cannot resume writing");
+                logger::error!(partition = %directory, %error, "cannot resume writing");
                 self.note_unsynced(cell);
             }
         }

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use crate::log::LogState;
 use crate::log::clean::{CleanError, Cleanable, OffsetMap, RoundEnd, RoundOptions, RoundReport};
+use crate::logger;
 use crate::shard::engine::{Core, now};
 use crate::shard::journals::nonce;
 use crate::shard::partition::{Partition, PartitionCell};
@@ -90,7 +91,7 @@ impl CleanerOptions {
 
 /// What the cleaner is at.
 #[derive(Default)]
-pub(crate) struct Cleaner {
+pub struct Cleaner {
     round: RefCell<Option<InFlight>>,
     /// The options that have replaced the engine's at run time.
     options: Cell<Option<CleanerOptions>>,
@@ -105,13 +106,12 @@ pub(crate) struct Cleaner {
 
 impl Cleaner {
     /// Ends its pause: there is a log that it has not seen.
-    #[cfg(feature = "server")]
     pub fn look_soon(&self) {
         self.not_before.set(None);
     }
 
     /// The appends of a turn wait no longer.
-    pub fn turn_ends(&self) {
+    pub(crate) fn turn_ends(&self) {
         self.turn_slices.set(0);
     }
 }
@@ -123,7 +123,7 @@ struct InFlight {
 
 impl Core {
     /// Goes on with cleaning: takes in a round that is over, begins the next one.
-    pub fn keep_clean(self: &Rc<Self>, now: Timestamp) {
+    pub(crate) fn keep_clean(self: &Rc<Self>, now: Timestamp) {
         if !self.cleaner_options().is_enabled || self.is_stopped() || self.is_cleaning() {
             return;
         }
@@ -171,7 +171,6 @@ impl Core {
     }
 
     /// Applies new options at once: a pause ends, and a round with the old limits is given up.
-    #[cfg(feature = "server")]
     pub fn reconfigure_cleaner(&self, options: CleanerOptions) {
         if self.cleaner_options() == options {
             return;
@@ -194,7 +193,7 @@ impl Core {
 
     /// A plan of the housekeeping lane begins. If it is a slice of a round and appends are waiting,
     /// it is counted: they wait for one slice at most.
-    pub fn note_slice(&self, cell: &PartitionCell, do_appends_wait: bool) {
+    pub(crate) fn note_slice(&self, cell: &PartitionCell, do_appends_wait: bool) {
         if !do_appends_wait || !cell.log().is_cleaning() {
             return;
         }
@@ -205,7 +204,7 @@ impl Core {
     }
 
     /// Forgets a first dirty offset that lies outside of the log, before the log grows past it.
-    pub fn check_first_dirty(&self, cell: &PartitionCell, now: Timestamp) {
+    pub(crate) fn check_first_dirty(&self, cell: &PartitionCell, now: Timestamp) {
         let _ = self.cleanable(cell, now);
     }
 
@@ -265,7 +264,7 @@ impl Core {
             log.set_first_dirty(Some(cleanable.first_dirty));
             // With retention this is how it goes.
             if !policy.delete || cleanable.first_dirty < known {
-                tracing::warn!(
+                logger::warn!(
                     partition = %cell.directory.display(),
                     "it was cleaned up to {known}, which lies outside of the log; cleaning begins \
                      at its start {}", cleanable.first_dirty
@@ -295,13 +294,13 @@ impl Core {
                 self.stats.cleaner_rounds.add(1);
                 self.stats.cleaner_records_dropped.add(seen.records - seen.kept);
                 self.stats.cleaner_map_percent.set(report.map_thousandths / 10);
-                tracing::info!(
+                logger::info!(
                     %partition,
                     "cleaned from {from} to {to}: {written} of {read} bytes and {} of {} records \
                      stay", seen.kept, seen.records
                 );
                 if 0 < seen.keyless {
-                    tracing::warn!(%partition, "{} records without a key went", seen.keyless);
+                    logger::warn!(%partition, "{} records without a key went", seen.keyless);
                 }
             }
             RoundEnd::Aborted => self.stats.cleaner_aborted.add(1),
@@ -315,19 +314,19 @@ impl Core {
         if error.is_passing() {
             self.stats.cleaner_aborted.add(1);
             self.cleaner.not_before.set(Instant::now().checked_add(self.pause()));
-            tracing::warn!(%partition, %error, "not cleaned; to be tried again");
+            logger::warn!(%partition, %error, "not cleaned; to be tried again");
         } else {
             self.stats.cleaner_failed.add(1);
             cell.is_uncleanable.set(true);
             if let Some(limit) = error.exceeded_decompression_limit() {
-                return tracing::error!(
+                return logger::error!(
                     %partition,
                     "this partition is not cleaned: a batch has more than {limit} bytes when \
                      decompressed. Give the server more memory, or raise \
                      uringlog.decompressed.bytes.max"
                 );
             }
-            tracing::error!(
+            logger::error!(
                 %partition, %error,
                 "this partition can't be cleaned and is left alone until the next start"
             );
@@ -345,12 +344,12 @@ impl Core {
     }
 
     /// Whether the cleaner looks after a log's old segments.
-    pub fn is_the_cleaners(&self, cell: &PartitionCell) -> bool {
+    pub(crate) fn is_the_cleaners(&self, cell: &PartitionCell) -> bool {
         self.cleaner_options().is_enabled && cell.log().config().cleanup_policy.compact
     }
 
     /// A round may be over: then the next need not wait for the next look.
-    pub fn continue_cleaning(self: &Rc<Self>, now: Timestamp) {
+    pub(crate) fn continue_cleaning(self: &Rc<Self>, now: Timestamp) {
         let round = self.cleaner.round.borrow();
         let is_over = round.as_ref().is_some_and(|it| !it.cell.log().is_cleaning());
         drop(round);

@@ -24,7 +24,7 @@ const TOPIC: &str = "__transaction_state";
 const BATCH_BYTES_MAX: ByteCount = ByteCount(128 << 20);
 
 /// Answers questions about the partition in `folder` from the data directory `root`.
-pub(crate) fn of(root: &Path, folder: &Path) -> impl Fn(&[Question]) -> Vec<Decision> + use<> {
+pub fn of(root: &Path, folder: &Path) -> impl Fn(&[Question]) -> Vec<Decision> + use<> {
     let root = root.to_owned();
     let partition =
         named(folder).map(|it| TopicPartition { topic: it.topic, partition: it.partition });
@@ -49,7 +49,7 @@ pub(crate) fn of(root: &Path, folder: &Path) -> impl Fn(&[Question]) -> Vec<Deci
 }
 
 /// Answers questions about the partition in `folder`, whose parent is the data directory.
-pub(crate) fn beside(folder: &Path) -> impl Fn(&[Question]) -> Vec<Decision> + use<> {
+pub fn beside(folder: &Path) -> impl Fn(&[Question]) -> Vec<Decision> + use<> {
     of(folder.parent().unwrap_or(folder), folder)
 }
 

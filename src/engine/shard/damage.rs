@@ -17,8 +17,10 @@ use crate::units::{ByteCount, LeaderEpoch};
 pub(crate) type RaiseEpoch = Box<dyn Fn(&Partition, LeaderEpoch)>;
 
 /// A part of a segment that is not as it should be.
-pub(crate) struct Finding {
+pub struct Finding {
+    /// The bytes that reads go around.
     pub corrupt_range: CorruptRange,
+    /// The records that those bytes held.
     pub loss: Loss,
 }
 

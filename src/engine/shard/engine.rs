@@ -27,6 +27,7 @@ use crate::log::{
     Cause, Durability, LogConfig, LogSpec, LogState, Logs, OpenOptions, Opening, PartitionLog,
     RecoveryReport,
 };
+use crate::logger;
 use crate::ring::{RingDisk, RingOptions, SendError, Writes, limits};
 use crate::shard::cleaner::{Cleaner, CleanerOptions};
 use crate::shard::damage::RaiseEpoch;
@@ -137,7 +138,9 @@ pub struct Engine {
     pub(crate) core: Rc<Core>,
 }
 
-pub(crate) struct Core {
+/// The state of one shard, which its [`Engine`] and all its [`Partition`]s share.
+pub struct Core {
+    /// The options that the engine was started with.
     pub options: EngineOptions,
     pub(super) storage: RefCell<Reopening<Storage>>,
     /// By the number of their log; a number is never given twice.
@@ -146,36 +149,40 @@ pub(crate) struct Core {
     pub(super) damaged: RefCell<FxHashSet<u32>>,
     numbers: Cell<u32>,
     /// Changed through [`Core::in_turn`]; shared with the cells, which look at their own log.
-    pub logs: Rc<RefCell<Logs>>,
-    pub turn_begun: Notify,
+    pub(crate) logs: Rc<RefCell<Logs>>,
+    pub(crate) turn_begun: Notify,
     /// When the journal record in flight was submitted, and how many logs it has without a plan.
     pub(super) record_submitted: Cell<Option<(Instant, u64)>>,
     /// Told when the write cache gets its first unwritten bytes.
-    pub unwritten_begun: Notify,
+    pub(crate) unwritten_begun: Notify,
     /// Plans that somebody waits for.
     runs: RefCell<FxHashMap<PlanTag, oneshot::Sender<Finished>>>,
     /// Splices that somebody waits for, by token.
     sends: RefCell<FxHashMap<u64, Sending>>,
     next_token: Cell<u64>,
+    /// The writes in flight, whose ages show a stalled disk.
     pub pending_writes: RefCell<PendingWrites>,
+    /// The shard's counters and histograms.
     pub stats: Stats,
-    pub sealed: RefCell<crate::shard::sealed::SealedFiles>,
-    pub loans: RefCell<Loans>,
+    pub(crate) sealed: RefCell<crate::shard::sealed::SealedFiles>,
+    pub(crate) loans: RefCell<Loans>,
     pub(super) spared: RefCell<Spared>,
     stopped: Cell<bool>,
     /// Whether it was said that the journal is out of use.
-    pub is_journal_frozen: Cell<bool>,
+    pub(crate) is_journal_frozen: Cell<bool>,
+    /// The state of retention and the other periodic tasks.
     pub background: crate::shard::background_tasks::BackgroundTasks,
+    /// The state of compaction.
     pub cleaner: Cleaner,
+    /// The state that all truncations share.
     pub truncations: Truncations,
     /// The threads that confirm transaction indexes.
     pub(super) confirmers: Workers,
-    #[cfg(feature = "server")]
+    /// The threads that open partitions and do the broker's other blocking work.
     pub workers: Workers,
-    #[cfg(feature = "server")]
-    pub state_usage: super::state_limits::StateUsage,
+    pub(crate) state_usage: super::state_limits::StateUsage,
     /// One thread, so that a second try at a loss report comes after the first.
-    pub reporter: Workers,
+    pub(crate) reporter: Workers,
     /// The threads that check batches for readers.
     pub(super) checkers: Workers,
     pub(super) recheck_allowance: RefCell<Allowance>,
@@ -230,9 +237,7 @@ impl Engine {
             truncations: Truncations::default(),
             confirmers: Workers::new("txn-indexes", super::txn_indexes::CONFIRMATIONS_MAX),
             // Two more for the files of the root.
-            #[cfg(feature = "server")]
-            workers: Workers::new("opening", super::OPENINGS_MAX + 2),
-            #[cfg(feature = "server")]
+            workers: Workers::new("opening", super::opening::OPENINGS_MAX + 2),
             state_usage: Default::default(),
             reporter: Workers::new("losses", 1),
             checkers: Workers::new("checks", CHECKS_MAX),
@@ -337,7 +342,7 @@ impl Engine {
         let tears_unacknowledged = spec.config.durability() == Durability::Device;
         let (partition, report) = self.open(PartitionSpec { topic_id, ..spec }, opening)?;
         if report.is_lossy() {
-            tracing::error!(partition = %partition.directory().display(), "{report}");
+            logger::error!(partition = %partition.directory().display(), "{report}");
         }
         let evidence = Evidence { tears_unacknowledged, ..Evidence::default() };
         let losses =
@@ -371,7 +376,6 @@ impl Engine {
     }
 
     /// How many descriptors its cache of open files has.
-    #[cfg(feature = "server")]
     pub(crate) fn cached_descriptors(&self) -> usize {
         self.core.storage.borrow_mut().below().cached_descriptors()
     }
@@ -425,7 +429,7 @@ impl Engine {
 }
 
 /// Waits for blocking work that one of these threads does.
-pub(crate) async fn on<T: Send + 'static>(
+pub async fn on<T: Send + 'static>(
     workers: &Workers,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> T {
@@ -469,12 +473,15 @@ pub fn now() -> Timestamp {
 
 /// One reading of both clocks, which all batches of a request share.
 #[derive(Clone, Copy)]
-pub(crate) struct Clocks {
+pub struct Clocks {
+    /// The wall clock, for timestamps.
     pub wall: Timestamp,
+    /// The monotonic clock, for latencies.
     pub steady: Instant,
 }
 
 impl Clocks {
+    /// Reads both clocks.
     pub fn read() -> Clocks {
         Clocks { wall: now(), steady: Instant::now() }
     }
@@ -487,7 +494,7 @@ impl Core {
     }
 
     /// The next log's number and directory.
-    pub fn name(&self, spec: PartitionSpec) -> (u32, LogSpec, Arc<Path>) {
+    pub(crate) fn name(&self, spec: PartitionSpec) -> (u32, LogSpec, Arc<Path>) {
         let number = self.next_number();
         let name = format!("{}-{}", spec.topic, spec.partition);
         let directory: Arc<Path> = self.options.directory.join(name).into();
@@ -503,12 +510,17 @@ impl Core {
     }
 
     /// A number that no other user of the disk has.
-    pub fn next_number(&self) -> u32 {
+    pub(crate) fn next_number(&self) -> u32 {
         self.numbers.replace(self.numbers.get() + 1)
     }
 
     /// The engine has the partition from here on.
-    pub fn add(&self, number: u32, log: PartitionLog, directory: Arc<Path>) -> Rc<PartitionCell> {
+    pub(crate) fn add(
+        &self,
+        number: u32,
+        log: PartitionLog,
+        directory: Arc<Path>,
+    ) -> Rc<PartitionCell> {
         self.in_turn(|logs| logs.insert(log));
         let cell = Rc::new(PartitionCell::new(number, self.logs.clone(), directory));
         cell.trust.borrow_mut().begin_at(cell.log().written_end());
@@ -517,7 +529,7 @@ impl Core {
     }
 
     /// Takes a partition out: nothing reaches it through the engine any more.
-    pub fn forget(&self, cell: &PartitionCell) {
+    pub(crate) fn forget(&self, cell: &PartitionCell) {
         self.partitions.borrow_mut().remove(&cell.number);
         self.damaged.borrow_mut().remove(&cell.number);
         self.sealed.borrow_mut().forget(cell.number);
@@ -527,7 +539,7 @@ impl Core {
     }
 
     /// The partitions that have work due, are out of service, or were changed since the last tick.
-    pub fn active_cells(&self) -> Vec<Rc<PartitionCell>> {
+    pub(crate) fn active_cells(&self) -> Vec<Rc<PartitionCell>> {
         self.logs.borrow().active().filter_map(|number| self.cell(number)).collect()
     }
 
@@ -560,7 +572,7 @@ impl Core {
 
     /// Starts a plan whose outcome the caller waits for; it enters the kernel with the next
     /// [`Core::enter_and_reap`].
-    pub fn start(&self, plan: Plan) -> oneshot::Receiver<Finished> {
+    pub(crate) fn start(&self, plan: Plan) -> oneshot::Receiver<Finished> {
         let (sender, receiver) = oneshot::channel();
         let former = self.runs.borrow_mut().insert(plan.tag, sender);
         assert!(former.is_none(), "two plans with one tag are under way");
@@ -582,7 +594,7 @@ impl Core {
     }
 
     /// Runs a plan on behalf of the caller.
-    pub fn run(&self, plan: Plan) -> impl Future<Output = Finished> + use<> {
+    pub(crate) fn run(&self, plan: Plan) -> impl Future<Output = Finished> + use<> {
         let finished = self.start(plan);
         self.enter_and_reap();
         async move { finished.await.expect("the engine answers every plan") }
@@ -590,7 +602,7 @@ impl Core {
 
     /// Whether a read could do without a plan, which costs as much as copying kilobytes. An
     /// error comes again in the plan.
-    pub fn read_at_once(&self, file: FileId, at: Position, bytes: &mut [u8]) -> bool {
+    pub(crate) fn read_at_once(&self, file: FileId, at: Position, bytes: &mut [u8]) -> bool {
         let mut storage = self.storage.borrow_mut();
         if !storage.hold(file) {
             return false;
@@ -601,7 +613,7 @@ impl Core {
     }
 
     /// Runs plans to their end on this thread, for straight-line code over the disk.
-    pub fn blocking<T>(&self, owner: u32, code: impl FnOnce(&mut dyn Disk) -> T) -> T {
+    pub(crate) fn blocking<T>(&self, owner: u32, code: impl FnOnce(&mut dyn Disk) -> T) -> T {
         let mut others = Vec::new();
         let outcome = code(&mut Aside::new(&mut *self.storage.borrow_mut(), &mut others, owner));
         for finished in others {
@@ -611,7 +623,7 @@ impl Core {
     }
 
     /// Submits a plan whose outcome goes to its log.
-    pub fn submit(&self, mut plan: Plan) {
+    pub(crate) fn submit(&self, mut plan: Plan) {
         self.spare_pinned(&mut plan);
         self.pending_writes.borrow_mut().begin(plan.tag);
         self.storage.borrow_mut().submit(plan);
@@ -662,7 +674,7 @@ impl Core {
     }
 
     /// A descriptor of an open file, for another shard.
-    pub fn lend(&self, file: FileId) -> Result<OwnedFd, DiskError> {
+    pub(crate) fn lend(&self, file: FileId) -> Result<OwnedFd, DiskError> {
         let lent = match self.storage.borrow_mut().below() {
             Storage::Ring(ring) => ring.lend(file),
             Storage::Plain(plain) => plain.lend(file),
@@ -694,7 +706,7 @@ impl Core {
     }
 
     /// The number of a read that is told apart from all others.
-    pub fn read_number(&self) -> u64 {
+    pub(crate) fn read_number(&self) -> u64 {
         let token = self.next_token.get();
         self.next_token.set(token + 1);
         token
@@ -715,7 +727,7 @@ impl Core {
     }
 
     /// Waits until nothing of the partition is staged or in flight.
-    pub async fn drained(&self, cell: &Rc<PartitionCell>) {
+    pub(crate) async fn drained(&self, cell: &Rc<PartitionCell>) {
         while cell.is_busy() {
             self.change(cell, |_| ());
             cell.until_idle().await;

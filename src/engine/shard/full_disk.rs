@@ -2,11 +2,15 @@
 //! reserve on the few writes that freeing space and reading depend on.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use crate::disk::DiskError;
 use crate::disk::reserve::{Loan, Need, allocate_ahead};
 use crate::log::{Cause, LogState, OpenError};
+use crate::logger;
 use crate::shard::engine::Core;
+use crate::shard::engine::now;
+use crate::shard::partition::Partition;
 use crate::shard::partition::PartitionCell;
 use crate::units::{ByteCount, Timestamp, u64_of};
 
@@ -79,7 +83,7 @@ impl Core {
                 }
                 Err(error) => {
                     let partition = cell.directory.display();
-                    tracing::error!(%partition, %error, "cannot delete expired segments");
+                    logger::error!(%partition, %error, "cannot delete expired segments");
                     self.note_unsynced(cell);
                     break;
                 }
@@ -175,47 +179,38 @@ fn lacks_space(cell: &PartitionCell) -> bool {
     matches!(cell.log().state(), LogState::ReadOnly(Cause::Write { error: DiskError::NoSpace, .. }))
 }
 
-#[cfg(feature = "server")]
-mod server {
-    use std::time::Duration;
+/// A failed append is aborted in the journal before its log resumes. That is awaited in so many
+/// pauses of this length, at most.
+const ABORT_PAUSES_MAX: u32 = 500;
+const ABORT_PAUSE: Duration = Duration::from_millis(10);
 
-    use super::{ByteCount, Loan, lacks_space};
-    use crate::shard::engine::now;
-    use crate::shard::partition::Partition;
+impl Partition {
+    /// Marks the log as a coordinator's, which takes appends at the reserve's cost.
+    pub(crate) fn keep_writable(&self) {
+        self.cell.is_coordinators.set(true);
+    }
 
-    /// A failed append is aborted in the journal before its log resumes. That is awaited in so many
-    /// pauses of this length, at most.
-    const ABORT_PAUSES_MAX: u32 = 500;
-    const ABORT_PAUSE: Duration = Duration::from_millis(10);
+    /// Allocates the blocks for so many more bytes and the headroom, as far as there is space.
+    pub(crate) fn allocate_headroom(&self, bytes: ByteCount, loan: &mut Loan) {
+        while !self.cell.allocate_headroom(bytes) && loan.extend() {}
+    }
 
-    impl Partition {
-        /// Marks the log as a coordinator's, which takes appends at the reserve's cost.
-        pub(crate) fn keep_writable(&self) {
-            self.cell.is_coordinators.set(true);
-        }
-
-        /// Allocates the blocks for so many more bytes and the headroom, as far as there is space.
-        pub(crate) fn allocate_headroom(&self, bytes: ByteCount, loan: &mut Loan) {
-            while !self.cell.allocate_headroom(bytes) && loan.extend() {}
-        }
-
-        /// After an append of so many bytes has found no space: makes room for another attempt.
-        /// Returns whether that is worthwhile.
-        pub(crate) async fn make_room(&self, bytes: ByteCount, loan: &mut Loan) -> bool {
-            let Partition { core, cell, .. } = self;
-            for _ in 0..ABORT_PAUSES_MAX {
-                if core.is_stopped() || cell.is_removed() {
-                    return false;
-                }
-                if !lacks_space(cell) {
-                    return cell.log().append_refusal().is_none() && loan.extend();
-                }
-                if core.in_turn(|logs| logs.may_resume(cell.number)) {
-                    return core.resume_on(cell, loan, bytes, now());
-                }
-                tokio::time::sleep(ABORT_PAUSE).await;
+    /// After an append of so many bytes has found no space: makes room for another attempt.
+    /// Returns whether that is worthwhile.
+    pub(crate) async fn make_room(&self, bytes: ByteCount, loan: &mut Loan) -> bool {
+        let Partition { core, cell, .. } = self;
+        for _ in 0..ABORT_PAUSES_MAX {
+            if core.is_stopped() || cell.is_removed() {
+                return false;
             }
-            false
+            if !lacks_space(cell) {
+                return cell.log().append_refusal().is_none() && loan.extend();
+            }
+            if core.in_turn(|logs| logs.may_resume(cell.number)) {
+                return core.resume_on(cell, loan, bytes, now());
+            }
+            tokio::time::sleep(ABORT_PAUSE).await;
         }
+        false
     }
 }

@@ -4,6 +4,7 @@ use crate::disk::Disk;
 use crate::disk::plain::path_of;
 use crate::log::journal::{JournalCounters, JournalState};
 use crate::log::{Journal, JournalError, Logs};
+use crate::logger;
 use crate::shard::engine::Core;
 use crate::shard::journals::{JournalFile, nonce};
 use crate::shard::write_behind::check_direct_writes;
@@ -56,7 +57,7 @@ impl Core {
             // A full disk may have no room for a folder, and must not keep the shard from starting.
             match self.blocking(owner, |disk| disk.run(preparation)).result {
                 Ok(()) => logs.write_behind(wanted.limits()),
-                Err(failure) => tracing::warn!(
+                Err(failure) => logger::warn!(
                     "{}: {}; segments are written through the page cache until the next start",
                     path.display(),
                     failure.error
@@ -68,7 +69,7 @@ impl Core {
     }
 
     /// Says so when the journal has gone out of use, or is back.
-    pub fn say_frozen(&self) {
+    pub(crate) fn say_frozen(&self) {
         let logs = self.logs.borrow();
         let Some(journal) = logs.journal() else { return };
         let is_frozen = matches!(journal.state(), JournalState::Frozen(_));
@@ -79,15 +80,15 @@ impl Core {
         let path = path.display();
         match journal.state() {
             JournalState::Frozen(error) => {
-                tracing::error!("{path}: {error}; each append is synced until it works again");
+                logger::error!("{path}: {error}; each append is synced until it works again");
             }
-            JournalState::Serving => tracing::warn!("{path}: the journal is in use again"),
+            JournalState::Serving => logger::warn!("{path}: the journal is in use again"),
             JournalState::Closed => {}
         }
     }
 
     /// Empties the journal at a clean stop. Says why it could not be.
-    pub async fn close_journal(&self) -> Option<String> {
+    pub(crate) async fn close_journal(&self) -> Option<String> {
         // A write of it may be planned, and leave with the end of this turn only.
         while self.logs.borrow().wants_end() {
             tokio::task::yield_now().await;
@@ -115,7 +116,7 @@ impl Core {
     }
 
     /// How the journal is; `None` where there is none.
-    pub fn journal_stats(&self) -> Option<JournalStats> {
+    pub(crate) fn journal_stats(&self) -> Option<JournalStats> {
         let logs = self.logs.borrow();
         let journal = logs.journal()?;
         let (used, capacity) = journal.fill();

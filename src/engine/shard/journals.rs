@@ -20,6 +20,7 @@ use crate::log::journal::{
     Conflict, REPLAY_PART_BYTES_MIN, Replay, Wanted, are_retired, make, quarantine, retire,
 };
 use crate::log::{JournalError, JournalReplay};
+use crate::logger;
 use crate::ring::limits;
 use crate::shard::error::EngineError;
 use crate::shard::writeback_errors::recovery_disk;
@@ -167,7 +168,7 @@ pub fn start(
         Err(reason) => {
             // A replay for no shard removes them all.
             if let Err(error) = replay_journals(root, directory, 0) {
-                tracing::warn!("{}: empty journals can't be removed: {error}", root.display());
+                logger::warn!("{}: empty journals can't be removed: {error}", root.display());
             }
             (Vec::new(), format!("each file is synced by itself; no journal: {reason}"))
         }
@@ -204,12 +205,12 @@ fn replay_within(
     let replay = Replay { root: root.into(), directory, shards, nonce: nonce(), part_bytes_max };
     let replayed = with_progress(|| replay.run(&mut disk, OWNER))?;
     if replayed.is_lossy() {
-        tracing::error!("{replayed}");
+        logger::error!("{replayed}");
     } else if !replayed.is_uneventful() {
-        tracing::info!("{replayed}");
+        logger::info!("{replayed}");
     }
     for conflict in replayed.conflicts.iter().filter(|it| it.folder.is_none()) {
-        tracing::warn!("{}", conflict.with_advice());
+        logger::warn!("{}", conflict.with_advice());
     }
     Ok(replayed)
 }
@@ -230,7 +231,7 @@ fn with_progress<T>(replay: impl FnOnce() -> T) -> T {
     // Without a thread it is silent.
     let _ = std::thread::Builder::new().spawn(move || {
         while over.recv_timeout(SAY_EVERY) == Err(mpsc::RecvTimeoutError::Timeout) {
-            tracing::warn!("recovering: the commit journals are being replayed");
+            logger::warn!("recovering: the commit journals are being replayed");
         }
     });
     replay()
@@ -326,7 +327,7 @@ pub fn of_directory(
     }) {
         return Err(error.into());
     }
-    tracing::debug!("{}", journals.line);
+    logger::debug!("{}", journals.line);
     Ok(journals.files.pop())
 }
 

@@ -15,6 +15,7 @@ use crate::format::names::{FileKind, SegmentFile};
 use crate::log::corrupt_ranges::{Boundary, CorruptRange};
 use crate::log::recovery::{CoordinatorLog, EndLoss, Evidence, LostMarker, Scrub};
 use crate::log::{Cause, LogState, OpenError, PartitionLog, RecoveryReport};
+use crate::logger;
 use crate::shard::engine::{Core, now};
 use crate::shard::partition::PartitionCell;
 use crate::shard::stats::Stats;
@@ -24,7 +25,7 @@ use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp, u64_of};
 const REPORT_BYTES_MAX: u64 = 4 << 20;
 
 /// The report in one directory.
-pub(crate) struct LossReport {
+pub struct LossReport {
     path: PathBuf,
     entries: Vec<Entry>,
     /// How many of them the file had.
@@ -33,7 +34,7 @@ pub(crate) struct LossReport {
 
 /// What the metrics take from a report.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Tally {
+pub struct Tally {
     losses: u64,
     offsets: u64,
     newest_seconds: u64,
@@ -58,10 +59,10 @@ impl LossReport {
         if let Err(error) = file.and_then(|it| it.take(REPORT_BYTES_MAX).read_to_end(&mut bytes))
             && error.kind() != io::ErrorKind::NotFound
         {
-            tracing::warn!("{}: {error}; earlier losses are not known", path.display());
+            logger::warn!("{}: {error}; earlier losses are not known", path.display());
         }
         if let lines @ 1.. = loss_report::correct(&mut bytes) {
-            tracing::warn!(
+            logger::warn!(
                 "{}: lines with a flipped bit, read as they were: {lines}",
                 path.display()
             );
@@ -70,7 +71,7 @@ impl LossReport {
         let lines = text.lines().filter(|line| !line.trim().is_empty());
         let entries: Vec<Entry> = lines.clone().filter_map(Entry::parse).collect();
         if let others @ 1.. = lines.count() - entries.len() {
-            tracing::warn!("{}: lines that are not understood: {others}", path.display());
+            logger::warn!("{}: lines that are not understood: {others}", path.display());
         }
         LossReport { path, old: entries.len(), entries }
     }
@@ -143,9 +144,9 @@ impl LossReport {
         let (path, mut text) = (self.path.display(), String::new());
         for loss in losses {
             match loss.kind {
-                LossKind::Torn => tracing::info!("{path}: never acknowledged: {loss}"),
-                LossKind::Unsynced => tracing::error!("{path}: records may be lost: {loss}"),
-                _ => tracing::error!("{path}: records are lost: {loss}"),
+                LossKind::Torn => logger::info!("{path}: never acknowledged: {loss}"),
+                LossKind::Unsynced => logger::error!("{path}: records may be lost: {loss}"),
+                _ => logger::error!("{path}: records are lost: {loss}"),
             }
             let entry = Entry { loss, time: now(), epoch };
             text += &entry.print();
@@ -154,7 +155,7 @@ impl LossReport {
         if !text.is_empty()
             && let Err(error) = append(&self.path, text)
         {
-            tracing::error!("{path} can't be written, so only this log has the loss: {error}");
+            logger::error!("{path} can't be written, so only this log has the loss: {error}");
             return false;
         }
         true
@@ -166,27 +167,25 @@ impl LossReport {
             return;
         }
         let path = self.path.display();
-        tracing::warn!("{path}: to be fetched again: {loss}");
+        logger::warn!("{path}: to be fetched again: {loss}");
         let entry = Entry { loss, time: now(), epoch: None };
         if let Err(error) = append(&self.path, entry.print()) {
-            tracing::warn!("{path} can't be written, so a restart would forget that: {error}");
+            logger::warn!("{path} can't be written, so a restart would forget that: {error}");
         }
         self.entries.push(entry);
     }
 
     /// The lowest offset that a line names as lost.
-    #[cfg(feature = "server")]
     pub fn first_offset(&self) -> Option<Offset> {
         self.losses().filter(|it| it.kind != LossKind::Torn).filter_map(|it| it.from).min()
     }
 
     /// Removes the report of a replica that was cut before all that it names.
-    #[cfg(feature = "server")]
     pub fn remove(directory: &Path) {
         let path = directory.join(FILE_NAME);
         let removed = fs::remove_file(&path).and_then(|()| fs::open(directory)?.sync_all());
         if let Some(error) = removed.err().filter(|it| it.kind() != io::ErrorKind::NotFound) {
-            tracing::warn!("{}: {error}; the next start cuts the replica again", path.display());
+            logger::warn!("{}: {error}; the next start cuts the replica again", path.display());
         }
     }
 
@@ -259,7 +258,7 @@ impl Unsynced {
 
 impl Core {
     /// A log has stopped: reports what a failed sync may have taken of it, once.
-    pub fn note_unsynced(&self, cell: &PartitionCell) {
+    pub(crate) fn note_unsynced(&self, cell: &PartitionCell) {
         let Some(unsynced) = Unsynced::of(&cell.log()).map(Arc::new) else { return };
         if cell.unsynced.set(unsynced.clone()).is_ok() {
             // No offset is known to be lost.
@@ -274,13 +273,13 @@ fn seconds(time: Timestamp) -> u64 {
 }
 
 /// A segment's `.index`; empty if it can't be read.
-pub(crate) fn read_index(directory: &Path, segment: Offset) -> Vec<u8> {
+pub fn read_index(directory: &Path, segment: Offset) -> Vec<u8> {
     let path = directory.join(SegmentFile::new(segment, FileKind::Index).to_string());
     fs::read(path).unwrap_or_default()
 }
 
 /// Whether a fresh reading finds nothing but good batches there.
-pub(crate) fn is_whole(
+pub fn is_whole(
     directory: &Path,
     corrupt_range: CorruptRange,
     admit: &dyn Fn(ByteCount) -> bool,
@@ -327,7 +326,7 @@ fn hide_again(log: &mut PartitionLog, loss: &Loss) {
         None => begins_batch(log.directory(), segment, to),
     };
     if fits && is_same() && !is_whole(log.directory(), corrupt_range, &|_| true) {
-        tracing::warn!("{}: not served: {loss}", log.directory().display());
+        logger::warn!("{}: not served: {loss}", log.directory().display());
         log.hide(corrupt_range);
     }
 }

@@ -12,7 +12,7 @@ pub(crate) mod coordinator_log;
 mod create;
 pub(crate) mod damage;
 mod embed;
-mod engine;
+pub(crate) mod engine;
 mod error;
 mod follow;
 mod full_disk;
@@ -23,25 +23,22 @@ mod leading;
 mod lent;
 pub(crate) mod losses;
 mod mailbox;
-#[cfg(feature = "server")]
-mod opening;
-mod partition;
+pub(crate) mod opening;
+pub(crate) mod partition;
 mod pending_writes;
-mod reader;
-#[cfg(feature = "server")]
+pub(crate) mod reader;
 mod remote;
 mod replica;
 pub mod runtime;
 mod sealed;
 mod watchdog;
 
-mod slice;
-#[cfg(feature = "server")]
-mod state_limits;
-mod stats;
+pub(crate) mod slice;
+pub(crate) mod state_limits;
+pub(crate) mod stats;
 mod storage;
 mod thread;
-mod truncation;
+pub(crate) mod truncation;
 mod turn;
 mod txn_indexes;
 mod waiting;
@@ -52,30 +49,19 @@ pub(crate) mod writeback_errors;
 
 pub use channel::{CHANNEL_MESSAGES_MAX, Channel};
 pub use cleaner::CleanerOptions;
-#[cfg(feature = "server")]
-pub(crate) use engine::{Clocks, on};
 pub use engine::{Engine, EngineOptions, PartitionSpec, now};
 pub use error::EngineError;
 pub use follow::Follow;
 pub use journal::JournalStats;
 pub use journals::{JournalFile, JournalMode, JournalOptions, NoJournal};
 pub use mailbox::{Inbox, MAILBOX_MESSAGES_MAX, Mailbox, ShardStopped};
-#[cfg(feature = "server")]
-pub(crate) use opening::{Interruptible, OPENINGS_MAX};
 pub use partition::{HighWatermarkWait, Partition};
-#[cfg(feature = "server")]
-pub(crate) use reader::find_record;
 pub use reader::{FoundRecord, ReadError};
 pub use replica::StoredWait;
-pub(crate) use slice::LentSlice;
 pub use slice::ReadSlice;
-#[cfg(feature = "server")]
-pub(crate) use state_limits::StateLimits;
-pub(crate) use stats::Traffic;
 pub use stats::{ShardStats, Stats};
 pub use storage::EngineKind;
 pub use thread::{ThreadOptions, start_thread};
-pub(crate) use truncation::RecordCut;
 pub use truncation::TruncateError;
 #[doc(hidden)]
 pub use watch::{ReaderEnd, Watch};

@@ -74,7 +74,7 @@ impl Partition {
 }
 
 /// A disk that runs no further plan once a flag is set. Any step of a recovery may be its last.
-pub(crate) struct Interruptible<'a>(pub &'a mut PlainDisk, pub &'a AtomicBool);
+pub struct Interruptible<'a>(pub &'a mut PlainDisk, pub &'a AtomicBool);
 
 impl Disk for Interruptible<'_> {
     fn submit(&mut self, plan: Plan) {

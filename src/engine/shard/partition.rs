@@ -11,7 +11,6 @@ use std::time::Instant;
 
 use tokio::sync::{Mutex, Notify, oneshot};
 
-use crate::disk::mmap::prefetch;
 use crate::disk::{DiskError, FileId, Place};
 use crate::format::batch::RecordBatch;
 use crate::format::control;
@@ -21,6 +20,7 @@ use crate::log::{
     AdvanceError, AppendError, AppendOrigin, Appended, Completed, Cursors, LogConfig, LogState,
     Logs, PartitionLog, ReadLimit,
 };
+use crate::logger;
 use crate::shard::engine::{Clocks, Core, now};
 use crate::shard::error::EngineError;
 use crate::shard::losses::Unsynced;
@@ -30,6 +30,7 @@ use crate::shard::slice::Pinned;
 use crate::shard::stats::{Meter, Stats};
 use crate::shard::truncation::Cuts;
 use crate::shard::waiting::Waiting;
+use crate::sys::prefetch::prefetch;
 use crate::units::{ByteCount, LeaderEpoch, Offset, Position, ProducerId, TopicId};
 
 /// How the log stopped serving: what had been reached by then, and the reason.
@@ -46,7 +47,8 @@ pub(super) type Term = Rc<OnceCell<Stop>>;
 /// A partition and what waits on it. Borrowed for moments only, never across a wait.
 /// The fields that an append uses come first, to share cache lines.
 #[repr(C)]
-pub(crate) struct PartitionCell {
+pub struct PartitionCell {
+    /// The number of the log in its shard.
     pub number: u32,
     is_idle_awaited: Cell<bool>,
     logs: Rc<RefCell<Logs>>,
@@ -55,43 +57,45 @@ pub(crate) struct PartitionCell {
     term: RefCell<Term>,
     /// When the oldest staged batch of the next plan was appended.
     staged_at: Cell<Option<Instant>>,
+    /// The partition's traffic counters.
     pub meter: Meter,
     /// When the append plan in flight was submitted, and whether it ends in a sync.
     submitted: Cell<Option<(Instant, bool)>>,
-    pub waiting: RefCell<Waiting>,
+    pub(crate) waiting: RefCell<Waiting>,
 
+    /// The directory that holds the partition's files.
     pub directory: Arc<Path>,
     /// Where the log ended when the shard got it.
     opened_end: Offset,
     /// While it is read-only: when it may be tried again whether there is space.
-    pub resume_not_before: Cell<Option<Instant>>,
+    pub(crate) resume_not_before: Cell<Option<Instant>>,
     /// Whether a coordinator appends to it.
-    pub is_coordinators: Cell<bool>,
+    pub(crate) is_coordinators: Cell<bool>,
     /// The segment whose blocks are allocated in advance, and up to where.
-    pub headroom: Cell<Option<(Offset, Position)>>,
+    pub(crate) headroom: Cell<Option<(Offset, Position)>>,
     /// Whether a round over it has failed for good: it is left alone until the next start.
-    pub is_uncleanable: Cell<bool>,
+    pub(crate) is_uncleanable: Cell<bool>,
     /// What a failed sync may have taken.
-    pub unsynced: OnceCell<Arc<Unsynced>>,
+    pub(crate) unsynced: OnceCell<Arc<Unsynced>>,
     /// The first offset of a replica that is known to be damaged or missing.
     pub(super) damaged_from: Cell<Option<Offset>>,
     /// Whether the log has been told that one of its indexes is wrong.
-    pub has_wrong_index: Cell<bool>,
+    pub(crate) has_wrong_index: Cell<bool>,
     /// What readers get without a check.
     pub(super) trust: RefCell<Trust>,
     /// Told when a load of a sealed segment's index is over.
-    pub loaded: Notify,
+    pub(crate) loaded: Notify,
     /// Held while a transaction index is being confirmed.
-    pub confirming: Arc<Mutex<()>>,
+    pub(crate) confirming: Arc<Mutex<()>>,
     pub(super) cuts: Cuts,
     /// Told when no plan of the append lane is in flight and nothing is staged.
     idle: Notify,
     /// Files that an answer still needs.
-    pub pins: RefCell<rustc_hash::FxHashMap<FileId, Pinned>>,
+    pub(crate) pins: RefCell<rustc_hash::FxHashMap<FileId, Pinned>>,
 }
 
 impl PartitionCell {
-    pub fn new(number: u32, logs: Rc<RefCell<Logs>>, directory: Arc<Path>) -> PartitionCell {
+    pub(crate) fn new(number: u32, logs: Rc<RefCell<Logs>>, directory: Arc<Path>) -> PartitionCell {
         let opened_end = logs.borrow().log(number).cursors().next;
         PartitionCell {
             opened_end,
@@ -138,27 +142,28 @@ impl PartitionCell {
     }
 
     /// The log has left the shard's; handles that remain still learn how it ended.
-    pub fn keep_removed(&self, log: PartitionLog) {
+    pub(crate) fn keep_removed(&self, log: PartitionLog) {
         assert!(self.removed.set(Box::new(RefCell::new(log))).is_ok(), "a log is removed once");
     }
 
+    /// Whether the log has left the shard.
     pub fn is_removed(&self) -> bool {
         self.removed.get().is_some()
     }
 
     /// Whether something is staged or in flight in the lanes that change files.
-    pub fn is_busy(&self) -> bool {
+    pub(crate) fn is_busy(&self) -> bool {
         is_busy(&self.log())
     }
 
     /// Waits until a completion leaves the partition not busy.
-    pub async fn until_idle(&self) {
+    pub(crate) async fn until_idle(&self) {
         self.is_idle_awaited.set(true);
         self.idle.notified().await;
     }
 
     /// The staged batches were planned; `syncs` if their plan has a sync.
-    pub fn planned(&self, submitted: Instant, syncs: bool, stats: &Stats) {
+    pub(crate) fn planned(&self, submitted: Instant, syncs: bool, stats: &Stats) {
         self.submitted.set(Some((submitted, syncs || self.log().is_journaled())));
         if let Some(staged) = self.staged_at.take() {
             stats.wait_for_turn.record(submitted - staged);
@@ -168,7 +173,7 @@ impl PartitionCell {
 
     /// A journal record with batches of the log has completed. If they had no plan, their wait is
     /// counted only now, which saves a visit. Later batches count from the record's submission.
-    pub fn recorded(&self, log: &PartitionLog, submitted: Option<Instant>, stats: &Stats) {
+    pub(crate) fn recorded(&self, log: &PartitionLog, submitted: Option<Instant>, stats: &Stats) {
         let Some(submitted) = submitted.filter(|_| self.submitted.get().is_none()) else { return };
         if let Some(staged) = self.staged_at.replace(log.has_staged().then_some(submitted)) {
             stats.wait_for_turn.record(submitted - staged);
@@ -176,7 +181,12 @@ impl PartitionCell {
     }
 
     /// Wakes whoever waited for a plan or a record of the log. `high_watermark` is set if it moved.
-    pub fn release(&self, log: &PartitionLog, high_watermark: Option<Offset>, stats: &Stats) {
+    pub(crate) fn release(
+        &self,
+        log: &PartitionLog,
+        high_watermark: Option<Offset>,
+        stats: &Stats,
+    ) {
         if !log.is_planned()
             && let Some((started, syncs)) = self.submitted.take()
         {
@@ -193,14 +203,14 @@ impl PartitionCell {
     }
 
     /// A plan of the log is over.
-    pub fn moved(&self, completed: &Completed, stats: &Stats) {
+    pub(crate) fn moved(&self, completed: &Completed, stats: &Stats) {
         self.release(&self.log(), completed.high_watermark, stats);
         if completed.swapped.is_some() || completed.stopped.is_some() {
             // They wait until the segments have their names again.
             self.loaded.notify_waiters();
         }
         if let Some(LogState::ReadOnly(cause) | LogState::Offline(cause)) = completed.stopped {
-            tracing::error!(partition = %self.directory.display(), %cause, "no longer serving");
+            logger::error!(partition = %self.directory.display(), %cause, "no longer serving");
             let error = self.log().append_refusal().expect("it has just stopped");
             self.end_term(error);
         }
@@ -293,7 +303,6 @@ impl Partition {
     }
 
     /// Lets the partition's appends pass those of producers when the shard is short of space.
-    #[cfg(feature = "server")]
     pub(crate) fn prioritize(&self) {
         self.core.logs.borrow_mut().prioritize(self.cell.number);
     }

@@ -2,15 +2,13 @@
 //!
 //! Ages are counted in beats of the shard's watchdog, so a plan reads no clock, and a pause of the
 //! process adds nothing.
-#![cfg_attr(not(feature = "server"), expect(dead_code, reason = "only the broker reads the ages"))]
-
 use rustc_hash::FxHashMap;
 
 use crate::disk::{Lane, Plan, PlanTag, Step};
 
 /// The plans in flight that change files.
 #[derive(Default)]
-pub(crate) struct PendingWrites {
+pub struct PendingWrites {
     ages: FxHashMap<PlanTag, u32>,
     beats_without_completion: u32,
     syncs: u64,
@@ -18,7 +16,7 @@ pub(crate) struct PendingWrites {
 
 /// A shard's report at one beat.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub(crate) struct WriteAges {
+pub struct WriteAges {
     /// The age of the oldest plan.
     pub oldest: u32,
     /// The age of the oldest plan that producers may be waiting for.
@@ -28,13 +26,13 @@ pub(crate) struct WriteAges {
 }
 
 impl PendingWrites {
-    pub fn begin(&mut self, tag: PlanTag) {
+    pub(crate) fn begin(&mut self, tag: PlanTag) {
         if tag.lane != Lane::Read {
             self.ages.insert(tag, 0);
         }
     }
 
-    pub fn end(&mut self, plan: &Plan, is_journal: bool) {
+    pub(crate) fn end(&mut self, plan: &Plan, is_journal: bool) {
         if self.ages.remove(&plan.tag).is_some() {
             let syncs = is_journal || plan.steps.iter().any(|it| matches!(it, Step::Sync { .. }));
             self.syncs += u64::from(syncs);

@@ -14,7 +14,6 @@ mod trust;
 
 mod checks;
 
-#[cfg(feature = "server")]
 mod tail;
 
 use std::time::Instant;
@@ -34,8 +33,7 @@ use crate::shard::slice::{FilePin, ReadSlice};
 use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp, byte_count, usize_of};
 pub(super) use checks::CHECKS_MAX;
 use checks::CheckOutcome;
-#[cfg(feature = "server")]
-pub(crate) use times::find_record;
+pub use times::find_record;
 pub(super) use trust::{Allowance, Trust};
 
 /// How much of a file is read at a time while only headers matter.
@@ -63,7 +61,7 @@ pub enum ReadError {
 
 impl ReadError {
     /// What the operator of a server can do, to follow the message.
-    pub(crate) fn remedy(self) -> &'static str {
+    pub fn remedy(self) -> &'static str {
         match self {
             ReadError::Corrupt { .. } => "; stop the server and run `uringlog repair`",
             ReadError::Log(_) | ReadError::Disk(_) => "",
@@ -313,7 +311,7 @@ impl Core {
     }
 
     /// A plan that belongs to no log.
-    pub fn reader_plan(&self, step: Step) -> Plan {
+    pub(crate) fn reader_plan(&self, step: Step) -> Plan {
         let tag = PlanTag { owner: READER, lane: Lane::Read, number: self.read_number() };
         Plan { tag, steps: [step].into_iter().collect() }
     }
@@ -330,7 +328,7 @@ impl Core {
     }
 
     /// Fills `bytes` from a file that is known to have them, without a look at the write cache.
-    pub async fn read_file(
+    pub(crate) async fn read_file(
         &self,
         file: FileId,
         at: Position,

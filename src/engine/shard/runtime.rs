@@ -277,7 +277,8 @@ impl Socket {
     }
 
     /// Waits by epoll until bytes may have come since [`Socket::receive_now`] emptied the socket.
-    pub(crate) async fn readable(&self) -> io::Result<()> {
+    #[doc(hidden)]
+    pub async fn readable(&self) -> io::Result<()> {
         if is_ring_starved() {
             yield_to_reactor().await;
         }
@@ -286,7 +287,8 @@ impl Socket {
 
     /// Waits for so many bytes, the stream's end or `otherwise`, right after the socket was found
     /// empty; fewer bytes don't wake the thread. It may end earlier, and must not be cancelled.
-    pub(crate) async fn await_bytes(&self, count: u16, otherwise: impl Future) -> io::Result<()> {
+    #[doc(hidden)]
+    pub async fn await_bytes(&self, count: u16, otherwise: impl Future) -> io::Result<()> {
         if is_ring_starved() {
             yield_to_reactor().await;
             return Ok(());
@@ -369,7 +371,8 @@ impl Socket {
     }
 
     /// Waits until the socket has room again.
-    pub(crate) async fn writable(&self) -> io::Result<()> {
+    #[doc(hidden)]
+    pub async fn writable(&self) -> io::Result<()> {
         wait(self.descriptor.clone(), Interest::WRITABLE).await
     }
 }

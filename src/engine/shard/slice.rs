@@ -30,10 +30,12 @@ use crate::units::{ByteCount, Offset, Position, byte_count, u64_of, usize_of};
 /// Whole batches of one segment's file, ready to be sent. While it exists the file stays open.
 pub struct ReadSlice {
     origin: Origin,
-    pub(crate) at: Position,
+    /// The position of the first byte in the file.
+    pub at: Position,
     /// How many bytes.
     pub length: ByteCount,
-    pub(crate) core: Rc<Core>,
+    /// The shard that sends the slice.
+    pub core: Rc<Core>,
     /// Tells a slice beyond the high watermark that a truncation has cut its file in place.
     cut: Option<CutFlag>,
 }
@@ -52,8 +54,8 @@ struct Loan {
     sent: Arc<AtomicU64>,
 }
 
-/// A slice that can go to another shard, which makes it its own by [`Engine::borrow_slice`].
-pub(crate) struct LentSlice {
+/// A slice that can go to another shard, which makes it its own by `Engine::borrow_slice`.
+pub struct LentSlice {
     loan: Loan,
     at: Position,
     length: ByteCount,
@@ -61,7 +63,7 @@ pub(crate) struct LentSlice {
 }
 
 /// A slice's file, which is not parked meanwhile.
-pub(crate) struct HeldFile<'a> {
+pub struct HeldFile<'a> {
     slice: &'a ReadSlice,
     pub descriptor: Arc<OwnedFd>,
 }
@@ -101,7 +103,7 @@ impl ReadSlice {
     }
 
     /// Whether its bytes in the file never change, so that a socket may refer to their pages.
-    pub(crate) fn is_immutable(&self) -> bool {
+    pub fn is_immutable(&self) -> bool {
         self.cut.is_none()
     }
 
@@ -153,7 +155,7 @@ impl ReadSlice {
     }
 
     /// What the write cache has of its end right now. The file has the bytes before that.
-    pub(crate) fn cached(&self) -> CachedSuffix {
+    pub fn cached(&self) -> CachedSuffix {
         match &self.origin {
             Origin::Own(pin) => self.core.cached(pin.file, self.at, self.length),
             Origin::Lent(loan) => loan.cached.upgrade(self.at..self.at + self.length),
@@ -161,7 +163,7 @@ impl ReadSlice {
     }
 
     /// Its partition's count of bytes sent.
-    pub(crate) fn meter(&self) -> &Arc<AtomicU64> {
+    pub fn meter(&self) -> &Arc<AtomicU64> {
         match &self.origin {
             Origin::Own(pin) => &pin.partition.cell.meter.bytes_out,
             Origin::Lent(loan) => &loan.sent,
@@ -169,25 +171,25 @@ impl ReadSlice {
     }
 
     /// Counts it as sent, for this shard and for its partition.
-    pub(crate) fn count_sent(&self) {
+    pub fn count_sent(&self) {
         self.meter().fetch_add(self.length.0, Ordering::Relaxed);
         self.core.stats.bytes_out.add(self.length.0);
     }
 
     /// Whether a copy is cheaper than a splice.
-    pub(crate) fn is_small(&self) -> bool {
+    pub fn is_small(&self) -> bool {
         self.length < self.core.options.splice_bytes_min
     }
 
     /// Whether it goes to a socket by splice. On a ring a lent one does at any size: a read may be
     /// slow.
-    pub(crate) fn is_spliced(&self) -> bool {
+    pub fn is_spliced(&self) -> bool {
         !self.is_small() || (self.core.options.kind == EngineKind::Ring && self.pin().is_none())
     }
 
     /// Its file, for system calls that may wait for the device: `None` on a ring, and for want of
     /// room for open files.
-    pub(crate) fn hold(&self) -> Option<HeldFile<'_>> {
+    pub fn hold(&self) -> Option<HeldFile<'_>> {
         let mut storage = self.core.storage.borrow_mut();
         let Storage::Plain(plain) = storage.below() else { return None };
         let descriptor = match &self.origin {
@@ -214,14 +216,14 @@ impl ReadSlice {
     }
 
     /// Its first `length` bytes.
-    pub(crate) fn prefix(&self, length: ByteCount) -> ReadSlice {
+    pub fn prefix(&self, length: ByteCount) -> ReadSlice {
         assert!(length <= self.length);
         let (origin, core, cut) = (self.origin.clone(), self.core.clone(), self.cut.clone());
         ReadSlice { origin, at: self.at, length, core, cut }
     }
 
     /// Takes the first `length` bytes off, to be read on their own.
-    pub(crate) fn split_to(&mut self, length: ByteCount) -> ReadSlice {
+    pub fn split_to(&mut self, length: ByteCount) -> ReadSlice {
         let first = self.prefix(length);
         self.at += length;
         self.length = ByteCount(self.length.0 - length.0);
@@ -230,7 +232,7 @@ impl ReadSlice {
 
     /// Lends the slice to another shard; `None` when this shard has lent `files_max` other files,
     /// or the process has no descriptor left.
-    pub(crate) fn lend(&self, files_max: usize) -> Option<LentSlice> {
+    pub fn lend(&self, files_max: usize) -> Option<LentSlice> {
         let file = self.core.loan_of(self.pin()?.file, files_max)?;
         let sent = self.pin()?.partition.cell.meter.bytes_out.clone();
         let loan = Loan { file, cached: self.cached().downgrade(), sent };
@@ -279,7 +281,7 @@ impl Core {
     }
 
     /// Takes the closing of pinned files out of a plan that deletes or retires them.
-    pub fn spare_pinned(&self, plan: &mut Plan) {
+    pub(crate) fn spare_pinned(&self, plan: &mut Plan) {
         let closes = plan.steps.iter().filter(|step| matches!(step, Step::Close { .. })).count();
         // One that only closes is for files that nobody reads, and must not become empty.
         if closes == 0 || closes == plan.steps.len() {

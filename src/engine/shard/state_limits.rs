@@ -27,8 +27,10 @@ const URGENT_INDEX_BYTES: ByteCount = ByteCount(64 << 10);
 
 /// The limits of one shard.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct StateLimits {
+pub struct StateLimits {
+    /// The memory that the indexes of all active segments may take.
     pub active_index_bytes_max: ByteCount,
+    /// The producers that all partitions together may remember.
     pub producers_max: usize,
 }
 

@@ -39,18 +39,21 @@ impl Count {
 
 /// What passes through one partition.
 #[derive(Default)]
-pub(crate) struct Meter {
+pub struct Meter {
     pub records_in: Count,
     pub bytes_in: Count,
     /// Shared: a slice that is lent is counted by the shard that sends it.
     pub bytes_out: Arc<AtomicU64>,
 }
 
-/// A reading of a [`Meter`].
+/// A reading of a `Meter`.
 #[derive(Clone, Copy)]
-pub(crate) struct Traffic {
+pub struct Traffic {
+    /// The records that were appended.
     pub records_in: u64,
+    /// The bytes that were appended.
     pub bytes_in: u64,
+    /// The bytes that were sent to readers.
     pub bytes_out: u64,
 }
 
@@ -135,7 +138,7 @@ macro_rules! stats {
 
         impl ShardStats {
             /// What each of `stages` measures.
-            pub(crate) const STAGE_HELP: &[&str] = &[$(concat!($($doc),*),)*];
+            pub const STAGE_HELP: &[&str] = &[$(concat!($($doc),*),)*];
         }
 
         impl Stats {
@@ -329,7 +332,7 @@ impl ShardStats {
     }
 
     /// With what the shard has sent to the others.
-    pub(crate) fn with_channel<L>(mut self, channel: &Channel<L>) -> ShardStats {
+    pub fn with_channel<L>(mut self, channel: &Channel<L>) -> ShardStats {
         self.counts.extend([
             ("handovers", "Requests and results sent to other shards.", channel.messages.get()),
             ("handover_messages", "Messages that they left in.", channel.bundles.get()),

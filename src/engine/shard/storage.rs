@@ -80,7 +80,6 @@ impl Storage {
     }
 
     /// Descriptors that are kept for open files, up to a share of the process's.
-    #[cfg(feature = "server")]
     pub fn cached_descriptors(&self) -> usize {
         match self {
             Storage::Ring(ring) => ring.cached_descriptors(),

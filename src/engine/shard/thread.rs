@@ -3,6 +3,7 @@
 use std::io;
 use std::thread::JoinHandle;
 
+use crate::logger;
 use crate::ring::affinity::pin_current_thread;
 use crate::shard::runtime::{self, RuntimeKind};
 
@@ -32,7 +33,7 @@ where
 {
     std::thread::Builder::new().name(options.name).spawn(move || {
         if let Some(Err(error)) = options.core.map(pin_current_thread) {
-            tracing::warn!("{error}; the shard runs unpinned");
+            logger::warn!("{error}; the shard runs unpinned");
         }
         runtime::run(options.runtime, async move { main().await })
     })

@@ -50,11 +50,11 @@ pub enum TruncateError {
 
 /// Makes durable outside a partition's folder that it was cut: the checkpoint files follow its
 /// cursors, and its durable points are void. `None` if the server stops first.
-pub(crate) type RecordCut =
+pub type RecordCut =
     Box<dyn Fn(PartitionName) -> Pin<Box<dyn Future<Output = Option<Result<(), String>>>>>>;
 
 /// What a shard needs for truncations.
-pub(crate) struct Truncations {
+pub struct Truncations {
     workers: Workers,
     /// An engine without it has no checkpoints.
     pub record: OnceCell<RecordCut>,
@@ -251,7 +251,7 @@ impl Partition {
 impl PartitionCell {
     /// How many truncations have begun. What was read of the files counts only if this is the same
     /// before and after.
-    pub(crate) fn cuts_begun(&self) -> u64 {
+    pub fn cuts_begun(&self) -> u64 {
         self.cuts.begun.get()
     }
 

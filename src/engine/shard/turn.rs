@@ -10,6 +10,7 @@ use tokio::io::unix::AsyncFd;
 
 use crate::disk::{Finished, Lane, Step};
 use crate::log::Logs;
+use crate::logger;
 use crate::shard::engine::{Core, now};
 
 /// Ends every turn that has work: asks the logs for their plans and submits them in one system
@@ -46,7 +47,7 @@ pub async fn reaper(core: Rc<Core>, descriptor: AsyncFd<OwnedFd>) {
             // Readiness is cleared before draining, so that a later completion signals again.
             Ok(mut ready) => ready.clear_ready(),
             Err(error) => {
-                tracing::error!(%error, "the storage ring can't be waited for");
+                logger::error!(%error, "the storage ring can't be waited for");
                 std::process::abort();
             }
         }
@@ -70,7 +71,7 @@ impl Core {
     }
 
     /// Hands a completion to the logs, and wakes the producers and consumers that waited for it.
-    pub fn complete(&self, finished: Finished) {
+    pub(crate) fn complete(&self, finished: Finished) {
         if self.logs.borrow().is_journal(finished.plan.tag.owner) {
             return self.complete_record(finished);
         }

@@ -9,6 +9,7 @@ use crate::disk::plain::PlainDisk;
 use crate::format::loss_report::Loss;
 use crate::log::recovery::{Confirmation, LostMarker, TxnIndexCheck};
 use crate::log::{OpenError, PartitionLog};
+use crate::logger;
 use crate::shard::engine::on;
 use crate::shard::losses::LossReport;
 use crate::shard::partition::Partition;
@@ -55,7 +56,6 @@ impl Partition {
 
     /// The aborted transactions that begin before `to` and end in the segment at `local_start` or
     /// later. Returns `None` if that segment was evicted meanwhile.
-    #[cfg(feature = "server")]
     pub(crate) async fn aborted_from_local_start(
         &self,
         local_start: Offset,
@@ -79,14 +79,13 @@ impl Partition {
     }
 
     /// Checks the index of a segment again, which the scrubber has found wrong.
-    #[cfg(feature = "server")]
     pub(crate) fn confirm_again(&self, segment: Offset) {
         let partition = self.clone();
         runtime::spawn(async move {
             let _guard = partition.cell.confirming.lock().await;
             if let Err(error) = partition.confirm_one(segment).await {
                 let directory = partition.directory().display();
-                tracing::warn!(
+                logger::warn!(
                     "{directory}: the .txnindex of segment {segment} may be wrong: {error}"
                 );
             }
@@ -175,7 +174,7 @@ impl Partition {
             self.cell.is_uncleanable.set(true);
             let directory = self.cell.directory.clone();
             let (place, count) = (directory.display(), found.lost.len());
-            tracing::warn!(
+            logger::warn!(
                 "{place}: transaction markers lost: {count}; no compaction until `repair`"
             );
             let add = move || {

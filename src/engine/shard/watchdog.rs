@@ -2,13 +2,10 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-#[cfg(feature = "server")]
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-#[cfg(feature = "server")]
 use crate::ring::SocketSet;
-#[cfg(feature = "server")]
 use crate::shard::pending_writes::WriteAges;
 
 /// When a shard last gave a sign of life; cheap to clone, readable from any thread.
@@ -16,11 +13,9 @@ use crate::shard::pending_writes::WriteAges;
 pub struct Watchdog {
     origin: Instant,
     beat_ms: Arc<AtomicU64>,
-    #[cfg(feature = "server")]
     writes: Arc<Mutex<WriteAges>>,
     /// The shard's connections.
-    #[cfg(feature = "server")]
-    pub(crate) sockets: SocketSet,
+    pub sockets: SocketSet,
 }
 
 impl Watchdog {
@@ -34,8 +29,7 @@ impl Watchdog {
     }
 
     /// The shard's writes in flight at its last beat. Do not hold the guard across a wait.
-    #[cfg(feature = "server")]
-    pub(crate) fn writes(&self) -> MutexGuard<'_, WriteAges> {
+    pub fn writes(&self) -> MutexGuard<'_, WriteAges> {
         self.writes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -51,9 +45,7 @@ impl Default for Watchdog {
         Watchdog {
             origin: Instant::now(),
             beat_ms: Arc::default(),
-            #[cfg(feature = "server")]
             writes: Arc::default(),
-            #[cfg(feature = "server")]
             sockets: SocketSet::default(),
         }
     }

@@ -33,7 +33,7 @@ pub struct WriteBehind {
     /// Whether the plain-file engine also bypasses the page cache. The ring always does.
     pub is_direct_on_plain_files: bool,
     /// See [`CacheLimits::unwritten_ms_max`]. Only a server raises it.
-    pub(crate) unwritten_ms_max: u64,
+    pub unwritten_ms_max: u64,
 }
 
 impl WriteBehind {
@@ -114,7 +114,7 @@ impl Partition {
 
 impl Core {
     /// What the write cache has of the end of a range of a file.
-    pub fn cached(&self, file: FileId, at: Position, length: ByteCount) -> CachedSuffix {
+    pub(crate) fn cached(&self, file: FileId, at: Position, length: ByteCount) -> CachedSuffix {
         let (logs, end) = (self.logs.borrow(), at + length);
         logs.get(file.owner).map_or(CachedSuffix::empty(end), |log| log.cached(file, at..end))
     }

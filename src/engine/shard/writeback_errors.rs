@@ -13,18 +13,19 @@ use crate::disk::faults::FaultHook;
 use crate::disk::fs;
 use crate::disk::plain::{Extents, PlainDisk};
 use crate::format::names::{FileKind, SegmentFile};
+use crate::logger;
 use crate::ring::{is_unwritten, stays_unwritten, take_writeback_error};
 use crate::units::Offset;
 
 /// A disk for a recovery or a replay. The blocks of a failed write read as they would after a
 /// reboot, and can be written again.
-pub(crate) fn recovery_disk(files_max: usize, faults: Option<FaultHook>) -> PlainDisk {
+pub fn recovery_disk(files_max: usize, faults: Option<FaultHook>) -> PlainDisk {
     PlainDisk::new(files_max, faults).for_recovery(Extents { is_unwritten, stays_unwritten })
 }
 
 /// Collects the errors of a folder's files that may not be synced: those of the segment before
 /// `recovery_point` and later ones. Says whether a `.log` had one. Blocks.
-pub(crate) fn collect(folder: &Path, recovery_point: Option<Offset>) -> bool {
+pub fn collect(folder: &Path, recovery_point: Option<Offset>) -> bool {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let files =
         Vec::from_iter(entries.filter_map(|it| SegmentFile::parse(it.file_name().to_str()?)));
@@ -37,7 +38,7 @@ pub(crate) fn collect(folder: &Path, recovery_point: Option<Offset>) -> bool {
         if let Ok(file) = fs::open_flags(&path, OFlags::RDONLY | OFlags::NONBLOCK)
             && let Err(error) = take_writeback_error(&file)
         {
-            tracing::warn!(
+            logger::warn!(
                 "{}: an earlier write has failed ({error}); it is checked",
                 path.display()
             );

@@ -8,13 +8,10 @@
 //! Read are all types of Kafka 4.3 and 4.4. A standalone broker owns its log and must give it back
 //! to Kafka whole, so for it what it can't obey (delegation tokens) is an error, never skipped.
 
-#[path = "kraft/partitions.rs"]
 mod partitions;
 
-#[path = "kraft/cluster.rs"]
 mod cluster;
 
-#[path = "kraft/registrations.rs"]
 mod registrations;
 
 pub use cluster::{BrokerChange, BrokerRegistration, ClusterRecord, Endpoint};

@@ -10,7 +10,6 @@
 //! Only a dynamic quorum has the KRaft version and the voters.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use bytes::BytesMut;
 
@@ -20,10 +19,7 @@ use crate::format::schema::{self, Value};
 use crate::format::{control, stored};
 use crate::units::{BrokerId, ByteCount, LeaderEpoch, Offset, Timestamp};
 
-/// The suffix of a snapshot's name.
-pub const SUFFIX: &str = ".checkpoint";
-/// The suffix of a snapshot that is still being written.
-pub const PART_SUFFIX: &str = ".checkpoint.part";
+pub use crate::format::metadata_log::{PART_SUFFIX, SUFFIX, SnapshotId};
 
 /// Kafka reads no larger batch.
 const BATCH_BYTES_MAX: ByteCount = ByteCount(8 << 20);
@@ -37,15 +33,6 @@ const VOTERS: i16 = 6;
 
 const VERSION: [u8; 2] = 0_i16.to_be_bytes();
 const NO_TAGS: [u8; 1] = [0];
-
-/// What a snapshot's name says.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct SnapshotId {
-    /// The offset that the log goes on from. `kafka-storage format` leaves a snapshot with 0.
-    pub end: Offset,
-    /// The leader epoch of the record before it.
-    pub epoch: LeaderEpoch,
-}
 
 /// The newest control records that say who votes. Kafka elects no controller without them.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
@@ -66,23 +53,6 @@ pub struct Snapshot {
 pub struct SnapshotError {
     at: usize,
     why: String,
-}
-
-impl SnapshotId {
-    /// `None` for the name of any other file.
-    pub fn parse(name: &str) -> Option<SnapshotId> {
-        let (end, epoch) = name.strip_suffix(SUFFIX)?.split_once('-')?;
-        let (end, epoch) = (Offset::from_wire(end.parse().ok()?)?, epoch.parse().ok()?);
-        let id = SnapshotId { end, epoch: LeaderEpoch(epoch) };
-        (0 <= epoch && id.to_string() == name).then_some(id)
-    }
-}
-
-/// The file's name.
-impl fmt::Display for SnapshotId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:020}-{:010}{SUFFIX}", self.end.0, self.epoch.0)
-    }
 }
 
 impl Quorum {

@@ -45,7 +45,8 @@ impl Location {
         Err(BucketError(why))
     }
 
-    pub(crate) fn bucket(&self) -> &str {
+    /// The bucket's name.
+    pub fn bucket(&self) -> &str {
         &self.bucket
     }
 

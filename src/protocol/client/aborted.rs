@@ -12,7 +12,7 @@ use crate::sorting::DynSort;
 
 /// Tells the batches of one answer apart, in their order.
 #[derive(Clone, Debug)]
-pub(crate) struct Aborted {
+pub struct Aborted {
     /// Those that have not begun yet, the last one first.
     later: Vec<AbortedTransaction>,
     /// Producers in the middle of one.
@@ -20,14 +20,16 @@ pub(crate) struct Aborted {
 }
 
 impl Aborted {
-    pub(crate) fn new(told: &[AbortedTransaction]) -> Aborted {
+    #[doc(hidden)]
+    pub fn new(told: &[AbortedTransaction]) -> Aborted {
         let mut later = told.to_vec();
         later.dyn_sort_by_key(|one| std::cmp::Reverse(one.first_offset));
         Aborted { later, open: BTreeSet::new() }
     }
 
     /// Whether the batch is not to be shown. Control batches never are.
-    pub(crate) fn is_hidden(&mut self, header: &BatchHeader) -> bool {
+    #[doc(hidden)]
+    pub fn is_hidden(&mut self, header: &BatchHeader) -> bool {
         let last = last_offset(header);
         while let Some(begun) = self.later.pop_if(|one| one.first_offset <= last) {
             self.open.insert(begun.producer_id);

@@ -14,7 +14,8 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError::Refused`] with the broker's reason, and what keeps the request from it.
-    pub(crate) async fn acls(&self, filter: &AclFilter) -> Result<Vec<Acl>, ClientError> {
+    #[doc(hidden)]
+    pub async fn acls(&self, filter: &AclFilter) -> Result<Vec<Acl>, ClientError> {
         let filter = on_wire(filter);
         let request = DescribeAclsRequest::default()
             .with_resource_type_filter(filter.resource_type_filter)
@@ -39,7 +40,8 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::acls`].
-    pub(crate) async fn create_acls(&self, acls: &[Acl]) -> Result<(), ClientError> {
+    #[doc(hidden)]
+    pub async fn create_acls(&self, acls: &[Acl]) -> Result<(), ClientError> {
         let creations = acls.iter().map(|acl| {
             AclCreation::default()
                 .with_resource_type(acl.resource_type.code())
@@ -59,7 +61,8 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::acls`].
-    pub(crate) async fn delete_acls(&self, filters: &[AclFilter]) -> Result<Vec<Acl>, ClientError> {
+    #[doc(hidden)]
+    pub async fn delete_acls(&self, filters: &[AclFilter]) -> Result<Vec<Acl>, ClientError> {
         let request =
             DeleteAclsRequest::default().with_filters(filters.iter().map(on_wire).collect());
         let mut deleted = Vec::new();

@@ -6,12 +6,13 @@ use crate::units::usize_of;
 
 /// The whole batches of an answer; one that is cut at its end is left for the next answer.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Batches<'a> {
+pub struct Batches<'a> {
     rest: &'a [u8],
 }
 
 impl<'a> Batches<'a> {
-    pub(crate) fn new(records: &'a [u8]) -> Batches<'a> {
+    #[doc(hidden)]
+    pub fn new(records: &'a [u8]) -> Batches<'a> {
         Batches { rest: records }
     }
 }
@@ -35,6 +36,6 @@ impl<'a> Iterator for Batches<'a> {
 }
 
 /// The last offset of a fetched batch. It saturates, since the header comes from the network.
-pub(crate) fn last_offset(header: &BatchHeader) -> i64 {
+pub fn last_offset(header: &BatchHeader) -> i64 {
     header.base_offset.saturating_add(i64::from(header.last_offset_delta))
 }

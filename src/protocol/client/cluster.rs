@@ -71,7 +71,7 @@ struct Inner {
 }
 
 /// Gives a gateway's client its connection to an address.
-pub(crate) struct Connect(pub Box<dyn Fn(String) -> Connecting + Send + Sync>);
+pub struct Connect(pub Box<dyn Fn(String) -> Connecting + Send + Sync>);
 
 type Connecting = BoxFuture<'static, Result<Connection, ClientError>>;
 
@@ -192,7 +192,8 @@ impl Client {
 
     /// A client that asks this connection for metadata. Without `connect` it uses it for
     /// everything, whatever addresses the broker tells.
-    pub(crate) fn over(
+    #[doc(hidden)]
+    pub fn over(
         connection: Connection,
         connect: Option<Connect>,
         options: ClientOptions,
@@ -236,7 +237,8 @@ impl Client {
     }
 
     /// Whether the cluster has had more than one broker, as far as the client has seen.
-    pub(crate) fn has_several_brokers(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_several_brokers(&self) -> bool {
         self.state().has_several_brokers
     }
 
@@ -308,11 +310,8 @@ impl Client {
     }
 
     /// Host and port of the partition's leader.
-    pub(crate) async fn leader_address(
-        &self,
-        topic: &str,
-        partition: i32,
-    ) -> Result<String, ClientError> {
+    #[doc(hidden)]
+    pub async fn leader_address(&self, topic: &str, partition: i32) -> Result<String, ClientError> {
         let known = |state: &State| state.leaders.get(topic)?.get(&partition).cloned();
         let found = known(&self.state());
         if let Some(address) = found {
@@ -403,7 +402,8 @@ impl Client {
         self.state().connections.get(address).filter(|one| !one.is_closed()).cloned()
     }
 
-    pub(crate) async fn connection_to(&self, address: &str) -> Result<Connection, ClientError> {
+    #[doc(hidden)]
+    pub async fn connection_to(&self, address: &str) -> Result<Connection, ClientError> {
         if let Some(connection) = self.connected(address) {
             return Ok(connection);
         }
@@ -621,7 +621,7 @@ impl From<&MetadataResponse> for Cluster {
 }
 
 /// Host and port as one text; an IPv6 address is put into brackets.
-pub(crate) fn join_address(host: &str, port: i32) -> String {
+pub fn join_address(host: &str, port: i32) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 

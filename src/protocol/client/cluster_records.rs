@@ -11,7 +11,7 @@ use super::produce::{Acks, Produced, decode_produced, encode_produce};
 
 /// The most batches that an idempotent producer may have in flight to a partition. A leader
 /// recognizes duplicates of only that many.
-pub(crate) const UNACKNOWLEDGED_MAX: usize = 5;
+pub const UNACKNOWLEDGED_MAX: usize = 5;
 
 /// Where a batch goes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -25,7 +25,8 @@ pub struct Target<'a> {
 }
 
 /// A batch whose Produce request is in flight.
-pub(crate) struct SentBatch {
+pub struct SentBatch {
+    /// The connection that the batch was sent on.
     pub connection: Connection,
     version: i16,
     acks: Acks,
@@ -58,7 +59,8 @@ impl Client {
 
     /// Sends one batch to its partition's leader without waiting for the response. `timeout_ms` is
     /// the time that the leader gets for replication.
-    pub(crate) async fn send_batch(
+    #[doc(hidden)]
+    pub async fn send_batch(
         &self,
         to: Target<'_>,
         batch: Bytes,
@@ -102,14 +104,16 @@ impl Client {
     }
 
     /// The client's timeout, as a Produce request carries it.
-    pub(crate) fn timeout_ms(&self) -> i32 {
+    #[doc(hidden)]
+    pub fn timeout_ms(&self) -> i32 {
         milliseconds(self.options().timeout)
     }
 }
 
 impl SentBatch {
     /// Waits for the leader's response. With [`Acks::None`] it returns at once.
-    pub(crate) async fn acknowledged(self) -> Result<Produced, ClientError> {
+    #[doc(hidden)]
+    pub async fn acknowledged(self) -> Result<Produced, ClientError> {
         let body = self.response.body().await?;
         match self.acks {
             Acks::None => Ok(Produced::UNKNOWN),
@@ -120,7 +124,8 @@ impl SentBatch {
 
 impl Connection {
     /// Sends one Fetch and waits for its response, in which single partitions may have errors.
-    pub(crate) async fn fetch(
+    #[doc(hidden)]
+    pub async fn fetch(
         &self,
         from: &[FetchFrom],
         limits: FetchLimits,

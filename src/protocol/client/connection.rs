@@ -45,13 +45,14 @@ const UNCOUNTED_BYTES_MAX: u32 = 64 << 10;
 
 /// Bytes of the answers that several connections receive at once. The others wait in their sockets.
 #[derive(Clone, Debug)]
-pub(crate) struct ReceiveBudget {
+pub struct ReceiveBudget {
     free: Arc<Semaphore>,
     bytes: u32,
 }
 
 impl ReceiveBudget {
-    pub(crate) fn new(bytes: usize) -> ReceiveBudget {
+    #[doc(hidden)]
+    pub fn new(bytes: usize) -> ReceiveBudget {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         ReceiveBudget { free: Arc::new(Semaphore::new(usize_of(u64::from(bytes)))), bytes }
     }
@@ -192,7 +193,8 @@ impl Connection {
     }
 
     /// Opens a secured connection that shares a receive budget with other connections.
-    pub(crate) async fn open_within(
+    #[doc(hidden)]
+    pub async fn open_within(
         address: &str,
         options: &ConnectionOptions,
         security: &Security,
@@ -256,7 +258,8 @@ impl Connection {
     }
 
     /// A connection to the broker of this process, which has the other end of the socket pair.
-    pub(crate) async fn over(
+    #[doc(hidden)]
+    pub async fn over(
         stream: std::os::unix::net::UnixStream,
         options: &ConnectionOptions,
         budget: ReceiveBudget,
@@ -309,7 +312,8 @@ impl Connection {
     }
 
     /// Whether it is open, has no clone, and no answer is due, not even one that nobody awaits.
-    pub(crate) fn is_unused(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_unused(&self) -> bool {
         // A session has a clone of its own.
         Arc::strong_count(&self.inner) == 1 + usize::from(self.session.is_some())
             && self.answers_due() == 0
@@ -387,7 +391,8 @@ impl Connection {
     }
 
     /// Sends a frame and waits for the body of its response.
-    pub(crate) async fn exchange(&self, request: Encoded) -> Result<BytesMut, ClientError> {
+    #[doc(hidden)]
+    pub async fn exchange(&self, request: Encoded) -> Result<BytesMut, ClientError> {
         self.send(request).await?.body().await
     }
 

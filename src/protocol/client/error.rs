@@ -156,7 +156,8 @@ impl ClientError {
     }
 
     /// Whether no token for a login could be had.
-    pub(crate) fn is_no_token(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_no_token(&self) -> bool {
         matches!(self, ClientError::Refused { what, .. } if what == NO_TOKEN)
     }
 

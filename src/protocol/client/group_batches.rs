@@ -21,14 +21,15 @@ use super::groups::{
 const GROUPS_FROM: i16 = 8;
 
 /// A group with what it has committed; `None` when there is no such group.
-pub(crate) type GroupOffsets = Option<(GroupDescription, Vec<Committed>)>;
+pub type GroupOffsets = Option<(GroupDescription, Vec<Committed>)>;
 
 type ByName<T> = HashMap<String, Result<T, ClientError>>;
 
 impl Client {
     /// Asks one broker for groups that it coordinates, once. Offsets that an open transaction is
     /// about to change are told as they are.
-    pub(crate) async fn try_group_offsets(
+    #[doc(hidden)]
+    pub async fn try_group_offsets(
         &self,
         broker: i32,
         groups: &[&str],

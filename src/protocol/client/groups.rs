@@ -94,7 +94,8 @@ impl GroupDescription {
         !self.members.is_empty()
     }
 
-    pub(crate) fn is_share(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_share(&self) -> bool {
         self.kind == share::SHARE
     }
 }
@@ -187,7 +188,8 @@ impl Client {
     }
 
     /// The groups of one broker, which is asked once.
-    pub(crate) async fn groups_at(&self, broker: i32) -> Result<Vec<GroupListing>, ClientError> {
+    #[doc(hidden)]
+    pub async fn groups_at(&self, broker: i32) -> Result<Vec<GroupListing>, ClientError> {
         let answer = self.broker(broker).await?.ask(&ListGroupsRequest::default()).await?;
         ClientError::check(answer.error_code, || format!("list groups of {broker}"))?;
         let listed = answer.groups.iter().map(|one| GroupListing {

@@ -35,7 +35,8 @@ pub enum Asker {
 
 impl Asker {
     /// The asker that sees the same offsets as a fetch with this isolation level.
-    pub(crate) fn of(isolation: Isolation) -> Asker {
+    #[doc(hidden)]
+    pub fn of(isolation: Isolation) -> Asker {
         match isolation {
             Isolation::ReadUncommitted => Asker::Consumer,
             Isolation::ReadCommitted => Asker::Committed,
@@ -77,7 +78,8 @@ impl Client {
 
     /// Looks up offsets once, without retrying transient errors. If one of several brokers can't be
     /// reached, only its partitions get an error.
-    pub(crate) async fn try_lookup_offsets(
+    #[doc(hidden)]
+    pub async fn try_lookup_offsets(
         &self,
         wanted: &[TopicPartition],
         target: i64,
@@ -122,7 +124,8 @@ impl Client {
     /// Waits until every broker shows a new topic with at least so many partitions, and their
     /// leaders serve them. The controller answers before the brokers have heard of it. Gives up
     /// without an error, since the topic exists all the same.
-    pub(crate) async fn await_topic(&self, topic: &str, partitions: i32) {
+    #[doc(hidden)]
+    pub async fn await_topic(&self, topic: &str, partitions: i32) {
         let shown = move || async move {
             let mut wanted = Vec::new();
             for broker in self.metadata(Some(&[])).await?.brokers {
@@ -153,7 +156,7 @@ impl Client {
 }
 
 /// One request to one broker.
-pub(crate) async fn lookup_at(
+pub async fn lookup_at(
     connection: &Connection,
     wanted: &[TopicPartition],
     target: i64,

@@ -57,26 +57,33 @@ mod resources;
 
 mod nodes;
 
-pub(crate) mod placement;
+#[doc(hidden)]
+pub mod placement;
 
 mod reassignment;
 
 pub mod member;
 
-pub(crate) mod share;
+#[doc(hidden)]
+pub mod share;
 
 mod peer;
 
 mod controllers;
 
-pub(crate) use aborted::Aborted;
-pub(crate) use batches::{Batches, last_offset};
+#[doc(hidden)]
+pub use aborted::Aborted;
+#[doc(hidden)]
+pub use batches::{Batches, last_offset};
 pub use cluster::{Broker, Client, ClientOptions, Cluster, Partition, Topic};
-pub(crate) use cluster::{Connect, join_address};
+#[doc(hidden)]
+pub use cluster::{Connect, join_address};
 pub use cluster_admin::{ConfigEntry, FoundOffset, NewTopic, ProducerIdentity, timestamp};
 pub use cluster_records::Target;
-pub(crate) use cluster_records::{SentBatch, UNACKNOWLEDGED_MAX};
-pub(crate) use connection::ReceiveBudget;
+#[doc(hidden)]
+pub use cluster_records::{SentBatch, UNACKNOWLEDGED_MAX};
+#[doc(hidden)]
+pub use connection::ReceiveBudget;
 pub use connection::{Answering, Connection, ConnectionOptions, Encoded};
 #[doc(hidden)]
 pub use controllers::{
@@ -87,16 +94,19 @@ pub use error::ClientError;
 pub use fetch::{
     AbortedTransaction, FetchFrom, FetchLimits, Fetched, Isolation, decode_fetched, encode_fetch,
 };
-pub(crate) use group_batches::GroupOffsets;
+#[doc(hidden)]
+pub use group_batches::GroupOffsets;
 pub use groups::{Committed, GroupDescription, GroupListing, GroupMember, TopicPartition};
 pub use keys::{key_hash, partition_of_key};
-pub(crate) use lookup::lookup_at;
+#[doc(hidden)]
+pub use lookup::lookup_at;
 pub use lookup::{Asker, Lookup};
 pub use nodes::{ClusterDescription, Feature, LogDirectory, Node, features};
 #[doc(hidden)]
 pub use peer::Peer;
 pub use produce::{Acks, Produced, decode_produced, encode_produce};
-pub(crate) use reassignment::Election;
+#[doc(hidden)]
+pub use reassignment::Election;
 pub use resources::{Alteration, Resource, Setting};
 pub use security::Security;
 pub use transactions::{OpenTransaction, TransactionDescription};

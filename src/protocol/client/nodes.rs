@@ -148,7 +148,7 @@ pub async fn features(connection: &Connection) -> Result<Vec<Feature>, ClientErr
         return Err(ClientError::Unsupported { address, api });
     }
     let request = ApiVersionsRequest::default()
-        .with_client_software_name(text(env!("CARGO_PKG_NAME")))
+        .with_client_software_name(text(crate::wire::SOFTWARE_NAME))
         .with_client_software_version(text(env!("CARGO_PKG_VERSION")));
     let answer = connection.call_with(header, &request).await?;
     ClientError::check(answer.error_code, || "ask for features".to_owned())?;

@@ -39,9 +39,8 @@ pub type Reassignment = (Vec<i32>, Vec<i32>);
 
 impl Client {
     /// All partitions that the user may describe.
-    pub(crate) async fn assignments(
-        &self,
-    ) -> Result<BTreeMap<TopicPartition, Assignment>, ClientError> {
+    #[doc(hidden)]
+    pub async fn assignments(&self) -> Result<BTreeMap<TopicPartition, Assignment>, ClientError> {
         let attempt = move || async move {
             let connection = self.any_connection().await?;
             match connection.speaks(api::DESCRIBE_TOPIC_PARTITIONS) {
@@ -68,7 +67,8 @@ impl Client {
     }
 
     /// The reassignments that are under way.
-    pub(crate) async fn reassignments(
+    #[doc(hidden)]
+    pub async fn reassignments(
         &self,
     ) -> Result<BTreeMap<TopicPartition, Reassignment>, ClientError> {
         let request = ListPartitionReassignmentsRequest::default().with_topics(None);
@@ -87,12 +87,14 @@ impl Client {
 
     /// The leader of the controllers' quorum; `None` in a cluster without KRaft. In one with it,
     /// what a broker calls the controller is only a broker that forwards.
-    pub(crate) async fn active_controller(&self) -> Result<Option<i32>, ClientError> {
+    #[doc(hidden)]
+    pub async fn active_controller(&self) -> Result<Option<i32>, ClientError> {
         Ok(self.quorum().await?.map(|it| it.leader.0))
     }
 
     /// The voters and observers of the metadata log; `None` in a cluster without KRaft.
-    pub(crate) async fn quorum(&self) -> Result<Option<DescribedQuorum>, ClientError> {
+    #[doc(hidden)]
+    pub async fn quorum(&self) -> Result<Option<DescribedQuorum>, ClientError> {
         let what = || "describe the quorum".to_owned();
         let attempt = move || async move {
             let connection = self.unshared().await?;
@@ -113,7 +115,8 @@ impl Client {
     }
 
     /// Some settings of many topics, by topic and name. Topics that refuse are left out.
-    pub(crate) async fn settings_of_topics(
+    #[doc(hidden)]
+    pub async fn settings_of_topics(
         &self,
         topics: &[&str],
         names: &[&str],

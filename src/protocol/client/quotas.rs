@@ -13,7 +13,8 @@ use crate::format::kraft_users::QuotaEntity;
 
 impl Client {
     /// All quotas, by entity and name.
-    pub(crate) async fn quotas(
+    #[doc(hidden)]
+    pub async fn quotas(
         &self,
     ) -> Result<BTreeMap<QuotaEntity, BTreeMap<String, f64>>, ClientError> {
         let request = DescribeClientQuotasRequest::default();
@@ -33,7 +34,8 @@ impl Client {
     }
 
     /// Sets quotas of one entity, and removes those without a value; with `only_check` none at all.
-    pub(crate) async fn alter_quotas(
+    #[doc(hidden)]
+    pub async fn alter_quotas(
         &self,
         entity: &QuotaEntity,
         changes: &BTreeMap<String, Option<f64>>,

@@ -32,7 +32,8 @@ pub enum Election {
 impl Client {
     /// Begins reassignments, and cancels those without replicas. The partitions of a topic follow
     /// each other.
-    pub(crate) async fn reassign(
+    #[doc(hidden)]
+    pub async fn reassign(
         &self,
         wanted: &[(TopicPartition, Option<Vec<i32>>)],
     ) -> Result<(), ClientError> {
@@ -67,7 +68,8 @@ impl Client {
     }
 
     /// Asks for elections, and returns the refusals. The partitions of a topic follow each other.
-    pub(crate) async fn elect(
+    #[doc(hidden)]
+    pub async fn elect(
         &self,
         kind: Election,
         all: &[TopicPartition],
@@ -100,7 +102,8 @@ impl Client {
     }
 
     /// Removes a broker's registration, whether it runs or not.
-    pub(crate) async fn unregister(&self, id: i32) -> Result<(), ClientError> {
+    #[doc(hidden)]
+    pub async fn unregister(&self, id: i32) -> Result<(), ClientError> {
         // A broker that forwards its own removal may stop before it has answered.
         let other = self.metadata(Some(&[])).await?.brokers.into_iter().find(|it| it.id != id);
         let connection = match self.broker(other.map_or(id, |it| it.id)).await {

@@ -48,23 +48,21 @@ impl Security {
     }
 
     /// The stores, which all clones share.
-    pub(crate) fn tls(&self) -> Option<Arc<ClientTls>> {
+    #[doc(hidden)]
+    pub fn tls(&self) -> Option<Arc<ClientTls>> {
         self.tls.clone()
     }
 
     /// Returns these TLS settings with a login by SCRAM, or by PLAIN if `scram` is `None`.
-    pub(crate) fn with_password(
-        &self,
-        scram: Option<Scram>,
-        user: String,
-        password: String,
-    ) -> Security {
+    #[doc(hidden)]
+    pub fn with_password(&self, scram: Option<Scram>, user: String, password: String) -> Security {
         let sasl = Some(Arc::new(Credentials::Password { scram, user, password }));
         Security { tls: self.tls.clone(), sasl }
     }
 
     /// Returns these TLS settings with a login by a token that was obtained elsewhere.
-    pub(crate) fn with_token(&self, token: String) -> Security {
+    #[doc(hidden)]
+    pub fn with_token(&self, token: String) -> Security {
         Security { tls: self.tls.clone(), sasl: Some(Arc::new(Credentials::GivenToken(token))) }
     }
 }

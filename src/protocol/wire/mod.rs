@@ -39,9 +39,12 @@ pub mod control;
 
 pub mod cluster;
 
-pub(crate) mod share_client;
+pub mod share_client;
 
 pub mod admin;
 mod group_answers;
 
 pub use kafka_protocol::protocol::StrBytes;
+
+/// What this program calls itself in requests to other nodes.
+pub const SOFTWARE_NAME: &str = "uringlog";

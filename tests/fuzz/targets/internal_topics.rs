@@ -7,6 +7,7 @@ use std::fs;
 use bytes::Bytes;
 use uringlog::broker::control::metadata_log::{Replay, State};
 use uringlog::broker::metadata::image::Image;
+use uringlog::coordinator::share::merge;
 use uringlog::coordinator::transactions::Record;
 use uringlog::format::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 use uringlog::format::batch::{Codec, HEADER_BYTES};
@@ -155,7 +156,8 @@ fn share_update() -> Sample {
         let Ok(Some((_, ShareRecord::Update { epoch, mut change }))) = decoded else {
             return false;
         };
-        change.merge(&change.clone());
+        let repeated = change.clone();
+        merge(&mut change, &repeated);
         ShareRecord::Update { epoch, change }.encode_value().is_some()
     })
 }

@@ -10,6 +10,7 @@ use crate::broker::authorization::decide::{Resource, Rights};
 use crate::broker::metadata::image::Topic;
 use crate::broker::state::BrokerShard;
 use crate::format::acl::Operation;
+use crate::logger;
 use crate::net::ConnectionInfo;
 use crate::wire::control::NO_AUTHORIZED_OPERATIONS;
 use crate::wire::error::ErrorCode;
@@ -131,7 +132,7 @@ impl<'a> Caller<'a> {
 
     /// Logs that it has changed an ACL or a user.
     pub fn log_change(self, verb: &str, what: &impl Display) {
-        tracing::info!(
+        logger::info!(
             target: TARGET,
             "Principal = {} from host = {} {verb} {}",
             audit::escaped(&self.connection.principal()),
@@ -162,13 +163,13 @@ impl<'a> Caller<'a> {
                     if tracing::enabled!(target: TARGET, Level::DEBUG)
                         || denials.admit(denial, self.broker.uptime_ms())
                     {
-                        tracing::info!(target: TARGET, "{}", line());
+                        logger::info!(target: TARGET, "{}", line());
                     }
                 }
                 (true, Purpose::Requirement | Purpose::Alternative) => {
-                    tracing::debug!(target: TARGET, "{}", line());
+                    logger::debug!(target: TARGET, "{}", line());
                 }
-                _ => tracing::trace!(target: TARGET, "{}", line()),
+                _ => logger::trace!(target: TARGET, "{}", line()),
             }
             is_allowed
         })

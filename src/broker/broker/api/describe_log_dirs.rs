@@ -17,7 +17,7 @@ use crate::broker::api::{text, topic_name};
 use crate::broker::metadata::image::Topic;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::Location;
-use crate::disk::fs;
+use crate::internals::fs;
 use crate::shard::Partition;
 use crate::wire::StrBytes;
 use crate::wire::error::ErrorCode;

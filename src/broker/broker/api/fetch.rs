@@ -55,6 +55,7 @@ use self::quiet::{Found, Seen};
 use crate::broker::api::caller::Caller;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::UNRESPONSIVE;
+use crate::internals::EngineInternals;
 use crate::net::{Answer, AnswerPart, ConnectionInfo};
 use crate::wire::fetch::{FetchRequest, Records};
 use crate::wire::frame::RequestHeader;
@@ -114,7 +115,7 @@ pub async fn answer(
         room = room_to_wait;
     } else if waits {
         drop((round, room));
-        broker.engine.core.stats.memory_polls.add(1);
+        broker.engine.core().stats.memory_polls.add(1);
         sleep_until(deadline.min(Instant::now() + POLL_PAUSE)).await;
         room = broker.fetch_memory.room_to_read(counted).await;
         (round, waits) = (Round::of(&asker, caller, &request), false);

@@ -33,6 +33,7 @@ use crate::broker::state::routing::Location;
 use crate::broker::tiering::tiering_of;
 use crate::config::Tiering;
 use crate::format::acl::Operation;
+use crate::internals::PartitionInternals;
 use crate::shard::{FoundRecord, Partition, ReadError, runtime};
 use crate::tiered::reader::RemoteReader;
 use crate::units::{LeaderEpoch, Offset, Timestamp};
@@ -237,8 +238,8 @@ async fn look(
     target: Target,
 ) -> Result<Lookup, ErrorCode> {
     let (log_start, local_start) =
-        (partition.cursors().log_start, partition.cell.log().local_start());
-    let uploaded_end = partition.cell.log().catalog().map(|it| it.end);
+        (partition.cursors().log_start, partition.cell().log().local_start());
+    let uploaded_end = partition.cell().log().catalog().map(|it| it.end);
     let at = |offset| (Timestamp::NONE, offset, partition.epoch_of(offset));
     let found = match target {
         Target::Latest => {
@@ -274,7 +275,7 @@ async fn search(
         errors::of_read(&error)
     })?;
     let least = time.or(local.map(|it| it.0)).unwrap_or(Timestamp::NONE);
-    if !partition.cell.log().may_have_remote_time(least) {
+    if !partition.cell().log().may_have_remote_time(least) {
         return Ok(Lookup::Done(local));
     }
     let tier = broker.shared.tier.clone().ok_or(ErrorCode::KafkaStorageError)?;

@@ -8,6 +8,7 @@ use crate::broker::authorization::decide::{Resource, Rights, Rule};
 use crate::broker::metadata::acls::Acls;
 use crate::config::AuthorizerConfig;
 use crate::format::acl::Operation;
+use crate::logger;
 
 /// The logger's name as `tracing` has it.
 pub const TARGET: &str = "kafka::authorizer::logger";
@@ -36,7 +37,7 @@ impl Denials {
             self.second = now_ms / 1000;
             self.logged.clear();
             if let count @ 1.. = std::mem::take(&mut self.left_out) {
-                tracing::info!(target: TARGET, "{count} more denials were left out");
+                logger::info!(target: TARGET, "{count} more denials were left out");
             }
         }
         let is_logged = self.logged.len() < DENIALS_PER_SECOND_MAX && self.logged.insert(denial);
@@ -49,13 +50,13 @@ impl Denials {
 /// otherwise.
 pub fn announce(config: Option<&AuthorizerConfig>, acls: &Acls) {
     match (config, acls.count()) {
-        (None, count @ 1..) => tracing::warn!(
+        (None, count @ 1..) => logger::warn!(
             "the directory's ACLs ({count}) are not enforced, and every client may do anything: \
              set authorizer.class.name={}",
             AuthorizerConfig::CLASS
         ),
         (Some(config), 0) if config.super_users.is_empty() && !config.allows_without_acl => {
-            tracing::warn!("every client is denied, and none can create an ACL: set super.users");
+            logger::warn!("every client is denied, and none can create an ACL: set super.users");
         }
         _ => {}
     }

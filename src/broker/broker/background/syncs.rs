@@ -7,6 +7,7 @@ use std::time::Duration;
 use crate::broker::files::recovery_checkpoints::is_kept;
 use crate::broker::state::BrokerShard;
 use crate::format::durable_points::Frame;
+use crate::internals::EngineInternals;
 use crate::log::Logs;
 use crate::shard::{now, runtime};
 
@@ -14,7 +15,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// The shard's task; ends with its engine.
 pub async fn run(broker: Rc<BrokerShard>) {
-    let (Some(policy), core) = (broker.shared.config.sync, &broker.engine.core) else { return };
+    let (Some(policy), core) = (broker.shared.config.sync, broker.engine.core()) else { return };
     broker.served().await;
     runtime::spawn(record(broker.clone()));
     let mut counted = 0;
@@ -40,7 +41,7 @@ pub async fn run(broker: Rc<BrokerShard>) {
 
 /// A task of its own: the file's sync may take seconds, and held producers wait for the next look.
 async fn record(broker: Rc<BrokerShard>) {
-    let core = &broker.engine.core;
+    let core = broker.engine.core();
     while !core.is_stopped() {
         write_checkpoints(&broker, core.in_turn(Logs::take_checkpoints)).await;
         tokio::time::sleep(LOOK_EVERY).await;

@@ -18,7 +18,8 @@ use crate::broker::state::Shared;
 use crate::broker::state::commands::ShardCommand;
 use crate::broker::state::peers::Message;
 use crate::config::TopicConfigs;
-use crate::disk::fs;
+use crate::internals::fs;
+use crate::logger;
 use crate::shard::Mailbox;
 use crate::units::{ByteCount, u64_of};
 
@@ -55,7 +56,7 @@ impl BackgroundTasks {
         let (stop, stopped) = mpsc::channel();
         match std::thread::Builder::new().name(name.to_owned()).spawn(move || run(stopped)) {
             Ok(thread) => self.threads.push(thread),
-            Err(error) => tracing::warn!("there is no thread for the {name}: {error}"),
+            Err(error) => logger::warn!("there is no thread for the {name}: {error}"),
         }
         self.stops.push(stop);
     }
@@ -139,7 +140,7 @@ impl Worker {
     /// Does what is due, so long after the start. A failure is said and tried again the next time.
     fn look(&mut self, uptime_ms: u64) {
         if let Err(error) = self.sweep_deleted(uptime_ms) {
-            tracing::warn!("removing deleted partitions: {error}");
+            logger::warn!("removing deleted partitions: {error}");
         }
         self.hold_reserve();
         if uptime_ms - self.checkpointed_ms < self.checkpoint_ms {
@@ -153,7 +154,7 @@ impl Worker {
             Rewrite::IfChanged
         };
         if let Some(Err(error)) = checkpoint_files::update(&self.shared, &self.shards, rewrite) {
-            tracing::warn!("writing checkpoints: {error}");
+            logger::warn!("writing checkpoints: {error}");
         }
     }
 
@@ -165,7 +166,7 @@ impl Worker {
             Ok(covered) if covered == self.covered => {}
             Ok(covered) => self.limit_unwritten(covered),
             Err(error) => {
-                tracing::info!("no space is held in reserve for a full disk: {error}");
+                logger::info!("no space is held in reserve for a full disk: {error}");
                 self.holds_reserve = false;
                 self.limit_unwritten(ByteCount(0));
             }
@@ -199,7 +200,7 @@ impl Worker {
             }
             log_dir.root.remove_deleted(&name)?;
             log_dir.reserve.take_back();
-            tracing::info!("{name} is removed");
+            logger::info!("{name} is removed");
         }
         Ok(())
     }

@@ -11,7 +11,9 @@ use crate::broker::background::checkpoint_files;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::commands::ShardCommand;
 use crate::format::journal::PartitionName;
-use crate::shard::{Mailbox, RecordCut};
+use crate::internals::EngineInternals;
+use crate::internals::RecordCut;
+use crate::shard::Mailbox;
 
 /// One shard's writes of the checkpoint files. An election cuts many partitions at once, and all
 /// that wait meanwhile share the next write.
@@ -37,7 +39,7 @@ pub fn record(broker: &Rc<BrokerShard>, shards: Vec<Mailbox<ShardCommand>>) {
             }
         })
     });
-    broker.engine.core.truncations.record.get_or_init(|| record);
+    broker.engine.core().truncations.record.get_or_init(|| record);
 }
 
 /// After the points that this shard has handed in before the cut.

@@ -19,6 +19,7 @@ use crate::broker::metadata::registration::Role;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::commands::ShardCommand;
 use crate::broker::state::peers::Message;
+use crate::internals::EngineInternals;
 use crate::log::LogState;
 use crate::shard::{Mailbox, runtime};
 use crate::units::{Offset, Position};
@@ -187,18 +188,18 @@ pub fn send(
 
 /// Whether no swap is under way.
 fn hold_names(broker: &BrokerShard) -> bool {
-    broker.engine.core.cells().iter().filter(|cell| !cell.log_mut().hold_names()).count() == 0
+    broker.engine.core().cells().iter().filter(|cell| !cell.log_mut().hold_names()).count() == 0
 }
 
 /// Whether all were held.
 fn release_names(broker: &BrokerShard) -> bool {
-    broker.engine.core.cells().iter().filter(|cell| !cell.log_mut().release_names()).count() == 0
+    broker.engine.core().cells().iter().filter(|cell| !cell.log_mut().release_names()).count() == 0
 }
 
 /// This is the work during the pause, so it takes nothing that grows with a log.
 fn open_marks(broker: &BrokerShard) -> Vec<Mark> {
     let mut marks = Vec::new();
-    for cell in broker.engine.core.cells() {
+    for cell in broker.engine.core().cells() {
         let log = cell.log();
         let (cursors, (segment, position)) = (log.cursors(), log.watermark_position());
         let offline = match log.state() {
@@ -260,7 +261,7 @@ fn unwritten(
     let (mut all, mut bytes) = (Vec::new(), 0);
     for (number, end) in ends {
         let own = match number {
-            Some(number) => broker.engine.core.cell(*number)?.log().unwritten_before(*end)?,
+            Some(number) => broker.engine.core().cell(*number)?.log().unwritten_before(*end)?,
             None => Vec::new(),
         };
         bytes += own.len();

@@ -24,6 +24,7 @@ use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use tokio::sync::oneshot;
 
 use crate::broker::state::commands::ShardCommand;
+use crate::logger;
 use crate::shard::{Mailbox, runtime};
 
 /// How soon a socket that is taken, or a connection that finds no descriptor, is tried again.
@@ -94,11 +95,11 @@ impl Sessions {
             let _ = sched_setaffinity(None, cores);
         }
         if let Err(error) = session::run(socket, &self.root, &self.shards) {
-            tracing::info!("a backup has given up: {error}");
+            logger::info!("a backup has given up: {error}");
         }
     }
 }
 
 fn warn(error: &impl std::fmt::Display) {
-    tracing::warn!("`uringlog backup` cannot reach this server for now: {error}");
+    logger::warn!("`uringlog backup` cannot reach this server for now: {error}");
 }

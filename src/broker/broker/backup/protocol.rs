@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::disk::fs;
+use crate::internals::fs;
 
 /// The command is still opening files.
 pub const OPENING: u8 = b'.';
@@ -57,13 +57,16 @@ pub enum Message {
 pub struct PartitionPoint {
     /// The name of its folder.
     pub folder: String,
+    /// The id of the partition's topic.
     pub topic_id: [u8; 16],
     /// Why it is offline. Its offsets say nothing then.
     pub offline: Option<String>,
+    /// The first readable offset.
     pub log_start: u64,
     /// The first offset on the disk; 0 from an earlier release.
     #[serde(default)]
     pub local_start: u64,
+    /// The first offset that consumers may not read.
     pub high_watermark: u64,
     /// 0 from an earlier release.
     #[serde(default)]
@@ -74,6 +77,7 @@ pub struct PartitionPoint {
     pub position: u64,
     /// So many bytes before that position are not in the file yet.
     pub unwritten: usize,
+    /// The first offset that compaction has not gone over, if it has run.
     pub first_dirty: Option<u64>,
     /// Whether gaps between its offsets are normal.
     pub is_compacted: bool,

@@ -11,8 +11,8 @@ use super::hold::{self, Hold, HoldError};
 use super::metadata;
 use super::protocol::{Message, OPENED, PartitionPoint, SILENCE_MAX};
 use crate::broker::state::commands::ShardCommand;
-use crate::disk::fs;
-use crate::ring::peer_of;
+use crate::internals::fs;
+use crate::internals::peer_of;
 use crate::shard::Mailbox;
 
 /// How long a command may take to open its files.

@@ -7,8 +7,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::{Bytes, BytesMut};
 
+use crate::internals::EngineInternals;
+use crate::internals::LentSlice;
 use crate::net::AnswerPart;
-use crate::shard::{Engine, LentSlice};
+use crate::shard::Engine;
 use crate::tiered::slice::RemoteSlice;
 use crate::units::ByteCount;
 

@@ -12,6 +12,7 @@ use crate::broker::metadata::image::Image;
 use crate::client::{ControllerClient, Controllers};
 use crate::config::{ClusterConfig, ServerConfig};
 use crate::format::kraft::BrokerRegistration;
+use crate::logger;
 use crate::replica::admission::{
     Applicant, BrokerFacts, ClusterFacts, DirectoryFacts, NotAdmitted,
 };
@@ -32,7 +33,7 @@ pub(super) struct Reasons(Vec<String>);
 impl Reasons {
     pub fn say(&mut self, reason: &str) {
         if self.0.len() < REASONS_MAX && !self.0.iter().any(|it| it == reason) {
-            tracing::warn!("waiting to join the cluster: {reason}");
+            logger::warn!("waiting to join the cluster: {reason}");
             self.0.push(reason.to_owned());
         }
     }

@@ -12,6 +12,7 @@ use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::state::Shared;
 use crate::client::ControllerClient;
 use crate::format::properties::DirectoryId;
+use crate::logger;
 use crate::replica::assignment::{
     Assignments, Directory, Health, Leader, Replica, ReplicaId, withdraw,
 };
@@ -85,7 +86,7 @@ impl<'a> Assigner<'a> {
         let leaderless = replicas.iter().filter(|it| it.leader == Leader::None).filter(is_missed);
         let leaderless = BTreeSet::from_iter(leaderless.map(|it| it.id));
         if let Some(names) = name_new(image, &leaderless, &self.leaderless) {
-            tracing::error!(
+            logger::error!(
                 "no leader for {names}: the replica here has failed, and no other is known to be \
                  complete; see Healing in docs/cluster-operations.md"
             );
@@ -132,7 +133,7 @@ impl<'a> Assigner<'a> {
         if let (false, Some(reason)) =
             (std::mem::replace(&mut self.is_failing, failure.is_some()), failure)
         {
-            tracing::warn!("replicas can't be given up or taken back yet: {reason}");
+            logger::warn!("replicas can't be given up or taken back yet: {reason}");
         }
     }
 }

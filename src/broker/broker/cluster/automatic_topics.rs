@@ -11,6 +11,7 @@ use crate::broker::coordinators::Kind;
 use crate::broker::state::BrokerShard;
 use crate::config::ClusterConfig;
 use crate::format::names::TopicName;
+use crate::logger;
 use crate::shard::runtime;
 use crate::wire::cluster::{CreateTopics, CreatedTopic, OnBehalf, WantedTopic};
 use crate::wire::error::ErrorCode;
@@ -99,7 +100,7 @@ async fn create_for(broker: &BrokerShard, kind: Kind) -> Result<(), String> {
         return first_failure(&answer);
     };
     if said.insert(name.clone()) {
-        tracing::warn!(
+        logger::warn!(
             "{name} can't be created, so its clients find no coordinator: start {factor} brokers \
              or lower {setting}. The controller says: {message}"
         );

@@ -6,6 +6,7 @@ use crate::broker::cluster::agent::Agent;
 use crate::broker::metadata::image::Image;
 use crate::broker::metadata::registration::Registration;
 use crate::format::properties::DirectoryId;
+use crate::logger;
 use crate::replica::assignment::{Health, ReplicaId};
 use crate::replica::eligibility::{Effect, Peer, effect};
 use crate::units::BrokerId;
@@ -32,11 +33,11 @@ impl Eligibility {
         agent.update(|it| it.lifecycle.want_new_registration(matches!(found, Some((_, None)))));
         match found.as_ref().filter(|_| found != self.logged) {
             None => {}
-            Some((blocked, None)) => tracing::warn!(
+            Some((blocked, None)) => logger::warn!(
                 "the faulty replica of {blocked} keeps its last leader from being elected, so this \
                  broker lets its session end and registers anew; its leaderships move then"
             ),
-            Some((blocked, Some(endangered))) => tracing::warn!(
+            Some((blocked, Some(endangered))) => logger::warn!(
                 "the faulty replica of {blocked} keeps its last leader from being elected; this \
                  broker registers anew to end that once {endangered} has another replica in sync. \
                  Start that partition's other brokers if they are down"

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::broker::state::BrokerShard;
 use crate::broker::state::commands::ShardCommand;
+use crate::logger;
 use crate::shard::{Mailbox, runtime};
 
 /// How long a stop waits for the followers. One that has died stays in the ISRs for longer.
@@ -30,7 +31,7 @@ pub fn prepare(shards: &[Mailbox<ShardCommand>]) {
         }
     };
     if !(is_paused && on_all(shards, deadline, catch_up)) {
-        tracing::warn!(
+        logger::warn!(
             "stopping although followers have not caught up within {} s: the next leaders may lack \
              records that were acknowledged with acks=1, and producers without idempotence may \
              store some twice",

@@ -14,7 +14,10 @@ use crate::broker::control::{replicas, roles};
 use crate::broker::metadata::image::Topic;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::openings::{Id, Pending};
+use crate::internals::EngineInternals;
+use crate::internals::PartitionInternals;
 use crate::log::LogState;
+use crate::logger;
 use crate::replica::assignment::{Health, Leader, Replica};
 use crate::replica::healing::{Condition, Healing, Timing, Transition};
 use crate::shard::Partition;
@@ -128,7 +131,7 @@ impl Healer {
             roles::update(&broker, [id]);
             broker.replicas.count_healed();
             let name = broker.partition_name(id);
-            tracing::warn!("replica {name} is online again");
+            logger::warn!("replica {name} is online again");
         }
     }
 
@@ -144,14 +147,14 @@ impl Healer {
         let name = broker.partition_name(id);
         let (cause, remedy) = fault.describe();
         if !roles::set_failure(&broker, id, Some(cause.clone())) {
-            tracing::error!("replica {name} leaves the ISR: {cause}; {remedy}");
+            logger::error!("replica {name} leaves the ISR: {cause}; {remedy}");
         }
         match fault {
             // A cut needs space.
             Fault::Damaged(_) if partition.state() != LogState::Serving => {}
             Fault::Damaged(offset) if self.begin_cut(replica) => {
                 if let Err(error) = partition.heal().await {
-                    tracing::warn!("replica {name} can't be cut at offset {offset} yet: {error}");
+                    logger::warn!("replica {name} can't be cut at offset {offset} yet: {error}");
                 }
             }
             Fault::Offline(_) if self.begin_cut(replica) => {
@@ -188,7 +191,7 @@ impl Healer {
 
     fn is_stopping(&self) -> bool {
         self.broker.shared.is_stopping.load(Ordering::Relaxed)
-            || self.broker.engine.core.is_stopped()
+            || self.broker.engine.core().is_stopped()
     }
 }
 

@@ -11,7 +11,8 @@ use rustix::fs::{Timespec, Timestamps, UTIME_NOW, futimens, major, minor};
 
 use crate::broker::cluster::agent::Agent;
 use crate::broker::state::Shared;
-use crate::disk::fs::{self, File};
+use crate::internals::fs::{self, File};
+use crate::logger;
 use crate::replica::hung_disk::{CHECK_EVERY_MS, Detector, Sample};
 
 /// Positions in a block device's `stat` file. Flushes are counted since Linux 5.5.
@@ -97,12 +98,12 @@ impl<'a> DiskWatch<'a> {
 fn log_change(directory: &Path, is_hung: bool) {
     let directory = directory.display();
     match is_hung {
-        true => tracing::error!(
+        true => logger::error!(
             "the disk of {directory} hangs: a write or sync has had no answer for longer than \
              broker.session.timeout.ms. Until it answers, this broker gives up its leaderships and \
              leaves the ISRs, except where it has the last in-sync replica; check the disk"
         ),
-        false => tracing::warn!("the disk of {directory} answers again; its replicas come back"),
+        false => logger::warn!("the disk of {directory} answers again; its replicas come back"),
     }
 }
 

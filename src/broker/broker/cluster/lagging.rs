@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::broker::state::BrokerShard;
 use crate::broker::state::leadership::CLOCK_STEP_MS_MAX;
+use crate::logger;
 use crate::replica::leader::LagTimer;
 
 /// The shard's task. It also reads the leaders' clock often enough to keep that running.
@@ -28,7 +29,7 @@ fn shrink(broker: &BrokerShard) {
         0 => String::new(),
         more => format!(" and {more} more"),
     };
-    tracing::warn!(
+    logger::warn!(
         "a follower of {name}{more} has not caught up within replica.lag.time.max.ms, and is to \
          leave the ISR"
     );

@@ -15,6 +15,7 @@ use crate::broker::files::member::Candidate;
 use crate::broker::metadata::registration::Role;
 use crate::format::clean_shutdown::EPOCH_NONE;
 use crate::format::names::{DirectoryState, PartitionDirectory, TopicName};
+use crate::logger;
 use crate::replica::admission::{DirectoryKind, NotAdmitted};
 use crate::replica::lineage::{Followed, LastBatch};
 use crate::units::BrokerId;
@@ -67,7 +68,7 @@ impl Comparison<'_> {
             marks.old_copy = &marks.old_copy & &self.partitions(&folders);
         }
         if let count @ 1.. = marks.old_copy.len() {
-            tracing::warn!(
+            logger::warn!(
                 "the data directory is an old copy, and may lack acknowledged records of {count} \
                  partition(s); each stays offline here until it has caught up with another broker"
             );
@@ -78,7 +79,7 @@ impl Comparison<'_> {
     /// An unreadable file may have had any mark. Marks that are wrong clear by themselves.
     fn stored(&self, folders: &[PartitionKey]) -> Marks {
         Marks::read(self.root).unwrap_or_else(|error| {
-            tracing::warn!("{error}; the directory counts as an old copy");
+            logger::warn!("{error}; the directory counts as an old copy");
             let old_copy = self.partitions(folders);
             Marks { controller_log: ControllerLog::Other, old_copy, runs: Vec::new() }
         })
@@ -87,7 +88,7 @@ impl Comparison<'_> {
     /// The refusal that follows matters more than a failure here.
     fn keep(&self, marks: Marks) {
         if let Err(error) = MarkFile::new(self.root, marks).save() {
-            tracing::warn!("the reason for this refusal can't be saved: {error}");
+            logger::warn!("the reason for this refusal can't be saved: {error}");
         }
     }
 

@@ -36,6 +36,7 @@ use crate::broker::state::membership::Membership;
 use crate::client::Controllers;
 use crate::config::{ClusterConfig, ServerConfig};
 use crate::format::clean_shutdown::EPOCH_NONE;
+use crate::logger;
 use crate::replica::admission::NotAdmitted;
 use crate::replica::lifecycle::State;
 use crate::shard::{Inbox, Mailbox, now};
@@ -322,7 +323,7 @@ async fn follow(agent: &Agent, observer: Observer, attached: oneshot::Receiver<A
             let membership = agent.membership.clone();
             membership.marks.note_controller_log(ControllerLog::Other);
             if let Ok(Err(error)) = tasks::spawn_blocking(move || membership.marks.save()).await {
-                tracing::warn!("the reason for this stop can't be saved: {error}");
+                logger::warn!("the reason for this stop can't be saved: {error}");
             }
         }
         agent.fail(ClusterFault::Controllers(error.to_string()));

@@ -33,6 +33,7 @@ use crate::config::{MetadataLogConfig, ServerConfig};
 use crate::format::kraft_snapshot::{Snapshot, SnapshotId};
 use crate::format::names::CLUSTER_METADATA;
 use crate::format::properties::DirectoryId;
+use crate::logger;
 use crate::replica::lineage::LastBatch;
 use crate::replica::observer::{self as pure, Action, Fault, Settings, Trouble};
 use crate::tasks;
@@ -255,7 +256,7 @@ impl Observer {
             store.snapshot_if_due(&self.applier);
         }
         if !std::mem::take(&mut self.said).is_empty() {
-            tracing::info!("the metadata is up to date again, at offset {}", published.end);
+            logger::info!("the metadata is up to date again, at offset {}", published.end);
         }
         (self.caught_up_at, self.failure) = (Instant::now(), None);
         Some(published)
@@ -295,7 +296,7 @@ impl Observer {
 
     fn say(&mut self, text: String) {
         if self.said.len() < SAID_MAX && !self.said.contains(&text) {
-            tracing::warn!("{text}");
+            logger::warn!("{text}");
             self.said.insert(text);
         }
     }

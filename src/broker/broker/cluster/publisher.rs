@@ -20,6 +20,7 @@ use crate::broker::metadata::image::Image;
 use crate::broker::state::Shared;
 use crate::broker::state::commands::{Applied, ControllerCommand, Phase, ShardCommand};
 use crate::format::properties::DirectoryId;
+use crate::logger;
 use crate::replica::lifecycle::State;
 use crate::shard::{Inbox, Mailbox};
 use crate::tasks;
@@ -190,8 +191,8 @@ async fn gather(
         let applied = answered.await.map_err(|_| ClusterFault::ShardStopped)?;
         for (id, partition, reason) in applied.failed {
             match image.topic_by_id(id) {
-                Some(topic) => tracing::error!("partition {}-{partition}: {reason}", topic.name),
-                None => tracing::warn!("deleted partition {id:?}-{partition}: {reason}"),
+                Some(topic) => logger::error!("partition {}-{partition}: {reason}", topic.name),
+                None => logger::warn!("deleted partition {id:?}-{partition}: {reason}"),
             }
         }
     }

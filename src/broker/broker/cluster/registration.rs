@@ -13,6 +13,7 @@ use crate::client::ControllerClient;
 use crate::config::ServerConfig;
 use crate::format::clean_shutdown::EPOCH_NONE;
 use crate::format::properties::DirectoryId;
+use crate::logger;
 use crate::replica::lifecycle::{
     Action, End, Heartbeat, HeartbeatOutcome, Registration, RegistrationOutcome,
 };
@@ -117,14 +118,14 @@ impl Sender<'_> {
             RegistrationOutcome::Accepted(epoch) => {
                 let (id, cluster) = (request.broker, &request.cluster_id);
                 let is_clean = previous_epoch != EPOCH_NONE;
-                tracing::info!(epoch, is_clean, "registered as broker {id} of cluster {cluster}");
+                logger::info!(epoch, is_clean, "registered as broker {id} of cluster {cluster}");
                 membership.note_registration(epoch);
             }
             RegistrationOutcome::Refused => {}
             RegistrationOutcome::Deferred if is_expected => {}
             RegistrationOutcome::Deferred if is_routine => {
                 if reason != self.last_reason {
-                    tracing::info!("waiting to join the cluster: {reason}");
+                    logger::info!("waiting to join the cluster: {reason}");
                 }
             }
             RegistrationOutcome::Deferred | RegistrationOutcome::Unknown => {
@@ -180,7 +181,7 @@ impl Sender<'_> {
         if let Err(reason) = &answer {
             self.outage.fail(&format!("a heartbeat has failed: {reason}"));
         } else if self.outage.end() {
-            tracing::info!("heartbeats are answered again");
+            logger::info!("heartbeats are answered again");
         }
         if let Ok(answer) = &answer {
             status.is_unfenced = !answer.is_fenced;
@@ -194,7 +195,7 @@ impl Sender<'_> {
         let (node, ms) = (agent.registration.broker, agent.config.registration_timeout_ms);
         match end {
             End::Stopped => {}
-            End::ShutdownTimedOut => tracing::warn!(
+            End::ShutdownTimedOut => logger::warn!(
                 "no controller has agreed to the stop in time; the node stays in the ISRs until \
                  its session ends"
             ),

@@ -16,6 +16,7 @@ use crate::broker::state::Shared;
 use crate::broker::state::commands::ShardCommand;
 use crate::config::{Inherited, Retention, RetentionSurvey};
 use crate::format::kraft::BrokerRegistration;
+use crate::logger;
 use crate::shard::Mailbox;
 use crate::tasks;
 use crate::units::BrokerId;
@@ -180,7 +181,7 @@ impl Surveyor<'_> {
         let failure = self.write_failure.iter();
         lines.extend(failure.map(|it| format!("other brokers' retention is not recorded: {it}")));
         for line in lines.difference(&self.warned) {
-            tracing::warn!("{line}");
+            logger::warn!("{line}");
         }
         if is_settled {
             self.warned.clear();

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::broker::metadata::image::Image;
 use crate::client::join_address;
+use crate::logger;
 use crate::units::BrokerId;
 
 /// Logs the shared addresses that are new in `image`.
@@ -13,7 +14,7 @@ pub(super) fn warn(before: Option<&Image>, image: &Image) {
     for (address, ids) in shared(image) {
         if known.get(&address).is_none_or(|it| !ids.is_subset(it)) {
             let ids = Vec::from_iter(ids.iter().map(ToString::to_string)).join(" and ");
-            tracing::warn!(
+            logger::warn!(
                 "brokers {ids} advertise the same address {}, so clients and followers reach the \
                  wrong broker; give each its own in advertised.listeners, and restart it",
                 address.escape_debug()

@@ -19,7 +19,11 @@ use crate::broker::state::BrokerShard;
 use crate::broker::state::commands::{Applied, Closed, Phase, ShardCommand};
 use crate::broker::state::openings::Id;
 use crate::broker::state::replicas::Past;
-use crate::disk::{DiskError, fs};
+use crate::disk::DiskError;
+use crate::internals::EngineInternals;
+use crate::internals::PartitionInternals;
+use crate::internals::fs;
+use crate::logger;
 use crate::shard::{EngineError, Inbox, Partition, runtime};
 use crate::tasks;
 use crate::units::{ByteCount, Offset, PartitionId, TopicId};
@@ -41,14 +45,14 @@ pub async fn run(broker: Rc<BrokerShard>, mut inbox: Inbox<ShardCommand>, stop: 
         };
         match command {
             ShardCommand::Publish { image, phase, answer } => {
-                broker.engine.core.background.keep_all_until.set(image.keep_all_until);
+                broker.engine.core().background.keep_all_until.set(image.keep_all_until);
                 let applied =
                     apply_and_tell(&broker, image, phase, &mut inbox, &mut deferred).await;
                 // Whoever asked may have given up waiting; what was done stays done.
                 drop(answer.send(applied));
             }
             ShardCommand::Journal { file, answer } => {
-                let opened = broker.engine.core.use_journal(file);
+                let opened = broker.engine.core().use_journal(file);
                 broker.depend_on_reserve();
                 drop(answer.send(opened));
             }
@@ -111,7 +115,7 @@ pub(crate) fn follow_inherited(broker: &Rc<BrokerShard>) {
         return;
     }
     broker.apply_settings(&broker.newest_image());
-    broker.engine.core.cleaner.look_soon();
+    broker.engine.core().cleaner.look_soon();
     broker.update_coordinators();
 }
 
@@ -178,7 +182,7 @@ impl BrokerShard {
             |it: &&Arc<Topic>| config.request_bytes_max < self.config_of(it).batch_bytes_max;
         let mut topics = image.topics().filter(is_changed).filter(is_above);
         if let Some(first) = topics.next() {
-            tracing::warn!(
+            logger::warn!(
                 "max.message.bytes of topic {} and of {} more is above the largest request of {} \
                  bytes, which the memory budget has set: a larger batch closes its connection. \
                  Give the server more memory, or set {LIMIT}",
@@ -343,7 +347,7 @@ impl BrokerShard {
                 first_dirty: partition.first_dirty(),
                 log_start: has_line.then_some(cursors.log_start),
                 high_watermark: cursors.high_watermark,
-                folder: Folder::Open(partition.cell.log().offset_copy()),
+                folder: Folder::Open(partition.cell().log().offset_copy()),
             }
         };
         let mut reports = Vec::new();
@@ -389,7 +393,7 @@ pub async fn close(broker: &BrokerShard) -> Closed {
     let pending = broker.openings.drain().await;
     let open = broker.engine.partitions();
     let failed = broker.engine.close().await;
-    let closing = open.iter().filter_map(|it| it.cell.log_mut().closing_checkpoint());
+    let closing = open.iter().filter_map(|it| it.cell().log_mut().closing_checkpoint());
     syncs::write_checkpoints(broker, closing.collect()).await;
     let failed = failed.into_iter().map(|(path, error)| format!("{}: {error}", path.display()));
     let mut closed = Closed { reports: broker.reports(), failed: failed.collect(), unrecovered: 0 };

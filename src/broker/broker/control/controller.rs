@@ -27,6 +27,8 @@ use crate::broker::state::commands::{
 use crate::broker::state::{BrokerShard, Shared};
 use crate::disk::reserve::Need;
 use crate::format::kraft::{ConfigResource, MetadataRecord};
+use crate::internals::EngineInternals;
+use crate::logger;
 use crate::shard::journals::nonce;
 use crate::shard::{Inbox, Mailbox, runtime};
 use crate::units::{LeaderEpoch, PartitionId, ProducerId, TopicId};
@@ -276,7 +278,7 @@ impl Controller {
             let id = outcome?;
             match (&failure, image.topic_by_id(id)) {
                 (None, Some(topic)) => {
-                    tracing::info!(
+                    logger::info!(
                         partitions = topic.partition_count(),
                         "created topic {}",
                         topic.name
@@ -316,9 +318,9 @@ impl Controller {
             let name = self.name_of(*topic);
             // Taking the topic back would delete the records that it has taken over.
             if applied.adopting.contains(topic) {
-                tracing::error!("partition {name}-{partition} is offline: {reason}");
+                logger::error!("partition {name}-{partition} is offline: {reason}");
             } else if made.contains(topic) && lost.insert(*topic) {
-                tracing::error!("topic {name} is not made: partition {partition}: {reason}");
+                logger::error!("topic {name} is not made: partition {partition}: {reason}");
             }
         }
         if lost.is_empty() {
@@ -349,14 +351,14 @@ impl Controller {
         if let Err(error) = self.log.write(&groups).await {
             return vec![Err(storage_refusal(&error)); wanted.len()];
         }
-        names.iter().for_each(|name| tracing::info!("deleted topic {name}"));
+        names.iter().for_each(|name| logger::info!("deleted topic {name}"));
         self.stale.extend(names);
         if !groups.is_empty() {
             match self.publish().await {
                 None => return vec![Err(stopping()); wanted.len()],
                 Some(applied) => {
                     for (topic, partition, reason) in applied.failed {
-                        tracing::warn!("deleted partition {topic:?}-{partition}: {reason}");
+                        logger::warn!("deleted partition {topic:?}-{partition}: {reason}");
                     }
                 }
             }
@@ -416,7 +418,7 @@ impl Controller {
         self.checkpoint_adopted(&applied).await;
         let lost = applied.failed.into_iter().map(|(topic, partition, reason)| {
             let name = self.name_of(topic);
-            tracing::error!("partition {name}-{partition} is offline: {reason}");
+            logger::error!("partition {name}-{partition} is offline: {reason}");
             (topic, partition)
         });
         Ok(lost.collect())
@@ -580,7 +582,7 @@ fn block_at(next: i64) -> Result<ProducerIdBlock, Refusal> {
 }
 
 fn storage_refusal(error: &MetadataError) -> Refusal {
-    tracing::error!("{error}");
+    logger::error!("{error}");
     Refusal::new(ErrorCode::KafkaStorageError, error.to_string())
 }
 

@@ -9,6 +9,7 @@ use crate::broker::files::directory::{
 };
 use crate::broker::state::BrokerShard;
 use crate::disk::Place;
+use crate::internals::EngineInternals;
 use crate::shard::{EngineError, Partition};
 use crate::units::TopicId;
 

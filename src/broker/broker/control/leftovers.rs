@@ -14,11 +14,12 @@ use crate::broker::files::directory::{
 };
 use crate::broker::metadata::image::Image;
 use crate::broker::state::Shared;
-use crate::disk::fs;
 use crate::disk::plain::list_directory;
 use crate::format::names::{DirectoryState, PartitionDirectory, TopicName};
 use crate::format::partition_metadata;
+use crate::internals::fs;
 use crate::log::recovery::is_bare;
+use crate::logger;
 use crate::units::{PartitionId, TopicId};
 
 /// The configs with which a topic keeps the records that it takes over, whatever the defaults are.
@@ -51,7 +52,7 @@ pub fn reconcile(shared: &Shared, image: &Image) {
     warn_left_alone(&unread);
     warn_left_alone(&foreign);
     if !foreign.is_empty() {
-        tracing::warn!(
+        logger::warn!(
             "to take such records over: remove partition.metadata from each of the topic's \
              directories, then create the topic with as many partitions and {KEEPING_CONFIGS}. If \
              the topic exists with fewer partitions, give it those configs and add the partitions; \
@@ -71,7 +72,7 @@ pub(crate) fn delete_empty(shared: &Shared, image: &Image) {
             && is_over(found, image)
             && let Err(reason) = put_aside(shared, image, &key, found)
         {
-            tracing::warn!("{reason}");
+            logger::warn!("{reason}");
         }
     }
 }
@@ -217,7 +218,7 @@ fn is_over(found: Found, image: &Image) -> bool {
 
 fn tell_strays(strays: &[PathBuf]) {
     let Some(strays) = folders::summary(strays) else { return };
-    tracing::warn!(
+    logger::warn!(
         "another topic's directory was in the way and is now {strays}. To take its records over: \
          remove its partition.metadata, rename it to NAME-PARTITION, then create the topic NAME \
          with {KEEPING_CONFIGS}"

@@ -20,8 +20,12 @@ use crate::disk::plain::PlainDisk;
 use crate::disk::reserve::Need;
 use crate::disk::{Disk, DiskError, Plan};
 use crate::format::journal::PartitionName;
+use crate::internals::EngineInternals;
+use crate::internals::PartitionInternals;
+use crate::internals::{Interruptible, writeback_errors};
 use crate::log::{LogSpec, OpenError, OpenOptions, Opening, PartitionLog, RecoveryReport};
-use crate::shard::{EngineError, Interruptible, Partition, PartitionSpec, now, writeback_errors};
+use crate::logger;
+use crate::shard::{EngineError, Partition, PartitionSpec, now};
 use crate::units::{Offset, PartitionId, Timestamp};
 
 /// The partition that is being loaded. Its methods block.
@@ -91,7 +95,7 @@ pub(super) async fn load<T: Send + 'static>(
     let key = (topic.name.clone(), partition);
     let loader = LogLoader { shared: broker.shared.clone(), key, name, past };
     let makers = broker.openings.makers.as_ref().filter(|_| past == Past::New);
-    let workers = makers.unwrap_or(&broker.engine.core.workers);
+    let workers = makers.unwrap_or(&broker.engine.core().workers);
     broker.engine.bring(spec, workers, |disk, spec| work(loader, disk, spec)).await
 }
 
@@ -218,17 +222,17 @@ pub(crate) fn tell(key: &PartitionKey, report: &RecoveryReport) {
     let (topic, partition) = key;
     if let Some(first) = report.strangers.first() {
         let count = report.strangers.len();
-        tracing::warn!(
+        logger::warn!(
             "{topic}-{partition}: no files of a log, left alone: {count}, {first:?} first"
         );
     }
     if report.is_lossy() {
-        tracing::error!("{topic}-{partition}: {report}");
+        logger::error!("{topic}-{partition}: {report}");
     } else if !report.lost_markers.is_empty() {
-        tracing::warn!("{topic}-{partition}: {report}");
+        logger::warn!("{topic}-{partition}: {report}");
     } else if report.is_uneventful() {
-        tracing::debug!("{topic}-{partition}: {report}");
+        logger::debug!("{topic}-{partition}: {report}");
     } else {
-        tracing::info!("{topic}-{partition}: {report}");
+        logger::info!("{topic}-{partition}: {report}");
     }
 }

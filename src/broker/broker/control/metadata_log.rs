@@ -19,7 +19,7 @@ pub use replay::Replay;
 pub(super) use replay::formatted_users;
 use snapshots::Snapshots;
 pub use state::State;
-pub(crate) use state::settings_records;
+pub use state::settings_records;
 
 use crate::broker::control::log_loader::tell;
 use crate::broker::files::directory::DirectoryError;
@@ -28,7 +28,6 @@ use crate::broker::metadata::image::{Image, ImageError};
 use crate::broker::state::Shared;
 use crate::broker::state::commands::Opened;
 use crate::config::MetadataLogConfig;
-use crate::disk::fs;
 use crate::disk::plain::PlainDisk;
 use crate::disk::reserve::{Loan, Need, Reserve};
 use crate::format::batch::{Codec, RecordBatch};
@@ -39,15 +38,18 @@ use crate::format::kraft_snapshot::SnapshotId;
 use crate::format::loss_report::LossKind;
 use crate::format::names::{CLUSTER_METADATA, FileKind, SegmentFile, TopicName};
 use crate::format::record::{BatchBuilder, NewRecord};
+use crate::internals::EngineInternals;
+use crate::internals::PartitionInternals;
+use crate::internals::fs;
+use crate::internals::losses::LossReport;
+use crate::internals::writeback_errors;
 use crate::log::config::{CleanupPolicy, Durability};
 use crate::log::recovery::Evidence;
 use crate::log::{
     AppendError, LogConfig, LogSpec, OpenError, OpenOptions, Opening, PartitionLog, RecoveryReport,
 };
-use crate::shard::losses::LossReport;
-use crate::shard::{
-    Engine, EngineError, Partition, PartitionSpec, ReadError, now, writeback_errors,
-};
+use crate::logger;
+use crate::shard::{Engine, EngineError, Partition, PartitionSpec, ReadError, now};
 use crate::units::{ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp};
 
 /// Largest batch of the metadata log: a topic of the most partitions with all its configs fits.
@@ -168,7 +170,7 @@ impl MetadataLog {
             let synced = reached.unwrap_or(Offset(0));
             let open =
                 move |disk: &mut PlainDisk, spec| open_up_to(disk, spec, opening, synced, end);
-            let (partition, report) = engine.bring(spec, &engine.core.workers, open).await?;
+            let (partition, report) = engine.bring(spec, &engine.core().workers, open).await?;
             tell(&key, &report);
             // Batches never carry an epoch below those before them, which may be Kafka's.
             partition.become_leader(partition.epoch_of(partition.cursors().next).max(epoch));
@@ -188,7 +190,7 @@ impl MetadataLog {
         let directory = partition.directory().to_path_buf();
         let reporting = move || report_losses(&shared, &directory, &found, evidence);
         let losses = engine.spawn_blocking(reporting).await.map_err(EngineError::from)?;
-        losses.tally().count(&engine.core.stats);
+        losses.tally().count(&engine.core().stats);
         let (bytes, items) = (replay.snapshot_bytes, snapshots::items(&replay.state.image));
         let mut snapshots = Snapshots::new(engine, &partition, settings, bytes, items);
         let (before, after) = replay.take_log(&partition, losses.newest().is_some()).await?;
@@ -197,7 +199,10 @@ impl MetadataLog {
         if !damaged.is_empty() || report.as_ref().is_some_and(|it| it.log_end < end) {
             snapshots.want();
         }
-        damaged.into_iter().chain(mended).for_each(|it| partition.cell.log_mut().note_mismatch(it));
+        damaged
+            .into_iter()
+            .chain(mended)
+            .for_each(|it| partition.cell().log_mut().note_mismatch(it));
         state.image.keep_all_until = losses.newest().and_then(|it| keep_all_until(it, pause_ms));
         begin().await?;
         let mut log = MetadataLog { partition, state, snapshots, reserve };
@@ -301,7 +306,7 @@ impl MetadataLog {
         }
         // Not at the reserve's cost. The segment's file is made with this record.
         if let Err(error) = self.append(vec![batch(&[MetadataRecord::NoOp])]).await {
-            tracing::warn!("{CLUSTER_METADATA}-0: its snapshot is postponed: {error}");
+            logger::warn!("{CLUSTER_METADATA}-0: its snapshot is postponed: {error}");
             return;
         }
         self.allocate(ByteCount(0));
@@ -370,7 +375,7 @@ fn report_losses(
     let mut losses = LossReport::load(directory);
     losses.add_recovered(found, evidence, None);
     if losses.added().any(|it| it.kind != LossKind::Torn) {
-        tracing::error!(
+        logger::error!(
             "{CLUSTER_METADATA}-0 has lost changes. Clients may have more rights than before: \
              check ACLs, users and quotas, and also topics and configs"
         );
@@ -383,7 +388,7 @@ fn report_losses(
 fn keep_all_until(lost: Timestamp, pause_ms: u64) -> Option<Timestamp> {
     let until = Timestamp(lost.min(now()).0.saturating_add_unsigned(pause_ms));
     (now() < until).then_some(until).inspect(|_| {
-        tracing::warn!(
+        logger::warn!(
             "changes of topics, configs or ACLs are lost, so metadata snapshots, retention and \
              compaction pause for {} s. Check them; uringlog.metadata.loss.pause.ms=0 ends the \
              pause",

@@ -15,7 +15,10 @@ use crate::broker::metadata::image::Topic;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::openings::{Id, Pending, Priority, Raised};
 use crate::broker::state::replicas::Past;
+use crate::internals::EngineInternals;
+use crate::internals::PartitionInternals;
 use crate::log::RecoveryReport;
+use crate::logger;
 use crate::shard::{Partition, runtime};
 use crate::units::{LeaderEpoch, PartitionId};
 
@@ -42,7 +45,7 @@ pub async fn run(broker: Rc<BrokerShard>) {
             .startup_state()
             .unclean_shutdown
             .tally
-            .count(&broker.engine.core.stats);
+            .count(&broker.engine.core().stats);
     }
     raise_epochs_of_losses(&broker);
     runtime::spawn(raise_epochs(broker.clone()));
@@ -61,7 +64,7 @@ where
         while let Some(id) = broker.openings.next(most, old_most) {
             runtime::spawn(open(broker.clone(), id));
         }
-        broker.engine.core.background.is_opening.set(broker.openings.running.get() != 0);
+        broker.engine.core().background.is_opening.set(broker.openings.running.get() != 0);
         broker.openings.changed.notified().await;
         runtime::yield_to_reactor().await;
     }
@@ -121,7 +124,7 @@ impl BrokerShard {
             self.openings.applied.borrow_mut().adopting.push(topic.id);
         }
         let (partition, (report, tally)) = loaded?;
-        tally.count(&self.engine.core.stats);
+        tally.count(&self.engine.core().stats);
         Ok((partition, report))
     }
 }
@@ -144,7 +147,7 @@ async fn open(broker: Rc<BrokerShard>, id @ (topic_id, number): Id) {
     match loaded {
         Ok((partition, report)) => {
             if is_retry {
-                tracing::warn!("partition {}-{number} is no longer offline", key.0);
+                logger::warn!("partition {}-{number} is no longer offline", key.0);
             }
             broker.note_opening(&key, None);
             raised = broker.register_partition(id, partition);
@@ -162,13 +165,13 @@ async fn open(broker: Rc<BrokerShard>, id @ (topic_id, number): Id) {
                 // The controller may take the topic back, and then nothing is tried again.
                 openings.applied.borrow_mut().failed.push((topic_id, number, reason));
             } else if !is_retry {
-                tracing::error!("partition {}-{number} is offline: {state}", key.0);
+                logger::error!("partition {}-{number} is offline: {state}", key.0);
             }
         }
         Err(LoadFailure::Failed(reason)) => {
             broker.note_opening(&key, Some(&reason));
             match is_attended {
-                false => tracing::error!("partition {}-{number} is offline: {reason}", key.0),
+                false => logger::error!("partition {}-{number} is offline: {reason}", key.0),
                 true => openings.applied.borrow_mut().failed.push((topic_id, number, reason)),
             }
         }
@@ -197,7 +200,7 @@ fn raise_epochs_of_losses(broker: &Rc<BrokerShard>) {
         let (image, topic) = (broker.openings.images().1, partition.topic_id());
         let is_it = |number: &PartitionId| {
             let open = broker.open_partition(topic, *number);
-            open.is_some_and(|it| it.cell.number == partition.cell.number)
+            open.is_some_and(|it| it.cell().number == partition.cell().number)
         };
         if let Some(number) = image.topic_by_id(topic).and_then(|it| it.partitions().find(is_it)) {
             let raised = Raised { id: (topic, number), epoch, opened: None };
@@ -205,7 +208,7 @@ fn raise_epochs_of_losses(broker: &Rc<BrokerShard>) {
             broker.openings.has_raised.notify_one();
         }
     };
-    broker.engine.core.raise_epoch.get_or_init(|| Box::new(raise));
+    broker.engine.core().raise_epoch.get_or_init(|| Box::new(raise));
 }
 
 /// Clients must hear of the epochs that recovery has bumped, or they would be fenced for ever.
@@ -233,7 +236,7 @@ async fn open_deferred(broker: Rc<BrokerShard>) {
     for (after_ms, is_all) in [(config.cleaner.backoff_ms.min(all_ms), false), (all_ms, true)] {
         let after = Duration::from_millis(after_ms);
         while let Some(left) = after.checked_sub(broker.shared.started.elapsed())
-            && !broker.engine.core.background.has_retained.get()
+            && !broker.engine.core().background.has_retained.get()
         {
             tokio::time::sleep(left.min(RETENTION_LOOK_EVERY)).await;
         }

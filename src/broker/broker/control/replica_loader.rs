@@ -14,16 +14,17 @@ use crate::broker::metadata::image::Overrides;
 use crate::broker::metadata::registration::Registration;
 use crate::broker::state::replicas::Past;
 use crate::config::{Tiering, TopicConfigs};
-use crate::disk::fs;
 use crate::disk::plain::PlainDisk;
 use crate::format::loss_report::{Loss, LossKind};
 use crate::format::names::Suffix;
 use crate::format::remote::CATALOG_NAME;
+use crate::internals::fs;
+use crate::internals::losses::LossReport;
 use crate::log::journal::Conflict;
 use crate::log::recovery::ReplicaOpening;
 use crate::log::{LogSpec, OpenError, OpenOptions, PartitionLog, RecoveryReport};
+use crate::logger;
 use crate::shard::EngineError;
-use crate::shard::losses::LossReport;
 use crate::units::Offset;
 
 const OLD_COPY_MUST_NOT_LEAD: &str = "the data directory is an old copy, so this replica waits to \
@@ -81,7 +82,7 @@ impl ReplicaLoader {
         match occupant {
             Occupant::Own if self.can_replace_lost_catalog()? => {
                 let (topic, partition) = key;
-                tracing::error!(
+                logger::error!(
                     "replica {topic}-{partition} lacks {CATALOG_NAME}, and is fetched anew"
                 );
                 self.replace(disk, spec)
@@ -110,7 +111,7 @@ impl ReplicaLoader {
             )
             .into());
         }
-        tracing::error!("{conflict}; the replica is fetched anew");
+        logger::error!("{conflict}; the replica is fetched anew");
         let root = self.loader.log_dir().path();
         if conflict.folder == Some(folder_in(root, &self.loader.key)) {
             self.put_aside()?;
@@ -141,7 +142,7 @@ impl ReplicaLoader {
         }
         if Offset(0) < reached {
             let (topic, partition) = &self.loader.key;
-            tracing::error!(
+            logger::error!(
                 "replica {topic}-{partition} had reached offset {reached} and has no log any more; \
                  it is fetched anew"
             );
@@ -176,7 +177,7 @@ impl ReplicaLoader {
             Err(_) if loader.is_interrupted() => return Err(LoadFailure::Stopped),
             Err(error @ OpenError::Disk { .. }) => return Err(EngineError::from(error).into()),
             Err(error) if self.has_other_leader() => {
-                tracing::error!("replica {}-{} can't be opened: {error}", key.0, key.1);
+                logger::error!("replica {}-{} can't be opened: {error}", key.0, key.1);
                 return self.replace(disk, spec);
             }
             Err(error) => return Err(format!("{error}; or wait until another broker leads").into()),
@@ -189,7 +190,7 @@ impl ReplicaLoader {
             return Err(must_not_lead(&format!("its committed records from offset {end} on")));
         }
         if end < reached {
-            tracing::warn!(
+            logger::warn!(
                 "replica {}-{} ends at offset {end} and had reached {reached}; it fetches the rest",
                 key.0,
                 key.1

@@ -20,6 +20,9 @@ use crate::broker::state::BrokerShard;
 use crate::broker::state::openings::{Id, Pending};
 use crate::broker::state::replicas::Past;
 use crate::broker::tiering::shares_bucket;
+use crate::internals::EngineInternals;
+use crate::internals::PartitionInternals;
+use crate::logger;
 use crate::shard::{Partition, runtime};
 use crate::units::PartitionId;
 
@@ -144,7 +147,7 @@ async fn retire(broker: &BrokerShard, topic: &Topic, number: PartitionId) {
     }
     if let Err(error) = folders::discard(broker, key, topic.id).await {
         let name = &topic.name;
-        tracing::warn!("{name}-{number} is no replica any more, and can't be removed: {error}");
+        logger::warn!("{name}-{number} is no replica any more, and can't be removed: {error}");
     }
 }
 
@@ -197,7 +200,7 @@ pub(super) async fn open(broker: Rc<BrokerShard>, id: Id) {
         }
         Err(LoadFailure::Shortage(_, reason) | LoadFailure::Failed(reason)) => {
             if broker.unopened(&key).as_ref() != Some(&reason) {
-                tracing::error!("replica {}-{} is offline: {reason}", key.0, key.1);
+                logger::error!("replica {}-{} is offline: {reason}", key.0, key.1);
             }
             broker.note_opening(&key, Some(&reason));
             roles::set_failure(&broker, id, Some(reason));

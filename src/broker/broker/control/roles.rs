@@ -13,6 +13,7 @@ use crate::broker::state::membership::Membership;
 use crate::broker::state::openings::Id;
 use crate::broker::tiering::shares_bucket;
 use crate::config::{ClusterConfig, TopicConfigs};
+use crate::internals::PartitionInternals;
 use crate::replica::{follower, leader};
 use crate::shard::Partition;
 use crate::units::{BrokerId, PartitionId};

@@ -14,10 +14,11 @@ use crate::broker::metadata::image::Image;
 use crate::broker::state::replicas::Past;
 use crate::disk::Disk;
 use crate::disk::plain::PlainDisk;
+use crate::internals::coordinator_log;
+use crate::internals::losses::{LossReport, Tally};
 use crate::log::recovery::{CoordinatorLog, EndLoss, Evidence, MarkerSource};
 use crate::log::{Durability, LogSpec, OpenError, OpenOptions, PartitionLog, RecoveryReport};
-use crate::shard::coordinator_log;
-use crate::shard::losses::{LossReport, Tally};
+use crate::logger;
 use crate::shard::{EngineError, now};
 use crate::units::{LeaderEpoch, Offset};
 
@@ -151,7 +152,7 @@ impl StandaloneLoader {
         let (points, end) = (&self.loader.state().points, log.cursors().log_end);
         let beyond = points.found(*name).iter().map(|it| it.next).find(|next| end < *next);
         if let (Some(next), (topic, partition)) = (beyond, key) {
-            tracing::warn!(
+            logger::warn!(
                 target: LOGGER,
                 "{topic}-{partition} ends at offset {end}, and had reached {next} on the device: \
                  it was restored, repaired or cut short"

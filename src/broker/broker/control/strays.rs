@@ -15,9 +15,10 @@ use crate::broker::files::directory::{
 use crate::broker::metadata::image::Image;
 use crate::broker::metadata::registration::Role;
 use crate::broker::state::Shared;
-use crate::disk::fs;
 use crate::format::names::{DirectoryState, TopicName};
 use crate::format::partition_metadata;
+use crate::internals::fs;
+use crate::logger;
 use crate::units::TopicId;
 
 /// What has a partition's folder name.
@@ -109,7 +110,7 @@ pub(super) fn put_aside(root: &Path, key: &PartitionKey) -> Result<PathBuf, Dire
 
 pub(super) fn tell(strays: &[PathBuf]) {
     let Some(strays) = folders::summary(strays) else { return };
-    tracing::warn!(
+    logger::warn!(
         "a folder that is no replica of this node is now {strays}; nothing reads or removes \
          strays, and one may have the last copy of its records, so delete it only when another \
          broker serves its partition or its topic was deleted on purpose"

@@ -17,6 +17,7 @@ use crate::format::batch::{Codec, RecordBatch};
 use crate::format::record::{BatchBuilder, NewRecord};
 use crate::log::AppendOrigin;
 use crate::log::{AppendError, Appended, LogState};
+use crate::logger;
 use crate::replica::coordinators::LeadershipId;
 use crate::shard::{HighWatermarkWait, Partition, now, runtime};
 use crate::units::{
@@ -209,11 +210,11 @@ impl<C: Coordinator> Driver<C> {
             if told.len() < TOLD_MAX {
                 return told.push(request);
             }
-            return tracing::warn!("{}: {TOLD_MAX} changes wait already", self.name);
+            return logger::warn!("{}: {TOLD_MAX} changes wait already", self.name);
         }
         let (answer, _) = oneshot::channel();
         if let Err(error) = self.submit(request, answer) {
-            tracing::warn!("{}: it could not follow a change: {error}", self.name);
+            logger::warn!("{}: it could not follow a change: {error}", self.name);
         }
     }
 
@@ -289,7 +290,7 @@ impl<C: Coordinator> Driver<C> {
         self.load_ended.notify_waiters();
         match loaded {
             Ok((mut coordinator, end)) => {
-                tracing::debug!("{} is loaded", self.name);
+                logger::debug!("{} is loaded", self.name);
                 // A new leader's log may end in records that are not committed yet.
                 self.last_write.take();
                 if self.partition.cursors().high_watermark < end {
@@ -308,7 +309,7 @@ impl<C: Coordinator> Driver<C> {
             Err(error) => {
                 // Said once: an offline log stays so until the next start.
                 if !self.has_failed.replace(true) {
-                    tracing::error!("{}: its coordinator can't be loaded: {error}", self.name);
+                    logger::error!("{}: its coordinator can't be loaded: {error}", self.name);
                 }
                 tokio::time::sleep(LOAD_AGAIN_AFTER).await;
             }
@@ -485,7 +486,7 @@ impl<C: Coordinator> Driver<C> {
             Some(_) => error.replica_message(),
             None => error.to_string(),
         };
-        tracing::error!("{}: {why}; its coordinator is loaded again", self.name);
+        logger::error!("{}: {why}; its coordinator is loaded again", self.name);
         self.refuse_waiting(refusal_of(error));
         self.changed.notify_one();
     }

@@ -5,7 +5,9 @@ use crate::coordinator::{Coordinator, Entry, Origin};
 use crate::format::batch::RecordBatch;
 use crate::format::codec;
 use crate::format::record::RecordsIter;
+use crate::internals::PartitionInternals;
 use crate::log::LogState;
+use crate::logger;
 use crate::shard::{Partition, ReadError};
 use crate::units::{ByteCount, Offset};
 
@@ -48,8 +50,8 @@ pub async fn load<C: Coordinator>(
         return Err(LoadError::Offline);
     }
     let loaded = replay(partition, settings).await?;
-    let is_unconfirmed = partition.cell.log().first_unconfirmed(Offset(0)).is_some();
-    if !is_unconfirmed || !partition.cell.log().has_corrupt_ranges() {
+    let is_unconfirmed = partition.cell().log().first_unconfirmed(Offset(0)).is_some();
+    if !is_unconfirmed || !partition.cell().log().has_corrupt_ranges() {
         return Ok(loaded);
     }
     // The transaction indexes have stood in for markers that the damage may have taken.
@@ -73,7 +75,7 @@ async fn replay<C: Coordinator>(
     loading.end_lost(partition, end);
     if loading.unreadable > NAMED_MAX {
         let (count, place) = (loading.unreadable, partition.directory().display());
-        tracing::error!("{place}: {count} records can't be read; they are passed over");
+        logger::error!("{place}: {count} records can't be read; they are passed over");
     }
     Ok((loading.coordinator, end))
 }
@@ -92,14 +94,14 @@ impl<C: Coordinator> Loading<C> {
             self.unreadable += 1;
             if self.unreadable <= NAMED_MAX {
                 let place = partition.directory().display();
-                tracing::error!("{place}: offset {offset}: {error}; it is passed over");
+                logger::error!("{place}: offset {offset}: {error}; it is passed over");
             }
         }
     }
 
     /// Ends the transactions whose markers may lie in damage before `base`.
     fn end_lost(&mut self, partition: &Partition, base: Offset) {
-        for (producer_id, commits) in self.markers.before(&partition.cell.log(), base) {
+        for (producer_id, commits) in self.markers.before(&partition.cell().log(), base) {
             self.coordinator.replay_marker(producer_id, commits);
         }
     }

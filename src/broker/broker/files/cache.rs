@@ -15,9 +15,9 @@ use std::time::{Duration, SystemTime};
 use rustix::fs::{Advice, OFlags, fadvise};
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::disk::fs;
-use crate::disk::sparse::{is_sparse, trailing_hole};
 use crate::format::names::{FileKind, PartitionDirectory, SegmentFile, Suffix};
+use crate::internals::fs;
+use crate::internals::sparse::{is_sparse, trailing_hole};
 use crate::sorting::DynSort;
 use crate::units::{ByteCount, u64_of};
 

@@ -4,8 +4,10 @@
 //! ([`crate::disk::reopening`]).
 
 use crate::config::{MemoryUse, ServerConfig};
+use crate::internals::OPENINGS_MAX;
+use crate::logger;
 use crate::ring::{RingOptions, limits};
-use crate::shard::{EngineKind, OPENINGS_MAX};
+use crate::shard::EngineKind;
 use crate::units::usize_of;
 
 /// Files of an active segment: `.log` and its two indexes.
@@ -47,7 +49,7 @@ pub fn fit(config: &mut ServerConfig, kind: EngineKind, shards: usize) {
          served by closing and opening files, which is slower; raise the limit with LimitNOFILE= \
          or ulimit -Hn"
     );
-    if partitions < PARTITIONS_FEW { tracing::warn!("{line}") } else { tracing::info!("{line}") }
+    if partitions < PARTITIONS_FEW { logger::warn!("{line}") } else { logger::info!("{line}") }
 }
 
 /// Descriptors that one shard's files may take: all shards share those of the process.

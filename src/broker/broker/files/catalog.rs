@@ -7,10 +7,10 @@ use crate::broker::files::checksums::read_small;
 use crate::broker::files::directory::{is_of_topic, topic_id_in};
 use crate::broker::files::foreign_start::noted_start;
 use crate::broker::files::log_files::LogFiles;
-use crate::disk::fs;
 use crate::format::checksums::{COPY_NAME, OffsetCopy};
 use crate::format::names::PartitionDirectory;
 use crate::format::remote::{CATALOG_BYTES_MAX, CATALOG_NAME, Catalog, CatalogError, Span};
+use crate::internals::fs;
 use crate::units::Offset;
 
 /// A catalog that fits its folder.
@@ -75,7 +75,7 @@ pub fn read(folder: &Path) -> Result<Option<StoredCatalog>, CatalogFault> {
 }
 
 /// Reads no more of a file than a catalog can have.
-pub(crate) fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
+pub fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
     if !fs::metadata(path)?.is_file() {
         return Err(io::Error::other("it is no regular file"));
     }
@@ -85,11 +85,11 @@ pub(crate) fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
 }
 
 /// The base offset of the folder's first segment, if it has one.
-pub(crate) fn first_base(folder: &Path) -> io::Result<Option<Offset>> {
+pub fn first_base(folder: &Path) -> io::Result<Option<Offset>> {
     Ok(LogFiles::list(folder)?.segments.first().map(|it| it.0))
 }
 
 /// The folder's `uringlog-offsets`, if that is intact.
-pub(crate) fn offset_copy(folder: &Path) -> Option<OffsetCopy> {
+pub fn offset_copy(folder: &Path) -> Option<OffsetCopy> {
     OffsetCopy::parse(&read_small(&folder.join(COPY_NAME)).ok()??)
 }

@@ -12,10 +12,10 @@ use std::path::Path;
 use crate::broker::files::checkpoints::PartitionKey;
 use crate::broker::files::directory::{DirectoryError, replace};
 use crate::broker::files::offset_copies;
-use crate::disk::fs;
 use crate::format::checkpoint::{self, FIRST_DIRTY, LOG_STARTS};
 use crate::format::checksums::{self, CHECKSUMS_NAME, Checksum, Checksums, Versions};
 use crate::format::{flipped_bit, properties, root_files};
+use crate::internals::fs;
 use crate::log::Mismatch;
 use crate::units::{BrokerId, byte_count};
 

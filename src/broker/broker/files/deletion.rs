@@ -4,9 +4,9 @@ use std::io;
 use std::path::Path;
 
 use crate::broker::files::directory::{PartitionKey, deleted_name, folder_in, is_of_topic};
-use crate::disk::fs;
 use crate::disk::{DiskError, errors};
 use crate::format::partition_metadata;
+use crate::internals::fs;
 use crate::units::TopicId;
 
 /// Gives the partition's folder that name, if it is this topic's. The longer name may need a block,

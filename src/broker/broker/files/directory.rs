@@ -16,7 +16,6 @@ pub use crate::broker::files::checkpoints::{Checkpoints, PartitionKey, Partition
 use crate::broker::files::checksums::{Known, Replacement};
 use crate::broker::files::member;
 use crate::broker::files::offset_copies::OffsetCopies;
-use crate::disk::fs;
 use crate::disk::lock::{DirectoryLock, LOCK_FILE, LockError};
 use crate::disk::plain::{broken_link, create_directories, list_directory};
 use crate::disk::{DiskError, errors};
@@ -28,8 +27,10 @@ use crate::format::journal_count::KAFKA_GUARD_NAME;
 use crate::format::names::{CLUSTER_METADATA, DirectoryState, PartitionDirectory, Unique};
 use crate::format::properties::{self, DirectoryId, MetaProperties, MetaPropertiesError};
 use crate::format::{clean_shutdown, flipped_bit, id, partition_metadata, root_files};
+use crate::internals::fs;
 use crate::log::Mismatch;
 use crate::log::recovery::has_records;
+use crate::logger;
 use crate::sorting::DynSort;
 use crate::units::{BrokerId, Offset, Timestamp, TopicId};
 
@@ -185,7 +186,7 @@ impl DataDirectory {
     }
 
     /// Opens a directory that the caller has locked, even if a cluster's member has used it.
-    pub(crate) fn open_locked(
+    pub fn open_locked(
         path: &Path,
         lock: DirectoryLock,
         node: BrokerId,
@@ -196,7 +197,7 @@ impl DataDirectory {
         let identity = identity(path, node, cluster_id, now)?;
         if let Some(wanted) = cluster_id.filter(|it| *it != identity.cluster_id) {
             let own = &identity.cluster_id;
-            tracing::warn!("the data directory keeps its cluster id {own:?}, not {wanted:?}");
+            logger::warn!("the data directory keeps its cluster id {own:?}, not {wanted:?}");
         }
         crate::disk::reserve::release_if_short(path);
         let marker = path.join(clean_shutdown::FILE_NAME);
@@ -269,7 +270,7 @@ impl DataDirectory {
 
     /// Reads `replication-offset-checkpoint`. If that fails, replicas show nothing until their
     /// leaders have answered.
-    pub(crate) fn high_watermarks(&self) -> HashMap<PartitionKey, Offset> {
+    pub fn high_watermarks(&self) -> HashMap<PartitionKey, Offset> {
         self.read_checkpoint(&Known::load(&self.path), HIGH_WATERMARKS).0
     }
 
@@ -281,7 +282,7 @@ impl DataDirectory {
     fn note_mismatch(&self, mismatch: Mismatch) {
         let mut mismatches = self.mismatches.lock().unwrap_or_else(PoisonError::into_inner);
         if !mismatches.contains(&mismatch) {
-            tracing::warn!("{} {}", self.path.join(&mismatch.file).display(), mismatch.finding);
+            logger::warn!("{} {}", self.path.join(&mismatch.file).display(), mismatch.finding);
             mismatches.push(mismatch);
         }
     }
@@ -367,11 +368,7 @@ impl DataDirectory {
     }
 
     /// Changes the line of a partition whose folder has a copy of this log start.
-    pub(crate) fn set_log_start(
-        &self,
-        key: &PartitionKey,
-        start: Offset,
-    ) -> Result<(), DirectoryError> {
+    pub fn set_log_start(&self, key: &PartitionKey, start: Offset) -> Result<(), DirectoryError> {
         let mut all = self.checkpoints();
         all.log_starts.insert(key.clone(), start);
         self.rewrite_checkpoints(all)
@@ -446,7 +443,7 @@ impl DataDirectory {
         assert!(is_deleted(&directory));
         let path = self.path.join(name);
         if let Ok(target) = fs::read_link(&path) {
-            tracing::warn!("{name} is a link, and only the link is removed: {target:?} stays");
+            logger::warn!("{name} is a link, and only the link is removed: {target:?} stays");
         }
         fs::remove_dir_all(&path).map_err(|error| DirectoryError::File { path, error })
     }
@@ -472,7 +469,7 @@ impl DataDirectory {
             Err(error) => Err(error.to_string()),
         };
         let entries = entries.unwrap_or_else(|error| {
-            tracing::warn!("{}: {error}; it is taken as empty", path.display());
+            logger::warn!("{}: {error}; it is taken as empty", path.display());
             Vec::new()
         });
         let lines = entries.into_iter().map(|it| ((it.topic, it.partition), it.offset));
@@ -518,7 +515,7 @@ fn identity(
 }
 
 /// What `meta.properties` says, and its bytes; `None` if there is no such file.
-pub(crate) fn read_identity(
+pub fn read_identity(
     directory: &Path,
 ) -> Result<Option<(MetaProperties, Vec<u8>)>, DirectoryError> {
     let path = directory.join(properties::FILE_NAME);
@@ -625,7 +622,7 @@ fn is_deleted(directory: &PartitionDirectory) -> bool {
 }
 
 /// The path of a partition's folder in the data directory `root`.
-pub(crate) fn folder_in(root: &Path, (topic, partition): &PartitionKey) -> PathBuf {
+pub fn folder_in(root: &Path, (topic, partition): &PartitionKey) -> PathBuf {
     root.join(format!("{topic}-{partition}"))
 }
 
@@ -645,16 +642,16 @@ pub fn name_aside(key: &PartitionKey, state: fn(Unique) -> DirectoryState) -> St
 pub fn warn_left_alone(strangers: &[String]) {
     const NAMED_MAX: usize = 20;
     for stranger in strangers.iter().take(NAMED_MAX) {
-        tracing::warn!("{stranger}; it is left alone");
+        logger::warn!("{stranger}; it is left alone");
     }
     if let more @ 1.. = strangers.len().saturating_sub(NAMED_MAX) {
-        tracing::warn!("{more} more like these are left alone");
+        logger::warn!("{more} more like these are left alone");
     }
 }
 
 /// Names of the directories in a directory, and of the links that may lead to one, sorted.
 /// A name that isn't UTF-8 is none of ours.
-pub(crate) fn subdirectories(path: &Path) -> Result<Vec<String>, DirectoryError> {
+pub fn subdirectories(path: &Path) -> Result<Vec<String>, DirectoryError> {
     let failed = |error| DirectoryError::File { path: path.to_owned(), error };
     let mut names = Vec::new();
     for entry in fs::read_dir(path).map_err(failed)? {
@@ -671,7 +668,7 @@ pub(crate) fn subdirectories(path: &Path) -> Result<Vec<String>, DirectoryError>
 }
 
 /// Replaces a file as a whole: after a crash there is the old one or the new one.
-pub(crate) fn replace(path: &Path, bytes: &[u8]) -> Result<(), DirectoryError> {
+pub fn replace(path: &Path, bytes: &[u8]) -> Result<(), DirectoryError> {
     let mut temporary = path.as_os_str().to_owned();
     // The usual name is the marker that tells whether somebody else has written the log starts.
     temporary.push(if path.ends_with(LOG_STARTS) { ".new" } else { ".tmp" });
@@ -688,7 +685,8 @@ pub(crate) fn replace(path: &Path, bytes: &[u8]) -> Result<(), DirectoryError> {
     sync_directory(path.parent().expect("a file has its directory"))
 }
 
-pub(crate) fn sync_directory(path: &Path) -> Result<(), DirectoryError> {
+/// Makes the names in a directory durable.
+pub fn sync_directory(path: &Path) -> Result<(), DirectoryError> {
     let synced = fs::open(path).and_then(|directory| directory.sync_all());
     synced.map_err(|error| DirectoryError::File { path: path.to_owned(), error })
 }

@@ -12,11 +12,11 @@ use std::collections::BTreeSet;
 use std::io::{Read, Seek, SeekFrom};
 use std::path::Path;
 
-use crate::disk::fs;
 use crate::format::batch::HEADER_BYTES;
 use crate::format::names::{FileKind, SegmentFile};
 use crate::format::scan::{self, Scan, Window};
 use crate::format::{checkpoint, flipped_bit, index};
+use crate::internals::fs;
 use crate::units::{Offset, Position, u64_of, usize_of};
 
 /// No more is read of one file.
@@ -52,7 +52,7 @@ pub(super) fn refute(folder: &Path, bases: &BTreeSet<Offset>, claim: Claim) -> O
 }
 
 /// Where the folder's leader epochs begin. Blocks.
-pub(crate) fn noted_start(folder: &Path) -> Option<Offset> {
+pub fn noted_start(folder: &Path) -> Option<Offset> {
     Some(noted_epochs(folder)?.first()?.start)
 }
 

@@ -10,10 +10,10 @@ use std::path::Path;
 
 use crate::broker::files::directory::DirectoryError;
 use crate::broker::metadata::image::Image;
-use crate::disk::fs;
 use crate::format::kraft::{ConfigResource, MetadataRecord};
 use crate::format::kraft_snapshot::Snapshot;
 use crate::format::root_files;
+use crate::internals::fs;
 use crate::units::{BrokerId, LeaderEpoch, Timestamp};
 
 /// Its name in the data directory.

@@ -6,18 +6,20 @@ use std::path::{Path, PathBuf};
 
 use bytes::BytesMut;
 
-use crate::disk::fs;
 use crate::disk::log_file::{LogFile, LogFileError};
 use crate::format::batch::RecordBatch;
 use crate::format::kraft_snapshot::SnapshotId;
 use crate::format::names::{FileKind, SegmentFile, Suffix};
+use crate::internals::fs;
 use crate::sorting::DynSort;
 use crate::units::{ByteCount, Offset};
 
 /// The metadata snapshots and the `.log` files of a folder, each in the order of their offsets.
 #[derive(Default)]
 pub struct LogFiles {
+    /// The snapshots, each with its path.
     pub snapshots: Vec<(SnapshotId, PathBuf)>,
+    /// The segments by their base offsets, each with its path.
     pub segments: Vec<(Offset, PathBuf)>,
 }
 
@@ -30,6 +32,7 @@ pub struct SegmentReader {
 }
 
 impl LogFiles {
+    /// Lists the snapshots and segments in a folder.
     pub fn list(folder: &Path) -> io::Result<LogFiles> {
         let mut files = LogFiles::default();
         for entry in fs::read_dir(folder)? {

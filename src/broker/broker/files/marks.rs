@@ -18,8 +18,9 @@ use serde_json::{Value, json};
 
 use crate::broker::files::directory::{DirectoryError, PartitionKey, replace};
 use crate::broker::files::settings_record::checksum;
-use crate::disk::fs;
-use crate::format::{root_files, text};
+use crate::format::root_files;
+use crate::internals::fs;
+use crate::internals::text;
 
 /// Name of the file.
 pub const FILE_NAME: &str = root_files::CLUSTER_MARKS;

@@ -17,20 +17,21 @@ use crate::broker::files::directory::{
 };
 use crate::broker::files::founding::{self, Founding};
 use crate::broker::files::unclean_shutdown;
-use crate::disk::fs;
 use crate::disk::lock::{DirectoryLock, LOCK_FILE};
 use crate::disk::plain::create_directories;
 use crate::format::checksums::CHECKSUMS_NAME;
 use crate::format::names::{CLUSTER_METADATA, PartitionDirectory};
 use crate::format::properties::{self, DirectoryId, MetaProperties};
 use crate::format::{clean_shutdown, durable_points, journal_count, root_files};
+use crate::internals::fs;
 use crate::replica::admission::{DirectoryFacts, DirectoryKind};
 use crate::units::{BrokerId, Timestamp, TopicId};
 
 /// Name of the file. Only its existence counts.
 pub const FILE_NAME: &str = root_files::CLUSTER_MEMBER;
 
-pub(crate) const TEXT: &str = "uringlog has used this directory as a broker of a Kafka cluster.\n";
+/// The content of the file, for whoever opens it.
+pub const TEXT: &str = "uringlog has used this directory as a broker of a Kafka cluster.\n";
 
 /// The file that `uringlog backup` leaves in its copy.
 pub const BACKUP_MANIFEST_NAME: &str = root_files::BACKUP_MANIFEST;

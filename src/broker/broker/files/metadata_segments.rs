@@ -8,9 +8,9 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use crate::broker::files::log_files::LogFiles;
-use crate::disk::fs::{self, File};
 use crate::format::flipped_batch::{self, Whole};
 use crate::format::names::{FileKind, SegmentFile};
+use crate::internals::fs::{self, File};
 use crate::log::Mismatch;
 use crate::units::{Offset, u64_of};
 

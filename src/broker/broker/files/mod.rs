@@ -8,11 +8,11 @@ pub mod checkpoints;
 
 pub mod checksums;
 
-pub(crate) mod foreign_start;
+pub mod foreign_start;
 
 pub mod offset_copies;
 
-pub(crate) mod tiered;
+pub mod tiered;
 
 pub mod directory;
 
@@ -36,13 +36,13 @@ pub mod settings_record;
 
 pub mod retention_survey;
 
-pub(crate) mod log_files;
+pub mod log_files;
 
 pub mod metadata_segments;
 
 pub mod recovery_checkpoints;
 
-pub(crate) mod unclean_shutdown;
+pub mod unclean_shutdown;
 
 pub mod startup_state;
 

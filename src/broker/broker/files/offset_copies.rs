@@ -18,11 +18,12 @@ use crate::broker::files::checksums::read_small;
 use crate::broker::files::directory::{DirectoryError, is_of_topic, replace, sync_directory};
 use crate::broker::files::foreign_start::{self, Claim};
 use crate::disk::plain::list_directory;
-use crate::disk::{fs, parallel};
 use crate::format::checkpoint::{FIRST_DIRTY, LOG_STARTS, PartitionOffset};
 use crate::format::checksums::{COPY_NAME, OffsetCopy};
 use crate::format::names::{DirectoryState, FileKind, PartitionDirectory, SegmentFile, Suffix};
+use crate::internals::{fs, parallel};
 use crate::log::Mismatch;
+use crate::logger;
 use crate::units::{ByteCount, Offset, TopicId, u64_of, usize_of};
 
 /// Copies that are written at a time. Each takes two syncs, and one request may move many starts.
@@ -153,7 +154,7 @@ impl OffsetCopies {
         if let Err(error) = &result
             && before != Some(None)
         {
-            tracing::warn!("{error}; until it can be written the checkpoints count without it");
+            logger::warn!("{error}; until it can be written the checkpoints count without it");
         }
         result.is_ok()
     }
@@ -191,7 +192,7 @@ pub(super) fn lines(root: &Path, offset: fn(&OffsetCopy) -> Offset) -> Vec<Parti
 }
 
 /// The offsets that a start would open a folder with. Changes nothing.
-pub(crate) fn confirmed(
+pub fn confirmed(
     folder: &Path,
     topic: TopicId,
     lines: Lines,

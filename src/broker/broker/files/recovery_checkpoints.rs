@@ -12,6 +12,7 @@ use crate::format::id::CLUSTER_METADATA_ID;
 use crate::format::journal::PartitionName;
 use crate::log::OpenError;
 use crate::log::checkpoints::{CheckpointFile, KeptCheckpoints};
+use crate::logger;
 use crate::units::Offset;
 
 /// The file. Writing blocks, so no shard's own thread does it.
@@ -28,11 +29,11 @@ impl RecoveryCheckpoints {
         let mut file = CheckpointFile::new(0, root.into());
         match file.load(&mut disk()) {
             Ok(None) => {}
-            Ok(Some(kept)) => tracing::warn!(
+            Ok(Some(kept)) => logger::warn!(
                 "{FILE_NAME} is damaged or of another version, and is kept as {kept}; partitions \
                  take longer to open this time"
             ),
-            Err(error) => tracing::warn!("{FILE_NAME}: {error}; partitions take longer to open"),
+            Err(error) => logger::warn!("{FILE_NAME}: {error}; partitions take longer to open"),
         }
         let found = Mutex::new(file.points().clone());
         RecoveryCheckpoints { file: Mutex::new(file), found, is_failing: AtomicBool::new(false) }
@@ -85,7 +86,7 @@ impl RecoveryCheckpoints {
         if let (false, Err(error)) =
             (self.is_failing.swap(written.is_err(), Ordering::Relaxed), written)
         {
-            tracing::warn!("{FILE_NAME}: {error}; until it can be written a start reads more");
+            logger::warn!("{FILE_NAME}: {error}; until it can be written a start reads more");
         }
     }
 }

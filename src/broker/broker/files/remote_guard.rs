@@ -7,11 +7,11 @@ use std::path::Path;
 use crate::broker::files::catalog;
 use crate::broker::files::directory::{DirectoryError, subdirectories, sync_directory};
 use crate::broker::files::foreign_start::noted_start;
-use crate::disk::fs;
 use crate::format::checkpoint::{self, LOG_STARTS, PartitionOffset};
 use crate::format::names::{DirectoryState, PartitionDirectory};
 use crate::format::remote::CATALOG_NAME;
 use crate::format::root_files::REMOTE_GUARD;
+use crate::internals::fs;
 
 /// Whether the directory has the guard.
 pub fn exists(root: &Path) -> bool {

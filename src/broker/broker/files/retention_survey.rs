@@ -16,9 +16,10 @@ use serde_json::{Value, json};
 use crate::broker::files::directory::{DirectoryError, replace};
 use crate::broker::files::settings_record::checksum;
 use crate::config::RetentionSurvey;
-use crate::disk::fs;
 use crate::format::root_files::CLUSTER_RETENTION;
-use crate::format::text;
+use crate::internals::fs;
+use crate::internals::text;
+use crate::logger;
 
 const VERSION: u64 = 1;
 
@@ -32,7 +33,7 @@ pub fn read(root: &Path) -> RetentionSurvey {
         Err(error) => Err(error.to_string()),
     };
     parsed.unwrap_or_else(|why| {
-        tracing::warn!("{CLUSTER_RETENTION} cannot be read, so nothing expires by default: {why}");
+        logger::warn!("{CLUSTER_RETENTION} cannot be read, so nothing expires by default: {why}");
         RetentionSurvey::lost()
     })
 }

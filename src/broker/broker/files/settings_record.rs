@@ -23,10 +23,11 @@ use crate::broker::files::directory::{DirectoryError, replace};
 use crate::broker::files::member::BACKUP_MANIFEST_NAME;
 use crate::broker::files::unclean_shutdown;
 use crate::config::{Access, Retention};
-use crate::disk::fs;
 use crate::format::journal_count::SETTINGS_MARKER_NAME;
 use crate::format::names::CLUSTER_METADATA;
-use crate::format::{root_files, text};
+use crate::format::root_files;
+use crate::internals::fs;
+use crate::internals::text;
 
 /// Name of the file.
 pub const FILE_NAME: &str = root_files::SETTINGS;

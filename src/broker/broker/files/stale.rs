@@ -8,10 +8,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::broker::files::checkpoints::{Checkpoints, Lines, PartitionKey};
 use crate::broker::files::directory::{DataDirectory, DirectoryError};
-use crate::disk::fs;
 use crate::format::names::{PartitionDirectory, TopicName};
 use crate::format::partition_metadata;
+use crate::internals::fs;
 use crate::log::Cursors;
+use crate::logger;
 use crate::units::Offset;
 
 /// The checkpoints of the start, less what has proven stale.
@@ -130,7 +131,7 @@ impl StartupCheckpoints {
             if fs::metadata(id).and_then(|it| it.modified()).is_ok_and(|made| written <= made)
                 && self.cut_in_memory(&(it.topic, it.partition), Offset(0))
             {
-                tracing::info!("{name} is younger than its checkpoints, which are not used");
+                logger::info!("{name} is younger than its checkpoints, which are not used");
             }
         }
     }

@@ -11,8 +11,8 @@ use crate::broker::files::member;
 use crate::broker::files::recovery_checkpoints::RecoveryCheckpoints;
 use crate::broker::files::stale::StartupCheckpoints;
 use crate::broker::files::unclean_shutdown::UncleanShutdown;
-use crate::disk::fs;
 use crate::format::journal::PartitionName;
+use crate::internals::fs;
 use crate::log::journal::Conflict;
 use crate::shard::journals::Journals;
 

@@ -12,8 +12,8 @@ use crate::broker::files::directory::DirectoryError;
 use crate::broker::files::foreign_start::noted_epochs;
 use crate::broker::files::offset_copies::first_segment;
 use crate::broker::metadata::image::Overrides;
-use crate::disk::fs;
 use crate::format::remote::CATALOG_NAME;
+use crate::internals::fs;
 use crate::units::Offset;
 
 /// The topic configs that switch tiered storage on, in Apache Kafka and in Confluent Server.
@@ -28,14 +28,14 @@ const SWITCHES: [&str; 2] = ["remote.storage.enable", "confluent.tier.enable"];
      has, uringlog cannot read them: serve it with Kafka, and copy the records from there if they \
      are to move. Its folder is left as it is; switching that config off gives those records up"
 )]
-pub(crate) struct RemoteRecords {
+pub struct RemoteRecords {
     switch: &'static str,
     start: Offset,
     local_start: Offset,
 }
 
 /// The config that makes a topic tiered, if one does.
-pub(crate) fn switch(configs: &Overrides) -> Option<&'static str> {
+pub fn switch(configs: &Overrides) -> Option<&'static str> {
     let is_on =
         |name: &&str| configs.get(*name).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
     SWITCHES.into_iter().find(is_on)
@@ -45,7 +45,7 @@ pub(crate) fn switch(configs: &Overrides) -> Option<&'static str> {
 ///
 /// # Errors
 /// The folder of a tiered topic can't be listed.
-pub(crate) fn remote_records(
+pub fn remote_records(
     folder: &Path,
     configs: &Overrides,
     lines: Lines,
@@ -59,7 +59,7 @@ pub(crate) fn remote_records(
 }
 
 /// The offsets between the recorded log start and the folder's first segment.
-pub(crate) fn absent_offsets(folder: &Path, lines: Lines) -> Result<Range<Offset>, DirectoryError> {
+pub fn absent_offsets(folder: &Path, lines: Lines) -> Result<Range<Offset>, DirectoryError> {
     // Kafka checkpoints the true start of every tiered partition. This server's retention deletes
     // segments between two checkpoints, but only after it has cut the leader epochs.
     let epochs = lines.is_start_confirmed.then(|| noted_epochs(folder)).flatten();

@@ -12,9 +12,9 @@ use std::time::{Duration, Instant};
 
 use crate::broker::files::directory::PartitionKey;
 use crate::config::ClusterConfig;
-use crate::disk::fs::{self, File};
 use crate::format::id;
 use crate::format::root_files::{TRUNCATED_DRAFT, TRUNCATED_SUFFIX};
+use crate::internals::fs::{self, File};
 use crate::units::{ByteCount, LeaderEpoch, Offset, TopicId};
 
 /// A copy leaves so much of the disk to the other partitions.

@@ -8,20 +8,22 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::broker::files::directory::replace;
-use crate::disk::fs;
 use crate::format::loss_report::{Loss, LossKind};
 use crate::format::root_files;
+use crate::internals::fs;
+use crate::internals::losses::{LossReport, Tally};
 use crate::log::{Durability, JournalReplay};
-use crate::shard::losses::{LossReport, Tally};
+use crate::logger;
 
-pub(crate) const FILE_NAME: &str = root_files::BOOT_ID;
+/// The file's name in the data directory.
+pub const FILE_NAME: &str = root_files::BOOT_ID;
 const KERNELS: &str = "/proc/sys/kernel/random/boot_id";
 
 /// Stands in the file from the replay of a damaged journal until all epochs are raised.
 const JOURNAL_LOST: &str = "journal-lost";
 
 /// Which partitions may end earlier than they did.
-pub(crate) struct UncleanShutdown {
+pub struct UncleanShutdown {
     has_lost_journal: bool,
     has_lost_cache: bool,
     /// Whether the last server is known to have run since the machine's last boot.
@@ -59,7 +61,7 @@ impl UncleanShutdown {
                 true => "fetch them from their leaders again",
                 false => "get a new leader epoch",
             };
-            tracing::warn!(
+            logger::warn!(
                 "the machine went down under the last server: partitions in page-cache mode may \
                  lack their newest records, and {remedy}"
             );
@@ -96,6 +98,6 @@ fn write(root: &Path, word: &str) {
     if read(&path).as_deref() != Some(word)
         && let Err(error) = replace(&path, format!("{word}\n").as_bytes())
     {
-        tracing::warn!("{error}");
+        logger::warn!("{error}");
     }
 }

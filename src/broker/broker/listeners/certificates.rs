@@ -5,6 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::config::{ConfigFault, HTTP_LISTENER, ServerConfig};
+use crate::logger;
 use crate::security::tls::{ClientTls, ServerTls, SettingError};
 use crate::security::unix_seconds;
 
@@ -30,7 +31,7 @@ pub fn of_http(config: &ServerConfig) -> Result<Option<Arc<ServerTls>>, ConfigFa
 /// # Errors
 /// There is no thread.
 pub fn watch(listener: &str, tls: &Arc<ServerTls>) -> Result<(), SettingError> {
-    warnings(listener, tls).for_each(|it| tracing::warn!("{it}"));
+    warnings(listener, tls).for_each(|it| logger::warn!("{it}"));
     let tls = Arc::downgrade(tls);
     let look = move |listener: &str| {
         let tls = tls.upgrade()?;
@@ -68,9 +69,9 @@ fn look_after(listener: &str, look: &Look) {
         let days = (expires - unix_seconds()).div_euclid(DAY_SECONDS);
         match days {
             _ if warned.replace(days) == Some(days) => {}
-            ..0 => tracing::error!("listener {listener}: its certificate has expired"),
+            ..0 => logger::error!("listener {listener}: its certificate has expired"),
             0..WARNING_DAYS => {
-                tracing::warn!(days, "listener {listener}: its certificate expires soon");
+                logger::warn!(days, "listener {listener}: its certificate expires soon");
             }
             _ => {}
         }
@@ -80,8 +81,8 @@ fn look_after(listener: &str, look: &Look) {
 
 pub(super) fn tell(listener: &str, outcome: Option<Result<(), SettingError>>) {
     match outcome {
-        Some(Ok(())) => tracing::info!("listener {listener} has loaded new certificates"),
-        Some(Err(error)) => tracing::warn!("listener {listener} keeps its certificates: {error}"),
+        Some(Ok(())) => logger::info!("listener {listener} has loaded new certificates"),
+        Some(Err(error)) => logger::warn!("listener {listener} keeps its certificates: {error}"),
         None => {}
     }
 }

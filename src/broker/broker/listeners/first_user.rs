@@ -8,6 +8,7 @@ use crate::broker::metadata::settings::Settings;
 use crate::config::{self, ConfigFault, ScramUser, ServerConfig};
 use crate::format::kraft::MetadataRecord;
 use crate::format::kraft_users::ScramRecord;
+use crate::logger;
 use crate::security::scram::{self, Scram};
 
 const USER: &str = "uringlog.first.user";
@@ -54,7 +55,7 @@ pub fn add(records: &mut Vec<MetadataRecord>, listeners: &Listeners, before: &Se
     let mut enabled = listeners.all.iter().flat_map(|it| &it.mechanisms);
     let has_scram = enabled.any(|it| matches!(it.verifier, Verifier::Credentials(_)));
     if has_scram && known.is_empty() && first.is_empty() {
-        tracing::warn!("SCRAM has no user yet; start with {USER}=NAME and URINGLOG_FIRST_PASSWORD");
+        logger::warn!("SCRAM has no user yet; start with {USER}=NAME and URINGLOG_FIRST_PASSWORD");
     }
     let is_new = |it: &&ScramRecord| known.keys().all(|(user, _)| *user != it.user);
     records.extend(first.iter().filter(is_new).cloned().map(MetadataRecord::UserScramCredential));

@@ -6,6 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::config::ListenerSettings;
+use crate::logger;
 use crate::security::http::Endpoint;
 use crate::security::jaas::Jaas;
 use crate::security::jwt::{Claims, Expected, KeySet, TokenError};
@@ -134,7 +135,7 @@ fn look_after(jwks: &Weak<Jwks>) {
             let failure = jwks.fetch().err();
             jwks.is_wanted.fetch_or(failure.is_some(), Ordering::Relaxed);
             if let Some(why) = failure.as_ref().filter(|_| failure != told) {
-                tracing::warn!("the keys of tokens stay as they were: {URL}: {why}");
+                logger::warn!("the keys of tokens stay as they were: {URL}: {why}");
             }
             told = failure;
         }

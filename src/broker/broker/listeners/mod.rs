@@ -19,6 +19,7 @@ use std::time::Duration;
 use crate::broker::metadata::settings::Settings;
 use crate::config::{ConfigFault, ListenerConfig, ServerConfig};
 use crate::format::kraft_users::ScramRecord;
+use crate::logger;
 use crate::net::{ConnectionLimits, ListenerPolicy};
 use crate::security::tls::ServerTls;
 use crate::units::ByteCount;
@@ -95,7 +96,7 @@ impl Listeners {
     /// # Errors
     /// A provider doesn't answer, or there is no thread.
     pub fn watch(&self, config: &ServerConfig) -> Result<(), ConfigFault> {
-        self.warnings.iter().for_each(|it| tracing::warn!("{it}"));
+        self.warnings.iter().for_each(|it| logger::warn!("{it}"));
         for Listener { name, policy, mechanisms } in &self.all {
             let settings = config.of_listener(name);
             if let Some(tls) = &policy.tls {
@@ -165,13 +166,13 @@ impl Listeners {
         let (ignored, all): (Vec<_>, Vec<_>) =
             all.keys().partition(|it| config.ignores_as_default(it));
         for name in ignored {
-            tracing::warn!(
+            logger::warn!(
                 "{name:?} is stored for all brokers, where it has no effect; delete it there, and \
                  configure each broker"
             );
         }
         for name in config.unheeded(all.into_iter().chain(own.keys())) {
-            tracing::warn!(
+            logger::warn!(
                 "{name:?} was set at run time and has no effect here; move it to the configuration \
                  file"
             );
@@ -185,7 +186,7 @@ impl Listeners {
         self.outbound.reload(Some(config));
         match limits::rules(config, settings) {
             Ok(rules) => self.limits.enforce(rules),
-            Err(fault) => tracing::warn!("the limits of connections stay as they were: {fault}"),
+            Err(fault) => logger::warn!("the limits of connections stay as they were: {fault}"),
         }
     }
 

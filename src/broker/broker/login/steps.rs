@@ -12,6 +12,7 @@ use super::exchange::{Denial, Exchange, User};
 use crate::broker::api::{api_versions, sasl_handshake};
 use crate::broker::listeners::Listener;
 use crate::broker::state::BrokerShard;
+use crate::logger;
 use crate::net::{Admission, ConnectionInfo};
 use crate::security::protocol::Mechanism;
 use crate::security::quoted;
@@ -168,7 +169,7 @@ impl Login {
         let most = Some(settings.number("connections.max.reauth.ms")).filter(|ms| *ms != 0);
         let lifetime = most.map(Duration::from_millis).into_iter().chain(user.valid_for).min();
         let lifetime = lifetime.map(|it| it.clamp(Duration::from_millis(1), LIFETIME_MAX));
-        tracing::info!("{} is {} by {}", connection.peer, quoted(&principal), mechanism.name());
+        logger::info!("{} is {} by {}", connection.peer, quoted(&principal), mechanism.name());
         connection.set_principal(principal.into());
         connection
             .admit(lifetime.map_or(Admission::Granted, |it| Admission::Until(Instant::now() + it)));

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use crate::coordinator::transactions::Refused;
 use crate::format::acl::UnknownCode;
 use crate::log::{self, AppendError};
+use crate::logger;
 use crate::shard::ReadError;
 use crate::wire::error::ErrorCode;
 
@@ -129,7 +130,7 @@ impl Complaints {
 
     /// Keeps the logging macro out of `write`, which is compiled once for each caller.
     fn warn(line: &str) {
-        tracing::warn!("{line}");
+        logger::warn!("{line}");
     }
 
     /// Counts a line, and returns whether it may be written.
@@ -139,7 +140,7 @@ impl Complaints {
             self.written.set(0);
             let suppressed = self.suppressed.take();
             if suppressed > 0 {
-                tracing::warn!("{suppressed} more such lines were left out");
+                logger::warn!("{suppressed} more such lines were left out");
             }
         }
         let is_admitted = self.written.get() < COMPLAINTS_PER_SECOND_MAX;
@@ -167,7 +168,7 @@ impl Complaints {
         if self.rare.get().is_none_or(|last| now.duration_since(last) >= RARE) {
             self.rare.set(Some(now));
             let line = line();
-            tracing::info!("{line}");
+            logger::info!("{line}");
         }
     }
 }

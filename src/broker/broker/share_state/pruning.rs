@@ -10,6 +10,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::broker::state::BrokerShard;
 use crate::coordinator::share::StateRequest;
+use crate::internals::EngineInternals;
+use crate::internals::PartitionInternals;
 use crate::log::LogState;
 use crate::shard::{Partition, now};
 use crate::units::{ByteCount, PartitionId, u64_of};
@@ -29,7 +31,7 @@ pub async fn run(broker: Rc<BrokerShard>) {
     broker.served().await;
     let interval_ms = broker.shared.config.coordinators.shares.prune_interval_ms;
     let (interval, mut last) = (Duration::from_millis(interval_ms.unsigned_abs()), Instant::now());
-    while !broker.engine.core.is_stopped() {
+    while !broker.engine.core().is_stopped() {
         sleep(interval.min(LOOK_EVERY)).await;
         let is_due = interval <= last.elapsed();
         if is_due {
@@ -43,7 +45,7 @@ pub async fn run(broker: Rc<BrokerShard>) {
 
 /// Returns `None` if the log stays as it is. The next pass then tries again.
 async fn prune(broker: &BrokerShard, id: PartitionId, is_due: bool) -> Option<()> {
-    let (store, core) = (&broker.coordinators.shares, &broker.engine.core);
+    let (store, core) = (&broker.coordinators.shares, broker.engine.core());
     let leadership = store.leadership(id)?;
     let log = broker.open_partition(leadership.topic, id)?;
     let may_go_on = || {
@@ -73,8 +75,8 @@ async fn prune(broker: &BrokerShard, id: PartitionId, is_due: bool) -> Option<()
 }
 
 fn roll_if_large(broker: &BrokerShard, log: &Partition) {
-    let active_bytes = log.cell.log().segments().last().map(|it| it.size);
+    let active_bytes = log.cell().log().segments().last().map(|it| it.size);
     if Some(ROLL_BYTES_MIN) <= active_bytes {
-        broker.engine.core.change(&log.cell, |it| it.roll_unless_empty(now()));
+        broker.engine.core().change(log.cell(), |it| it.roll_unless_empty(now()));
     }
 }

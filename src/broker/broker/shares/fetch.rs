@@ -16,6 +16,8 @@ use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::Location;
 use crate::broker::state::share_partitions::{Loaded, Stage};
 use crate::coordinator::share::{Acquired, Demand, SessionKey, SharePartition};
+use crate::internals::EngineInternals;
+use crate::internals::PartitionInternals;
 use crate::shard::{Partition, ReaderEnd, Watch};
 use crate::tiered::downloads::Miss;
 use crate::units::{ByteCount, Offset, Timestamp, u64_of};
@@ -127,7 +129,7 @@ impl Fetcher {
     ) -> Result<(), ErrorCode> {
         let key = key_of(&self.session.group, wanted.location);
         let (partition, loaded) = find(broker, &key)?;
-        if partition.cell.log().check_readable().is_err() || partition.refuses_reads() {
+        if partition.cell().log().check_readable().is_err() || partition.refuses_reads() {
             return Err(ErrorCode::KafkaStorageError);
         }
         let Some(loaded) = loaded.or_else(|| driver::start(broker, key, &partition)) else {
@@ -162,8 +164,8 @@ impl Fetcher {
                 })
                 .sum(),
         );
-        partition.cell.meter.bytes_out.fetch_add(bytes, Ordering::Relaxed);
-        broker.engine.core.stats.bytes_out.add(bytes);
+        partition.cell().meter.bytes_out.fetch_add(bytes, Ordering::Relaxed);
+        broker.engine.core().stats.bytes_out.add(bytes);
         let (pause, outcome) = match outcome {
             Ok(()) => return Ok(()),
             Err(Miss::Pending) => (PENDING_PAUSE, Ok(())),
@@ -272,6 +274,6 @@ impl Fetcher {
     }
 
     fn end_of(&self, partition: &Partition) -> Offset {
-        self.reader_end().of(&partition.cell.log())
+        self.reader_end().of(&partition.cell().log())
     }
 }

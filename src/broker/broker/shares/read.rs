@@ -8,6 +8,7 @@ use bytes::BytesMut;
 use super::batches::{Batch, Walk};
 use crate::broker::clients::copies::Transfer;
 use crate::broker::state::BrokerShard;
+use crate::internals::PartitionInternals;
 use crate::log::{self, Cause};
 use crate::shard::{Partition, ReadError, ReadSlice};
 use crate::tiered::downloads::Miss;
@@ -50,7 +51,7 @@ impl Read<'_> {
         }
         let Some(slice) = located else {
             // An active segment has no gaps but its corrupt ranges.
-            let log = self.partition.cell.log();
+            let log = self.partition.cell().log();
             let may_lack = log.is_complete(Offset(self.end.0 - 1)) || log.has_corrupt_ranges();
             return may_lack.then_some(Found::Gap(self.end)).ok_or(Miss::Pending);
         };
@@ -94,7 +95,7 @@ impl Read<'_> {
             false => Box::pin(partition.locate_before(offset, end, bytes_max, true)).await,
         };
         // The search passes over damage, but in a cluster another replica has those records.
-        if self.broker.is_member() && partition.cell.log().has_corrupt_ranges() {
+        if self.broker.is_member() && partition.cell().log().has_corrupt_ranges() {
             return Err(Miss::Failed);
         }
         // The segment may have been evicted during the search.
@@ -120,7 +121,7 @@ impl Read<'_> {
     }
 
     fn is_remote(&self) -> bool {
-        self.wanted.start < self.partition.cell.log().remote_read_end()
+        self.wanted.start < self.partition.cell().log().remote_read_end()
     }
 
     fn miss(&self, error: ReadError) -> Miss {
@@ -143,7 +144,7 @@ pub async fn first_from(
 ) -> Result<Option<Offset>, ErrorCode> {
     const FAILED: ErrorCode = ErrorCode::KafkaStorageError;
     let mut found = partition.offset_for_timestamp(time).await.or(Err(FAILED))?;
-    let may_be_remote = partition.cell.log().may_have_remote_time(time);
+    let may_be_remote = partition.cell().log().may_have_remote_time(time);
     if may_be_remote
         && let Some(reader) =
             RemoteReader::new(broker.shared.tier.as_ref().ok_or(FAILED)?, partition)

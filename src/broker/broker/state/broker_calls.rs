@@ -20,6 +20,7 @@ use crate::broker::state::membership::Membership;
 use crate::broker::state::outage::Outage;
 use crate::client::{ClientError, ConnectionOptions, Peer, join_address};
 use crate::coordinator::transactions::TopicPartition;
+use crate::logger;
 use crate::shard::runtime;
 use crate::units::{BrokerId, PartitionId};
 use crate::wire::cluster::{AdditionEntry, MarkerEntry};
@@ -285,7 +286,7 @@ impl<E: CallEntry> Queue<E> {
         if is_denied {
             outage.warn(&self.failure("this broker's principal needs CLUSTER_ACTION"));
         } else if outage.end() {
-            tracing::info!("broker {} answers {} again", self.target.id, E::NAME);
+            logger::info!("broker {} answers {} again", self.target.id, E::NAME);
         }
         Ok(())
     }

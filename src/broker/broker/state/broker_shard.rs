@@ -41,6 +41,7 @@ use crate::config::{MemoryUse, ServerConfig, TopicConfigs};
 use crate::coordinator::group::share::StateTask;
 use crate::coordinator::transactions::Effect;
 use crate::format::kraft::MetadataRecord;
+use crate::internals::EngineInternals;
 use crate::log::LogConfig;
 use crate::shard::{Channel, Engine, Mailbox, Partition};
 use crate::units::{PartitionId, ProducerId, TopicId, usize_of};
@@ -215,7 +216,7 @@ impl BrokerShard {
 
     /// Settings that were changed at run time take effect.
     pub(crate) fn set_config(&self, config: ServerConfig) {
-        self.engine.core.reconfigure_cleaner(config.cleaner.share(self.shared.shards));
+        self.engine.core().reconfigure_cleaner(config.cleaner.share(self.shared.shards));
         *self.config.borrow_mut() = Arc::new(config);
     }
 

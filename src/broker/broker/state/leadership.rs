@@ -11,6 +11,7 @@ use tokio::sync::Notify;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::openings::Id;
 use crate::broker::state::routing::Location;
+use crate::internals::PartitionInternals;
 use crate::log::Cursors;
 use crate::replica::follower::Ends;
 use crate::replica::leader::{
@@ -231,11 +232,11 @@ impl BrokerShard {
 impl Led {
     /// A read-only log has ends too, because followers may still copy it.
     fn ends(&self) -> Ends {
-        Ends::in_any_state(&self.partition.cell.log())
+        Ends::in_any_state(&self.partition.cell().log())
     }
 
     fn view(&self, fetch: &FollowerFetch) -> LogView {
-        LogView::of(&self.partition.cell.log(), fetch)
+        LogView::of(&self.partition.cell().log(), fetch)
     }
 }
 

@@ -17,8 +17,9 @@ use crate::broker::state::BrokerShard;
 use crate::broker::state::commands::{Applied, Opened};
 use crate::broker::state::routing::Location;
 use crate::disk::workers::Workers;
+use crate::internals::EngineInternals;
+use crate::internals::OPENINGS_MAX;
 use crate::ring::affinity;
-use crate::shard::OPENINGS_MAX;
 use crate::units::{LeaderEpoch, PartitionId, TopicId, u64_of};
 
 /// So long after a partition was first asked for, readers are told to try again.
@@ -313,6 +314,6 @@ impl BrokerShard {
 
     pub(crate) fn count_pending(&self) {
         let count = u64_of(self.openings.pending.borrow().len());
-        self.engine.core.stats.partitions_unopened.set(count);
+        self.engine.core().stats.partitions_unopened.set(count);
     }
 }

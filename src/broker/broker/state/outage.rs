@@ -5,6 +5,8 @@
 
 use std::time::{Duration, Instant};
 
+use crate::logger;
+
 /// How long requests fail before that is worth a warning.
 const QUIET_FOR: Duration = Duration::from_secs(5);
 
@@ -21,7 +23,7 @@ impl Outage {
         match self.began {
             None => {
                 self.began = Some(Instant::now());
-                tracing::info!("{line}; trying again");
+                logger::info!("{line}; trying again");
             }
             Some(began) if QUIET_FOR <= began.elapsed() => self.warn(line),
             Some(_) => {}
@@ -32,7 +34,7 @@ impl Outage {
     pub fn warn(&mut self, line: &str) {
         self.began.get_or_insert_with(Instant::now);
         if !std::mem::replace(&mut self.has_warned, true) {
-            tracing::warn!("{line}");
+            logger::warn!("{line}");
         }
     }
 

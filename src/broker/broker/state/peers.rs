@@ -16,6 +16,8 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use crate::broker::state::BrokerShard;
+use crate::internals::EngineInternals;
+use crate::logger;
 use crate::shard::{Channel, Watchdog, runtime};
 
 /// Longer than any pause of a sound shard, and well within the 30 s that clients wait.
@@ -200,16 +202,16 @@ pub async fn watch(broker: Rc<BrokerShard>) {
     let Peers { shard: own, peers, .. } = &broker.peers;
     loop {
         peers[*own].watchdog.beat();
-        *peers[*own].watchdog.writes() = broker.engine.core.pending_writes.borrow_mut().beat();
+        *peers[*own].watchdog.writes() = broker.engine.core().pending_writes.borrow_mut().beat();
         for (shard, peer) in peers.iter().enumerate() {
             let is_silent = broker.is_serving() && SILENCE_MAX < peer.watchdog.silence();
             let looks = if is_silent { peer.silent_looks.get().saturating_add(1) } else { 0 };
             match (peer.silent_looks.replace(looks), looks) {
-                (1, 2) => tracing::error!(
+                (1, 2) => logger::error!(
                     "shard {shard} doesn't answer shard {own}, its disk may hang: requests for its \
                      partitions and groups are told to try again"
                 ),
-                (2.., 0) => tracing::warn!("shard {shard} answers shard {own} again"),
+                (2.., 0) => logger::warn!("shard {shard} answers shard {own} again"),
                 _ => {}
             }
             if peer.is_unresponsive() {

@@ -7,6 +7,7 @@ use super::Job;
 use crate::broker::state::BrokerShard;
 use crate::config::Tiering;
 use crate::disk::reserve::Need;
+use crate::internals::PartitionInternals;
 use crate::log::{LocalRetention, LogState, PartitionLog};
 use crate::shard::now;
 use crate::units::{ByteCount, Offset};

@@ -11,6 +11,7 @@ use super::disk_space::crowded_end;
 use super::{Job, has_evicted, replicas};
 use crate::config::Tiering;
 use crate::format::remote::Span;
+use crate::internals::PartitionInternals;
 use crate::log::PartitionLog;
 use crate::shard::now;
 use crate::tiered::REQUESTS_MAX;

@@ -8,6 +8,7 @@ use crate::broker::files::remote_guard;
 use crate::broker::state::BrokerShard;
 use crate::disk::DiskError;
 use crate::disk::reserve::Need;
+use crate::internals::EngineInternals;
 
 /// Makes the [guard](remote_guard) durable. It then stays at least until the server stops.
 ///

@@ -34,6 +34,8 @@ use crate::broker::state::BrokerShard;
 use crate::broker::state::openings::Priority;
 use crate::config::{Tiering, TopicConfigs};
 use crate::format::remote::RemotePartition;
+use crate::internals::EngineInternals;
+use crate::internals::PartitionInternals;
 use crate::log::{PartitionLog, SegmentInfo};
 use crate::shard::{Partition, now, runtime};
 use crate::tiered::Tier;
@@ -85,7 +87,7 @@ pub async fn run(broker: Rc<BrokerShard>) {
     }
     open_tiered(&broker);
     // Idle partitions roll at the pace of retention, or a slow producer would make tiny objects.
-    let roll_every = Duration::from_millis(broker.engine.core.options.retention_check_ms);
+    let roll_every = Duration::from_millis(broker.engine.core().options.retention_check_ms);
     let (mut scheduled, mut rolled) = (Scheduled::new(), Instant::now());
     while !broker.shared.is_stopping.load(Ordering::Relaxed) {
         let (mut earlier, rolls) = (std::mem::take(&mut scheduled), roll_every <= rolled.elapsed());
@@ -142,7 +144,7 @@ fn jobs_of(broker: &Rc<BrokerShard>, tier: &Arc<Tier>, topic: &Topic) -> Vec<Job
         partition: partition.clone(),
         name: RemotePartition { topic: topic.name.clone(), topic_id: topic.id, partition: *number },
         tiering,
-        cuts: partition.cell.cuts_begun(),
+        cuts: partition.cell().cuts_begun(),
     };
     open.iter().map(job).collect()
 }
@@ -150,12 +152,12 @@ fn jobs_of(broker: &Rc<BrokerShard>, tier: &Arc<Tier>, topic: &Topic) -> Vec<Job
 /// Only a leader gives up records. A follower's image may be older than the segments in its
 /// catalog, so it waits until the leader's log start has reached its local start.
 fn may_end_tiering(partition: &Partition) -> bool {
-    let has_catalog = partition.cell.log().catalog().is_some();
+    let has_catalog = partition.cell().log().catalog().is_some();
     has_catalog && (partition.leadership().is_some() || !has_evicted(partition))
 }
 
 fn has_evicted(partition: &Partition) -> bool {
-    partition.cursors().log_start < partition.cell.log().local_start()
+    partition.cursors().log_start < partition.cell().log().local_start()
 }
 
 /// Whether the partition belongs on this shard, and has no records before `end` here any more.
@@ -227,7 +229,7 @@ impl Schedule {
 impl Job {
     /// Whether the job's findings still apply to the partition. To be asked after each wait.
     fn is_current(&self) -> bool {
-        let (broker, cell) = (&self.broker, &self.partition.cell);
+        let (broker, cell) = (&self.broker, self.partition.cell());
         let tiering =
             broker.image().topic_by_id(self.name.topic_id).map(|it| tiering_of(broker, it));
         tiering == Some(self.tiering)
@@ -249,7 +251,7 @@ impl Job {
     }
 
     fn look<T>(&self, look: impl FnOnce(&PartitionLog) -> T) -> T {
-        look(&self.partition.cell.log())
+        look(&self.partition.cell().log())
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut PartitionLog) -> T) -> T {

@@ -10,6 +10,7 @@ use crate::bucket::BucketError;
 use crate::config::Tiering;
 use crate::format::names::{FileKind, SegmentFile};
 use crate::format::remote::{RemoteSegment, SEGMENTS_MAX};
+use crate::internals::PartitionInternals;
 use crate::log::SegmentInfo;
 use crate::shard::now;
 use crate::tiered::activity::Change;

@@ -11,6 +11,7 @@ use crate::broker::transactions::local::Marked;
 use crate::broker::transactions::{LOGGER, local, remote};
 use crate::coordinator::transactions::{MarkersDue, Request, TopicPartition, TransactionalId};
 use crate::log::producers::Marker;
+use crate::logger;
 use crate::shard::runtime;
 use crate::units::{LeaderEpoch, PartitionId};
 use crate::wire::error::ErrorCode;
@@ -86,11 +87,11 @@ fn is_done(
         // The partition knows of a later epoch: this transaction is over there. Kafka gives the
         // whole transaction up until the coordinator is loaded again.
         Err(code @ (ErrorCode::InvalidProducerEpoch | ErrorCode::TransactionCoordinatorFenced)) => {
-            tracing::warn!(target: LOGGER, "transaction {id:?}: marker for {partition}: {code}");
+            logger::warn!(target: LOGGER, "transaction {id:?}: marker for {partition}: {code}");
             true
         }
         Err(ErrorCode::UnknownTopicOrPartition) => {
-            tracing::info!(target: LOGGER, "transaction {id:?}: {partition} has been deleted");
+            logger::info!(target: LOGGER, "transaction {id:?}: {partition} has been deleted");
             true
         }
         Err(code) => {

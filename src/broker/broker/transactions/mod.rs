@@ -14,6 +14,7 @@ use crate::broker::coordinators::Kind;
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::state::BrokerShard;
 use crate::coordinator::transactions::{Answer, Effect, Request, TransactionalId};
+use crate::logger;
 use crate::shard::runtime;
 use crate::units::{PartitionId, ProducerId};
 use crate::wire::error::ErrorCode;
@@ -84,7 +85,7 @@ async fn time_out(broker: Rc<BrokerShard>, partition: PartitionId, id: Transacti
             let _ = broker.coordinators.transactions.ask_partition(partition, request).await;
         }
         Err(refusal) => {
-            tracing::warn!(target: LOGGER, "transaction {id:?} can't be timed out: {refusal}");
+            logger::warn!(target: LOGGER, "transaction {id:?} can't be timed out: {refusal}");
         }
     }
 }

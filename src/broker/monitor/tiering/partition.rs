@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use crate::broker::state::Shared;
 use crate::config::Tiering;
+use crate::internals::PartitionInternals;
 use crate::log::PartitionLog;
 use crate::shard::Partition;
 use crate::tiered::status::Work;
@@ -56,7 +57,7 @@ impl Tiered {
         now: Timestamp,
     ) -> Option<Tiered> {
         let uploads = matches!(tiering, Tiering::On(_)) && partition.leadership().is_some();
-        let log = partition.cell.log();
+        let log = partition.cell().log();
         let catalog = log.catalog();
         if catalog.is_none() && matches!(tiering, Tiering::Off | Tiering::Deleted) {
             return None;

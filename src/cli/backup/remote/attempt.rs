@@ -18,8 +18,8 @@ use crate::backup::reuse::{self, Known, Stored};
 use crate::backup::source::{SmallFile, Source};
 use crate::backup::{Job, Summary, THREADS, accept, files, folder, overlap};
 use crate::broker::files::member;
-use crate::disk::parallel;
 use crate::format::{loss_report, partition_metadata};
+use crate::internals::parallel;
 
 pub struct Attempt<'a> {
     pub job: &'a Job<'a>,

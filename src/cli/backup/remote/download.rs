@@ -10,8 +10,8 @@ use super::list::{FileList, PART_BYTES, Part};
 use super::repository::{Fetched, Repository};
 use crate::backup::error::{BackupError, failed};
 use crate::backup::{THREADS, files, overlap, source};
-use crate::disk::parallel;
 use crate::format::batch::BatchHeader;
+use crate::internals::parallel;
 use crate::units::{u64_of, usize_of};
 
 /// Handles a damaged part, given a sentence on the damage.

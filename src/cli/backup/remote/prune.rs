@@ -7,7 +7,7 @@ use super::lease::Lease;
 use super::repository::{Repository, list_key};
 use crate::backup::THREADS;
 use crate::backup::error::BackupError;
-use crate::disk::parallel;
+use crate::internals::parallel;
 
 /// Keeps the newest `keep` intact backups, and deletes those of `parts` that they do not need.
 /// `known` has the backups that this run has seen or made, in case a listing omits one. Returns a

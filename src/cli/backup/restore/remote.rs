@@ -26,10 +26,10 @@ use crate::backup::{BackupOptions, THREADS, destination, files};
 use crate::broker::files::member;
 use crate::bucket::Location;
 use crate::config::ServerConfig;
-use crate::disk::parallel;
 use crate::format::id;
 use crate::format::names::{FileKind, PartitionDirectory};
 use crate::format::remote::CATALOG_NAME;
+use crate::internals::parallel;
 use crate::units::{Offset, Timestamp, TopicId};
 
 /// One of the backups in a bucket.

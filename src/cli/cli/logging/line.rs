@@ -10,7 +10,7 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 
 use crate::cli::output::printable;
-use crate::format::text::steers;
+use crate::internals::text::steers;
 
 /// The size limit of a message or a field, escapes included. journald splits lines at 48 KiB, and
 /// the remainder would be an entry of its own.

@@ -12,8 +12,8 @@ use serde_json::Value;
 
 pub use self::table::{Cell, Column, Table, Tone, left, right};
 use super::command::CommandError;
-use crate::format::text::steers;
 pub use crate::inspect::words::plural;
+use crate::internals::text::steers;
 
 /// `--color`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]

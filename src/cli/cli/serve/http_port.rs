@@ -11,6 +11,7 @@ use crate::broker::listeners::certificates;
 use crate::cli::Version;
 use crate::cli::logging::say;
 use crate::config::{ConfigError, HTTP_LISTENER, ServerConfig};
+use crate::logger;
 use crate::monitor::http::{self, Sources};
 use crate::monitor::lock::{Lock, Token};
 use crate::server::Server;
@@ -40,11 +41,11 @@ impl HttpPort {
         let bound = bound.map_err(|(address, error)| ServeError::Http { address, error })?;
         say(&format!("status page, metrics and health checks at {scheme}://{}/", bound[0].0));
         match (bound.iter().map(|it| it.0).find(|it| !it.ip().is_loopback()), &lock) {
-            (Some(address), Lock::Loopback) => tracing::warn!(
+            (Some(address), Lock::Loopback) => logger::warn!(
                 "whoever reaches {address} can read the broker's totals; names of topics and \
                  groups are shown to this host only. --http-token-file locks the port and shows all"
             ),
-            (Some(address), Lock::Public) => tracing::warn!(
+            (Some(address), Lock::Public) => logger::warn!(
                 "whoever reaches {address} can read names and figures of all topics and groups; \
                  --http-token-file locks the port"
             ),
@@ -76,8 +77,8 @@ impl HttpPort {
         let _ = self.stop.send(());
         match self.thread.join() {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::warn!(%error, "the HTTP port had failed"),
-            Err(_) => tracing::warn!("the thread of the HTTP port had panicked"),
+            Ok(Err(error)) => logger::warn!(%error, "the HTTP port had failed"),
+            Err(_) => logger::warn!("the thread of the HTTP port had panicked"),
         }
     }
 }

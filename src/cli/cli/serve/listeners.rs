@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use crate::cli::logging::say;
 use crate::config::{ListenerConfig, ServerConfig};
+use crate::logger;
 use crate::security::protocol::SecurityProtocol;
 
 /// Whether there is one listener, in plain text.
@@ -35,7 +36,7 @@ pub fn announce(config: &ServerConfig, bound: &[(usize, SocketAddr)]) {
         }
         let exposed = addresses().find(|it| !it.ip().to_canonical().is_loopback());
         if let Some((address, risk)) = exposed.zip(risk(config, listener)) {
-            tracing::warn!("{}", warning(&address, risk));
+            logger::warn!("{}", warning(&address, risk));
         }
         if let Some(mut told) = listener.advertised.clone() {
             told.port = if told.port == 0 { first.port() } else { told.port };

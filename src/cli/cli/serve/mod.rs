@@ -22,6 +22,7 @@ use crate::broker::cluster::fault::ClusterFault;
 use crate::broker::metadata::log_levels::LogLevels;
 use crate::config::{ADDRESS_DEFAULT, ConfigError, HostPort, ServerConfig};
 use crate::format::properties;
+use crate::logger;
 use crate::monitor::lock::TokenError;
 use crate::rest::RestPort;
 use crate::ring::limits;
@@ -94,7 +95,7 @@ pub fn run(
     say(&format!("uringlog {version}, data in {place}"));
     notes.summary().inspect(|line| say(line));
     config.memory_summary().inspect(|text| say(&format!("memory budget: {text}")));
-    notes.warnings.iter().chain(&config.memory_warnings()).for_each(|it| tracing::warn!("{it}"));
+    notes.warnings.iter().chain(&config.memory_warnings()).for_each(|it| logger::warn!("{it}"));
     // Renewal hooks and log rotation send SIGHUP, and systemd would not restart after it. Only a
     // server without certificates in a terminal takes it to mean that the terminal is closed.
     let has_tls = config.has_https() || config.listeners.iter().any(|it| it.protocol.has_tls);

@@ -8,6 +8,7 @@ use super::{ServeError, resolve};
 use crate::broker::listeners::Bound;
 use crate::cli::logging::say;
 use crate::config::{ConfigError, ServerConfig};
+use crate::logger;
 use crate::rest::RestPort;
 use crate::server::Server;
 
@@ -41,7 +42,7 @@ pub fn start(bound: Bound, server: &Server) -> Result<RestPort, ServeError> {
     say(&format!("records over HTTP at {scheme}://{}/{rules}", bound[0].0));
     let is_exposed = |it: &SocketAddr| !it.ip().to_canonical().is_loopback();
     if let Some((address, risk)) = bound.iter().map(|it| it.0).find(is_exposed).zip(risk(config)) {
-        tracing::warn!("whoever reaches {address} {risk} (docs/security.md)");
+        logger::warn!("whoever reaches {address} {risk} (docs/security.md)");
     }
     let to_brokers = config.cluster.as_ref().map(|_| broker.security_to_brokers());
     let to_brokers = to_brokers.transpose().map_err(|it| ConfigError(vec![it]))?;

@@ -7,6 +7,8 @@ use std::sync::{Arc, mpsc};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
+use crate::logger;
+
 /// What shells add to a signal's number.
 const ENDED_BY_SIGNAL: i32 = 128;
 
@@ -42,7 +44,7 @@ impl Orders {
                     continue;
                 }
                 if !is_awaited.load(Ordering::Acquire) {
-                    tracing::warn!(signal, "ended before it was ready");
+                    logger::warn!(signal, "ended before it was ready");
                     std::process::exit(ENDED_BY_SIGNAL + signal);
                 }
                 if tell.send(Order::Signal(signal)).is_err() {

@@ -4,6 +4,7 @@ use super::http_port::HttpPort;
 use super::signals::Order;
 use super::{ServeError, systemd};
 use crate::cli::logging::say;
+use crate::logger;
 use crate::rest::RestPort;
 use crate::server::{Server, StopError};
 
@@ -19,8 +20,8 @@ pub fn stop(
 ) -> Result<(), ServeError> {
     systemd::notify("STOPPING=1\nSTATUS=closing partitions");
     match order {
-        Order::Signal(signal) => tracing::info!(target: LOGGER, signal, "stopping"),
-        Order::Fault => tracing::info!(target: LOGGER, "stopping after a fault"),
+        Order::Signal(signal) => logger::info!(target: LOGGER, signal, "stopping"),
+        Order::Fault => logger::info!(target: LOGGER, "stopping after a fault"),
     }
     if let Some(http) = http {
         http.stop();

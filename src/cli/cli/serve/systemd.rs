@@ -6,6 +6,8 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
+use crate::logger;
+
 /// A service manager that doesn't read must not keep the server from stopping.
 const SEND_WAIT: Duration = Duration::from_secs(5);
 
@@ -13,7 +15,7 @@ const SEND_WAIT: Duration = Duration::from_secs(5);
 pub(super) fn notify(state: &str) {
     let Some(name) = std::env::var_os("NOTIFY_SOCKET").filter(|it| !it.is_empty()) else { return };
     if let Err(error) = send(&name, state) {
-        tracing::warn!("cannot tell the service manager at NOTIFY_SOCKET={name:?}: {error}");
+        logger::warn!("cannot tell the service manager at NOTIFY_SOCKET={name:?}: {error}");
     }
 }
 

@@ -18,7 +18,7 @@ use crate::format::checkpoint::{self, LOG_STARTS, RECOVERY_POINTS};
 use crate::format::loss_report::{self, Loss, LossKind};
 use crate::inspect::image::segments_of;
 use crate::inspect::lost_catalog;
-use crate::shard::losses::LossReport;
+use crate::internals::losses::LossReport;
 use crate::units::Offset;
 
 type Lines = std::collections::HashMap<PartitionKey, Offset>;

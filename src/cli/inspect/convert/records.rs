@@ -10,7 +10,7 @@ use crate::broker::metadata::image::{Image, Topic};
 use crate::format::checkpoint::{self, EPOCHS_NAME};
 use crate::format::kraft::{ConfigResource, MetadataRecord, PartitionRecord};
 use crate::inspect::words::plural;
-use crate::shard::losses::LossReport;
+use crate::internals::losses::LossReport;
 use crate::units::{BrokerId, LeaderEpoch, PartitionId, ProducerId};
 
 /// Producer ids that each conversion leaves out. A member's copy of the metadata may lack the last

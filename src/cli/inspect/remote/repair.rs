@@ -12,13 +12,13 @@ use crate::broker::files::directory::{is_of_topic, topic_id_in};
 use crate::broker::files::{remote, remote_guard, tiered};
 use crate::broker::metadata::image::Topic;
 use crate::bucket::{Bucket, Object};
-use crate::disk::parallel;
 use crate::format::names::TopicName;
 use crate::format::remote::{
     CATALOG_NAME, Catalog, CatalogError, OLD_CATALOG_PREFIX, ObjectKind, RemotePartition,
     RemoteSegment, SegmentId, Span,
 };
 use crate::inspect::words::plural;
+use crate::internals::parallel;
 use crate::tiered::objects::{ObjectError, Objects};
 use crate::units::Offset;
 

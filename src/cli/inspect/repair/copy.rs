@@ -8,6 +8,7 @@ use super::RepairError;
 use crate::disk::log_file::{open_regular, written};
 use crate::format::names::{PartitionDirectory, SegmentFile};
 use crate::format::root_files;
+use crate::logger;
 
 /// Whether `to` may hold a copy of `from`.
 ///
@@ -59,7 +60,7 @@ fn below(from: &Path, to: &Path, above: &mut Vec<PathBuf>) -> Result<(), RepairE
         let source = entry.map_err(failed("read", from))?.path();
         let target = to.join(source.file_name().unwrap_or_default());
         if is_passed_over(&source) {
-            tracing::warn!("{source:?} is no part of a log and can't be read: it is not copied");
+            logger::warn!("{source:?} is no part of a log and can't be read: it is not copied");
         } else if source.is_dir() {
             below(&source, &target, above)?;
         } else if source.file_name().is_none_or(|name| name != root_files::LOCK) {

@@ -6,10 +6,10 @@ use std::path::Path;
 
 use super::{RepairError, copy};
 use crate::broker::files::unclean_shutdown::UncleanShutdown;
-use crate::disk::dirfd::Inode;
 use crate::disk::log_file::read_whole;
 use crate::format::properties::{self, DirectoryId};
 use crate::format::{journal, journal_count};
+use crate::internals::dirfd::Inode;
 use crate::log::{JournalError, JournalReplay};
 use crate::shard::journals::{are_journals_retired, quarantine_conflict, replay_journals};
 

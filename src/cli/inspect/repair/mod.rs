@@ -32,12 +32,12 @@ use crate::inspect::holder;
 use crate::inspect::lost_catalog;
 use crate::inspect::places::{backup_of, named, parent, partition_of, root_of};
 use crate::inspect::reached::{Reached, topic_id_of};
+use crate::internals::coordinator_log;
+use crate::internals::losses::LossReport;
+use crate::internals::writeback_errors;
 use crate::log::epochs::LeaderEpochs;
 use crate::log::recovery::{CoordinatorLog, MarkerSource, OpenOptions, packed_segments};
 use crate::log::{JournalError, JournalReplay, LogSpec, OpenError, PartitionLog, RecoveryReport};
-use crate::shard::coordinator_log;
-use crate::shard::losses::LossReport;
-use crate::shard::writeback_errors;
 use crate::sorting::DynSort;
 use crate::units::{LeaderEpoch, Offset, Timestamp, TopicId};
 

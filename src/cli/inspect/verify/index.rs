@@ -7,7 +7,8 @@ use super::finding::{Finding, Limited};
 use crate::disk::log_file::read_whole;
 use crate::format::index::{self, IndexError, OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES};
 use crate::format::scan::are_zeros;
-use crate::log::{Durability, LogConfig, PendingEntries};
+use crate::internals::PendingEntries;
+use crate::log::{Durability, LogConfig};
 use crate::units::u64_of;
 
 /// A file that is no `.log`, read whole; `None` when there is none.

@@ -30,12 +30,12 @@ use look::Look;
 
 use crate::broker::files::member;
 use crate::bucket::Bucket;
-use crate::disk::parallel;
 use crate::format::properties;
 use crate::format::schema::Value;
 use crate::inspect::object::{long, object};
 use crate::inspect::progress;
 use crate::inspect::words::plural;
+use crate::internals::parallel;
 use crate::sorting::DynSort;
 use crate::units::u64_of;
 

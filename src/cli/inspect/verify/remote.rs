@@ -8,11 +8,11 @@ use indicatif::ProgressBar;
 use super::finding::Finding;
 use crate::broker::files::catalog::{self, StoredCatalog};
 use crate::bucket::{Bucket, BucketError, Object};
-use crate::disk::parallel;
 use crate::format::remote::{CATALOG_NAME, ObjectKind, ObjectName, RemoteSegment};
 use crate::inspect::progress;
 use crate::inspect::remote::{RANGE_BYTES, READS_MAX, RESTORE_OR_ACCEPT};
 use crate::inspect::words::plural;
+use crate::internals::parallel;
 use crate::tiered::objects::{Damage, ObjectError, Objects};
 use crate::units::u64_of;
 

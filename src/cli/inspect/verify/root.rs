@@ -19,7 +19,7 @@ use crate::format::{clean_shutdown, journal, properties};
 use crate::inspect::holder;
 use crate::inspect::places::root_of;
 use crate::inspect::reached::Reached;
-use crate::shard::losses::LossReport;
+use crate::internals::losses::LossReport;
 use crate::units::Offset;
 
 /// The files, by partition.

@@ -24,7 +24,7 @@ pub(super) fn file(request: &Parts) -> Option<Response> {
     }
     let (kind, text) = match request.uri.path() {
         "/" if prefers_html(&request.headers) => (HTML, include_str!("index.html")),
-        "/page/status.css" => (CSS, include_str!("../../../broker/monitor/page/page.css")),
+        "/page/status.css" => (CSS, crate::monitor::http::PAGE_CSS),
         "/page/records.css" => (CSS, include_str!("records.css")),
         "/page/text.js" => (SCRIPT, include_str!("text.js")),
         "/page/port.js" => (SCRIPT, include_str!("port.js")),

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use crate::format::text::steers;
+use crate::internals::text::steers;
 
 /// One such offset.
 #[derive(Clone, PartialEq, Eq, Debug)]

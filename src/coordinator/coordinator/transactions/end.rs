@@ -77,7 +77,7 @@ impl Entry {
         }
         match (self.now.state, request.commits) {
             (State::Ongoing, commits) => {
-                let mut to = self.now.decided(commits, now);
+                let mut to = decided(&self.now, commits, now);
                 to.version = TransactionVersion::Zero;
                 to.next_producer_id = ProducerId::NONE;
                 Ok(Outcome::Change(self.change(&request.id, to)))
@@ -153,12 +153,12 @@ impl Entry {
         if is_used_up && fresh.is_none() {
             return Ok(Outcome::NeedsProducerId);
         }
-        let mut to = self.now.decided(request.commits, now);
+        let mut to = decided(&self.now, request.commits, now);
         if self.now.state != State::Ongoing {
             // There is no time at which it began, but the record has one.
             to.started = now;
         }
-        to.raise(request.version);
+        raise_epoch(&mut to, request.version);
         to.next_producer_id = fresh.filter(|_| is_used_up).unwrap_or(ProducerId::NONE);
         Ok(Outcome::Change(self.change(&request.id, to)))
     }
@@ -173,13 +173,13 @@ impl Entry {
         now: Timestamp,
     ) -> Option<Change> {
         assert_eq!(self.now.state, State::Ongoing, "only what is open is aborted");
-        let mut to = self.now.decided(false, now);
+        let mut to = decided(&self.now, false, now);
         to.next_producer_id = ProducerId::NONE;
         if version.raises_epoch() {
             if is_exhausted(self.now.epoch) {
                 to.next_producer_id = fresh?;
             }
-            to.raise(version);
+            raise_epoch(&mut to, version);
         } else {
             (to.epoch, to.last_epoch) = (raised(to.epoch), ProducerEpoch(-1));
             to.version = TransactionVersion::Zero;
@@ -188,17 +188,15 @@ impl Entry {
     }
 }
 
-impl Transaction {
-    fn decided(&self, commits: bool, now: Timestamp) -> Transaction {
-        let state = if commits { State::PrepareCommit } else { State::PrepareAbort };
-        let mut to = self.next(state);
-        to.updated = now;
-        to
-    }
+fn decided(transaction: &Transaction, commits: bool, now: Timestamp) -> Transaction {
+    let state = if commits { State::PrepareCommit } else { State::PrepareAbort };
+    let mut to = transaction.next(state);
+    to.updated = now;
+    to
+}
 
-    fn raise(&mut self, version: TransactionVersion) {
-        self.last_epoch = self.epoch;
-        self.epoch = raised(self.epoch);
-        self.version = version;
-    }
+fn raise_epoch(transaction: &mut Transaction, version: TransactionVersion) {
+    transaction.last_epoch = transaction.epoch;
+    transaction.epoch = raised(transaction.epoch);
+    transaction.version = version;
 }

@@ -32,7 +32,7 @@ impl Transactions {
         if entry.pending.is_some() {
             return Err(Refused::Concurrent);
         }
-        entry.now.check_producer(producer)?;
+        check_producer(&entry.now, producer)?;
         let is_ongoing = entry.now.state == State::Ongoing;
         if is_ongoing && partitions.is_subset(&entry.now.partitions) {
             return Ok(Outcome::Answer(Added));
@@ -65,7 +65,7 @@ impl Transactions {
         partitions: &BTreeSet<TopicPartition>,
     ) -> Result<BTreeSet<TopicPartition>, Refused> {
         let entry = self.entry(id)?;
-        entry.now.check_producer(producer)?;
+        check_producer(&entry.now, producer)?;
         if entry.now.state.is_prepared() {
             return Err(Refused::Concurrent);
         }
@@ -73,14 +73,12 @@ impl Transactions {
     }
 }
 
-impl super::Transaction {
-    fn check_producer(&self, producer: Producer) -> Result<(), Refused> {
-        if self.producer_id != producer.id {
-            return Err(Refused::Mapping);
-        }
-        if self.epoch != producer.epoch {
-            return Err(Refused::Fenced);
-        }
-        Ok(())
+fn check_producer(transaction: &super::Transaction, producer: Producer) -> Result<(), Refused> {
+    if transaction.producer_id != producer.id {
+        return Err(Refused::Mapping);
     }
+    if transaction.epoch != producer.epoch {
+        return Err(Refused::Fenced);
+    }
+    Ok(())
 }

@@ -17,6 +17,7 @@ use rustix::io::Errno;
 use super::{PlainDisk, folio_bytes_max, read_at, write_at};
 use crate::disk::aligned::whole_blocks;
 use crate::disk::{BLOCK_BYTES, DiskError, errors};
+use crate::logger;
 use crate::units::{Position, u64_of, usize_of};
 
 /// ext4 puts at most 2,048 blocks into a folio, which bounds a repair's memory with large pages.
@@ -69,7 +70,7 @@ pub(super) fn replace_stale_pages(
     }
     // The sync names the cause if the disk still fails or is full.
     fdatasync(file).map_err(failed)?;
-    tracing::error!(
+    logger::error!(
         "the kernel keeps the pages of a failed write, so records can't be written again. Start \
          again when the last server's connections have closed, or after a reboot"
     );

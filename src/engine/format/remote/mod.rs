@@ -132,7 +132,8 @@ impl SegmentId {
         SegmentId { log, indexes: [a, b, c, d], manifest: [e, f, g, h] }
     }
 
-    pub(crate) fn to_bytes(self) -> [u8; 16] {
+    /// The id as it is stored.
+    pub fn to_bytes(self) -> [u8; 16] {
         let bytes = [&self.log[..], &self.indexes, &self.manifest].concat();
         bytes.try_into().expect("the parts have 16 bytes")
     }

@@ -158,27 +158,9 @@ pub struct Topic {
     pub values: Schemas,
 }
 
-/// `__cluster_metadata`.
-pub static METADATA: LazyLock<Topic> =
-    LazyLock::new(|| topic(include_str!("../../../metadata/format/schema/metadata.txt")));
-/// `__consumer_offsets`.
-pub static GROUPS: LazyLock<Topic> =
-    LazyLock::new(|| topic(include_str!("../../../metadata/format/schema/groups.txt")));
-/// `__transaction_state`.
+/// `__transaction_state`, which recovery reads for a partition that has lost markers.
 pub static TRANSACTIONS: LazyLock<Topic> =
     LazyLock::new(|| topic(include_str!("transactions.txt")));
-/// `__share_group_state`.
-pub static SHARE_STATE: LazyLock<Topic> =
-    LazyLock::new(|| topic(include_str!("../../../metadata/format/schema/share_state.txt")));
-/// `__remote_log_metadata`.
-pub static REMOTE_LOG: LazyLock<Topic> =
-    LazyLock::new(|| topic(include_str!("../../../metadata/format/schema/remote_log.txt")));
-/// Values of control records, by the type in their key.
-pub static CONTROL: LazyLock<Topic> =
-    LazyLock::new(|| topic(include_str!("../../../metadata/format/schema/control.txt")));
-/// What members of classic consumer groups write into `subscription` (0) and `assignment` (1).
-pub static CONSUMER: LazyLock<Topic> =
-    LazyLock::new(|| topic(include_str!("../../../metadata/format/schema/consumer.txt")));
 
 /// Parses the field lists of messages.
 ///
@@ -188,7 +170,11 @@ pub fn messages(text: &'static str) -> Schemas {
     topic(text).values
 }
 
-fn topic(text: &'static str) -> Topic {
+/// Parses the field lists of an internal topic's records.
+///
+/// # Panics
+/// When the text, which is part of the program, breaks the notation.
+pub fn topic(text: &'static str) -> Topic {
     let mut topic = Topic { keys: Schemas::new(), values: Schemas::new() };
     let lines = text.lines().filter(|it| !it.is_empty() && !it.starts_with('#'));
     let mut lines = lines.peekable();
@@ -277,22 +263,6 @@ fn kind_of(text: &'static str, rest: &mut &[&'static str], depth: usize) -> Opti
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn every_list_is_read() {
-        for (topic, keys, values) in [
-            (&METADATA, 0, 27),
-            (&GROUPS, 22, 22),
-            (&TRANSACTIONS, 1, 1),
-            (&SHARE_STATE, 2, 2),
-            (&REMOTE_LOG, 0, 4),
-            (&CONTROL, 0, 5),
-            (&CONSUMER, 0, 2),
-        ] {
-            assert_eq!((topic.keys.len(), topic.values.len()), (keys, values));
-        }
-        assert_eq!(METADATA.values[&3].name, "PARTITION_RECORD");
-    }
 
     #[test]
     fn versions_are_single_open_or_a_range() {

@@ -42,7 +42,7 @@ pub struct IndexComparison {
 
 /// The entries of a segment's two indexes, handed out as a scan reaches their batches.
 #[derive(Debug)]
-pub(crate) struct PendingEntries {
+pub struct PendingEntries {
     index: IndexBytes,
     /// The position of the next entry in the offset index.
     offsets_at: usize,

@@ -18,6 +18,7 @@ use crate::log::locate::opened;
 use crate::log::mismatches::Mismatch;
 use crate::log::partition::PartitionLog;
 use crate::log::segment::{IndexBytes, Largest, SealedSegment, u32_of};
+use crate::logger;
 use crate::units::{Offset, Position, Timestamp, usize_of};
 
 const KINDS: [FileKind; 2] = [FileKind::Index, FileKind::TimeIndex];
@@ -217,7 +218,7 @@ impl PartitionLog {
             self.index_checks.retention_awaits = None;
             self.cleaning.fail(CleanError::Disk(error));
         }
-        tracing::warn!(
+        logger::warn!(
             %partition, segment = %segment.base, %error,
             "cannot check a segment against its indexes; nothing is removed on their word"
         );

@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 pub use comparison::IndexComparison;
-pub(crate) use comparison::PendingEntries;
+pub use comparison::PendingEntries;
 
 use super::partition::PartitionLog;
 use super::retention::Expired;

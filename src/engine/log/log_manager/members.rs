@@ -3,8 +3,8 @@
 use std::mem::offset_of;
 
 use super::{Entry, Logs, Summary};
-use crate::disk::mmap::prefetch;
 use crate::log::{Journal, PartitionLog};
+use crate::sys::prefetch::prefetch;
 
 impl Logs {
     /// Adds a log under its number.

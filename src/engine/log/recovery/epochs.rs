@@ -16,6 +16,7 @@ use crate::log::epochs::LeaderEpochs;
 use crate::log::mismatches::Mismatch;
 use crate::log::partition::PartitionLog;
 use crate::log::retention::SegmentInfo;
+use crate::logger;
 use crate::units::{LeaderEpoch, Offset, Position, u64_of};
 
 /// How many of the newest epochs are checked. Each restart of Kafka adds an epoch.
@@ -58,7 +59,7 @@ impl PartitionLog {
             }
             Ok(_) => {}
             // An unreadable segment does not keep the others from being served.
-            Err(error) => tracing::debug!("{}: epochs: {error}", self.directory.display()),
+            Err(error) => logger::debug!("{}: epochs: {error}", self.directory.display()),
         }
     }
 

@@ -79,7 +79,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 pub use losses::Evidence;
-pub(crate) use repair::QUARANTINE_SUFFIX;
+pub use repair::QUARANTINE_SUFFIX;
 pub(in crate::log) use repair::free_quarantine_name;
 pub use replica::ReplicaOpening;
 pub use report::{Damage, Gap, OpenError, RecoveryReport, Truncated};
@@ -189,7 +189,7 @@ pub struct Opening {
 
 impl Opening {
     /// The state of a log without a clean-shutdown marker or entries in the checkpoint files.
-    pub(crate) const UNKNOWN: Opening =
+    pub const UNKNOWN: Opening =
         Opening { clean: false, recovery_point: None, log_start: None, leader_epoch_bump: false };
 }
 

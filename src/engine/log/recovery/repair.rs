@@ -16,7 +16,7 @@ use crate::log::segment::relative;
 use crate::units::{ByteCount, Offset, Position, byte_count};
 
 /// Suffix of a file that keeps damaged bytes. Kafka ignores it.
-pub(crate) const QUARANTINE_SUFFIX: &str = ".log.quarantine";
+pub const QUARANTINE_SUFFIX: &str = ".log.quarantine";
 
 /// A walked segment that may have more bytes after its last valid batch.
 pub(super) struct Broken<'a> {

@@ -10,7 +10,7 @@ use crate::format::checkpoint::EPOCHS_NAME;
 use crate::format::checksums::COPY_NAME;
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::format::remote::{CATALOG_NAME, OLD_CATALOG_PREFIX};
-use crate::format::{kraft_snapshot, loss_report, partition_metadata};
+use crate::format::{loss_report, metadata_log, partition_metadata};
 use crate::log::housekeeping::TEMPORARY_SUFFIX;
 use crate::units::{Offset, Position};
 
@@ -139,8 +139,8 @@ pub(super) fn is_temporary(name: &str) -> bool {
 fn is_known(name: &str) -> bool {
     name.ends_with(QUARANTINE_SUFFIX)
         || name.ends_with(FOREIGN_SUFFIX)
-        || name.ends_with(kraft_snapshot::SUFFIX)
-        || name.ends_with(kraft_snapshot::PART_SUFFIX)
+        || name.ends_with(metadata_log::SUFFIX)
+        || name.ends_with(metadata_log::PART_SUFFIX)
         || name.starts_with(OLD_CATALOG_PREFIX)
         || name == loss_report::REMOTE_FILE_NAME
         || ["quorum-state", COPY_NAME, loss_report::FILE_NAME].contains(&name)

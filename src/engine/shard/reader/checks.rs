@@ -66,7 +66,6 @@ enum Found {
 
 impl Partition {
     /// Damage fails reads from now on, for a log of which no record may be skipped.
-    #[cfg(feature = "server")]
     pub(crate) fn refuse_damage(&self) {
         self.cell.trust.borrow_mut().is_strict = true;
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::{HeaderWalk, ReadError};
 use crate::disk::FileId;
 use crate::log::TimestampScan;
+use crate::logger;
 use crate::shard::partition::Partition;
 use crate::units::{Offset, Position, Timestamp};
 
@@ -110,7 +111,7 @@ impl Partition {
         self.cell.log_mut().compare_indexes(segment);
         self.core.stats.index_faults.add(1);
         if !self.cell.has_wrong_index.replace(true) {
-            tracing::warn!(
+            logger::warn!(
                 partition = %self.cell.directory.display(),
                 %segment,
                 "an index is wrong about its segment, so reads scan; it is rebuilt unless the \

@@ -197,7 +197,7 @@ impl Served<'_> {
 
 /// Looks for a batch's first record from `offset_min` on that has a wanted time. Returns `None` if
 /// the batch cannot be read. `limit` is for its decompressed records.
-pub(crate) fn find_record(
+pub fn find_record(
     header: &BatchHeader,
     bytes: &[u8],
     offset_min: Offset,

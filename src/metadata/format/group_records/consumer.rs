@@ -105,7 +105,7 @@ pub(super) fn no_tags(out: &mut Vec<u8>) {
 }
 
 /// The value of a group's epoch: the hash of its topics' metadata is left out when it is 0.
-pub(crate) fn encode_group(epoch: i32, hash: i64) -> Vec<u8> {
+pub fn encode_group(epoch: i32, hash: i64) -> Vec<u8> {
     let mut out = start();
     out.extend_from_slice(&epoch.to_be_bytes());
     let tags = if hash == 0 { Vec::new() } else { vec![(TAG, hash.to_be_bytes().to_vec())] };
@@ -114,7 +114,7 @@ pub(crate) fn encode_group(epoch: i32, hash: i64) -> Vec<u8> {
 }
 
 /// A group's epoch and the hash of its topics' metadata.
-pub(crate) fn decode_group(bytes: &[u8]) -> Result<(i32, i64), RecordError> {
+pub fn decode_group(bytes: &[u8]) -> Result<(i32, i64), RecordError> {
     let mut reader = reader(3, bytes)?;
     let epoch = reader.i32()?;
     let hash = tagged_i64(&mut reader)?;
@@ -257,7 +257,7 @@ fn partitions(reader: &mut Reader<'_>) -> Result<Vec<TopicPartitions>, CompactEr
 }
 
 /// The value of a member's target assignment.
-pub(crate) fn encode_target(topics: &[TopicPartitions]) -> Vec<u8> {
+pub fn encode_target(topics: &[TopicPartitions]) -> Vec<u8> {
     let mut out = start();
     put_partitions(&mut out, topics);
     no_tags(&mut out);
@@ -265,7 +265,7 @@ pub(crate) fn encode_target(topics: &[TopicPartitions]) -> Vec<u8> {
 }
 
 /// A member's target assignment.
-pub(crate) fn decode_target(bytes: &[u8]) -> Result<Vec<TopicPartitions>, RecordError> {
+pub fn decode_target(bytes: &[u8]) -> Result<Vec<TopicPartitions>, RecordError> {
     let mut reader = reader(7, bytes)?;
     let topics = partitions(&mut reader)?;
     reader.tagged(|_, _| Ok(()))?;

@@ -18,7 +18,7 @@ pub use classic::{GroupMetadata, MemberMetadata};
 pub use consumer::{
     ClassicMember, CurrentAssignment, ModernMember, RegularExpression, TargetEpoch, TopicPartitions,
 };
-pub(crate) use consumer::{decode_group, decode_target, encode_group, encode_target};
+pub use consumer::{decode_group, decode_target, encode_group, encode_target};
 pub use offset::CommittedOffset;
 pub use share::{
     ShareAssignment, ShareCurrent, ShareEpoch, ShareGroupRecord, ShareSubscription, ShareTopic,

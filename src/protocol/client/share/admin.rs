@@ -16,20 +16,17 @@ use crate::wire::share_client::{
 
 impl Client {
     /// Fails unless the group's coordinator is new enough for this client's share consumer.
-    pub(crate) async fn check_share_support(&self, group: &str) -> Result<(), ClientError> {
+    pub async fn check_share_support(&self, group: &str) -> Result<(), ClientError> {
         version(&self.coordinator(group).await?, &Fetch::API).map(drop)
     }
 
     /// The group's progress in each initialized partition. A partition may have its own error.
-    pub(crate) async fn share_offsets(
-        &self,
-        group: &str,
-    ) -> Result<Vec<PartitionOffset>, ClientError> {
+    pub async fn share_offsets(&self, group: &str) -> Result<Vec<PartitionOffset>, ClientError> {
         self.checked_share_offsets(group, &|_| false).await
     }
 
     /// Like [`Client::share_offsets`], but an error in a topic that `is_needed` fails the call.
-    pub(crate) async fn checked_share_offsets(
+    pub async fn checked_share_offsets(
         &self,
         group: &str,
         is_needed: &(dyn Fn(&str) -> bool + Sync),
@@ -49,7 +46,7 @@ impl Client {
     }
 
     /// Asks one broker for share groups that it coordinates, once. Groups with errors are left out.
-    pub(crate) async fn try_share_groups(
+    pub async fn try_share_groups(
         &self,
         broker: i32,
         groups: &[&str],
@@ -65,7 +62,7 @@ impl Client {
     }
 
     /// Sets the start offsets of a group without members, and creates the group if it is missing.
-    pub(crate) async fn alter_share_offsets(
+    pub async fn alter_share_offsets(
         &self,
         group: &str,
         offsets: &[Committed],
@@ -83,7 +80,7 @@ impl Client {
     }
 
     /// Forgets the progress of a group without members in whole topics.
-    pub(crate) async fn delete_share_offsets(
+    pub async fn delete_share_offsets(
         &self,
         group: &str,
         topics: &[&str],

@@ -21,7 +21,7 @@ const POLL_WAIT: Duration = Duration::from_millis(500);
 /// The interval between looks for new partitions.
 const METADATA_AGE_MAX: Duration = Duration::from_secs(5);
 
-pub(crate) struct ShareConsumer {
+pub struct ShareConsumer {
     client: Client,
     group: String,
     member: String,
@@ -43,7 +43,7 @@ struct Leader {
 }
 
 /// The outcome of asking each leader at most once.
-pub(crate) enum Polled {
+pub enum Polled {
     Records(Acquired),
     /// Every partition has answered, and none had an available record.
     Nothing,
@@ -52,14 +52,14 @@ pub(crate) enum Polled {
 }
 
 /// Offsets that one leader has locked for the member.
-pub(crate) struct Acquired {
+pub struct Acquired {
     pub lock_duration: Duration,
     pub partitions: Vec<AcquiredPartition>,
 }
 
 impl ShareConsumer {
     /// The client must be the consumer's own, because a failed session closes its connection.
-    pub(crate) fn new(client: Client, member: &ShareMember) -> ShareConsumer {
+    pub fn new(client: Client, member: &ShareMember) -> ShareConsumer {
         ShareConsumer {
             client,
             group: member.group.clone(),
@@ -74,13 +74,13 @@ impl ShareConsumer {
         }
     }
 
-    pub(crate) fn topic_name(&self, id: TopicId) -> &str {
+    pub fn topic_name(&self, id: TopicId) -> &str {
         self.topics.iter().find(|it| it.id == id).map_or("", |it| &it.name)
     }
 
     /// Acquires at most `records_max` offsets, which must be acknowledged before the next poll. A
     /// transient error is returned only when it has lasted for the client's time-out.
-    pub(crate) async fn poll(&mut self, records_max: usize) -> Result<Polled, ClientError> {
+    pub async fn poll(&mut self, records_max: usize) -> Result<Polled, ClientError> {
         let mut errors = Vec::new();
         if self.refresh_at <= Instant::now() {
             self.refresh_at = Instant::now() + METADATA_AGE_MAX;
@@ -108,7 +108,7 @@ impl ShareConsumer {
     }
 
     /// Acknowledges offsets of the last poll. It is not retried: locks end with their session.
-    pub(crate) async fn acknowledge(
+    pub async fn acknowledge(
         &mut self,
         mut ranges: Vec<Acknowledgement>,
     ) -> Result<(), ClientError> {
@@ -131,7 +131,7 @@ impl ShareConsumer {
     }
 
     /// Releases all records that have not been acknowledged.
-    pub(crate) async fn close(self) {
+    pub async fn close(self) {
         for session in self.leaders.iter().rev().filter_map(|it| it.session.as_ref()) {
             session.close().await;
         }

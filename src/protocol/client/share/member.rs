@@ -15,7 +15,7 @@ const LEAVING: i32 = -1;
 /// initializes a new topic only at a later heartbeat.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 
-pub(crate) struct ShareMember {
+pub struct ShareMember {
     client: Client,
     pub(super) group: String,
     pub(super) id: String,
@@ -25,18 +25,18 @@ pub(crate) struct ShareMember {
 
 impl ShareMember {
     /// The client should not fetch, since a waiting fetch would delay the heartbeats.
-    pub(crate) fn new(client: Client, group: &str, topics: &[String]) -> ShareMember {
+    pub fn new(client: Client, group: &str, topics: &[String]) -> ShareMember {
         // Kafka's own consumer writes its id as topic ids are written.
         let id = TopicId(uuid::Uuid::new_v4().into_bytes()).to_string();
         ShareMember { client, group: group.to_owned(), id, topics: topics.to_vec(), epoch: JOINING }
     }
 
-    pub(crate) async fn join(&mut self) -> Result<(), ClientError> {
+    pub async fn join(&mut self) -> Result<(), ClientError> {
         self.beat(JOINING, "join").await.map(drop)
     }
 
     /// Sends heartbeats until one fails for good. It joins again if the group has dropped it.
-    pub(crate) async fn keep_alive(&mut self) -> ClientError {
+    pub async fn keep_alive(&mut self) -> ClientError {
         use ErrorCode::{FencedMemberEpoch, GroupIdNotFound, UnknownMemberId};
         let dropped = [FencedMemberEpoch, GroupIdNotFound, UnknownMemberId].map(Some);
         let mut pause = PAUSE_MIN;
@@ -53,7 +53,7 @@ impl ShareMember {
     }
 
     /// A failure does no harm: the coordinator drops the member when its session times out.
-    pub(crate) async fn leave(mut self) {
+    pub async fn leave(mut self) {
         let _ = self.beat(LEAVING, "leave").await;
     }
 

@@ -9,8 +9,8 @@ mod session;
 mod consumer;
 
 pub(super) use admin::describe_one;
-pub(crate) use consumer::{Acquired, Polled, ShareConsumer};
-pub(crate) use member::ShareMember;
+pub use consumer::{Acquired, Polled, ShareConsumer};
+pub use member::ShareMember;
 
 use super::connection::{Connection, Encoded};
 use super::error::ClientError;
@@ -20,7 +20,7 @@ use crate::wire::share_client::Status;
 use crate::wire::versions::ApiRange;
 
 /// The type of a share group, as ListGroups names it.
-pub(crate) const SHARE: &str = "share";
+pub const SHARE: &str = "share";
 
 async fn call<C: Call>(connection: &Connection, request: &C) -> Result<C::Answer, ClientError> {
     let version = version(connection, &C::API)?;

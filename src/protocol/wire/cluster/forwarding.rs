@@ -93,7 +93,7 @@ impl Origin<'_> {
         api: &ApiRange,
         write: impl FnOnce(&mut Writer),
     ) {
-        let client_id = Some(env!("CARGO_PKG_NAME").into());
+        let client_id = Some(crate::wire::SOFTWARE_NAME.into());
         let header =
             RequestHeader { api_key: api.key, version: api.max, correlation_id: 0, client_id };
         let mut inner = header.start(api, 0);

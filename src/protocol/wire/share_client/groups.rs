@@ -7,7 +7,7 @@ use crate::wire::error::WireError;
 use crate::wire::versions::ApiRange;
 use crate::wire::write::Writer;
 
-pub(crate) struct Heartbeat<'a> {
+pub struct Heartbeat<'a> {
     pub group: &'a str,
     pub member: &'a str,
     pub epoch: i32,
@@ -15,7 +15,7 @@ pub(crate) struct Heartbeat<'a> {
 }
 
 /// The answer without its assignment, which this client does not follow.
-pub(crate) struct HeartbeatAnswer {
+pub struct HeartbeatAnswer {
     pub status: Status,
     pub epoch: i32,
     pub interval_ms: i32,
@@ -44,9 +44,9 @@ impl Call for Heartbeat<'_> {
     }
 }
 
-pub(crate) struct DescribeGroups<'a>(pub &'a [&'a str]);
+pub struct DescribeGroups<'a>(pub &'a [&'a str]);
 
-pub(crate) struct DescribedGroup {
+pub struct DescribedGroup {
     pub status: Status,
     pub id: StrBytes,
     pub state: StrBytes,
@@ -54,7 +54,7 @@ pub(crate) struct DescribedGroup {
     pub members: Vec<DescribedMember>,
 }
 
-pub(crate) struct DescribedMember {
+pub struct DescribedMember {
     pub id: StrBytes,
     pub client_id: StrBytes,
     pub host: StrBytes,
@@ -112,16 +112,16 @@ fn decode_member(body: &mut Body) -> Result<DescribedMember, WireError> {
 }
 
 /// Asks for all initialized partitions of these groups.
-pub(crate) struct DescribeOffsets<'a>(pub &'a [&'a str]);
+pub struct DescribeOffsets<'a>(pub &'a [&'a str]);
 
-pub(crate) struct DescribedOffsets {
+pub struct DescribedOffsets {
     pub status: Status,
     pub group: StrBytes,
     pub partitions: Vec<PartitionOffset>,
 }
 
 /// The progress of a share group in one partition.
-pub(crate) struct PartitionOffset {
+pub struct PartitionOffset {
     pub status: Status,
     pub topic: StrBytes,
     pub key: PartitionKey,
@@ -174,14 +174,14 @@ fn decode_offsets(
     })
 }
 
-pub(crate) struct NewStart<'a> {
+pub struct NewStart<'a> {
     pub topic: &'a str,
     pub partition: i32,
     pub offset: i64,
 }
 
 /// Sets start offsets, which are sorted by topic.
-pub(crate) struct AlterOffsets<'a> {
+pub struct AlterOffsets<'a> {
     pub group: &'a str,
     pub starts: &'a [NewStart<'a>],
 }
@@ -218,7 +218,7 @@ impl<'a> Call for AlterOffsets<'a> {
     }
 }
 
-pub(crate) struct DeleteOffsets<'a> {
+pub struct DeleteOffsets<'a> {
     pub group: &'a str,
     pub topics: &'a [&'a str],
 }

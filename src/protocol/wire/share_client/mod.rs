@@ -3,15 +3,17 @@
 //! They are handwritten, because `kafka-protocol` lacks the versions that have an exact record
 //! limit, renewal and lag.
 
+#![expect(missing_docs, reason = "the types and their fields are those of Kafka's messages")]
+
 mod groups;
 
 mod records;
 
-pub(crate) use groups::{
+pub use groups::{
     AlterOffsets, DeleteOffsets, DescribeGroups, DescribeOffsets, DescribedMember, Heartbeat,
     NewStart, PartitionOffset,
 };
-pub(crate) use records::{
+pub use records::{
     Acknowledge, Acknowledgement, AcquiredPartition, AcquiredRange, Fetch, FetchAnswer,
     PartitionKey, SessionStep, Verdict,
 };
@@ -21,7 +23,7 @@ use super::error::WireError;
 
 /// An error code, which may be 0, with the broker's message.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Status {
+pub struct Status {
     pub code: i16,
     pub message: Option<String>,
 }

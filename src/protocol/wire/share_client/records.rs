@@ -11,13 +11,13 @@ use crate::wire::write::Writer;
 
 /// A partition as share sessions name it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub(crate) struct PartitionKey {
+pub struct PartitionKey {
     pub topic: TopicId,
     pub index: i32,
 }
 
 /// A share session, and the place of a request in it.
-pub(crate) struct SessionStep<'a> {
+pub struct SessionStep<'a> {
     pub group: &'a str,
     pub member: &'a str,
     pub epoch: i32,
@@ -32,7 +32,7 @@ impl SessionStep<'_> {
 }
 
 /// Acquires at most `records_max` offsets. Both lists are sorted.
-pub(crate) struct Fetch<'a> {
+pub struct Fetch<'a> {
     pub step: SessionStep<'a>,
     pub wait_max_ms: i32,
     pub bytes_max: i32,
@@ -41,13 +41,13 @@ pub(crate) struct Fetch<'a> {
     pub forgotten: &'a [PartitionKey],
 }
 
-pub(crate) struct FetchAnswer {
+pub struct FetchAnswer {
     pub status: Status,
     pub lock_duration_ms: i32,
     pub partitions: Vec<AcquiredPartition>,
 }
 
-pub(crate) struct AcquiredPartition {
+pub struct AcquiredPartition {
     pub key: PartitionKey,
     pub status: Status,
     /// Whole batches, which may also hold records that were not acquired.
@@ -56,7 +56,7 @@ pub(crate) struct AcquiredPartition {
 }
 
 #[derive(Clone, Copy)]
-pub(crate) struct AcquiredRange {
+pub struct AcquiredRange {
     pub first: i64,
     pub last: i64,
     pub delivery_count: i16,
@@ -127,7 +127,7 @@ fn skip_leader(body: &mut Body) -> Result<(), WireError> {
 
 /// The type of an acknowledgement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Verdict {
+pub enum Verdict {
     Gap,
     Accept,
     Release,
@@ -135,7 +135,7 @@ pub(crate) enum Verdict {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Acknowledgement {
+pub struct Acknowledgement {
     pub key: PartitionKey,
     pub first: i64,
     pub last: i64,
@@ -143,7 +143,7 @@ pub(crate) struct Acknowledgement {
 }
 
 /// Acknowledges ranges, which are sorted by partition and offset.
-pub(crate) struct Acknowledge<'a> {
+pub struct Acknowledge<'a> {
     pub step: SessionStep<'a>,
     pub ranges: &'a [Acknowledgement],
 }

@@ -9,6 +9,7 @@ use crate::broker::api::throttle;
 use crate::broker::clients::quota::CONSUMER_BYTE_RATE;
 use crate::broker::clients::sessions::{Context, NONE};
 use crate::broker::state::BrokerShard;
+use crate::internals::EngineInternals;
 use crate::net::{Answer, AnswerPart, ConnectionInfo};
 use crate::units::byte_count;
 use crate::wire::error::ErrorCode;
@@ -110,7 +111,7 @@ impl Asker<'_> {
         }
         for (meter, length) in copies {
             meter.fetch_add(length.0, Ordering::Relaxed);
-            self.broker.engine.core.stats.bytes_out.add(length.0);
+            self.broker.engine.core().stats.bytes_out.add(length.0);
         }
         // A random number costs a system call.
         let new_id = if context.is_full() { new_session_id() } else { NONE };

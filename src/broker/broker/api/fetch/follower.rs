@@ -3,6 +3,7 @@
 use crate::broker::metadata::registration::Role;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::Location;
+use crate::internals::PartitionInternals;
 use crate::shard::Partition;
 use crate::units::BrokerId;
 use crate::wire::error::ErrorCode;
@@ -31,7 +32,7 @@ pub fn check_sound(
 ) -> Result<(), ErrorCode> {
     let Some(cluster) = &broker.shared.cluster else { return Ok(()) };
     // A reader finds damage before the replica is marked as failed.
-    if partition.cell.log().has_corrupt_ranges() {
+    if partition.cell().log().has_corrupt_ranges() {
         return Err(ErrorCode::KafkaStorageError);
     }
     if partition.leadership().is_some() {

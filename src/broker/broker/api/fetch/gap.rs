@@ -4,6 +4,7 @@
 
 use super::part::Reading;
 use crate::format::batch::{self, BatchHeader, HEADER_BYTES};
+use crate::internals::PartitionInternals;
 use crate::log::PartitionLog;
 use crate::net::AnswerPart;
 use crate::shard::Partition;
@@ -18,7 +19,7 @@ pub async fn is_lost(partition: &Partition, offset: Offset, end: Offset) -> bool
     // An active segment has no gaps but its corrupt ranges.
     let may_lack =
         |log: &PartitionLog| log.is_complete(Offset(end.0 - 1)) || log.has_corrupt_ranges();
-    let may_be_lost = offset < end && !partition.is_replica() && may_lack(&partition.cell.log());
+    let may_be_lost = offset < end && !partition.is_replica() && may_lack(&partition.cell().log());
     may_be_lost
         && matches!(partition.locate_stable((offset, end), ByteCount(0), true).await, Ok(None))
 }

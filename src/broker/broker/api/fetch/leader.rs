@@ -13,6 +13,7 @@ use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::Location;
 use crate::config::TopicConfigs;
 use crate::format::acl::Operation;
+use crate::internals::PartitionInternals;
 use crate::log::ReadLimit::Stored;
 use crate::replica::leader::{FetchDecision, FollowerFetch};
 use crate::shard::{Partition, ReadSlice};
@@ -87,7 +88,7 @@ impl Follower {
             // Meanwhile another leader's records may have taken these offsets (KAFKA-18723).
             check_leading(&partition, epoch)?;
             // An eviction during the read must not look like a move of the log start.
-            if fetch.offset < partition.cell.log().local_start() {
+            if fetch.offset < partition.cell().log().local_start() {
                 broker.check_follower_fetch(*location, &fetch)?;
             }
             reading.take(located.map_err(|error| unreadable(broker, *location, error))?);
@@ -145,7 +146,7 @@ impl Follower {
 fn check_leading(partition: &Partition, believed: LeaderEpoch) -> Result<LeaderEpoch, ErrorCode> {
     check_epoch(believed, partition.leader_epoch())?;
     let epoch = partition.leadership().ok_or(ErrorCode::NotLeaderOrFollower)?;
-    let log = partition.cell.log();
+    let log = partition.cell().log();
     // The follower of a damaged log would copy it with a hole.
     let is_sound = log.check_readable().is_ok() && !log.has_corrupt_ranges();
     if is_sound { Ok(epoch) } else { Err(ErrorCode::KafkaStorageError) }

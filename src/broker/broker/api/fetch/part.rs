@@ -14,6 +14,8 @@ use crate::broker::clients::copies::Transfer;
 use crate::broker::metadata::errors;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::Location;
+use crate::internals::EngineInternals;
+use crate::internals::PartitionInternals;
 use crate::log::producers::Ended;
 use crate::log::{self, Cause, Cursors};
 use crate::net::AnswerPart;
@@ -186,7 +188,7 @@ impl Part {
         let bytes = BytesMut::zeroed(usize_of(slice.length.0));
         let bytes =
             slice.read_into(bytes).await.map_err(|it| unreadable(broker, wanted.location, it))?;
-        broker.engine.core.stats.slices_copied.add(1);
+        broker.engine.core().stats.slices_copied.add(1);
         reading.meter = Some(slice.meter().clone());
         Ok(reading.map(|_| Some(Transfer::Copied(charge.attach(bytes)))))
     }
@@ -224,7 +226,7 @@ impl Consumer {
         if bytes_max.0 == 0 && !at_least_one {
             return Ok(reading);
         }
-        let remote_end = || partition.cell.log().remote_read_end();
+        let remote_end = || partition.cell().log().remote_read_end();
         if end <= offset && offset < remote_end() {
             return Ok(reading);
         }

@@ -11,6 +11,7 @@ use futures_util::future::select;
 use super::part::{Consumer, Part, Reader, Reading, Wanted, check, check_epoch, diverging};
 use super::{follower, leader};
 use crate::broker::state::BrokerShard;
+use crate::internals::PartitionInternals;
 use crate::log::Summary;
 use crate::shard::{Partition, ReaderEnd, Watch};
 use crate::tiered::downloads::Progress;
@@ -110,7 +111,7 @@ impl Part {
             Reader::Consumer(consumer) => consumer.is_served(broker, &partition, wanted),
             Reader::Follower(follower) => follower.admit(broker, &partition, wanted, is_new),
         };
-        let log = partition.cell.log();
+        let log = partition.cell().log();
         let (cursors, end) = (log.cursors(), self.reader.end().of(&log));
         let is_readable = log.check_readable().is_ok() && !partition.refuses_reads();
         let is_quiet = is_served && is_readable && end.to_wire() <= wanted.asked.offset;
@@ -162,7 +163,7 @@ impl Reader {
 impl Consumer {
     /// Whether the consumer passes all checks that come before a read of records.
     fn is_served(&self, broker: &BrokerShard, partition: &Partition, wanted: &Wanted) -> bool {
-        let (Wanted { location, asked, .. }, log) = (wanted, partition.cell.log());
+        let (Wanted { location, asked, .. }, log) = (wanted, partition.cell().log());
         let Ok(offset) = check(asked, log.leader_epoch(), &log.cursors()) else { return false };
         (self.may_follow || log.leadership().is_some())
             && follower::check_sound(broker, *location, partition).is_ok()

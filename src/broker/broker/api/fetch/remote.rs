@@ -3,6 +3,7 @@
 
 use super::part::{Reading, aborted_answer};
 use crate::broker::state::BrokerShard;
+use crate::internals::PartitionInternals;
 use crate::net::AnswerPart;
 use crate::shard::Partition;
 use crate::tiered::downloads::{Miss, Progress};
@@ -18,7 +19,7 @@ pub async fn read(
     wanted: RemoteRead,
     reading: &mut Reading<AnswerPart>,
 ) -> Option<Offset> {
-    let is_readable = partition.cell.log().check_readable().is_ok() && !partition.refuses_reads();
+    let is_readable = partition.cell().log().check_readable().is_ok() && !partition.refuses_reads();
     let Some(tier) = broker.shared.tier.as_ref().filter(|_| is_readable) else {
         fail(reading, Progress::default());
         reading.is_final = !is_readable;
@@ -33,7 +34,7 @@ pub async fn read(
             reading.answer.aborted = wanted.is_committed.then(|| aborted.collect());
             reading.answer.records = Records::Slice(byte_count(slice.length()));
             reading.records = Some(AnswerPart::Remote(Box::new(slice)));
-            reading.meter = Some(partition.cell.meter.bytes_out.clone());
+            reading.meter = Some(partition.cell().meter.bytes_out.clone());
             reading.is_final = true;
         }
         Err(Miss::Pending) => reading.download = Some(seen),

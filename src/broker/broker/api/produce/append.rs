@@ -9,8 +9,9 @@ use crate::broker::clients::sequence_gaps::Sequenced;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::Location;
 use crate::format::batch::RecordBatch;
+use crate::internals::Clocks;
+use crate::internals::PartitionInternals;
 use crate::log::{AppendError, AppendOrigin};
-use crate::shard::Clocks;
 use crate::wire::produce::PartitionAnswer;
 
 /// A batch whose CRC was checked where it arrived; it is still a slice of its frame.

@@ -8,6 +8,7 @@ use std::cell::RefMut;
 use super::pending::Pending;
 use crate::broker::clients::sequence_gaps::{SequenceGaps, Sequenced};
 use crate::format::batch::BatchHeader;
+use crate::internals::PartitionInternals;
 use crate::log::AppendError;
 use crate::shard::Partition;
 use crate::units::Sequence;
@@ -47,6 +48,6 @@ pub fn check_first_of_epoch(header: &BatchHeader) -> Result<(), AppendError> {
 
 /// Otherwise the log itself sees a gap, and says so as Kafka does.
 pub fn may_begin_anywhere(partition: &Partition, header: &BatchHeader) -> bool {
-    let last = partition.cell.log().producers().last_data(header.producer_id);
+    let last = partition.cell().log().producers().last_data(header.producer_id);
     last.is_none_or(|(batch, _)| batch.is_none())
 }

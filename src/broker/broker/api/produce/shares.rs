@@ -16,7 +16,8 @@ use super::append::PartitionAppend;
 use super::pending::{self, Due, Pending, Pendings};
 use crate::broker::state::BrokerShard;
 use crate::broker::state::peers::Asked;
-use crate::shard::{Clocks, runtime};
+use crate::internals::Clocks;
+use crate::shard::runtime;
 use crate::wire::produce::PartitionAnswer;
 
 /// The time after the deadline in which another shard may tell which of its batches are due.

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use crate::broker::files::checkpoints::PartitionKey;
 use crate::broker::files::directory::replace;
-use crate::disk::fs;
 use crate::format::names::TopicName;
 use crate::format::root_files;
+use crate::internals::fs;
 use crate::units::{Offset, PartitionId};
 
 const SAVE_EVERY: Duration = Duration::from_secs(60);

@@ -9,6 +9,7 @@ use crate::disk::uncached::Uncached;
 use crate::disk::{Disk, DiskError, FileId, Lane, Plan, PlanTag, Step};
 use crate::format::batch::BatchHeader;
 use crate::format::names::{FileKind, SegmentFile};
+use crate::internals::PartitionInternals;
 use crate::log::IndexComparison;
 use crate::units::{Position, u64_of, usize_of};
 
@@ -37,7 +38,7 @@ impl Scrubber {
         let segment = target.segment;
         let config = self.ask(self.shard_of(id), move |broker| {
             let partition = broker.open_partition(id.0, id.1)?;
-            let is_sealed = partition.cell.log().resting_segment(segment.base)?.is_still(segment);
+            let is_sealed = partition.cell().log().resting_segment(segment.base)?.is_still(segment);
             is_sealed.then(|| partition.config())
         })??;
         let contents = self.read_both(target)?;
@@ -54,7 +55,7 @@ impl Scrubber {
         let segment = target.segment;
         self.ask(self.shard_of(id), move |broker| {
             let partition = broker.open_partition(id.0, id.1)?;
-            let mut log = partition.cell.log_mut();
+            let mut log = partition.cell().log_mut();
             log.resting_segment(segment.base).filter(|it| it.is_still(segment))?;
             log.rebuild_indexes(segment.base, &wrong);
             Some(())
@@ -66,7 +67,7 @@ impl Scrubber {
     pub(super) fn check_active_indexes(&self, id: Id) -> Option<()> {
         let (directory, (base, written)) = self.ask(self.shard_of(id), move |broker| {
             let partition = broker.open_partition(id.0, id.1)?;
-            let log = partition.cell.log();
+            let log = partition.cell().log();
             Some((log.directory().clone(), log.written_indexes()?))
         })??;
         let differs = |(kind, entries): &(FileKind, Vec<u8>)| {
@@ -81,7 +82,7 @@ impl Scrubber {
         }
         self.ask(self.shard_of(id), move |broker| {
             let partition = broker.open_partition(id.0, id.1)?;
-            let mut log = partition.cell.log_mut();
+            let mut log = partition.cell().log_mut();
             log.segments().last().filter(|it| it.base == base)?;
             log.rebuild_indexes(base, &wrong);
             Some(())

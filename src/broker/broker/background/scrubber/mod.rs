@@ -23,9 +23,11 @@ use crate::broker::metadata::placement::shard_of;
 use crate::broker::state::commands::ShardCommand;
 use crate::broker::state::{BrokerShard, Shared};
 use crate::disk::FileId;
+use crate::internals::EngineInternals;
+use crate::internals::PartitionInternals;
+use crate::internals::damage::Finding;
 use crate::log::{PartitionLog, SegmentInfo};
 use crate::shard::Mailbox;
-use crate::shard::damage::Finding;
 use crate::units::{ByteCount, Offset, PartitionId, TopicId};
 use bookmark::Bookmark;
 
@@ -105,7 +107,7 @@ impl Scrubber {
         }
         bookmark.set(None);
         bookmark.save();
-        self.ask(0, |broker| broker.engine.core.stats.scrub_passes.add(1))?;
+        self.ask(0, |broker| broker.engine.core().stats.scrub_passes.add(1))?;
         // Nothing says how long ago the part before a bookmark was read.
         let interval_ms = if first.is_some() { 0 } else { self.shared.config.scrub_interval_ms };
         self.pause(Duration::from_millis(interval_ms).saturating_sub(began.elapsed()))
@@ -149,9 +151,9 @@ impl Scrubber {
     fn next(&self, id: Id, from: Offset) -> Option<Option<Target>> {
         let read = self.read.take();
         self.ask(self.shard_of(id), move |broker| {
-            broker.engine.core.stats.scrub_bytes.add(read);
+            broker.engine.core().stats.scrub_bytes.add(read);
             let partition = broker.open_partition(id.0, id.1)?;
-            let log = partition.cell.log();
+            let log = partition.cell().log();
             let (segment, active) = match log.resting_segment(from) {
                 Some(sealed) => (sealed, None),
                 None => log.synced_part().map(|(part, file)| (part, Some(file)))?,
@@ -173,8 +175,8 @@ impl Scrubber {
         let reported = self.ask(self.shard_of(id), move |broker| {
             let partition = broker.open_partition(id.0, id.1)?;
             let is_same = match active {
-                Some(file) => partition.cell.log().is_named(segment.base, file),
-                None => partition.cell.log().resting_segment(segment.base)?.is_still(segment),
+                Some(file) => partition.cell().log().is_named(segment.base, file),
+                None => partition.cell().log().resting_segment(segment.base)?.is_still(segment),
             };
             is_same.then(|| partition.report(finding))
         })??;

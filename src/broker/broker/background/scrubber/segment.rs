@@ -5,11 +5,11 @@ use crate::disk::DiskError;
 use crate::disk::uncached::Uncached;
 use crate::format::loss_report::LossKind;
 use crate::format::names::{FileKind, SegmentFile};
+use crate::internals::damage::Finding;
+use crate::internals::losses::{is_whole, read_index};
 use crate::log::corrupt_ranges::{Boundary, CORRUPT_RANGES_MAX, CorruptRange};
 use crate::log::recovery::{Observer, Scrub};
 use crate::log::{OpenError, SegmentInfo};
-use crate::shard::damage::Finding;
-use crate::shard::losses::{is_whole, read_index};
 use crate::units::{ByteCount, Position};
 
 /// How far it skips after a read error; twice as far after each further one.

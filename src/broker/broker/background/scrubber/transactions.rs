@@ -3,8 +3,9 @@
 use std::io::ErrorKind;
 
 use super::{Id, Scrubber, Target};
-use crate::disk::fs;
 use crate::format::names::{FileKind, SegmentFile};
+use crate::internals::PartitionInternals;
+use crate::internals::fs;
 use crate::log::recovery::{OpenTransactions, Tracker};
 
 /// What compares the index while the batches go by. `None` if it can't be judged now.
@@ -38,7 +39,7 @@ impl Scrubber {
         self.ask(self.shard_of(id), move |broker| {
             let partition = broker.open_partition(id.0, id.1)?;
             // Beside damage, the index may be the only witness of a marker.
-            let is_whole = partition.cell.log().corrupt_ranges_of(segment.base).next().is_none();
+            let is_whole = partition.cell().log().corrupt_ranges_of(segment.base).next().is_none();
             is_whole.then(|| partition.confirm_again(segment.base))
         })?
     }

@@ -12,6 +12,7 @@ use crate::broker::state::outage::Outage;
 use crate::client::{ConnectionOptions, Peer};
 use crate::config::HostPort;
 use crate::format::kraft::BrokerRegistration;
+use crate::logger;
 use crate::replica::follower::{
     Answer, Ask, Bound, EpochEnd, Fetch, Key, LeaderLink, Lookup, Next, Row,
 };
@@ -31,7 +32,10 @@ pub(super) struct Target {
 }
 
 /// The handle of a link's task.
-pub(super) struct Link {
+pub(super) struct Link(Rc<Control>);
+
+/// What the handle and the task share.
+struct Control {
     target: Target,
     woken: Notify,
     closed: Notify,
@@ -40,7 +44,7 @@ pub(super) struct Link {
 /// What the task owns.
 struct Requester {
     driver: Rc<Driver>,
-    link: Rc<Link>,
+    link: Rc<Control>,
     peer: Option<Peer>,
     outage: Outage,
 }
@@ -63,8 +67,8 @@ impl Target {
 }
 
 impl Link {
-    pub fn open(driver: &Rc<Driver>, target: Target) -> Rc<Link> {
-        let link = Rc::new(Link { target, woken: Notify::new(), closed: Notify::new() });
+    pub fn open(driver: &Rc<Driver>, target: Target) -> Link {
+        let link = Rc::new(Control { target, woken: Notify::new(), closed: Notify::new() });
         let (driver, own) = (driver.clone(), link.clone());
         let requester =
             Requester { driver, link: link.clone(), peer: None, outage: Outage::default() };
@@ -76,23 +80,23 @@ impl Link {
                 () = requester.run() => {}
             }
         });
-        link
+        Link(link)
     }
 }
 
-impl LeaderLink for Rc<Link> {
+impl LeaderLink for Link {
     type Target = Target;
 
     fn target(&self) -> &Target {
-        &self.target
+        &self.0.target
     }
 
     fn wake(&mut self) {
-        self.woken.notify_one();
+        self.0.woken.notify_one();
     }
 
     fn close(self) {
-        self.closed.notify_one();
+        self.0.closed.notify_one();
     }
 }
 
@@ -206,7 +210,7 @@ impl Requester {
         if let Err(why) = outcome {
             self.outage.fail(&format!("cannot fetch from broker {leader}: {why}"));
         } else if self.outage.end() {
-            tracing::info!("fetching from broker {leader} again");
+            logger::info!("fetching from broker {leader} again");
         }
     }
 }

@@ -21,6 +21,8 @@ use crate::broker::tiering::{shares_bucket, tiering_of};
 use crate::client::Peer;
 use crate::config::Tiering;
 use crate::disk::reserve::Need;
+use crate::internals::EngineInternals;
+use crate::internals::PartitionInternals;
 use crate::log::LogState;
 use crate::replica::follower::Key;
 use crate::shard::Partition;

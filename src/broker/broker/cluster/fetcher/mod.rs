@@ -28,6 +28,7 @@ use crate::broker::metadata::image::Image;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::membership::Membership;
 use crate::config::ClusterConfig;
+use crate::internals::PartitionInternals;
 use crate::replica::follower::{Ends, Follower, Key, Logs, Moment};
 use crate::shard::runtime;
 use crate::units::{BrokerId, LeaderEpoch, Offset, Timestamp};
@@ -40,7 +41,7 @@ struct Driver {
     config: ClusterConfig,
     /// Borrowed for moments only.
     follower: Rc<RefCell<Follower>>,
-    links: RefCell<BTreeMap<BrokerId, Rc<Link>>>,
+    links: RefCell<BTreeMap<BrokerId, Link>>,
     /// The last image's `metadata.version`, cached so that a fetch need not look it up.
     metadata_version: Cell<i16>,
     /// Without a rate no round takes the throttle's lock, which all shards share.
@@ -126,7 +127,7 @@ impl Driver {
 impl Logs for Driver {
     fn ends(&self, key: Key) -> Option<Ends> {
         let partition = self.broker.open_partition(key.0, key.1)?;
-        let ends = Ends::of(&partition.cell.log());
+        let ends = Ends::of(&partition.cell().log());
         ends.filter(|_| !self.broker.replicas.is_failed(key))
     }
 

@@ -10,7 +10,9 @@ use super::link::Target;
 use crate::broker::tiering::{Restart, place_guard};
 use crate::disk::reserve::Need;
 use crate::format::remote::RemotePartition;
+use crate::internals::PartitionInternals;
 use crate::log::RemoteStart;
+use crate::logger;
 use crate::replica::follower::Key;
 use crate::shard::Partition;
 use crate::tiered::Tier;
@@ -65,7 +67,7 @@ impl Attempt<'_> {
         }
         let end = self.partition.restart_after(start).await.map_err(|error| error.to_string())?;
         let name = self.driver.broker.partition_name(self.key);
-        tracing::info!("{name} continues at offset {end}; the earlier records are in the bucket");
+        logger::info!("{name} continues at offset {end}; the earlier records are in the bucket");
         Ok(())
     }
 
@@ -75,7 +77,7 @@ impl Attempt<'_> {
         epoch == Some(self.leader_epoch)
             && !broker.shared.is_stopping.load(Ordering::Relaxed)
             && !broker.replicas.is_failed(self.key)
-            && !self.partition.cell.is_removed()
+            && !self.partition.cell().is_removed()
     }
 
     async fn prepare_in_turn(&self) -> Result<RemoteStart, String> {
@@ -113,7 +115,7 @@ impl Attempt<'_> {
         let (broker, (topic_id, partition)) = (&self.driver.broker, self.key);
         let topic = broker.image().topic_by_id(topic_id).ok_or("its topic is gone")?.name.clone();
         let name = RemotePartition { topic, topic_id, partition };
-        let mut restart = Restart::new(tier, name, &self.partition.cell.log());
+        let mut restart = Restart::new(tier, name, &self.partition.cell().log());
         let [start, last] = self.ask_leader([LogEdge::Start, LogEdge::LastUploaded]).await?;
         restart.advance_log_start(start.offset);
         let uploads = restart.search(last.offset, last.epoch).await?;

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::Driver;
+use crate::logger;
 use crate::replica::follower::{Key, Reason};
 use crate::shard::runtime;
 use crate::wire::error::ErrorCode;
@@ -52,7 +53,7 @@ async fn warn_if_lasting(driver: Rc<Driver>, key: Key) {
 
 fn warn(driver: &Driver, key: Key, reason: &Reason) {
     let name = driver.broker.partition_name(key);
-    tracing::warn!("{name} is not being replicated: {}", explain(reason));
+    logger::warn!("{name} is not being replicated: {}", explain(reason));
 }
 
 /// The follower knows error codes only by number.

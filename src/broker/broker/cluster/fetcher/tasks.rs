@@ -5,6 +5,8 @@ use std::rc::Rc;
 use super::reports::report_all;
 use super::{Driver, keeping, remote};
 use crate::broker::control::roles;
+use crate::internals::PartitionInternals;
+use crate::logger;
 use crate::replica::follower::{Action, Append, Key, Task, Ticket};
 use crate::shard::{Partition, runtime};
 use crate::units::{ByteCount, Offset};
@@ -124,11 +126,11 @@ async fn cut(
         _ if end < before.next => {
             let (name, from) = (driver.broker.partition_name(key), before.next);
             driver.broker.replication.count_truncation(false);
-            tracing::info!("truncated {name} from offset {from} to {end} to match its leader");
+            logger::info!("truncated {name} from offset {from} to {end} to match its leader");
         }
         _ if before.next < end => {
             let name = driver.broker.partition_name(key);
-            tracing::info!("{name} begins anew at offset {end}, where its leader's log starts");
+            logger::info!("{name} begins anew at offset {end}, where its leader's log starts");
         }
         _ => {}
     }
@@ -155,7 +157,7 @@ async fn cut_committed(
              this broker and remove the folder {name}"
         )
     })?;
-    let evicted = match partition.cell.log().local_start() {
+    let evicted = match partition.cell().log().local_start() {
         start if to.max(before.log_start) < start => {
             format!("; those before offset {start} are only in the bucket, until they expire")
         }
@@ -167,7 +169,7 @@ async fn cut_committed(
     };
     cut.map_err(|error| error.to_string())?;
     driver.broker.replication.count_truncation(true);
-    tracing::error!(
+    logger::error!(
         "truncated {name} from offset {from} to {to}, below the high watermark {high_watermark}: \
          its leader lacks committed records, as after an unclean election. They are kept in {}, \
          which `uringlog dump` reads{evicted}",

@@ -10,9 +10,9 @@ use super::applier::Applier;
 use crate::broker::control::metadata_log::snapshot_files;
 use crate::broker::files::log_files::{LogFiles, SegmentReader};
 use crate::broker::metadata::image::Image;
-use crate::disk::fs;
 use crate::disk::log_file::LogFile;
 use crate::format::batch::BatchHeader;
+use crate::internals::fs;
 use crate::units::{ByteCount, Offset};
 
 /// Kafka's controllers write no larger batch.

@@ -19,13 +19,14 @@ use super::applier::Applier;
 use crate::broker::control::metadata_log::{State, snapshot_files};
 use crate::broker::files::log_files::LogFiles;
 use crate::config::MetadataLogConfig;
-use crate::disk::fs::{self, File};
 use crate::format::batch::RecordBatch;
 use crate::format::checkpoint::EPOCHS_NAME;
 use crate::format::id::CLUSTER_METADATA_ID;
 use crate::format::kraft_snapshot::SnapshotId;
 use crate::format::names::{FileKind, SegmentFile};
 use crate::format::partition_metadata;
+use crate::internals::fs::{self, File};
+use crate::logger;
 use crate::units::ByteCount;
 
 /// Kafka's default of `metadata.log.max.record.bytes.between.snapshots`.
@@ -61,7 +62,7 @@ impl Store {
         let failure = has_failed.clone();
         let thread = thread::Builder::new().name("metadata-log".to_owned());
         let thread = thread.spawn(move || write_all(&directory, &received, &failure));
-        let warn = |error: &io::Error| tracing::warn!("the metadata log stays in memory: {error}");
+        let warn = |error: &io::Error| logger::warn!("the metadata log stays in memory: {error}");
         let bytes = config.snapshot_bytes.unwrap_or(SNAPSHOT_AFTER_BYTES).min(config.segment_bytes);
         let interval_ms = config.snapshot_interval_ms.unwrap_or(u64::MAX).min(config.segment_ms);
         Store {
@@ -150,7 +151,7 @@ fn write_all(directory: &Path, commands: &Receiver<Command>, has_failed: &Atomic
                 has_failed.store(true, Ordering::Relaxed);
                 if !std::mem::replace(&mut is_said, true) {
                     let path = directory.display();
-                    tracing::warn!("{path}: {error}; the metadata stays in memory until that ends");
+                    logger::warn!("{path}: {error}; the metadata stays in memory until that ends");
                 }
             }
         }

@@ -12,14 +12,16 @@ use super::snapshot_files::{self, Sound};
 use super::state::State;
 use super::{BATCH_BYTES_MAX, MetadataError};
 use crate::broker::metadata::image::Image;
-use crate::disk::fs;
 use crate::format::batch::RecordBatch;
 use crate::format::kraft::MetadataRecord;
 use crate::format::kraft_snapshot::{Snapshot, SnapshotId};
 use crate::format::names::CLUSTER_METADATA;
 use crate::format::record::RecordsIter;
 use crate::format::{codec, flipped_batch, root_files};
+use crate::internals::PartitionInternals;
+use crate::internals::fs;
 use crate::log::Mismatch;
+use crate::logger;
 use crate::shard::Partition;
 use crate::sorting::DynSort;
 use crate::units::{ByteCount, LeaderEpoch, Offset};
@@ -101,7 +103,7 @@ impl Replay {
 
     /// Reads the newest sound snapshot of a stopped standalone server. The caller passes the later
     /// batches to [`Replay::take`].
-    pub(crate) fn of_standalone(folder: &Path, has_losses: bool) -> Result<Replay, MetadataError> {
+    pub fn of_standalone(folder: &Path, has_losses: bool) -> Result<Replay, MetadataError> {
         Ok(Replay { has_losses, ..Replay::of_snapshot(folder)? })
     }
 
@@ -152,9 +154,7 @@ impl Replay {
         outcome?;
         if self.has_gap {
             let count = self.skipped;
-            tracing::warn!(
-                "{CLUSTER_METADATA}-0 lacks records; {count} that need them are skipped"
-            );
+            logger::warn!("{CLUSTER_METADATA}-0 lacks records; {count} that need them are skipped");
         }
         Ok((before, after))
     }
@@ -166,7 +166,7 @@ impl Replay {
     /// The base of the segment that the snapshot ends in. A search for that offset would pass over
     /// a batch whose own offset is damaged.
     fn first_to_read(&self, partition: &Partition) -> Result<Offset, MetadataError> {
-        let (end, log) = (self.end_of_snapshot(), partition.cell.log());
+        let (end, log) = (self.end_of_snapshot(), partition.cell().log());
         // Not the log start: a recovery keeps that where it has lost the first records.
         let filled = || log.segments().filter(|it| 0 < it.size.0).map(|it| it.base);
         let start = filled().next().unwrap_or(log.cursors().log_end);

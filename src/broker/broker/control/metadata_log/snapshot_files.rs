@@ -3,9 +3,9 @@
 use std::io::{self, Write};
 use std::path::Path;
 
-use crate::disk::fs;
 use crate::format::flipped_batch;
 use crate::format::kraft_snapshot::{PART_SUFFIX, SUFFIX, Snapshot, SnapshotId};
+use crate::internals::fs;
 use crate::log::Mismatch;
 use crate::shard::now;
 use crate::sorting::DynSort;

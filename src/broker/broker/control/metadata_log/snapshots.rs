@@ -23,7 +23,10 @@ use crate::broker::metadata::image::Image;
 use crate::config::MetadataLogConfig;
 use crate::format::kraft_snapshot::SnapshotId;
 use crate::format::names::CLUSTER_METADATA;
+use crate::internals::EngineInternals;
+use crate::internals::PartitionInternals;
 use crate::log::{LogState, SegmentInfo};
+use crate::logger;
 use crate::shard::{Engine, Partition, now, runtime};
 use crate::units::{ByteCount, Offset, Timestamp, u64_of};
 
@@ -150,17 +153,17 @@ impl Snapshots {
     /// would make the log read-only, which might still have taken the deletion of a topic.
     pub async fn roll(&mut self) -> bool {
         let Upkeep { engine, partition, .. } = self.upkeep.clone();
-        let (directory, bytes) = (partition.cell.directory.clone(), self.bytes + self.bytes);
+        let (directory, bytes) = (partition.cell().directory.clone(), self.bytes + self.bytes);
         let asking = move || snapshot_files::has_room(&directory, bytes + ROOM_BYTES);
         let has_room = engine.spawn_blocking(asking).await;
         if !has_room && !std::mem::replace(&mut self.is_postponed, true) {
-            tracing::warn!("{CLUSTER_METADATA}-0: its snapshot waits for free space");
+            logger::warn!("{CLUSTER_METADATA}-0: its snapshot waits for free space");
         }
         // Holds until the snapshot is begun, so that a failed append is not repeated at once.
         self.not_before = Instant::now() + RETRY_AFTER;
         let may_roll = has_room && self.upkeep.is_serving();
         if may_roll {
-            engine.core.change(&partition.cell, |log| log.roll_unless_empty(now()));
+            engine.core().change(partition.cell(), |log| log.roll_unless_empty(now()));
         }
         may_roll
     }
@@ -211,7 +214,7 @@ impl Upkeep {
             None => None,
         };
         let wants_another = self.check(written.is_some()).await.unwrap_or_else(|error| {
-            tracing::warn!("{CLUSTER_METADATA}-0: old snapshots and segments stay: {error}");
+            logger::warn!("{CLUSTER_METADATA}-0: old snapshots and segments stay: {error}");
             false
         });
         Outcome { written, wants_another }
@@ -220,14 +223,14 @@ impl Upkeep {
     /// Tries until it succeeds or the server stops. Beginning anew would leave a segment each time.
     async fn write(&self, pair: Arc<Pair>) -> Option<ByteCount> {
         let mut pause = RETRY_AFTER;
-        while !self.engine.core.is_stopped() {
-            let (directory, pair) = (self.partition.cell.directory.clone(), pair.clone());
+        while !self.engine.core().is_stopped() {
+            let (directory, pair) = (self.partition.cell().directory.clone(), pair.clone());
             let write =
                 move || snapshot_files::write(&directory, &pair.ids, &pair.state.snapshot());
             match self.engine.spawn_blocking(write).await {
                 Ok(bytes) => return Some(bytes),
                 Err(error) if pause == RETRY_AFTER => {
-                    tracing::warn!("{CLUSTER_METADATA}-0: its snapshot is postponed: {error}");
+                    logger::warn!("{CLUSTER_METADATA}-0: its snapshot is postponed: {error}");
                 }
                 Err(_) => {}
             }
@@ -241,7 +244,7 @@ impl Upkeep {
     /// whether new ones are wanted.
     async fn check(&self, is_new: bool) -> io::Result<bool> {
         let (directory, cursors) =
-            (self.partition.cell.directory.clone(), self.partition.cursors());
+            (self.partition.cell().directory.clone(), self.partition.cursors());
         let reading = move || {
             snapshot_files::remove_leftovers(&directory)?;
             let (sound, damaged) = snapshot_files::newest(&directory, 2, cursors.high_watermark)?;
@@ -251,8 +254,8 @@ impl Upkeep {
         };
         let ([newest, fallback], damaged) = self.engine.spawn_blocking(reading).await?;
         let is_damaged = !damaged.is_empty();
-        damaged.into_iter().for_each(|it| self.partition.cell.log_mut().note_mismatch(it));
-        let segments = Vec::from_iter(self.partition.cell.log().segments());
+        damaged.into_iter().for_each(|it| self.partition.cell().log_mut().note_mismatch(it));
+        let segments = Vec::from_iter(self.partition.cell().log().segments());
         // After a kill between the two of a pair, or after Kafka.
         let between =
             segments.iter().filter(|it| fallback < it.next_base && it.next_base <= newest);
@@ -264,18 +267,18 @@ impl Upkeep {
         if !self.is_serving() || !(is_new || cursors.log_start < start) {
             return Ok(false);
         }
-        let directory = self.partition.cell.directory.clone();
+        let directory = self.partition.cell().directory.clone();
         let removing = move || snapshot_files::remove(&directory, |it| it.end < fallback);
         self.engine.spawn_blocking(removing).await?;
         if self.is_serving() {
             self.partition.advance_log_start(start).expect("it is before a snapshot's end");
-            self.engine.core.retain_one(&self.partition.cell, now());
+            self.engine.core().retain_one(self.partition.cell(), now());
         }
         Ok(false)
     }
 
     fn is_serving(&self) -> bool {
-        !self.engine.core.is_stopped() && self.partition.state() == LogState::Serving
+        !self.engine.core().is_stopped() && self.partition.state() == LogState::Serving
     }
 }
 

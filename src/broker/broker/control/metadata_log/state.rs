@@ -36,7 +36,7 @@ impl State {
 }
 
 /// The records of all but features, brokers and topics.
-pub(crate) fn settings_records(image: &Image) -> impl Iterator<Item = MetadataRecord> {
+pub fn settings_records(image: &Image) -> impl Iterator<Item = MetadataRecord> {
     let settings = image.settings();
     let of_others = settings.resources().flat_map(move |resource| {
         configs(resource.clone(), settings.configs(resource).expect("it is listed"))

@@ -7,8 +7,8 @@ use std::time::UNIX_EPOCH;
 use serde::{Deserialize, Serialize};
 
 use super::Root;
-use crate::disk::fs;
 use crate::format::root_files::{BACKUP_MANIFEST, REMOTE_LOCATION, REMOTE_OWNER};
+use crate::internals::fs;
 use crate::tiered::document;
 use crate::tiered::owner::Owner;
 

@@ -15,6 +15,7 @@ use crate::format::id;
 use crate::format::names::TopicName;
 use crate::format::remote::RemotePartition;
 use crate::format::root_files::REMOTE_DELETIONS;
+use crate::logger;
 use crate::tiered::deletion::Expired;
 use crate::tiered::document;
 use crate::units::{Offset, PartitionId, TopicId, usize_of};
@@ -76,7 +77,7 @@ struct Entry {
 impl DeletionFile {
     pub fn read(root: Root<'_>) -> Result<DeletionFile, String> {
         let found = root.read::<Content>(REMOTE_DELETIONS)?.transpose().inspect_err(|why| {
-            tracing::warn!(
+            logger::warn!(
                 "{REMOTE_DELETIONS} {why}, and is written anew; if a tiered topic was deleted \
                  lately, delete its objects by hand"
             );

@@ -26,11 +26,12 @@ pub use claim::claim;
 
 use crate::broker::files::directory::{replace, subdirectories};
 use crate::bucket::{Bucket, Location};
+use crate::disk::DiskError;
 use crate::disk::reserve::{Need, Reserve};
-use crate::disk::{DiskError, fs};
 use crate::format::names::{DirectoryState, PartitionDirectory};
 use crate::format::remote::CATALOG_NAME;
 use crate::format::root_files::REMOTE_LOCATION;
+use crate::internals::fs;
 use crate::tiered::document::{self, Unreadable};
 
 /// A running server's state of these files. Both locks are held during I/O, so no shard takes them.
@@ -63,7 +64,7 @@ pub fn location(root: &Path) -> Option<Location> {
 }
 
 /// The cluster id in the prefix that [`location`] names.
-pub(crate) fn last_cluster_id(root: &Path) -> Option<String> {
+pub fn last_cluster_id(root: &Path) -> Option<String> {
     Root { path: root, reserve: None }.last_owned().map(|it| it.cluster_id)
 }
 

@@ -9,6 +9,7 @@ use crate::broker::state::BrokerShard;
 use crate::broker::tiering::tiering_of;
 use crate::config::Tiering;
 use crate::format::remote::RemotePartition;
+use crate::internals::PartitionInternals;
 use crate::tiered::deletion::Expired;
 use crate::units::{BrokerId, Offset};
 
@@ -79,7 +80,7 @@ fn finding(broker: &BrokerShard, name: &RemotePartition) -> Option<Finding> {
     let tiering = tiering_of(broker, broker.image().topic_by_id(name.topic_id)?);
     let partition = broker.open_partition(name.topic_id, name.partition)?;
     let uploading = broker.shared.tier.as_ref()?.activity.uploading_from(name);
-    let (log_start, log) = (partition.cursors().log_start, partition.cell.log());
+    let (log_start, log) = (partition.cursors().log_start, partition.cell().log());
     // A follower may have evicted more than its leader, so in a cluster only the log start counts.
     let gives_up = tiering == Tiering::Deleted && !broker.is_member();
     let has_ended = gives_up && log.catalog().is_none() && uploading.is_none();

@@ -12,6 +12,7 @@ use crate::coordinator::group::share::transition::Transition;
 use crate::coordinator::group::share::{ShareAnswer, ShareLimits, ShareRequest, StateTask};
 use crate::coordinator::{Entry, Ticket};
 use crate::format::group_records::{RecordError, ShareGroupRecord, TEXT_BYTES_MAX};
+use crate::logger;
 use crate::units::Timestamp;
 
 /// The timers of share groups.
@@ -92,7 +93,7 @@ impl GroupCoordinator {
         for (id, group) in std::mem::take(&mut self.shares.by_id) {
             // Releases without share groups let a consumer group take such an id.
             if self.has_consumer_group(&id) {
-                tracing::warn!(
+                logger::warn!(
                     "share group {id:?} is not served; delete the consumer group that has its id"
                 );
                 self.shares.hidden.insert(id, group);

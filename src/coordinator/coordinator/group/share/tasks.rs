@@ -13,6 +13,7 @@ use crate::coordinator::group::share::transition::Transition;
 use crate::coordinator::group::share::{ShareTimer, StartOffset, StateChange, StateTask};
 use crate::coordinator::share::ShareKey;
 use crate::format::group_records::ShareTopic;
+use crate::logger;
 use crate::units::Offset;
 
 /// The pause after a failed task. It doubles with each further failure.
@@ -46,7 +47,7 @@ impl Transition<'_> {
         if let Some(error) = refusal
             && !self.timers.runs(&self.retry_timer())
         {
-            tracing::warn!("share group {:?} has unassigned partitions: {error}", self.group.id);
+            logger::warn!("share group {:?} has unassigned partitions: {error}", self.group.id);
             self.retry_after(RETRY_MAX_MS);
         }
         if !starts.is_empty() {

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::coordinator::share::Acknowledgement;
+use crate::coordinator::share::state::merge;
 use crate::coordinator::size::sized;
 
 const ACCEPT: u8 = 1;
@@ -92,7 +93,10 @@ fn a_failed_write_that_arrives_late_undoes_no_acceptance() {
     fetch(&mut next, demand(0, 2, true), 0);
     let accepted = acknowledgements(&[(1, 1, &[ACCEPT])]).expect("it is well-formed");
     assert_eq!(next.acknowledge(&owner(0), &accepted, &config(), Timestamp(0)), Ok(()));
-    [next.take_change(), failed.take_change()].iter().flatten().for_each(|it| durable.merge(it));
+    [next.take_change(), failed.take_change()]
+        .iter()
+        .flatten()
+        .for_each(|it| merge(&mut durable, it));
     assert_eq!(fetch(&mut load(&durable), demand(0, 2, true), 0), [(0, 2), (2, 1)]);
 }
 
@@ -266,7 +270,7 @@ fn check_history(seed: u64) -> u64 {
             }
             34 | 35 => (state, model) = (load(&durable), durable_model.clone()),
             _ => {
-                state.take_change().iter().for_each(|it| durable.merge(it));
+                state.take_change().iter().for_each(|it| merge(&mut durable, it));
                 model.0.iter_mut().for_each(|it| it.has_untaken_release = false);
                 durable_model = model.stored();
                 let done = model.entries(model.start()..LOG_END).map(|it| i32::from(it.is_done));

@@ -60,20 +60,19 @@ impl Deliveries {
     }
 }
 
-impl StoredState {
-    /// Applies a change to a whole state, as the replay of an update record does.
-    pub fn merge(&mut self, change: &StoredState) {
-        let mut deliveries = Deliveries::of(&self.batches, self.start);
-        self.merge_fields(change);
-        deliveries.merge(&change.batches, self.start);
-        self.batches = deliveries.batches();
-    }
+/// Applies a change to a whole state, as the replay of an update record does.
+pub fn merge(state: &mut StoredState, change: &StoredState) {
+    let mut deliveries = Deliveries::of(&state.batches, state.start);
+    merge_fields(state, change);
+    deliveries.merge(&change.batches, state.start);
+    state.batches = deliveries.batches();
+}
 
-    /// Applies all of a change but its batches.
-    pub(super) fn merge_fields(&mut self, change: &StoredState) {
-        (self.start, self.done_count) = (change.start.or(self.start), change.done_count);
-        if change.leader_epoch != LeaderEpoch::NONE {
-            self.leader_epoch = change.leader_epoch;
-        }
+/// Applies all of a change but its batches.
+pub(super) fn merge_fields(state: &mut StoredState, change: &StoredState) {
+    state.start = change.start.or(state.start);
+    state.done_count = change.done_count;
+    if change.leader_epoch != LeaderEpoch::NONE {
+        state.leader_epoch = change.leader_epoch;
     }
 }

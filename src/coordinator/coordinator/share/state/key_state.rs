@@ -1,7 +1,7 @@
 //! The state of one share-partition in its coordinator, and the records that would change it.
 
 use super::StateError;
-use super::deliveries::Deliveries;
+use super::deliveries::{Deliveries, merge, merge_fields};
 use crate::coordinator::share::{Initialization, StoredState};
 use crate::format::share_records::ShareRecord;
 use crate::units::{LeaderEpoch, Timestamp};
@@ -47,7 +47,7 @@ impl KeyState {
                 self.updates_since_snapshot = 0;
             }
             ShareRecord::Update { epoch, change } => {
-                self.fields.merge_fields(change);
+                merge_fields(&mut self.fields, change);
                 self.deliveries.merge(&change.batches, self.fields.start);
                 self.snapshot_epoch = *epoch;
                 self.updates_since_snapshot = self.updates_since_snapshot.saturating_add(1);
@@ -117,7 +117,7 @@ impl KeyState {
             return ShareRecord::Update { epoch: self.snapshot_epoch, change };
         }
         let mut state = self.whole();
-        state.merge(&change);
+        merge(&mut state, &change);
         ShareRecord::Snapshot { epoch: self.next_epoch(), state, created: now, written: now }
     }
 

@@ -14,6 +14,7 @@ use std::convert::Infallible;
 use std::ops::Bound;
 use std::sync::Arc;
 
+pub use self::deliveries::merge;
 use self::key_state::KeyState;
 use crate::coordinator::group::Topics;
 use crate::coordinator::{Coordinator, Entry, Output, Record, ReplayError, Ticket};

@@ -8,6 +8,7 @@ use crate::format::properties::DirectoryId;
 use crate::format::{flipped_bit, journal_count};
 use crate::log::journal::JournalError;
 use crate::log::recovery::files::Files;
+use crate::logger;
 use crate::sorting::DynSort;
 use crate::units::{ByteCount, u64_of};
 
@@ -116,7 +117,7 @@ fn head(
         files.read_range(&name, 0, length.0.min(RECORDS_START + u64_of(RECORD_HEADER_BYTES)));
     let mut head = head.map_err(|error| JournalError::disk(&files.directory, error))?;
     if Superblock::correct(&mut head) {
-        tracing::warn!("{}: a superblock has a flipped bit, which is corrected", path.display());
+        logger::warn!("{}: a superblock has a flipped bit, which is corrected", path.display());
     }
     let superblock = Superblock::newest(&head)
         .map_err(|error| JournalError::Superblock { path: path.clone(), error })?;
@@ -147,7 +148,7 @@ fn count(
         && count != Some(shards)
         && flipped_bit::is_within_a_bit(&bytes, journal_count::print(shards).as_bytes())
     {
-        tracing::warn!("{} has a flipped bit; there were {shards} journals", path.display());
+        logger::warn!("{} has a flipped bit; there were {shards} journals", path.display());
         return Ok(shards);
     }
     count.ok_or(JournalError::Count(path))

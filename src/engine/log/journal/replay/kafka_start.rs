@@ -10,8 +10,7 @@ use std::path::Path;
 use super::place::Foreign;
 use crate::format::batch::Codec;
 use crate::format::checkpoint::EPOCHS_NAME;
-use crate::format::kraft::{ClusterRecord, MetadataRecord};
-use crate::format::kraft_snapshot::SnapshotId;
+use crate::format::metadata_log::{SnapshotId, is_lifecycle_record};
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::format::record::RecordsIter;
 use crate::format::scan::{self, Scan, Window};
@@ -112,24 +111,12 @@ fn has_only_lifecycle_records(files: &mut Files<'_>, tail: Tail) -> Result<bool,
         let mut records = RecordsIter::new(&header, payload.unwrap_or_default());
         let is_unasked = header.is_control()
             || (header.codec() == Ok(Codec::None)
-                && records.all(|it| it.ok().and_then(|it| it.value).is_some_and(is_lifecycle)));
+                && records
+                    .all(|it| it.ok().and_then(|it| it.value).is_some_and(is_lifecycle_record)));
         if !is_unasked {
             return Ok(false);
         }
         at = next;
     }
     Ok(at == tail.end)
-}
-
-fn is_lifecycle(record: &[u8]) -> bool {
-    matches!(
-        MetadataRecord::decode(record),
-        Ok(MetadataRecord::NoOp
-            | MetadataRecord::PartitionChange(_)
-            | MetadataRecord::Cluster(
-                ClusterRecord::RegisterBroker(_)
-                    | ClusterRecord::BrokerChange(_)
-                    | ClusterRecord::RegisterController(_)
-            ))
-    )
 }

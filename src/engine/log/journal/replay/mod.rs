@@ -33,6 +33,7 @@ use crate::format::{clean_shutdown, journal_count};
 use crate::log::housekeeping::TEMPORARY_SUFFIX;
 use crate::log::recovery::OpenError;
 use crate::log::recovery::files::Files;
+use crate::logger;
 use crate::units::{ByteCount, Offset};
 use conflicts::Kept;
 pub(super) use conflicts::advice;
@@ -315,7 +316,7 @@ impl Replay {
             return Err(JournalError::Superblock { path, error: SuperblockError::Checksum });
         }
         if source.scanned.is_corrected {
-            tracing::warn!("{}: a record has a flipped bit, which is corrected", path.display());
+            logger::warn!("{}: a record has a flipped bit, which is corrected", path.display());
         }
         let Source { records, damaged, .. } = source;
         let mut report = Replayed { records, damaged, ..Replayed::nothing(superblock.shard) };

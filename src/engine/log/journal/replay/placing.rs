@@ -13,6 +13,7 @@ use super::{Replayed, kafka_start};
 use crate::format::id::CLUSTER_METADATA_ID;
 use crate::log::journal::JournalError;
 use crate::log::recovery::files::Files;
+use crate::logger;
 use crate::units::{Offset, u64_of};
 
 /// Whether entries are those of a shard's journal, or of an earlier conflict.
@@ -80,10 +81,7 @@ impl Placing {
         let failed = written.sync(files)?;
         let again = BTreeSet::from_iter(failed.iter().filter_map(|(path, _)| path.parent()));
         for (folder, entries) in placed.into_iter().filter(|(it, _)| again.contains(it)) {
-            tracing::warn!(
-                "{}: a sync has failed; the records are written again",
-                folder.display()
-            );
+            logger::warn!("{}: a sync has failed; the records are written again", folder.display());
             self.one(files, folder, entries, &mut Replayed::nothing(0), &mut written)?;
         }
         let Some((log, error)) = written.sync(files)?.pop() else { return Ok(()) };
@@ -110,7 +108,7 @@ impl Placing {
         {
             return Ok(Some(foreign));
         }
-        tracing::warn!(
+        logger::warn!(
             "{}: Kafka was started after the crash, and has appended to this log from offset {} \
              on. No client was told of that, so it is moved to a .foreign file and nothing is lost",
             folder.display(),

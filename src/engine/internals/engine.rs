@@ -1,0 +1,87 @@
+//! The broker's access to an [`Engine`].
+
+use std::rc::Rc;
+
+use super::{Core, LentSlice, StateLimits};
+use crate::disk::plain::PlainDisk;
+use crate::disk::workers::Workers;
+use crate::format::journal::PartitionName;
+use crate::log::{LogSpec, PartitionLog};
+use crate::shard::{Engine, EngineError, Partition, PartitionSpec, ReadSlice};
+
+/// The private field and methods of [`Engine`] that the broker needs. Their definitions in `shard`
+/// describe them.
+pub trait EngineInternals {
+    fn core(&self) -> &Rc<Core>;
+    fn cached_descriptors(&self) -> usize;
+    fn suspects(&self) -> Vec<PartitionName>;
+    fn pass_record(&self, record: u64) -> bool;
+    fn await_record(&self, record: u64) -> impl Future<Output = bool>;
+    fn spawn_blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = T>;
+    fn bring<T: Send + 'static, E: From<EngineError> + Send + 'static>(
+        &self,
+        spec: PartitionSpec,
+        workers: &Workers,
+        work: impl FnOnce(&mut PlainDisk, LogSpec) -> Result<(PartitionLog, T), E> + Send + 'static,
+    ) -> impl Future<Output = Result<(Partition, T), E>>;
+    fn borrow_slice(&self, lent: LentSlice) -> ReadSlice;
+    fn limit_state(&self, limits: StateLimits);
+}
+
+impl EngineInternals for Engine {
+    #[inline]
+    fn core(&self) -> &Rc<Core> {
+        &self.core
+    }
+
+    #[inline]
+    fn cached_descriptors(&self) -> usize {
+        Engine::cached_descriptors(self)
+    }
+
+    #[inline]
+    fn suspects(&self) -> Vec<PartitionName> {
+        Engine::suspects(self)
+    }
+
+    #[inline]
+    fn pass_record(&self, record: u64) -> bool {
+        Engine::pass_record(self, record)
+    }
+
+    #[inline]
+    fn await_record(&self, record: u64) -> impl Future<Output = bool> {
+        Engine::await_record(self, record)
+    }
+
+    #[inline]
+    fn spawn_blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = T> {
+        Engine::spawn_blocking(self, work)
+    }
+
+    #[inline]
+    fn bring<T: Send + 'static, E: From<EngineError> + Send + 'static>(
+        &self,
+        spec: PartitionSpec,
+        workers: &Workers,
+        work: impl FnOnce(&mut PlainDisk, LogSpec) -> Result<(PartitionLog, T), E> + Send + 'static,
+    ) -> impl Future<Output = Result<(Partition, T), E>> {
+        Engine::bring(self, spec, workers, work)
+    }
+
+    #[inline]
+    fn borrow_slice(&self, lent: LentSlice) -> ReadSlice {
+        Engine::borrow_slice(self, lent)
+    }
+
+    #[inline]
+    fn limit_state(&self, limits: StateLimits) {
+        Engine::limit_state(self, limits)
+    }
+}

@@ -1,0 +1,75 @@
+//! What the crates of the uringlog server need of the engine's private parts.
+//!
+//! Nothing here is for other programs: it changes in any release. This module is the only way to
+//! these items from outside, so it shows how far the broker reaches into the engine.
+
+mod engine;
+mod partition;
+
+pub use self::engine::EngineInternals;
+pub use self::partition::PartitionInternals;
+pub use crate::log::index_check::PendingEntries;
+pub use crate::ring::descriptor::{peer_of, set_unsent_max};
+pub use crate::ring::socket_set::{SocketGuard, SocketSet};
+pub use crate::shard::engine::{Clocks, Core, on};
+pub use crate::shard::opening::{Interruptible, OPENINGS_MAX};
+pub use crate::shard::partition::PartitionCell;
+pub use crate::shard::reader::find_record;
+pub use crate::shard::slice::LentSlice;
+pub use crate::shard::state_limits::StateLimits;
+pub use crate::shard::stats::Traffic;
+pub use crate::shard::truncation::RecordCut;
+
+// Private modules cannot be re-exported, but their public items can.
+
+pub mod sorting {
+    pub use crate::sorting::*;
+}
+
+pub mod tasks {
+    pub use crate::tasks::*;
+}
+
+pub mod logger {
+    pub use crate::logger::*;
+}
+
+pub mod heap {
+    pub use crate::sys::heap::*;
+}
+
+pub mod text {
+    pub use crate::format::text::*;
+}
+
+pub mod dirfd {
+    pub use crate::disk::dirfd::*;
+}
+
+pub mod fs {
+    pub use crate::disk::fs::*;
+}
+
+pub mod parallel {
+    pub use crate::disk::parallel::*;
+}
+
+pub mod sparse {
+    pub use crate::disk::sparse::*;
+}
+
+pub mod coordinator_log {
+    pub use crate::shard::coordinator_log::*;
+}
+
+pub mod damage {
+    pub use crate::shard::damage::*;
+}
+
+pub mod losses {
+    pub use crate::shard::losses::*;
+}
+
+pub mod writeback_errors {
+    pub use crate::shard::writeback_errors::*;
+}

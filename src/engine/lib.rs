@@ -1,0 +1,44 @@
+#![doc = include_str!("README.md")]
+
+// The layers, lowest first. Each uses only those before it, which the `tidy` test enforces.
+
+pub mod units;
+
+mod sorting;
+
+mod tasks;
+
+mod logger;
+
+mod sys;
+
+pub mod format;
+
+pub mod disk;
+
+pub mod log;
+
+pub mod ring;
+
+pub mod shard;
+
+#[doc(hidden)]
+pub mod internals;
+
+#[doc(inline)]
+pub use format::batch::{Codec, RecordBatch};
+#[doc(inline)]
+pub use format::names::TopicName;
+#[doc(inline)]
+pub use format::record::{BatchBuilder, NewRecord, RecordView, RecordsIter};
+#[doc(inline)]
+pub use log::{AppendError, AppendOrigin, Appended, Cursors, Durability, LogConfig};
+#[doc(inline)]
+pub use shard::runtime::{self, RuntimeKind};
+#[doc(inline)]
+pub use shard::{
+    Engine, EngineError, EngineKind, EngineOptions, Follow, HighWatermarkWait, Partition,
+    PartitionSpec, ReadError, WriteBehind, now,
+};
+#[doc(inline)]
+pub use units::{ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId};

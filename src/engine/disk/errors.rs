@@ -8,8 +8,18 @@ use crate::format::names::{FileKind, SegmentFile, Suffix};
 /// How often one plan may try again after failures of the passing kind.
 pub const TRANSIENT_RETRIES_MAX: u32 = 16;
 
+/// `ERESTARTSYS`, `ERESTARTNOINTR`, `ERESTARTNOHAND` and `ERESTART_RESTARTBLOCK`. The kernel uses
+/// them for an interrupted call, and some kernels let them escape in a ring's completions.
+const RESTART_CODES: [i32; 4] = [512, 513, 514, 516];
+
+/// Replaces the kernel's internal codes for an interruption with `EINTR`.
+pub(crate) fn without_restart_code(errno: i32) -> i32 {
+    if RESTART_CODES.contains(&errno) { Errno::INTR.raw_os_error() } else { errno }
+}
+
 /// The one mapping from errno to [`DiskError`].
 pub fn classify(errno: i32) -> DiskError {
+    let errno = without_restart_code(errno);
     match Errno::from_raw_os_error(errno) {
         Errno::NOSPC | Errno::DQUOT => DiskError::NoSpace,
         Errno::AGAIN | Errno::INTR | Errno::NOMEM => DiskError::Transient(errno),

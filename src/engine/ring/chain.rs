@@ -507,6 +507,16 @@ mod tests {
         assert_eq!(judged(steps, &[10, -libc::EINTR]).0, over(1, true, again));
     }
 
+    /// Some kernels report an interrupted operation with `ERESTARTSYS` or one of its like.
+    #[test]
+    fn a_restart_code_is_an_interruption_and_no_fault_of_the_disk() {
+        for code in [512, 513, 514, 516] {
+            for step in [write(), read()] {
+                assert_eq!(judged(vec![step], &[-code]), (ChainOutcome::Again, 0, 0), "{code}");
+            }
+        }
+    }
+
     #[test]
     fn the_culprit_is_found_behind_canceled_entries() {
         let steps = vec![write(), rename()];

@@ -142,7 +142,7 @@ impl Transfer {
                 self.retries = 0;
                 if self.buffered == 0 { self.next() } else { Next::Wait }
             }
-            Err(_) => match Errno::from_raw_os_error(-result) {
+            Err(_) => match Errno::from_raw_os_error(errors::without_restart_code(-result)) {
                 Errno::AGAIN => Next::Wait,
                 // The hop before it was short, so this one never ran.
                 Errno::CANCELED => Next::Drain,

@@ -222,10 +222,15 @@ fn falling_epochs_are_stored_and_recovered_with_the_entries_of_the_leader() {
         (&[5, 7, 5, 6], "0\n2\n5 0\n6 3\n"),
         (&[1, 7, 7, 2, 2, 3], "0\n3\n1 0\n2 3\n3 5\n"),
     ];
-    for (epochs, expected) in cases {
+    // The entries must not depend on where the leader's answers end.
+    let answers = cases.into_iter().flat_map(|case| [(case, 1), (case, usize::MAX)]);
+    for ((epochs, expected), answer_batches) in answers {
         let sent = Vec::from_iter((0..).zip(epochs).map(|(base, it)| stamped(base, *it, 1)));
         let mut replica = replica(config(Durability::Device));
-        let end = feed(&mut replica, copies(&sent));
+        let mut end = Offset(0);
+        for answer in sent.chunks(answer_batches) {
+            end = feed(&mut replica, copies(answer));
+        }
         replica.log.follow_high_watermark(end);
         for _ in 0..2 {
             replica.settle();

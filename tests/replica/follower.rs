@@ -300,6 +300,29 @@ fn a_divergence_is_cut_by_epoch_and_end() {
     assert_eq!(check(6, 10), "");
 }
 
+/// A bit of the batch's epoch has flipped, upwards or back to the epoch before.
+#[test]
+fn what_a_leader_has_sent_in_its_epoch_is_not_cut_for_a_divergence() {
+    for (stamp, leaders_end) in [(7, 30), (5, 20)] {
+        let mut rig = Rig::new(1);
+        let tasks = rig.round(vec![row(0, &[(20, stamp)])]);
+        rig.store(&tasks[0]);
+        assert_eq!(cuts(&rig.round(vec![diverging(5, leaders_end)])), "");
+        let damaged = Reason::DamagedEpoch { epoch: LeaderEpoch(stamp), next: Offset(22) };
+        assert_eq!(rig.reports(), [damaged]);
+
+        let fetch = rig.fetch();
+        assert_eq!(fetch.partitions[0].1.last_epoch, LeaderEpoch::NONE);
+        let uncommitted = Row { high_watermark: Some(Offset(22)), ..row(0, &[(22, 6)]) };
+        let tasks = rig.answer(&fetch, vec![uncommitted]);
+        rig.store(&tasks[0]);
+        assert_eq!(rig.reports(), []);
+
+        rig.follower.update(key(0), Facts { leader_epoch: LeaderEpoch(10), ..FACTS });
+        assert_eq!(cuts(&rig.round(vec![diverging(2, 10)])), "Truncate(Offset(10))");
+    }
+}
+
 #[test]
 fn an_epoch_without_records_is_cut_too() {
     let mut rig = Rig::new(1);

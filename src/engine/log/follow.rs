@@ -8,6 +8,7 @@ use super::error::AppendError;
 use super::log_manager::Logs;
 use super::partition::PartitionLog;
 use super::producers::Marker;
+use super::replication::FollowedBatch;
 use super::segment::relative;
 use crate::format::batch::{BatchHeader, Codec, RecordBatch};
 use crate::format::checkpoint::EpochStart;
@@ -62,9 +63,8 @@ impl Logs {
         now: Timestamp,
     ) -> Result<Offset, ReplicateError> {
         let end = self.log(number).check_replicated(&batches)?;
-        let mut previous = None;
         for batch in batches {
-            self.stage_with(number, now, |log| log.stage_replicated(batch, &mut previous, now));
+            self.stage_with(number, now, |log| log.stage_replicated(batch, now));
         }
         Ok(end)
     }
@@ -81,8 +81,7 @@ impl PartitionLog {
         now: Timestamp,
     ) -> Result<Offset, ReplicateError> {
         let end = self.check_replicated(&batches)?;
-        let mut previous = None;
-        batches.into_iter().for_each(|batch| self.stage_replicated(batch, &mut previous, now));
+        batches.into_iter().for_each(|batch| self.stage_replicated(batch, now));
         Ok(end)
     }
 
@@ -107,13 +106,7 @@ impl PartitionLog {
         Ok(expected)
     }
 
-    /// `previous` carries the epoch and base offset of a batch to the next of the same answer.
-    fn stage_replicated(
-        &mut self,
-        batch: RecordBatch,
-        previous: &mut Option<EpochStart>,
-        now: Timestamp,
-    ) {
+    fn stage_replicated(&mut self, batch: RecordBatch, now: Timestamp) {
         let (base_offset, last_offset) = offsets_of(batch.header()).expect("it was checked");
         let epoch = batch.header().leader_epoch;
         // A leadership without records leaves its epoch at the end. The one before it goes on.
@@ -121,7 +114,8 @@ impl PartitionLog {
             self.housekeeping.has_new_epochs |= self.epochs.truncate_from_end(self.cursors.next);
         }
         let stamp = EpochStart { epoch, start: base_offset };
-        self.housekeeping.has_new_epochs |= self.epochs.follow(previous.replace(stamp), stamp);
+        let previous = self.replace_followed(FollowedBatch { stamp, next: last_offset + 1 });
+        self.housekeeping.has_new_epochs |= self.epochs.follow(previous, stamp);
         // A new segment begins at the log's end even before a gap, because recovery takes offsets
         // between two segments for lost. Only an index that cannot span the gap overrides that.
         if relative(self.cursors.next, last_offset).is_some() {
@@ -132,6 +126,14 @@ impl PartitionLog {
         }
         let marker = marker_of(&batch);
         self.stage(batch, Timestamp::NONE, marker.as_ref(), now);
+    }
+
+    /// Notes a leader's batch. Returns the stamp of the batch before it, unless this log has led
+    /// and appended in between.
+    fn replace_followed(&mut self, batch: FollowedBatch) -> Option<EpochStart> {
+        let replication = self.replication.as_mut().expect("only a replica follows");
+        let previous = replication.last_followed.replace(batch)?;
+        (previous.next == self.cursors.next).then_some(previous.stamp)
     }
 }
 

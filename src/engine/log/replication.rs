@@ -14,6 +14,7 @@ use std::collections::VecDeque;
 use super::leading::Leading;
 use super::partition::{Cause, LogSpec, LogState, PartitionLog, Target};
 use crate::disk::{FileId, Plan};
+use crate::format::checkpoint::EpochStart;
 use crate::units::{LeaderEpoch, Offset, Timestamp};
 
 /// So many ends of uncommitted batches are remembered, in 160 KiB. Of a longer tail only every
@@ -37,13 +38,31 @@ pub(super) struct Replication {
     in_last: u64,
     /// `None` while the log follows.
     pub leading: Option<Leading>,
+    /// The newest batch that came from a leader.
+    pub last_followed: Option<FollowedBatch>,
+}
+
+/// A leader's batch, against whose epoch the next one's is judged.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct FollowedBatch {
+    pub stamp: EpochStart,
+    /// The offset after it.
+    pub next: Offset,
 }
 
 impl Replication {
     /// For a log that has nothing staged, and no batch ends yet after `committed`.
     pub fn new(committed: Target, stored: Target) -> Box<Replication> {
         let ends = VecDeque::new();
-        Box::new(Replication { stored, committed, ends, stride: 1, in_last: 0, leading: None })
+        Box::new(Replication {
+            stored,
+            committed,
+            ends,
+            stride: 1,
+            in_last: 0,
+            leading: None,
+            last_followed: None,
+        })
     }
 
     /// One more batch ends here.

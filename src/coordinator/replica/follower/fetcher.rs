@@ -145,14 +145,14 @@ impl Fetcher {
         for row in answer.rows.into_iter().filter(|_| answer.error == code::NONE) {
             let (key, has_records) = (row.key, !row.records.is_empty());
             let replica = self.replicas.get(&key).filter(|it| it.phase == Phase::Fetching);
-            let current =
-                replica.map(|it| it.facts).zip(self.current(key, self.session.asked(key), logs));
+            let current = replica.zip(self.current(key, self.session.asked(key), logs));
             // The leader takes this high watermark for known, and a session would not repeat it.
             if current.is_none() || row.diverging.is_some() {
                 self.session.restart();
             }
-            if let Some((facts, ends)) = current {
-                let asked = Asked { facts, ends, is_first };
+            if let Some((replica, ends)) = current {
+                let is_matched = replica.served != 0;
+                let asked = Asked { facts: replica.facts, ends, is_first, is_matched };
                 self.obey(key, reaction::of_row(row, asked, logs), now, context);
             }
             is_first &= !has_records;
@@ -342,8 +342,9 @@ impl Fetcher {
     /// Where a log stands, if an answer to `asked` is still an answer to what it would ask now. An
     /// answer from an earlier leadership could truncate committed records (KAFKA-18991).
     fn current(&self, key: Key, asked: Option<Ask>, logs: &impl Logs) -> Option<Ends> {
-        let ends = logs.ends(key)?;
-        let ask = self.replicas.get(&key)?.ask(ends)?;
+        let replica = self.replicas.get(&key)?;
+        let ends = replica.reliable(logs.ends(key)?);
+        let ask = replica.ask(ends)?;
         asked?.has_same_answer(ask).then_some(ends)
     }
 
@@ -360,6 +361,15 @@ impl Fetcher {
             Reaction::Cut(action) => {
                 (replica.phase, replica.lag) = (Phase::Fetching, None);
                 self.start(key, action, context);
+            }
+            Reaction::IgnoreEpoch { epoch, next } => {
+                let reason = Reason::DamagedEpoch { epoch, next };
+                // A leader that was told no epoch cannot find a divergence.
+                if mem::replace(&mut replica.has_damaged_epoch, true) {
+                    return self.delay(key, reason, now, context);
+                }
+                context.reports.push_back((key, reason));
+                self.changed.insert(key);
             }
             Reaction::List(bound) => {
                 replica.phase = Phase::Listing(bound);

@@ -8,8 +8,16 @@ use crate::units::{ByteCount, LeaderEpoch, Offset};
 
 #[derive(Debug)]
 pub(super) enum Reaction {
-    Append { append: Append, lag: u64 },
+    Append {
+        append: Append,
+        lag: u64,
+    },
     Cut(Action),
+    /// The leader disowns a batch that it has sent, so the batch's epoch is damaged.
+    IgnoreEpoch {
+        epoch: LeaderEpoch,
+        next: Offset,
+    },
     List(Bound),
     Fail(Reason),
 }
@@ -21,6 +29,8 @@ pub(super) struct Asked {
     pub ends: Ends,
     /// Whether no earlier row of the answer has records, so that no limit of bytes holds for it.
     pub is_first: bool,
+    /// Whether the leader has sent records in its present epoch, and so found the logs to agree.
+    pub is_matched: bool,
 }
 
 /// Without an epoch the leader cannot tell whether the logs diverge, and only what is below the
@@ -32,6 +42,13 @@ pub(super) fn before_first_fetch(ends: Ends) -> Option<Action> {
 
 pub(super) fn of_row(row: Row, asked: Asked, logs: &impl Logs) -> Reaction {
     match (row.error, row.diverging) {
+        // A leader's log only grows during its epoch, so what it has sent cannot diverge from it.
+        // No checksum covers a batch's epoch. A cut would fetch the same batch again, for ever.
+        (code::NONE, Some(theirs))
+            if asked.is_matched && theirs.epoch < asked.facts.leader_epoch =>
+        {
+            Reaction::IgnoreEpoch { epoch: asked.ends.last_epoch, next: asked.ends.next }
+        }
         // The row's high watermark would cover records that are about to go (KAFKA-14704).
         (code::NONE, Some(theirs)) => {
             of_divergence(theirs, logs.end_of_epoch(row.key, theirs.epoch), asked.ends)
@@ -89,7 +106,7 @@ fn cut(to: Offset, ends: Ends) -> Reaction {
     })
 }
 
-fn of_records(row: Row, Asked { facts, ends, is_first }: Asked) -> Reaction {
+fn of_records(row: Row, Asked { facts, ends, is_first, .. }: Asked) -> Reaction {
     // A log whose records the leader has all deleted is as good as empty.
     let log_start = ends.log_start.max(row.log_start.unwrap_or_default()).min(ends.next);
     let theirs = row.high_watermark.unwrap_or_default();

@@ -59,6 +59,17 @@ pub enum Reason {
         /// As the leader says.
         end: Offset,
     },
+    /// The leader finds a divergence in batches that it has sent itself.
+    #[error(
+        "a batch before offset {next} carries leader epoch {epoch}, which contradicts its leader's \
+         list of epochs. No checksum covers that field, and the records are intact"
+    )]
+    DamagedEpoch {
+        /// The last fetched epoch.
+        epoch: LeaderEpoch,
+        /// The fetch offset.
+        next: Offset,
+    },
     /// The answer's batches.
     #[error("the leader's answer is refused and will be fetched again: {0}")]
     Refused(BadBatch),
@@ -83,7 +94,9 @@ impl Reason {
             Reason::Fenced => "fenced",
             Reason::TieredStorage | Reason::Bucket(_) => "tiered_storage",
             Reason::Error(_) | Reason::OutOfRange { .. } => "leader_error",
-            Reason::NoDivergence { .. } | Reason::Refused(_) => "bad_answer",
+            Reason::NoDivergence { .. } | Reason::DamagedEpoch { .. } | Reason::Refused(_) => {
+                "bad_answer"
+            }
             Reason::NotStored | Reason::Log(_) => "storage",
         }
     }

@@ -63,6 +63,9 @@ pub(super) struct Replica {
     /// The serial number of the last request that brought records.
     pub served: u64,
     pub lag: Option<u64>,
+    /// Whether the epochs in this log contradict the leader's although the records are the same.
+    /// The last epoch then counts for nothing until the leader epoch changes.
+    pub has_damaged_epoch: bool,
     /// Errors since the last success.
     failures: u32,
     reason: Option<Reason>,
@@ -94,6 +97,7 @@ impl Replica {
             has_asked: false,
             served: 0,
             lag: None,
+            has_damaged_epoch: false,
             failures: 0,
             reason: None,
             is_reported: false,
@@ -105,8 +109,14 @@ impl Replica {
         self.task.take_if(|it| *it == ticket).is_some()
     }
 
+    /// The log's ends, without a last epoch that is known to be unreliable.
+    pub fn reliable(&self, ends: Ends) -> Ends {
+        if self.has_damaged_epoch { Ends { last_epoch: LeaderEpoch::NONE, ..ends } } else { ends }
+    }
+
     /// What a request would say now; `None` while the leader must not count the log's end.
     pub fn ask(&self, ends: Ends) -> Option<Ask> {
+        let ends = self.reliable(ends);
         let is_stored = self.task.is_none() && ends.stored_end == ends.next;
         is_stored.then_some(Ask {
             leader_epoch: self.facts.leader_epoch,

@@ -53,7 +53,10 @@ async fn warn_if_lasting(driver: Rc<Driver>, key: Key) {
 
 fn warn(driver: &Driver, key: Key, reason: &Reason) {
     let name = driver.broker.partition_name(key);
-    logger::warn!("{name} is not being replicated: {}", explain(reason));
+    match reason {
+        Reason::DamagedEpoch { .. } => logger::warn!("{name}: {reason}, so replication goes on"),
+        _ => logger::warn!("{name} is not being replicated: {}", explain(reason)),
+    }
 }
 
 /// The follower knows error codes only by number.

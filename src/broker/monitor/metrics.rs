@@ -100,6 +100,8 @@ fn of_host(out: &mut Exposition, Survey { host, started, shared, .. }: &Survey) 
     ] {
         out.single(name, help, value);
     }
+    let help = "Log lines that were dropped because standard error was not being read.";
+    out.single("uringlog_log_lines_dropped_total", help, Some(super::dropped_lines::total()));
     let cpu = host.cpu.map(|it| it.as_secs_f64());
     out.single("process_cpu_seconds_total", "User and system CPU time.", cpu);
     out.single("process_start_time_seconds", "Start, as Unix time.", Some(started.0 / 1_000));

@@ -51,6 +51,8 @@ mod limits;
 
 mod memory;
 
+pub mod dropped_lines;
+
 mod beyond_end;
 
 mod mismatches;

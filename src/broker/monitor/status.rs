@@ -257,6 +257,7 @@ fn problems(
     }
     problems.extend(beyond_end::problems(&survey.beyond_end));
     problems.extend(mismatches::problems(survey));
+    problems.extend(super::dropped_lines::problem());
     problems.extend(survey.usages.problems());
     problems.extend(survey.shortages.iter().cloned());
     if survey.host.disk_used_percent().is_some_and(|it| 90 < it) {

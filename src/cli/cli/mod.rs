@@ -105,7 +105,9 @@ pub fn main_of(version: Version) -> ExitCode {
         }
         _ => logging::start(None, logging::LogFormat::Text),
     };
-    dispatch::run(line, version, log_levels)
+    let status = dispatch::run(line, version, log_levels);
+    logging::flush();
+    status
 }
 
 fn wire_number(partition: crate::units::PartitionId) -> i32 {

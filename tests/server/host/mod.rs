@@ -11,3 +11,4 @@ mod readers;
 mod renamed;
 mod scarce;
 mod small_memory;
+mod unread_log;

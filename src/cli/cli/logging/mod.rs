@@ -1,8 +1,11 @@
 //! What the process logs, and where: one line an event, on standard error.
 
 mod line;
+mod writer;
 
+use std::backtrace::Backtrace;
 use std::io::{self, IsTerminal, Write};
+use std::panic::PanicHookInfo;
 use std::sync::OnceLock;
 
 use clap::ValueEnum;
@@ -12,9 +15,11 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, reload};
 
 use self::line::{Event, Style};
+use self::writer::{Losses, Writer};
 use super::output;
 use crate::broker::authorization::audit;
 use crate::broker::metadata::log_levels::LogLevels;
+use crate::monitor::dropped_lines;
 
 /// `--log-format`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -29,6 +34,9 @@ pub enum LogFormat {
 
 static STYLE: OnceLock<Style> = OnceLock::new();
 
+/// Only a server has one. Any other command may as well wait for its reader.
+static WRITER: OnceLock<Writer> = OnceLock::new();
+
 /// Logs from this level on; without one as `RUST_LOG` says, or else warnings and the audit log.
 pub(super) fn start(level: Option<&str>, format: LogFormat) -> LogLevels {
     STYLE.get_or_init(|| Style {
@@ -36,13 +44,6 @@ pub(super) fn start(level: Option<&str>, format: LogFormat) -> LogLevels {
         has_priority: format == LogFormat::Journald || is_journal(),
         has_colour: io::stderr().is_terminal() && console::colors_enabled_stderr(),
     });
-    if !is_for_people() {
-        std::panic::set_hook(Box::new(|panic| {
-            let (thread, trace) = (std::thread::current(), std::backtrace::Backtrace::capture());
-            let text = format!("thread {} {panic}; {trace}", thread.name().unwrap_or("?"));
-            write(&Event::new(Level::ERROR, "uringlog", &text));
-        }));
-    }
     let filter = level.map(EnvFilter::new).or_else(|| EnvFilter::try_from_default_env().ok());
     let filter = filter.unwrap_or_else(|| EnvFilter::new(format!("warn,{}=info", audit::TARGET)));
     let base = filter.to_string();
@@ -55,10 +56,43 @@ pub(super) fn start(level: Option<&str>, format: LogFormat) -> LogLevels {
     LogLevels::new(base, Box::new(apply))
 }
 
+/// From here on no thread waits for a standard error that nobody reads.
+pub(super) fn detach() -> io::Result<()> {
+    let describe = |count| {
+        let text = format!("{count} log lines were dropped, because standard error was not read");
+        Event::new(Level::WARN, "uringlog", &text).line(style())
+    };
+    let writer = Writer::start(io::stderr(), Losses { count: dropped_lines::count, describe })?;
+    WRITER.get_or_init(|| writer);
+    std::panic::set_hook(Box::new(log_panic));
+    Ok(())
+}
+
+/// Waits a moment for the lines that are not written yet. Called before the process ends.
+pub(super) fn flush() {
+    if let Some(writer) = WRITER.get() {
+        writer.flush();
+    }
+}
+
+/// Prints lines on standard output, which may be the same stalled pipe as standard error.
+pub(super) fn print(lines: &[String]) {
+    let text = lines.join("\n") + "\n";
+    let losses = Losses { count: || (), describe: |_| String::new() };
+    match Writer::start(io::stdout(), losses) {
+        Ok(writer) => {
+            writer.write(text);
+            writer.flush();
+        }
+        // A script that has seen its line may have left.
+        Err(_) => drop(io::stdout().write_all(text.as_bytes())),
+    }
+}
+
 /// An event of the server's start or stop, said at any level: bare on a terminal.
 pub(super) fn say(text: &str) {
     match is_for_people() && io::stderr().is_terminal() {
-        true => output::say(&output::printable(text)),
+        true => emit(output::lines(&output::printable(text))),
         false => write(&Event::new(Level::INFO, "uringlog", text)),
     }
 }
@@ -66,14 +100,14 @@ pub(super) fn say(text: &str) {
 /// Advice of several lines, which is no event.
 pub(super) fn advise(text: &str) {
     if is_for_people() {
-        output::say(text);
+        emit(output::lines(text));
     }
 }
 
 /// Why the server ends.
 pub(super) fn fail(reason: &str) {
     match is_for_people() {
-        true => output::say(&format!("uringlog: {reason}")),
+        true => emit(output::lines(&format!("uringlog: {reason}"))),
         false => write(&Event::new(Level::ERROR, "uringlog", reason)),
     }
 }
@@ -98,9 +132,29 @@ fn is_journal() -> bool {
     own.is_ok_and(|own| std::env::var("JOURNAL_STREAM") == Ok(own))
 }
 
-/// In one write, so that no other thread's line lands inside. That nobody listens is no failure.
+fn log_panic(panic: &PanicHookInfo<'_>) {
+    let thread = std::thread::current();
+    let name = thread.name().unwrap_or("?");
+    let trace = Backtrace::capture();
+    match is_for_people() {
+        true => emit(format!("thread '{name}' {panic}\n{trace}\n")),
+        false => {
+            write(&Event::new(Level::ERROR, "uringlog", &format!("thread {name} {panic}; {trace}")))
+        }
+    }
+    flush();
+}
+
 fn write(event: &Event) {
-    let _ = io::stderr().write_all(event.line(style()).as_bytes());
+    emit(event.line(style()));
+}
+
+/// In one write, so that no other thread's line lands inside. That nobody listens is no failure.
+fn emit(text: String) {
+    match WRITER.get() {
+        Some(writer) => writer.write(text),
+        None => drop(io::stderr().write_all(text.as_bytes())),
+    }
 }
 
 struct Lines;

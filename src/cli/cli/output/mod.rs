@@ -115,10 +115,14 @@ pub fn print(out: &mut impl Write, text: &str) -> Result<(), CommandError> {
 
 /// Says something on standard error; that nobody listens is no failure.
 pub fn say(text: &str) {
-    let lines = text.split('\n').map(super::suggestion::with_connection);
     // In one write, so that no other thread's or stream's line lands inside.
-    let lines: String = lines.map(|line| printable(&line) + "\n").collect();
-    let _ = io::stderr().write_all(lines.as_bytes());
+    let _ = io::stderr().write_all(lines(text).as_bytes());
+}
+
+/// The text that [`say`] writes.
+pub(super) fn lines(text: &str) -> String {
+    let lines = text.split('\n').map(super::suggestion::with_connection);
+    lines.map(|line| printable(&line) + "\n").collect()
 }
 
 /// Says that an argument is probably a mistake, if there is such a hint.

@@ -7,7 +7,7 @@ mod signals;
 mod stop;
 mod systemd;
 
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -84,6 +84,7 @@ pub fn run(
 ) -> Result<(), ServeError> {
     limits::raise_nofile();
     limits::widen_descriptor_table();
+    logging::detach().map_err(ServeError::Process)?;
     // Taken over before anything starts, so that a stop never finds the process unprepared.
     let orders = Orders::take_over().map_err(ServeError::Process)?;
     let (mut config, notes) = ServerConfig::review(&options.sources()).accepted()?;
@@ -146,8 +147,7 @@ fn announce(server: &Server, config: &ServerConfig, is_new: bool) {
     if logging::is_json() {
         server.ready_lines().iter().for_each(|line| say(line));
     }
-    // A script that has seen its line may have left.
-    let _ = writeln!(io::stdout(), "{}", server.ready_lines().join("\n"));
+    logging::print(&server.ready_lines());
     systemd::notify(&format!("READY=1\nSTATUS=serving on {address}"));
     if is_new && config.cluster.is_none() && listeners::is_simple(config) {
         logging::advise(&first_steps(address));

@@ -45,6 +45,7 @@ impl Orders {
                 }
                 if !is_awaited.load(Ordering::Acquire) {
                     logger::warn!(signal, "ended before it was ready");
+                    crate::cli::logging::flush();
                     std::process::exit(ENDED_BY_SIGNAL + signal);
                 }
                 if tell.send(Order::Signal(signal)).is_err() {

@@ -83,6 +83,17 @@ groups:
           summary: "The controller keeps refusing the ISR changes of {{ $labels.instance }}"
           description: Followers cannot join or leave, and writes may wait. The log has the error.
 
+      - alert: UringlogRetentionPaused
+        expr: max without (instance) (uringlog_retention_paused) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Default retention is paused, because a broker with replicas has never answered"
+          description: >-
+            Disks will fill. The pause ends when log.retention.ms, log.cleanup.policy,
+            log.cleaner.min.compaction.lag.ms, log.cleaner.delete.retention.ms and offsets.retention.minutes are set.
+            `uringlog cluster health` names the broker, and the settings that are still missing.
+
       - alert: UringlogUnservedGroups
         expr: max without (instance) (uringlog_cluster_unserved_groups) > 0
         for: 1m

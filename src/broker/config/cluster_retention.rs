@@ -4,6 +4,7 @@
 //! deletes. So each broker asks the others, and remembers the values that keep the most.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
@@ -45,6 +46,51 @@ pub struct Inherited {
     pub kept: Retention,
     /// Whether defaults delete nothing, because answers are missing.
     pub is_paused: bool,
+}
+
+/// A lasting pause of the deletions by default settings, as operators are told of it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RetentionPause {
+    /// The brokers whose retention is unknown.
+    pub brokers: Vec<BrokerId>,
+    /// The settings that end the pause once they are all given.
+    pub settings: Vec<&'static str>,
+}
+
+impl RetentionPause {
+    /// The name under which DescribeConfigs has a broker's pause, if a request names it.
+    pub const NAME: &str = "uringlog.retention.pause";
+
+    /// The entry of DescribeConfigs; it has no value unless there is a pause.
+    pub fn describe(pause: Option<&RetentionPause>) -> Described {
+        Described {
+            name: Self::NAME,
+            value: pause.map(RetentionPause::to_string),
+            documentation: "Why this broker's default retention is paused, and what ends that.",
+            ..RetentionSurvey::describe(None)
+        }
+    }
+}
+
+impl fmt::Display for RetentionPause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ids = Vec::from_iter(self.brokers.iter().map(BrokerId::to_string));
+        let noun = if ids.len() == 1 { "broker" } else { "brokers" };
+        write!(
+            f,
+            "Default retention is paused, because {noun} {} had replicas, never answered, and may \
+             have kept records for longer. The pause ends when these settings are given: {}.",
+            ids.join(", "),
+            self.settings.join(", ")
+        )?;
+        if self.settings.iter().any(|name| *name != retention::OFFSETS) {
+            write!(f, " Set the log.* ones with `uringlog config set brokers NAME=VALUE`.")?;
+        }
+        if self.settings.contains(&retention::OFFSETS) {
+            write!(f, " Put {} into each broker's configuration file.", retention::OFFSETS)?;
+        }
+        Ok(())
+    }
 }
 
 impl RetentionSurvey {

@@ -67,7 +67,7 @@ pub use address::{ADDRESS_DEFAULT, HostPort};
 pub use authorizer::AuthorizerConfig;
 pub use cluster::{ClusterConfig, NewTopicsConfig, QuorumConfig, ReplicaFetchConfig};
 pub use cluster_changes::{ClusterChange, THROTTLE_RECORD};
-pub use cluster_retention::{Inherited, RetentionSurvey};
+pub use cluster_retention::{Inherited, RetentionPause, RetentionSurvey};
 pub use cluster_security::ClientSettings;
 pub use coordinators::{CoordinatorConfig, InternalTopicConfig, TransactionConfig};
 pub use describe::{

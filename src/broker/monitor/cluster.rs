@@ -6,6 +6,7 @@
 use serde_json::{Value, json};
 
 use crate::broker::state::membership::{MemberStatus, Membership};
+use crate::config::RetentionPause;
 use crate::monitor::exposition::{Exposition, Labels};
 use crate::monitor::overview;
 use crate::monitor::placement::{self, Condition, Node, Placement, TROUBLES};
@@ -43,6 +44,12 @@ impl<'a> Member<'a> {
         out.single("uringlog_cluster_fenced", help, Some(u8::from(!self.status.is_unfenced)));
         let help = "1 while the data directory's disk does not answer.";
         out.single("uringlog_disk_hung", help, Some(u8::from(self.membership.disk.is_hung())));
+        let help = "1 while default retention waits for a broker that has never answered.";
+        out.single(
+            "uringlog_retention_paused",
+            help,
+            Some(u8::from(self.retention_pause().is_some())),
+        );
         let help = "The epoch of this broker's registration.";
         out.single("uringlog_cluster_broker_epoch", help, Some(self.membership.broker_epoch()));
         let help = "The offset after the last metadata record that is applied.";
@@ -192,7 +199,13 @@ impl<'a> Member<'a> {
                         Describe the cluster.";
             warnings.push(text.to_owned());
         }
+        warnings.extend(self.retention_pause().map(|pause| pause.to_string()));
         warnings
+    }
+
+    fn retention_pause(&self) -> Option<RetentionPause> {
+        let census = self.survey.newest()?;
+        self.survey.shared.retention_pause(&census.image, &census.config)
     }
 
     fn state(&self) -> ClusterState<'_> {

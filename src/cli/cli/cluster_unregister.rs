@@ -7,6 +7,7 @@ use std::io::Write;
 use serde_json::json;
 
 use super::args::maintenance::Unregister;
+use super::cluster::retention_pauses;
 use super::command::CommandError;
 use super::output::{self, plural};
 use super::propagation;
@@ -54,6 +55,12 @@ pub async fn run(options: &Unregister, out: &mut impl Write) -> Result<(), Comma
         Ok(client.describe_cluster().await?.brokers.iter().all(|it| it.id != id))
     })
     .await;
-    let json = json!({"unregistered": id, "replicas": held.len()});
+    let running = brokers.iter().filter(|broker| broker.id != id && !broker.fenced);
+    let running = Vec::from_iter(running.map(|broker| broker.id));
+    let pauses = retention_pauses::ask(&running, async |id| client.broker(id).await).await;
+    for pause in &pauses {
+        output::say(&format!("warning: {pause}"));
+    }
+    let json = json!({"unregistered": id, "replicas": held.len(), "warnings": pauses});
     options.server.output().line(out, &format!("unregistered broker {id}"), &json)
 }

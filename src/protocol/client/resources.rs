@@ -98,6 +98,31 @@ pub enum Alteration {
     Unset(String),
 }
 
+impl Connection {
+    /// The value of one setting of the broker at the other end. Some settings are shown only when
+    /// they are named.
+    #[doc(hidden)]
+    pub async fn named_setting(
+        &self,
+        broker: i32,
+        name: &str,
+    ) -> Result<Option<String>, ClientError> {
+        let resource = Resource::Broker(Some(broker));
+        let described = DescribeConfigsResource::default()
+            .with_resource_type(resource.kind())
+            .with_resource_name(text(&resource.name()))
+            .with_configuration_keys(Some(vec![text(name)]));
+        let request = DescribeConfigsRequest::default().with_resources(vec![described]);
+        let header = self.header(api::DESCRIBE_CONFIGS)?;
+        let answer = self.call_with(header, &request).await?;
+        let result = only(self, answer.results, "results")?;
+        let what = || format!("describe {resource}");
+        ClientError::check_message(result.error_code, result.error_message.as_deref(), what)?;
+        let setting = result.configs.iter().find(|setting| setting.name.as_str() == name);
+        Ok(setting.and_then(|setting| setting.value.as_deref()).map(str::to_owned))
+    }
+}
+
 impl Client {
     /// All settings of a resource.
     ///

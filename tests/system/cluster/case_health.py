@@ -24,6 +24,11 @@ def health(cluster, expected, *options):
     return json.loads(done.stdout)
 
 
+def own_warnings(report):
+    """The common cluster may be waiting for the retention of an earlier case's broker."""
+    return [text for text in report["warnings"] if not text.startswith("Default retention is")]
+
+
 def wait_for_banner(node, pattern):
     def is_shown():
         return re.match(pattern, " ".join(status(node)["problems"]))
@@ -50,13 +55,13 @@ def a_killed_broker_counts_before_it_is_fenced(cluster):
 def the_command_for_partitions_with_one_replica_works(cluster):
     first, second = serve_http(cluster.node(1)), serve_http(cluster.node(2))
     topic = cluster.topic([[1], [2]])
-    (warning,) = health(cluster, 0, WAIT)["warnings"]
+    (warning,) = own_warnings(health(cluster, 0, WAIT))
     assert warning.startswith("2 partitions have one replica")
-    assert status(first)["warnings"] == [warning]
+    assert own_warnings(status(first)) == [warning]
     assert metrics(first)["uringlog_cluster_single_replica_partitions"] == 2
     assert f"{topic}-0" in health(cluster, DEGRADED, "--safe-to-restart=1")["objections"][0]
     cluster.command(*warning.partition("run: uringlog ")[2].split(), "-b", cluster.bootstrap)
-    assert health(cluster, 0, "--safe-to-restart=1", WAIT)["warnings"] == []
+    assert own_warnings(health(cluster, 0, "--safe-to-restart=1", WAIT)) == []
     pages = [it["page"] for it in status(first)["cluster"]["brokers"]]
     assert pages == [None, f"http://{second.flags['http']}/", None]
 

@@ -1,10 +1,13 @@
 """Settings that cross between the two kinds of broker."""
 
+import json
+import re
 import time
 
 from system.cluster import replicas
 from system.cluster.admin import BROKER, EARLIEST, checked, patiently
 from system.cluster.cases import NOTHING, case
+from system.cluster.observing import metrics, serve_http, status
 from system.support import lib, record_batch
 from system.support.protocol import ask
 
@@ -162,6 +165,35 @@ def a_default_never_deletes_what_other_brokers_keep(outer):
 
         admin.configure(BROKER, "", {"log.retention.ms": 604_800_000})
         assert all(deletes_old_records(cluster, it) for it in (first, later))
+
+
+@case(needs=NOTHING)
+def a_pause_of_retention_is_named_with_the_settings_that_end_it(outer):
+    with outer.another("retired", brokers=0, uringlogs=1) as cluster:
+        node = serve_http(cluster.start().uringlog(*EAGER))
+        # Nothing listens on this port of the other node, which has no HTTP port.
+        silent = cluster.join(advertise=f"127.0.0.1:{cluster.node(1).port + 7}")
+        topic = cluster.topic([[node.id, silent.id]])
+        node.wait_to_say(f"the retention of broker {silent.id} is unknown")
+        silent.stop()
+        cluster.admin.delete_topic(topic)
+        asked = ("--json", "-b", node.address)
+        said = json.loads(cluster.command("cluster", "unregister", silent.id, "--force", *asked))
+        (pause,) = said["warnings"]
+        assert f"paused, because broker {silent.id} had replicas" in pause
+        assert pause in json.loads(cluster.command("cluster", "health", *asked))["warnings"]
+        lib.wait_until(lambda: pause in status(node)["warnings"], "the page's warning")
+        assert metrics(node)["uringlog_retention_paused"] == 1
+        assert not deletes_old_records(cluster, node)
+
+        values = {"log.retention.ms": 604_800_000, "log.cleanup.policy": "delete"}
+        changes = [f"{name}={values.get(name, 0)}" for name in re.findall(r"log\.[.\w]*\w", pause)]
+        cluster.command("config", "set", "brokers", *changes, "-b", node.address)
+        assert deletes_old_records(cluster, node)
+        assert "Put offsets.retention.minutes into" in pause
+        node.stop()
+        node.settings.append("offsets.retention.minutes=10080")
+        assert metrics(node.start())["uringlog_retention_paused"] == 0
 
 
 @case(needs=NOTHING)

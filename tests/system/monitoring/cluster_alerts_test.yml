@@ -54,6 +54,16 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'uringlog_retention_paused{job="ill", instance="a"}', values: 1x60}
+      - {series: 'uringlog_retention_paused{job="ill", instance="b"}', values: 0x60}
+      - {series: 'uringlog_retention_paused{job="well", instance="c"}', values: 0x55 1x4}
+    promql_expr_test:
+      - expr: *of_cluster
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogRetentionPaused", job="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
       - {series: 'uringlog_cluster_unserved_groups{job="ill", instance="a", kind="share"}', values: 1x60}
       - {series: 'uringlog_cluster_unserved_groups{job="ill", instance="b", kind="share"}', values: 1x60}
       - {series: 'uringlog_cluster_unserved_groups{job="well", instance="c", kind="share"}', values: 0x60}

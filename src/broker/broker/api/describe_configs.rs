@@ -24,7 +24,9 @@ use crate::broker::metadata::alterations::{self, kind};
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::log_levels::LogLevels;
 use crate::broker::state::BrokerShard;
-use crate::config::{self, ConfigSource, Described, MemoryUse, RetentionSurvey, Synonym};
+use crate::config::{
+    self, ConfigSource, Described, MemoryUse, RetentionPause, RetentionSurvey, Synonym,
+};
 use crate::format::acl::Operation;
 use crate::format::kraft::ConfigResource;
 use crate::format::names::TopicName;
@@ -118,6 +120,12 @@ fn entries(
     if let Some(entries) = for_survey(broker, caller, resource) {
         return Ok(entries);
     }
+    if is_own_with_key(broker, resource, RetentionPause::NAME) {
+        // `cluster health` asks for it, with the rights that it needs for the rest.
+        caller.check(Operation::Describe, Resource::Cluster).map_err(Refusal::denied)?;
+        let pause = broker.shared.retention_pause(&broker.image(), &broker.config());
+        return Ok(vec![RetentionPause::describe(pause.as_ref())]);
+    }
     authorize(caller, Operation::DescribeConfigs, resource.resource_type, name)?;
     let image = broker.image();
     let set = |resource| image.settings().configs(&resource).cloned().unwrap_or_default();
@@ -167,16 +175,22 @@ fn entries(
     }
 }
 
+/// Whether the resource is this broker, and the request names `key`.
+fn is_own_with_key(broker: &BrokerShard, resource: &DescribeConfigsResource, key: &str) -> bool {
+    let mut keys = resource.configuration_keys.iter().flatten();
+    resource.resource_type == kind::BROKER
+        && resource.resource_name.parse() == Ok(broker.shared.node.0)
+        && keys.any(|named| named.as_str() == key)
+}
+
 /// The answer to another broker's retention survey, which needs only the right of a broker.
 fn for_survey(
     broker: &BrokerShard,
     caller: Caller<'_>,
     resource: &DescribeConfigsResource,
 ) -> Option<Vec<Described>> {
-    let (cluster, keys) = (broker.shared.cluster.as_ref()?, resource.configuration_keys.as_ref()?);
-    let is_survey = resource.resource_type == kind::BROKER
-        && resource.resource_name.parse() == Ok(broker.shared.node.0)
-        && keys.iter().any(|it| it.as_str() == RetentionSurvey::NAME)
+    let cluster = broker.shared.cluster.as_ref()?;
+    let is_survey = is_own_with_key(broker, resource, RetentionSurvey::NAME)
         && caller.check(Operation::ClusterAction, Resource::Cluster).is_ok();
     is_survey.then(|| {
         // Inherited values travel in the survey, which says whether they are to be passed on.

@@ -85,6 +85,9 @@ pub(super) async fn run(agent: &Agent, shared: &Shared, shards: &[Mailbox<ShardC
             surveyor.ask_all(&image).await;
             surveyor.publish(&image, false).await;
             surveyor.warn(&image, is_settled);
+            if is_settled {
+                agent.membership.overdue_answers.send_replace(surveyor.awaited(&image));
+            }
             let is_complete =
                 surveyor.write_failure.is_none() && surveyor.answers.values().all(Result::is_ok);
             interval = interval.min(if is_complete { INTERVAL_MAX } else { RETRY_INTERVAL_MAX });

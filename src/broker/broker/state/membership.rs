@@ -10,15 +10,16 @@ use tokio::sync::{Notify, watch};
 use crate::broker::files::directory::PartitionKey;
 use crate::broker::files::marks::MarkFile;
 use crate::broker::files::truncated::TruncatedFiles;
+use crate::broker::metadata::image::Image;
 use crate::broker::state::Shared;
 use crate::broker::state::commands::ProducerIdBlock;
 use crate::broker::state::disk_state::DiskState;
 use crate::client::{Controllers, Security};
-use crate::config::{Inherited, RetentionSurvey};
+use crate::config::{Inherited, RetentionPause, RetentionSurvey, ServerConfig};
 use crate::replica::assignment::{Health, ReplicaId};
 use crate::replica::follower::Throttle;
 use crate::replica::leader::{Change, IsrQueue};
-use crate::units::Offset;
+use crate::units::{BrokerId, Offset};
 
 /// Shared by the shards and the thread that talks to the controllers.
 pub struct Membership {
@@ -35,6 +36,8 @@ pub struct Membership {
     pub retention_survey: watch::Sender<Option<RetentionSurvey>>,
     /// The consequence of that survey for this broker's settings.
     pub inherited: watch::Sender<Inherited>,
+    /// The brokers that the survey has asked in vain for longer than a change takes to spread.
+    pub overdue_answers: watch::Sender<Vec<BrokerId>>,
     broker_epoch: AtomicI64,
     is_shutting_down: watch::Sender<bool>,
     failed: watch::Sender<BTreeMap<ReplicaId, Health>>,
@@ -71,6 +74,24 @@ impl Shared {
     pub(crate) fn clear_old_copy(&self, key: &PartitionKey) {
         self.cluster.iter().for_each(|it| it.marks.clear(key));
     }
+
+    /// The pause of default retention, unless it may be over in a moment. `config` has the settings
+    /// that apply with `image`.
+    pub(crate) fn retention_pause(
+        &self,
+        image: &Image,
+        config: &ServerConfig,
+    ) -> Option<RetentionPause> {
+        let cluster = self.cluster.as_ref()?;
+        let is_registered = |broker| image.broker(broker).is_some();
+        let mut brokers =
+            cluster.retention_survey.borrow().as_ref()?.awaited(self.node, is_registered);
+        let overdue = cluster.overdue_answers.borrow();
+        brokers.retain(|broker| overdue.contains(broker) || !is_registered(*broker));
+        let settings = config.unset_retention();
+        let is_paused = !brokers.is_empty() && !settings.is_empty();
+        is_paused.then_some(RetentionPause { brokers, settings })
+    }
 }
 
 impl Membership {
@@ -84,6 +105,7 @@ impl Membership {
             spare_producer_ids: Mutex::default(),
             retention_survey: watch::Sender::new(None),
             inherited: watch::Sender::new(Inherited { is_paused: true, ..Inherited::default() }),
+            overdue_answers: watch::Sender::default(),
             broker_epoch: AtomicI64::new(-1),
             is_shutting_down: watch::Sender::new(false),
             failed: watch::Sender::new(BTreeMap::new()),

@@ -98,7 +98,9 @@ async fn check(access: &Access, stopping: Option<i32>) -> Result<Report, Command
         let text = format!("the cluster has no broker or controller {id}, but {ids:?}");
         return Err(CommandError::Usage(text));
     }
-    let (problems, warnings) = (state.problems(), state.warnings());
+    let problems = state.problems();
+    let mut warnings = state.warnings();
+    warnings.extend(look.retention_pauses(&contact.client).await);
     let json = json!({
         "health": health.name(),
         "cluster_id": look.cluster.id,

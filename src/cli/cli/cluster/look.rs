@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::contact::Contact;
-use super::{within, within_limit};
+use super::{retention_pauses, within, within_limit};
 use crate::broker::coordinators::Kind;
 use crate::client::placement::{Assignment, Reassignment};
 use crate::client::{
@@ -148,6 +148,13 @@ impl Look {
             });
         }
         all
+    }
+
+    /// The warnings about paused retention, from the brokers that have answered so far.
+    pub async fn retention_pauses(&self, client: &Client) -> Vec<String> {
+        let answering = self.ends.iter().filter(|(_, ends)| ends.is_ok());
+        let ids = Vec::from_iter(answering.map(|(id, _)| *id));
+        retention_pauses::ask(&ids, async |id| self.connection(client, id).await).await
     }
 
     /// The warnings about share groups and streams groups, if a broker does not serve them.

@@ -3,6 +3,7 @@
 mod contact;
 
 mod look;
+pub(super) mod retention_pauses;
 
 mod status;
 

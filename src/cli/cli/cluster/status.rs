@@ -31,12 +31,14 @@ pub async fn run(
     let mut summary = placement::summary(&brokers, &all);
     let state = ClusterState::of(&brokers, &all, &look.quorum);
     let problems = [state.problems(), unserved].concat();
+    let mut warnings = state.warnings();
+    warnings.extend(look.retention_pauses(&contact.client).await);
     look.failures.iter().for_each(|it| output::say(&format!("warning: {it}")));
     if output.json {
         summary["cluster_id"] = look.cluster.id.clone().into();
         summary["controller"] = look.cluster.controller.into();
         summary["problems"] = problems.into();
-        summary["warnings"] = state.warnings().into();
+        summary["warnings"] = warnings.into();
         summary["quorum"] = look.quorum.json(&brokers);
         summary["partitions"] = all.iter().map(Placement::json).collect();
         return output.show(out, &Table::new(&[]), &summary);
@@ -57,7 +59,7 @@ pub async fn run(
     if more != 0 {
         text += &format!("({more} more; --all shows them)\n");
     }
-    for lines in [reasons(&listed), problems, state.warnings()] {
+    for lines in [reasons(&listed), problems, warnings] {
         let lines = String::from_iter(
             lines.iter().map(|it| output::printable(&with_connection(it)) + "\n"),
         );

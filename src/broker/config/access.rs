@@ -1,12 +1,12 @@
-//! The settings that decide who gets in, as a backup records them, and whether one configuration
-//! lets in more than another. Nothing here is a secret or the path of one.
+//! The settings that decide who gets in, as a data directory records them, and whether one
+//! configuration lets in more than another. Nothing here is a secret or the path of one.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use super::{HostPort, ListenerConfig, ServerConfig};
+use super::{HTTP_LISTENER, HostPort, ListenerConfig, ServerConfig};
 
 pub(super) const ALLOW_LESS: &str = "uringlog.allow.less.security";
 
@@ -42,10 +42,12 @@ struct Monitoring {
     has_tls: bool,
     has_token: bool,
     is_public: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    requires_certificate: bool,
 }
 
 impl ServerConfig {
-    /// Whether the first start on restored data may let in more clients than was recorded.
+    /// Whether the operator accepts that this start lets in more clients than was recorded.
     pub fn allows_less_security(&self) -> bool {
         self.value(ALLOW_LESS) == Some("true")
     }
@@ -70,6 +72,8 @@ impl Access {
             has_tls: config.has_https(),
             has_token: has_http_token,
             is_public: config.is_http_public,
+            requires_certificate: config.has_https()
+                && config.of_listener(HTTP_LISTENER).tls(true).requires_certificate(),
         });
         Access { ports, authorizer, monitoring }
     }
@@ -94,6 +98,10 @@ impl Access {
             let changes = [
                 (before.has_tls && !now.has_tls, "had TLS"),
                 (before.has_token && !now.has_token, "had a token"),
+                (
+                    before.requires_certificate && !now.requires_certificate,
+                    "required client certificates",
+                ),
                 (!before.is_public && now.is_public && !now.has_token, "was not public"),
             ];
             let changes = changes.into_iter().filter(|(is_weaker, _)| *is_weaker);

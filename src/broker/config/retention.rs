@@ -1,5 +1,5 @@
-//! The settings that decide how long records are kept, as a backup records them, and the rule that
-//! a default never deletes what an earlier configuration kept.
+//! The settings that decide how long records are kept, as a data directory records them, and the
+//! rule that a default never deletes what an earlier configuration kept.
 //!
 //! Only the server's own settings are concerned. Topic configs and what was set at run time are in
 //! the metadata log, and beat these as usual.
@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::mode::Mode;
+use super::remote_settings::DELETE_DELAY;
 use super::source::Origin;
 use super::value::items;
 use super::{CoordinatorConfig, ServerConfig, Value, Values, table, topic};
@@ -19,9 +20,10 @@ pub(super) const OFFSETS: &str = "offsets.retention.minutes";
 const LAG_MIN: &str = "log.cleaner.min.compaction.lag.ms";
 const LAG_MAX: &str = "log.cleaner.max.compaction.lag.ms";
 const CLEANER: &str = "log.cleaner.enable";
+const LOSS_PAUSE: &str = "uringlog.metadata.loss.pause.ms";
 
 /// The origin of a value that stands in for a default.
-const KEPT: Origin = Origin::Flag("the backup");
+const KEPT: Origin = Origin::Flag("the recorded settings");
 
 /// One setting that decides what is deleted.
 struct Rule {
@@ -32,6 +34,7 @@ struct Rule {
     keeps_more: fn(&str, &str) -> bool,
 }
 
+/// The rules that also hold between the brokers of a cluster.
 const RULES: [Rule; 7] = [
     Rule {
         name: TIME,
@@ -41,13 +44,22 @@ const RULES: [Rule; 7] = [
     Rule { name: "log.retention.bytes", synonyms: &[], keeps_more: is_higher_limit },
     Rule { name: POLICY, synonyms: &[], keeps_more: lacks_a_policy },
     Rule { name: "log.cleaner.delete.retention.ms", synonyms: &[], keeps_more: is_higher_limit },
-    Rule { name: LAG_MIN, synonyms: &[LAG_MAX], keeps_more: is_higher_limit },
+    Rule { name: LAG_MIN, synonyms: &[], keeps_more: is_higher_limit },
     Rule {
         name: CLEANER,
         synonyms: &["log.cleaner.threads"],
         keeps_more: |one, other| (one, other) == ("false", "true"),
     },
     Rule { name: OFFSETS, synonyms: &[], keeps_more: is_higher_limit },
+];
+
+/// The rules that hold only between the starts on one directory.
+const DIRECTORY_RULES: [Rule; 5] = [
+    Rule { name: "log.cleaner.min.cleanable.ratio", synonyms: &[], keeps_more: is_higher_ratio },
+    Rule { name: "producer.id.expiration.ms", synonyms: &[], keeps_more: is_higher_limit },
+    Rule { name: "transactional.id.expiration.ms", synonyms: &[], keeps_more: is_higher_limit },
+    Rule { name: DELETE_DELAY, synonyms: &[], keeps_more: is_higher_limit },
+    Rule { name: LOSS_PAUSE, synonyms: &[], keeps_more: is_higher_limit },
 ];
 
 /// Values of the settings that decide what is deleted, by name.
@@ -83,6 +95,17 @@ impl Retention {
         }
     }
 
+    /// The values to keep if another program may have served the directory since they were
+    /// recorded. That program may have kept what `compact` removes, so the policy becomes empty.
+    pub fn without_compaction(mut self) -> Retention {
+        if let Some(policy) = self.0.get_mut(POLICY)
+            && lacks_a_policy(policy, "delete")
+        {
+            policy.clear();
+        }
+        self
+    }
+
     /// The values that differ from the defaults, each as `NAME=VALUE`.
     pub fn changes(&self) -> Vec<String> {
         let defaults = ServerConfig::defaults().retention();
@@ -94,23 +117,26 @@ impl Retention {
 impl ServerConfig {
     /// The values in force, defaults included.
     pub fn retention(&self) -> Retention {
-        Retention(RULES.iter().map(|it| (it.name.to_owned(), self.value_of(it))).collect())
+        Retention(all_rules().map(|rule| (rule.name.to_owned(), self.value_of(rule))).collect())
     }
 
     /// Replaces each default that would delete what `earlier` kept by the earlier value. A setting
     /// that the operator has given stays as it is.
     pub fn keep_retention(&mut self, earlier: &Retention) {
-        for rule in &RULES {
+        for rule in all_rules() {
             let setting = table::server(rule.name).expect("the rules name settings of the table");
             let value = earlier.0.get(rule.name).and_then(|it| setting.kind.check(it).ok());
+            let value = value.map(|text| self.within_bound(rule, text));
             if let Some(text) = value.filter(|it| self.should_keep(rule, it)) {
                 self.given.insert(rule.name, Value { text, origin: KEPT });
             }
         }
         let values = Values(&self.given);
         self.cleaner.is_enabled &= values.cleaner().is_enabled;
-        self.coordinators.groups.retention_ms =
-            CoordinatorConfig::from_values(&values).groups.retention_ms;
+        self.loss_pause_ms = values.bytes(LOSS_PAUSE).0;
+        let kept = CoordinatorConfig::from_values(&values);
+        self.coordinators.groups.retention_ms = kept.groups.retention_ms;
+        self.coordinators.transactions.id_expiration_ms = kept.transactions.id_expiration_ms;
     }
 
     /// The earlier values that stand in for defaults, each as `NAME=VALUE`.
@@ -124,12 +150,18 @@ impl ServerConfig {
         self.given.get(name).is_some_and(|it| it.origin != KEPT)
     }
 
+    /// Lowers an earlier minimum lag to a maximum lag that the operator has given.
+    fn within_bound(&self, rule: &Rule, earlier: String) -> String {
+        match self.given.get(LAG_MAX) {
+            Some(bound) if rule.name == LAG_MIN && is_higher_limit(&earlier, &bound.text) => {
+                bound.text.clone()
+            }
+            _ => earlier,
+        }
+    }
+
     fn should_keep(&self, rule: &Rule, earlier: &str) -> bool {
-        let decides = |name: &&str| match self.given.get(*name) {
-            // An upper bound decides only if the earlier value would contradict it.
-            Some(bound) if *name == LAG_MAX => is_higher_limit(earlier, &bound.text),
-            _ => self.is_explicit(name),
-        };
+        let decides = |name: &&str| self.is_explicit(name);
         !rule.synonyms.iter().chain([&rule.name]).any(decides)
             && (rule.keeps_more)(earlier, &self.value_of(rule))
     }
@@ -144,7 +176,11 @@ impl ServerConfig {
     }
 }
 
-/// The names of all settings that decide what is deleted.
+fn all_rules() -> impl Iterator<Item = &'static Rule> {
+    RULES.iter().chain(&DIRECTORY_RULES)
+}
+
+/// The names of the settings that the brokers of a cluster compare.
 pub(super) fn names() -> impl Iterator<Item = &'static str> {
     RULES.into_iter().flat_map(|it| it.synonyms.iter().copied().chain([it.name]))
 }
@@ -153,6 +189,10 @@ pub(super) fn names() -> impl Iterator<Item = &'static str> {
 fn is_higher_limit(one: &str, other: &str) -> bool {
     let limit = |text: &str| text.parse::<u64>().unwrap_or(u64::MAX);
     limit(other) < limit(one)
+}
+
+fn is_higher_ratio(one: &str, other: &str) -> bool {
+    topic::millionths(other) < topic::millionths(one)
 }
 
 fn lacks_a_policy(one: &str, other: &str) -> bool {

@@ -130,8 +130,8 @@ pub(super) const SECURITY: &[Setting] = &[
         super::access::ALLOW_LESS,
         Kind::Boolean,
         Some("false"),
-        "Allows a restored broker to start with weaker security settings than those recorded in \
-         the backup.",
+        "Accepts weaker security settings than the data directory has recorded. This ends the \
+         warning, and lets a restored broker start.",
     ),
     of(
         "max.connections.per.ip",

@@ -57,6 +57,8 @@ mod beyond_end;
 
 mod mismatches;
 
+mod earlier_settings;
+
 mod tiering;
 
 mod listing;

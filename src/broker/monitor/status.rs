@@ -21,7 +21,7 @@ use crate::monitor::segments::{Outlook, Run, Segments};
 use crate::monitor::survey::{Row, Survey, Topics, bytes_of};
 use crate::monitor::tiering::TieredStorage;
 use crate::monitor::window::{Rates, Window};
-use crate::monitor::{beyond_end, mismatches, slow_records, stalled_shares};
+use crate::monitor::{beyond_end, earlier_settings, mismatches, slow_records, stalled_shares};
 use crate::shard::now;
 use crate::units::Timestamp;
 
@@ -144,6 +144,7 @@ pub(super) fn of(
         "uptime_ms": now.0 - survey.started.0,
         "window_seconds": window.seconds(),
         "problems": problems(survey, &topics, member.as_ref(), &tiered, is_ready),
+        "warnings": warnings(survey, member.as_ref()),
         "shards": survey.shards.len(),
         "connections": survey.connections(),
         "listeners": listeners(survey),
@@ -168,7 +169,6 @@ pub(super) fn of(
     });
     if let Some(member) = &member {
         status["cluster"] = member.json(|it| query.wants_placed(it, &read), query.limit);
-        status["warnings"] = member.warnings().into();
         status["note"] = MEMBER_NOTE.into();
     }
     if let Some(remote) = tiered.json(query.limit) {
@@ -267,6 +267,13 @@ fn problems(
         problems.push("Some consumer groups are not loaded, and are missing here.".to_owned());
     }
     problems
+}
+
+/// What an operator should know, although the server works.
+fn warnings(survey: &Survey, member: Option<&Member<'_>>) -> Vec<String> {
+    let mut warnings = earlier_settings::warnings(&survey.shared);
+    warnings.extend(member.into_iter().flat_map(Member::warnings));
+    warnings
 }
 
 fn stage(window: &Window, (name, label, meaning): (&str, &str, &str)) -> Option<Value> {

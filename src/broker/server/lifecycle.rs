@@ -7,7 +7,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use crate::broker::background::threads::{self, BackgroundTasks};
@@ -138,10 +138,10 @@ impl Server {
         check(&options)?;
         let chosen = choose(options.engine, &mut options.config)?;
         options.config.fit_memory(memory::cgroup_limit(), options.shards);
-        let tier = open_tier(&options.config)?;
         let recorded = Recorded::read(&options.directory);
         recorded.check_access(&options.config)?;
         recorded.keep_retention(&mut options.config);
+        let tier = open_tier(&options.config)?;
         let ports = Ports::listen(&options)?;
         capacity::fit(&mut options.config, chosen.kind, options.shards);
         let (member, directory) = take_directory(&options, &ports, gives_up)?;
@@ -434,6 +434,7 @@ fn share(
         is_stopping: AtomicBool::new(false),
         producer_ids: Mutex::default(),
         log_levels: options.log_levels,
+        security_warning: OnceLock::new(),
         config: options.config,
     }
 }

@@ -1,15 +1,16 @@
-//! A start on restored data: no default deletes what the backed-up server kept, and the first start
-//! lets in no more clients than that server did. Every start records its own settings for the next
-//! backup.
+//! A start is compared with the settings that the directory has recorded. No default deletes what
+//! those kept. Less security causes a warning, or a refusal at the first start on restored data.
+//! Every start then records its own settings.
 
 use std::path::{Path, PathBuf};
 
 use crate::broker::files::directory::DirectoryError;
 use crate::broker::files::member::BACKUP_MANIFEST_NAME;
-use crate::broker::files::settings_record::{self, Provenance, SettingsRecord, Unreadable};
+use crate::broker::files::settings_record::{Provenance, SettingsRecord, Unreadable};
 use crate::broker::files::{retention_survey, unclean_shutdown};
 use crate::broker::state::Shared;
 use crate::config::{Access, Retention, ServerConfig};
+use crate::format::journal_count::SETTINGS_MARKER_NAME;
 use crate::internals::fs;
 use crate::logger;
 use crate::monitor::lock::TOKEN_VARIABLE;
@@ -21,8 +22,19 @@ const LOGGER: &str = "uringlog::broker::start::restored";
 /// The settings that a data directory has recorded, as a start finds them.
 pub(super) struct Recorded {
     file: Result<Option<SettingsRecord>, Unreadable>,
+    /// The file's content, if another program may have served the directory since it was written.
+    unconfirmed: Option<SettingsRecord>,
     data: Provenance,
     root: PathBuf,
+}
+
+/// The security that a start lacks, compared with earlier ones.
+#[derive(Default)]
+struct Downgrade {
+    /// A phrase for each difference.
+    missing: Vec<String>,
+    /// The earlier settings that show these differences. Each adds a phrase, so they are few.
+    earlier: Vec<Access>,
 }
 
 impl Recorded {
@@ -37,7 +49,13 @@ impl Recorded {
             // An earlier release has served this backup, so its defaults have had their effect.
             (Ok(None), true, true) | (_, false, _) => Provenance::Original,
         };
-        Recorded { file, data, root: root.to_owned() }
+        let unconfirmed = match &file {
+            Ok(Some(SettingsRecord { retention: None, .. })) => {
+                SettingsRecord::read_unconfirmed(root)
+            }
+            _ => None,
+        };
+        Recorded { file, unconfirmed, data, root: root.to_owned() }
     }
 
     /// Refuses the first start on restored data if it has less security than was recorded.
@@ -45,38 +63,29 @@ impl Recorded {
         if self.data != Provenance::Backup {
             return Ok(());
         }
-        let weaker = match &self.file {
-            Ok(Some(SettingsRecord { access: Some(earlier), .. })) => {
-                access(config).weaker_than(earlier)
-            }
-            Ok(_) => {
-                logger::warn!(
-                    target: LOGGER,
-                    "the backup does not record how its server was secured: check listeners and \
-                     authorizer.class.name before clients come"
-                );
-                Vec::new()
-            }
-            Err(unreadable) => vec![format!("{unreadable}, so its security is not known")],
-        };
-        if weaker.is_empty() {
+        if matches!(self.file, Ok(None | Some(SettingsRecord { access: None, .. }))) {
+            logger::warn!(
+                target: LOGGER,
+                "the backup does not record how its server was secured: check listeners and \
+                 authorizer.class.name before clients come"
+            );
+        }
+        let missing = self.downgrade(config).missing;
+        if missing.is_empty() || config.allows_less_security() {
             return Ok(());
         }
-        if !config.allows_less_security() {
-            return Err(StartError::LessSecurity(weaker));
-        }
-        logger::warn!(
-            target: LOGGER,
-            "this server has less security than the backup's: {}", weaker.join("; ")
-        );
-        Ok(())
+        Err(StartError::LessSecurity(missing))
     }
 
-    /// On restored data and on a former broker's, replaces the defaults that would delete what was
-    /// kept so far.
+    /// Replaces the defaults that would delete what was kept so far.
     pub fn keep_retention(&self, config: &mut ServerConfig) {
-        if self.data != Provenance::Original {
-            config.keep_retention(self.retention().unwrap_or(&Retention::unlimited()));
+        if let Some(retention) = self.confirmed().and_then(|record| record.retention.as_ref()) {
+            config.keep_retention(retention);
+        } else if self.data != Provenance::Original || self.file.is_err() {
+            config.keep_retention(&Retention::unlimited());
+        }
+        if let Some(SettingsRecord { retention: Some(retention), .. }) = &self.unconfirmed {
+            config.keep_retention(&retention.clone().without_compaction());
         }
         if config.cluster.is_none() {
             config.keep_retention(&retention_survey::read(&self.root).kept_alone(config.node_id));
@@ -92,27 +101,32 @@ impl Recorded {
         }
     }
 
-    /// After a start has succeeded: warns of the values that stand in for defaults, and records the
-    /// settings if they have changed.
+    /// After a start has succeeded: warns of the values that stand in for defaults and of missing
+    /// security, and records the settings if they have changed.
     pub fn replace(self, shared: &Shared) {
         self.warn_of_kept(shared);
         let (root, config) = (shared.log_dir().path(), &shared.config);
+        let downgrade = self.downgrade(config);
+        self.warn_of_downgrade(shared, &downgrade);
         let is_original = self.data == Provenance::Original;
         let record = SettingsRecord {
             data: if is_original { Provenance::Original } else { Provenance::Restored },
             retention: Some(config.retention()),
             access: Some(access(config)),
+            unaccepted: if config.allows_less_security() { Vec::new() } else { downgrade.earlier },
         };
-        if self.file.ok().flatten().as_ref() != Some(&record)
+        if self.confirmed() != Some(&record)
             && let Err(error) = record.write(root)
         {
             logger::warn!(
                 target: LOGGER,
-                "backups lack this server's settings until its next start: {error}"
+                "this server's settings are not recorded until its next start, so backups lack \
+                 them: {error}"
             );
             if is_original {
-                // A backup without settings keeps all records; outdated ones might delete some.
-                let _ = fs::remove_file(root.join(settings_record::FILE_NAME));
+                // Outdated settings might delete records of a backup, which therefore ignores a
+                // file without its marker. The next start still keeps what the file has kept.
+                let _ = fs::remove_file(root.join(SETTINGS_MARKER_NAME));
             }
         }
     }
@@ -120,23 +134,70 @@ impl Recorded {
     fn warn_of_kept(&self, shared: &Shared) {
         let (all, own) = shared.listeners.settings().of_brokers(shared.node);
         let kept = shared.config.changed(&all, &own).kept_retention();
-        if !kept.is_empty() {
-            let past = match self.data {
-                Provenance::Original => "comes from a cluster",
-                Provenance::Backup | Provenance::Restored => "was restored from a backup",
-            };
-            logger::warn!(
-                target: LOGGER,
-                "the data {past}, and the default retention could delete \
-                 records that were kept so far. Until they are set explicitly, these values \
-                 apply: {}",
-                kept.join(", ")
-            );
+        if kept.is_empty() {
+            return;
         }
+        let past = match (self.data, &self.file) {
+            (Provenance::Original, Err(unreadable)) => unreadable.to_string(),
+            (Provenance::Original, Ok(_)) => "earlier settings are not given".to_owned(),
+            (Provenance::Backup | Provenance::Restored, _) => {
+                "the data was restored from a backup".to_owned()
+            }
+        };
+        logger::warn!(
+            target: LOGGER,
+            "{past}, and the default retention could delete records that were kept so far. Until \
+             they are set explicitly, these values apply: {}",
+            kept.join(", ")
+        );
     }
 
-    fn retention(&self) -> Option<&Retention> {
-        self.file.as_ref().ok()?.as_ref()?.retention.as_ref()
+    fn warn_of_downgrade(&self, shared: &Shared, downgrade: &Downgrade) {
+        if downgrade.missing.is_empty() {
+            return;
+        }
+        let missing = downgrade.missing.join("; ");
+        if shared.config.allows_less_security() {
+            let earlier = if self.data == Provenance::Backup { "the backup's" } else { "before" };
+            logger::warn!(
+                target: LOGGER,
+                "it is accepted that this server has less security than {earlier}: {missing}"
+            );
+            return;
+        }
+        let warning = format!(
+            "SECURITY WARNING: this server has less security than before: {missing}. Restart it \
+             with the earlier configuration, or once with --allow-less-security to accept this one."
+        );
+        logger::warn!(target: LOGGER, "{warning}");
+        shared.security_warning.set(warning).expect("a server starts once");
+    }
+
+    fn downgrade(&self, config: &ServerConfig) -> Downgrade {
+        let mut downgrade = Downgrade::default();
+        if let Err(unreadable) = &self.file {
+            downgrade.missing.push(format!("{unreadable}, so its security is not known"));
+        }
+        // An unconfirmed file in a backup may be another server's, and must cause no refusal.
+        let record = match &self.unconfirmed {
+            Some(unconfirmed) if self.data != Provenance::Backup => Some(unconfirmed),
+            _ => self.confirmed(),
+        };
+        let Some(record) = record else { return downgrade };
+        let current = access(config);
+        for earlier in record.unaccepted.iter().chain(&record.access) {
+            let mut missing = current.weaker_than(earlier);
+            missing.retain(|phrase| !downgrade.missing.contains(phrase));
+            if !missing.is_empty() {
+                downgrade.missing.append(&mut missing);
+                downgrade.earlier.push(earlier.clone());
+            }
+        }
+        downgrade
+    }
+
+    fn confirmed(&self) -> Option<&SettingsRecord> {
+        self.file.as_ref().ok()?.as_ref()
     }
 }
 

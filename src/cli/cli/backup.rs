@@ -180,7 +180,13 @@ fn next_steps(restored: &Restored) -> Vec<String> {
         Some(changes) if changes.is_empty() => {}
         Some(changes) => lines.push(format!("Its server's retention was {}.", changes.join(", "))),
     }
-    if restored.settings.access.as_ref().is_some_and(Access::is_protected) {
+    if restored
+        .settings
+        .access
+        .iter()
+        .chain(&restored.settings.unaccepted)
+        .any(Access::is_protected)
+    {
         lines.push("Its server had TLS, logins or ACLs: serve it with the same.".to_owned());
     }
     if restored.is_member {

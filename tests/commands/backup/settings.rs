@@ -1,4 +1,4 @@
-//! The settings that a backup records, and what a start on restored data makes of them.
+//! The settings that a directory and its backups record, and what a start makes of them.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -9,10 +9,15 @@ use crate::serving::Serving;
 
 const QUICK: &str = "--set log.initial.task.delay.ms=0 --set log.retention.check.interval.ms=20";
 const WARNING: &str = "the default retention could delete records";
+const DOWNGRADE: &str = "SECURITY WARNING";
 const SETTINGS: &str = "uringlog-settings.json";
 
 const SASL: &str = "--set listeners=SASL_PLAINTEXT://127.0.0.1:0 --set \
                     sasl.enabled.mechanisms=SCRAM-SHA-256,PLAIN --config secrets.properties";
+const SECRETS: &str = "uringlog.first.user=admin\nuringlog.first.password=first-s3cret\n\
+                       listener.name.sasl_plaintext.plain.sasl.jaas.config=\
+                       org.apache.kafka.common.security.plain.PlainLoginModule required \
+                       user_ada=\"plain-s3cret\";\n";
 const AUTHORIZER: &str =
     "--set authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
@@ -75,8 +80,55 @@ fn no_default_deletes_what_was_kept_until_retention_is_set() {
     assert_eq!(left_after_retention(&server), 0);
     drop(server);
     assert!(!place.start("served").expect("it starts").contains(WARNING));
-    // The original directory follows its configuration, as Kafka's does.
+}
+
+#[test]
+fn a_start_without_its_settings_empties_neither_the_directory_nor_the_next_backup() {
+    let place = Place::new();
+    produce_old(&place.serve("data --set log.retention.minutes=-1"), "t");
+    for _ in 0..2 {
+        assert_eq!(left_after_retention(&place.serve(&format!("data {QUICK}"))), 2);
+    }
+    place.say("backup data copy").fine();
+    place.say("restore copy new").fine();
+    assert_eq!(left_after_retention(&place.serve(&format!("new {QUICK}"))), 2);
+
+    place.shell("rm data/uringlog-settings.*");
     assert_eq!(left_after_retention(&place.serve(&format!("data {QUICK}"))), 0);
+}
+
+#[test]
+fn less_security_is_named_at_every_start_until_it_is_accepted() {
+    let place = Place::new();
+    fs::write(place.path("secrets.properties"), SECRETS).expect("ours");
+    let start = |options: &str| place.start(&format!("data {options}")).expect("it starts");
+    assert!(!start(SASL).contains(DOWNGRADE));
+    assert!(start(AUTHORIZER).contains(DOWNGRADE));
+    for _ in 0..2 {
+        let log = start("");
+        let warning = log.lines().find(|line| line.contains(DOWNGRADE)).expect(&log);
+        for part in ["had SASL without TLS", "ACLs were enforced", "--allow-less-security"] {
+            assert!(warning.contains(part), "{warning}");
+        }
+    }
+    place.say("backup data copy").fine();
+    assert!(place.say("restore copy new").fine().contains("had TLS, logins or ACLs"));
+    assert!(place.start("new").expect_err("nobody has accepted it").contains("had SASL"));
+
+    assert!(!start(&format!("{SASL} {AUTHORIZER}")).contains(DOWNGRADE));
+    assert!(start(SASL).contains(DOWNGRADE));
+    assert!(!start("--allow-less-security").contains(DOWNGRADE));
+    assert!(!start("").contains("security"));
+}
+
+#[test]
+fn the_sample_with_unaccepted_security_is_read() {
+    let place = Place::new();
+    drop(place.serve("data"));
+    let samples = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/samples/settings-1");
+    fs::copy(samples.join("unaccepted.json"), place.path("data").join(SETTINGS)).expect("ours");
+    let log = place.start("data").expect("it starts");
+    assert!(log.contains("ACLs were enforced") && log.contains("log.retention.ms=-1"), "{log}");
 }
 
 #[test]
@@ -116,11 +168,7 @@ fn a_backup_without_settings_keeps_everything_until_retention_is_set() {
 #[test]
 fn a_first_start_with_less_security_is_refused_until_it_is_allowed() {
     let place = Place::new();
-    let secrets = "uringlog.first.user=admin\nuringlog.first.password=first-s3cret\n\
-                   listener.name.sasl_plaintext.plain.sasl.jaas.config=\
-                   org.apache.kafka.common.security.plain.PlainLoginModule required \
-                   user_ada=\"plain-s3cret\";\n";
-    fs::write(place.path("secrets.properties"), secrets).expect("ours");
+    fs::write(place.path("secrets.properties"), SECRETS).expect("ours");
     fs::write(place.path("token"), "token-s3cret").expect("ours");
     let acls = format!("{AUTHORIZER} --set super.users=User:admin");
     let locked = format!("{SASL} {acls} --http 127.0.0.1:0 --http-token-file token");

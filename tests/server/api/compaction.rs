@@ -281,7 +281,7 @@ fn item_102_the_filthiest_log_is_cleaned_first() {
     drop(client);
     assert_eq!(broker.count("cleaner_rounds"), 0);
     broker.stop();
-    let broker = talkative(launch).start();
+    let broker = talkative(launch).set("log.cleaner.enable=true").start();
     wait::until("both are cleaned", || {
         let output = broker.output();
         ["very-0", "a-little-0"].iter().all(|it| cleaned(&output, it).is_some())
@@ -306,7 +306,7 @@ fn item_102_a_log_that_cannot_be_cleaned_is_left_alone() {
     let mut bytes = std::fs::read(&log).expect("it is there");
     bytes[100] ^= 1;
     std::fs::write(&log, &bytes).expect("writable");
-    let broker = eager(launch).start();
+    let broker = eager(launch).set("log.cleaner.enable=true").start();
     let is_left_alone = || broker.gauge("cleaner_uncleanable_partitions") == 1;
     wait::until("the damage is found", is_left_alone);
     let mut client = broker.connect();

@@ -283,7 +283,7 @@ fn the_cleaner_skips_nothing_for_a_damaged_offset_or_a_restored_folder() {
         broker.stop();
     };
     let clean = |left: [i64; 2]| {
-        let broker = launch.start();
+        let broker = launch.clone().set("log.cleaner.enable=true").start();
         let is_over = || 0 < broker.count("cleaner_rounds") && offsets(&broker, 0) == left;
         wait::until("the older values are gone", is_over);
         broker.stop().0.output

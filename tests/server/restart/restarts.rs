@@ -192,6 +192,7 @@ fn retention_and_compaction_reach_what_nobody_asks_for() {
         client.accepted("keyed", 0, batch.build().freeze());
     }
     stop(broker);
+    let launch = launch.set("log.cleaner.enable=true");
     let broker =
         launch.set("log.initial.task.delay.ms=400").set("log.cleaner.backoff.ms=3600000").start();
     wait::until("retention", || broker.count("segments_deleted") == 1);

@@ -29,6 +29,8 @@ SETTINGS = {
 }
 BUSY = {
     "log.cleaner.backoff.ms": 100,
+    # The directory would keep the value of STILL.
+    "log.cleaner.enable": "true",
     "log.flush.offset.checkpoint.interval.ms": 700,
     "log.flush.start.offset.checkpoint.interval.ms": 900,
     "log.initial.task.delay.ms": 0,

@@ -1,14 +1,15 @@
 //! `uringlog-settings.json`: the retention and access settings of the server that last ran on the
-//! directory. A backup carries the file along, so that a start on restored data can be compared
-//! with it. Kafka and earlier releases ignore it.
+//! directory. The next start is compared with it, and a backup carries it along. Kafka and
+//! earlier releases ignore it.
 //!
 //! ```text
 //! {"version":1,"crc":...,"settings":{"data":"original","retention":{...},"access":{...}}}
 //! ```
 //!
 //! `crc` is the CRC-32C of `settings`, written without blanks and with its keys sorted.
+//! `settings` also has the list `unaccepted`, unless that is empty.
 //!
-//! The file outlasts a program that ignores it, so it counts only beside its *marker*,
+//! The file outlasts a program that ignores it, so it is current only beside its *marker*,
 //! [`SETTINGS_MARKER_NAME`]. An earlier release removes the marker when it starts. Kafka leaves it,
 //! but writes a new epoch to `quorum-state`, whose checksum the marker has. In a backup the
 //! manifest has the `crc` too, because an earlier release's `backup` keeps both files.
@@ -58,6 +59,10 @@ pub struct SettingsRecord {
     pub retention: Option<Retention>,
     /// `None` in the same case.
     pub access: Option<Access>,
+    /// The settings of earlier starts that had more security than `access`, until the operator
+    /// accepts the difference.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unaccepted: Vec<Access>,
 }
 
 /// Why a file that is there, or should be, says nothing.
@@ -96,8 +101,13 @@ impl SettingsRecord {
             }
             _ => is_marked(root),
         };
-        let unrecorded = SettingsRecord { data: record.data, retention: None, access: None };
-        Ok(Some(if is_current { record } else { unrecorded }))
+        Ok(Some(if is_current { record } else { SettingsRecord::empty(record.data) }))
+    }
+
+    /// Reads an intact file, even if another program may have served the directory since.
+    pub fn read_unconfirmed(root: &Path) -> Option<SettingsRecord> {
+        let bytes = fs::read(root.join(FILE_NAME)).ok()?;
+        SettingsRecord::parse(&bytes).ok().map(|(record, _)| record)
     }
 
     /// The `crc` that the file gets.
@@ -107,8 +117,10 @@ impl SettingsRecord {
 
     /// The record that a backup, or a copy of one, gets from that of its source.
     pub fn of_backup(source: Option<SettingsRecord>) -> SettingsRecord {
-        let (retention, access) = source.map_or((None, None), |it| (it.retention, it.access));
-        SettingsRecord { data: Provenance::Backup, retention, access }
+        match source {
+            Some(source) => SettingsRecord { data: Provenance::Backup, ..source },
+            None => SettingsRecord::empty(Provenance::Backup),
+        }
     }
 
     /// Replaces the file and then its marker, durably.
@@ -123,6 +135,10 @@ impl SettingsRecord {
             true => Ok(()),
             false => replace(&root.join(SETTINGS_MARKER_NAME), marker(root).as_bytes()),
         }
+    }
+
+    fn empty(data: Provenance) -> SettingsRecord {
+        SettingsRecord { data, retention: None, access: None, unaccepted: Vec::new() }
     }
 
     /// Returns the `crc` too.

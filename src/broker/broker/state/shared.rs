@@ -63,6 +63,8 @@ pub struct Shared {
     pub producer_ids: std::sync::Mutex<ProducerIdBlock>,
     /// Levels of what this process logs, where they can be changed.
     pub log_levels: Option<Arc<LogLevels>>,
+    /// The start's warning that the server has less security than before, if it has given one.
+    pub security_warning: std::sync::OnceLock<String>,
 }
 
 impl Shared {

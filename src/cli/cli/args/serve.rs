@@ -71,10 +71,12 @@ pub struct Serve {
     /// endpoint come from the configuration, or from the usual AWS_* variables and files.
     #[arg(long, value_name = "s3://BUCKET/PREFIX")]
     pub remote: Option<String>,
-    /// Serve restored data even if the configuration is less secure than it was at the backup.
+    /// Accept less security than the directory's earlier server had. Without this option, every
+    /// start warns, and the first start on restored data fails.
     #[arg(long)]
     pub allow_less_security: bool,
-    /// Level of the log on standard error [default: the filter in RUST_LOG, or warn].
+    /// Level of the log on standard error [default: the filter in RUST_LOG, or else warnings, the
+    /// audit log and deletions by retention].
     #[arg(long, value_name = "LEVEL", env = "URINGLOG_LOG_LEVEL", ignore_case = true,
           value_parser = ["off", "error", "warn", "info", "debug", "trace"])]
     pub log_level: Option<String>,

@@ -34,6 +34,8 @@ const RETRY_MS: i64 = 1_000;
 pub struct Retained {
     /// How many segments were deleted.
     pub segments: usize,
+    /// By how many offsets the log start has advanced, also over segments in a bucket.
+    pub offsets: u64,
     /// Whether the active segment had expired, too, and was sealed first: a plan is due.
     pub rolled: bool,
     /// Whether all records have expired, and stay because the log is read-only and cannot roll; see
@@ -198,7 +200,9 @@ impl PartitionLog {
     /// pass is then repeated, and [`Completed::retained`] says what it did.
     pub fn retain(&mut self, now: Timestamp) -> Retained {
         self.renew_index_checks(now);
-        self.retain_by(now, retention::expired)
+        let before = self.cursors.log_start;
+        let retained = self.retain_by(now, retention::expired);
+        Retained { offsets: self.cursors.log_start.0 - before.0, ..retained }
     }
 
     /// Deletes only the segments before the log start offset, whatever the retention settings are.
@@ -254,7 +258,7 @@ impl PartitionLog {
         let is_held_up = segments[count..expired.count()]
             .iter()
             .any(|it| 0 < it.size.0 && it.next_base == self.end.next);
-        Retained { segments: count, rolled, is_held_up, blocked_by: expired.blocked_by }
+        Retained { segments: count, offsets: 0, rolled, is_held_up, blocked_by: expired.blocked_by }
     }
 
     /// Forgets the idempotent producers that have been silent for `producer.id.expiration.ms`.

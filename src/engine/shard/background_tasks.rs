@@ -16,6 +16,7 @@ use crate::logger;
 use crate::shard::engine::{Core, now};
 use crate::shard::journals::nonce;
 use crate::shard::partition::PartitionCell;
+use crate::shard::retention_log::RetentionLog;
 use crate::shard::runtime;
 use crate::units::{Offset, Timestamp, u64_of};
 
@@ -64,6 +65,7 @@ pub async fn run(core: Rc<Core>) {
             core.relieve_full_disk(now());
         }
         core.keep_clean(now());
+        core.background.retention_log.borrow_mut().write_due(Instant::now());
         start_in_groups(&core).await;
         if !core.is_stopped() {
             core.start_due_housekeeping(now());
@@ -106,6 +108,8 @@ pub struct BackgroundTasks {
     begun: Notify,
     /// Whether there has been a retention pass.
     pub has_retained: Cell<bool>,
+    /// The deletions by retention that the process's log does not have yet.
+    pub(super) retention_log: RefCell<RetentionLog>,
     /// How many looks in a row have found the disk full.
     pub(super) full_looks: Cell<u32>,
     /// Whether logs are being opened: the cleaner waits, since one of them may be the filthiest.
@@ -210,6 +214,7 @@ impl Core {
 
     fn note_retained(&self, cell: &PartitionCell, retained: Retained) {
         self.stats.segments_deleted.add(u64_of(retained.segments));
+        self.background.retention_log.borrow_mut().note(cell, retained.offsets);
         if let Some(first) = cell.log().segments().next()
             && 0 < retained.segments
         {

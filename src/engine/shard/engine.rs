@@ -390,6 +390,7 @@ impl Engine {
         self.core.set_writeback_priority(WritebackPriority::Full);
         self.core.sync_in_pool();
         let cells = self.core.all_drained().await;
+        self.core.background.retention_log.borrow_mut().write_all();
         let (mut closing, mut failed) = (Vec::new(), Vec::new());
         for cell in &cells {
             if let LogState::ReadOnly(cause) | LogState::Offline(cause) = cell.log().state() {

@@ -66,6 +66,7 @@ impl Core {
     /// Deletes all segments of a read-only log, which cannot roll.
     pub(super) fn delete_all(&self, cell: &Rc<PartitionCell>, now: Timestamp) {
         let count = u64_of(cell.log().segments().filter(|it| 0 < it.size.0).count());
+        let start = cell.log().cursors().log_start;
         let mut loan = self.loan(Need::Freeing, "the deletion of an active segment");
         while self.in_turn(|logs| logs.may_resume(cell.number)) {
             match self.blocking(cell.number, |disk| cell.log_mut().delete_all(disk, now)) {
@@ -89,6 +90,8 @@ impl Core {
                 }
             }
         }
+        let offsets = cell.log().cursors().log_start.0 - start.0;
+        self.background.retention_log.borrow_mut().note(cell, offsets);
         self.in_turn(|logs| logs.follow_up(cell.number, now));
         self.queue_housekeeping(cell);
     }

@@ -1,6 +1,7 @@
 //! Tests of the metrics, the status page, `top` and the log.
 
 mod cluster_verdict;
+mod deletions;
 mod group_offsets;
 mod lag;
 mod lag_causes;

@@ -141,6 +141,27 @@ def brokers_with_the_default_retention_delete_after_a_week(cluster):
     assert "would delete records" not in node.said()
 
 
+@case(quick=True)
+def a_forwarded_deletion_is_logged_with_who_asked(cluster):
+    asked, other = cluster.join(), cluster.join()
+    topic = cluster.topic([[other.id]])
+    cluster.admin.through(asked.address).delete_topic(topic)
+    asked.wait_to_say(f"Principal = User:ANONYMOUS from host = 127.0.0.1 deleted topic {topic}")
+    other.wait_to_say(f"the cluster has deleted topic {topic}")
+
+
+@case(needs=NOTHING)
+def a_member_keeps_the_retention_of_its_last_start(outer):
+    with outer.another("forgetful", brokers=0, uringlogs=1) as cluster:
+        node = cluster.start().node(1)
+        node.stop()
+        node.settings += [*EAGER, "log.retention.hours=-1"]
+        node.start().kill()
+        node.settings.remove("log.retention.hours=-1")
+        node.start().wait_to_say("these values apply: log.retention.ms=-1")
+        assert not deletes_old_records(cluster, node)
+
+
 @case(needs=NOTHING)
 def a_default_never_deletes_what_other_brokers_keep(outer):
     settings = ("log.retention.hours=-1", "offsets.retention.minutes=99999")

@@ -26,9 +26,10 @@ use crate::broker::metadata::image::{Image, Overrides};
 use crate::broker::metadata::settings::Settings;
 use crate::broker::state::commands::Decide;
 use crate::broker::state::{BrokerShard, Shared};
-use crate::config::{ClusterChange, ServerConfig};
+use crate::config::{ClusterChange, ServerConfig, TopicConfigs};
 use crate::format::acl::Operation;
 use crate::format::kraft::{ConfigResource, MetadataRecord};
+use crate::format::names::TopicName;
 use crate::tasks;
 use crate::wire::cluster::AlteredResource;
 use crate::wire::error::ErrorCode;
@@ -120,10 +121,17 @@ pub(super) async fn alter(
             is_open
         }));
     }
-    let mut outcomes = match broker.shared.cluster {
-        Some(_) => forward(broker, caller, changes, is_trial).await.into_iter(),
-        None => change(broker, changes, is_trial).await.into_iter(),
+    let untiered = Vec::from_iter(changes.iter().map(|(_, change)| untiered_topic(broker, change)));
+    let outcomes = match broker.shared.cluster {
+        Some(_) => forward(broker, caller, changes, is_trial).await,
+        None => change(broker, changes, is_trial).await,
     };
+    for (topic, outcome) in untiered.iter().zip(&outcomes) {
+        if let (Some(topic), Ok(()), false) = (topic, outcome, is_trial) {
+            caller.log_change("deleted the remote records by ending the tiering of topic", topic);
+        }
+    }
+    let mut outcomes = outcomes.into_iter();
     let outcome = |decided: Result<bool, Refusal>| match decided? {
         true => outcomes.next().expect("every change is answered"),
         false => Ok(()),
@@ -133,6 +141,34 @@ pub(super) async fn alter(
 
 /// A resource as the request names it, and its change.
 type Change<'a> = (&'a (i8, String), (ConfigResource, Alteration));
+
+/// The topic whose tiering a change switches off. Such a change is accepted only with
+/// `remote.log.delete.on.disable`, and deletes the records that only the bucket has.
+fn untiered_topic(
+    broker: &BrokerShard,
+    (resource, alteration): &(ConfigResource, Alteration),
+) -> Option<TopicName> {
+    let ConfigResource::Topic(name) = resource else { return None };
+    broker.shared.tier.as_ref()?;
+    let image = broker.image();
+    let before = &image.topic(name.as_str())?.overrides;
+    let mut after = before.clone();
+    match alteration {
+        Alteration::All(overrides) => after.clone_from(overrides),
+        Alteration::Some(operations) => {
+            for (config, operation) in operations {
+                match operation {
+                    alterations::Operation::Set(value) => {
+                        after.insert(config.clone(), value.clone())
+                    }
+                    _ => after.remove(config),
+                };
+            }
+        }
+    }
+    let configs = TopicConfigs::new(&broker.shared.config);
+    (configs.is_tiered(before) && !configs.is_tiered(&after)).then(|| name.clone())
+}
 
 async fn change(
     broker: &BrokerShard,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tracing::Level;
 
-use crate::broker::authorization::audit::{self, TARGET};
+use crate::broker::authorization::audit::{self, Author, TARGET};
 use crate::broker::authorization::decide::{Resource, Rights};
 use crate::broker::metadata::image::Topic;
 use crate::broker::state::BrokerShard;
@@ -130,15 +130,9 @@ impl<'a> Caller<'a> {
         all.filter(|it| self.may(**it, resource)).map(|it| i32::from(it.bit())).sum()
     }
 
-    /// Logs that it has changed an ACL or a user.
+    /// Logs that it has changed something, such as an ACL or a user.
     pub fn log_change(self, verb: &str, what: &impl Display) {
-        logger::info!(
-            target: TARGET,
-            "Principal = {} from host = {} {verb} {}",
-            audit::escaped(&self.connection.principal()),
-            audit::java_address(self.connection.peer.ip()),
-            audit::escaped(&what.to_string())
-        );
+        Author::of(self.connection).log(verb, what);
     }
 
     fn ask(self, question: impl FnOnce(Rights<'_>) -> bool) -> bool {

@@ -17,6 +17,7 @@ use kafka_protocol::messages::delete_records_response::{
 use tokio::time::{Instant, timeout_at};
 
 use crate::broker::api::caller::Caller;
+use crate::broker::authorization::audit::Author;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::Location;
 use crate::format::acl::Operation;
@@ -28,6 +29,13 @@ use crate::wire::topics::TopicKey;
 
 /// The request's way to say "everything that consumers may read".
 const HIGH_WATERMARK: i64 = -1;
+
+/// The request for one partition.
+struct Deletion {
+    location: Result<Location, ErrorCode>,
+    offset: i64,
+    author: Author,
+}
 
 /// A log start that was advanced.
 #[derive(Clone, Copy)]
@@ -53,11 +61,12 @@ pub async fn answer(
         };
         wanted.partitions.iter().map(move |it| {
             let location = broker.location(topic.as_deref(), it.partition_index);
-            (location, (location, it.offset))
+            let author = Author::of(caller.connection);
+            (location, Deletion { location, offset: it.offset, author })
         })
     });
     let advanced =
-        broker.visit_led(wanted, async |_, it, (location, to)| advance(location?, &it, to));
+        broker.visit_led(wanted, async |_, partition, deletion| advance(&partition, &deletion));
     let advanced = Vec::from_iter(advanced.await);
     let has_deleted = advanced.iter().flatten().any(|it| Offset(0) < it.log_start);
     let kept = if has_deleted { keep_starts(broker).await } else { Ok(()) };
@@ -123,13 +132,20 @@ async fn await_followers(
     }
 }
 
-fn advance(location: Location, partition: &Partition, offset: i64) -> Result<Advanced, ErrorCode> {
+fn advance(partition: &Partition, deletion: &Deletion) -> Result<Advanced, ErrorCode> {
+    let location = deletion.location?;
     let policy = partition.config().cleanup_policy;
     if policy.compact && !policy.delete {
         return Err(ErrorCode::PolicyViolation);
     }
-    let to = target(offset, &partition.cursors())?;
+    let before = partition.cursors();
+    let to = target(deletion.offset, &before)?;
     partition.advance_log_start(to).map_err(|_| ErrorCode::OffsetOutOfRange)?;
+    if before.log_start < to {
+        let name = partition.directory().file_name().unwrap_or_default().display();
+        let records = format!("{name} from offset {} to before offset {to}", before.log_start);
+        deletion.author.log("deleted the records of", &records);
+    }
     Ok(Advanced { location, wanted: to, log_start: partition.cursors().log_start })
 }
 

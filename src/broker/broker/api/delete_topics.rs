@@ -16,6 +16,7 @@ use uuid::Uuid;
 use crate::broker::api::caller::Caller;
 use crate::broker::api::{text, topic_name};
 use crate::broker::authorization::Resource;
+use crate::broker::authorization::audit::Author;
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::state::BrokerShard;
@@ -44,7 +45,8 @@ pub async fn answer(
     }));
     refuse_repeated(&mut found);
     let ids = found.iter().filter_map(|found| found.as_ref().ok()).map(|topic| topic.id);
-    let mut outcomes = broker.delete_topics(ids.collect()).await.into_iter();
+    let mut outcomes =
+        broker.delete_topics(ids.collect(), Author::of(caller.connection)).await.into_iter();
     let results = wanted.into_iter().zip(found).map(|(state, found)| {
         let (result, outcome) = match found {
             Ok(topic) => {
@@ -72,7 +74,7 @@ pub async fn answer(
 }
 
 /// The topics of a request, as version 6 names them.
-fn wanted(request: DeleteTopicsRequest, version: i16) -> Vec<DeleteTopicState> {
+pub(super) fn wanted(request: DeleteTopicsRequest, version: i16) -> Vec<DeleteTopicState> {
     if version >= STATES_FROM {
         return request.topics;
     }
@@ -99,7 +101,7 @@ fn deletable(image: &Image, caller: Caller<'_>, state: &mut DeleteTopicState) ->
     right.map(|()| topic)
 }
 
-fn find(image: &Image, state: &DeleteTopicState) -> Wanted {
+pub(super) fn find(image: &Image, state: &DeleteTopicState) -> Wanted {
     let id = TopicId(state.topic_id.into_bytes());
     match (&state.name, id == TopicId::ZERO) {
         (Some(name), true) => image.topic(name.as_str()).cloned().ok_or_else(|| {

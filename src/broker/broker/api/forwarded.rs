@@ -9,6 +9,7 @@ use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 
 use super::denied::Deny;
+use super::forwarded_deletion::ForwardedDeletion;
 use super::throttle;
 use crate::broker::cluster::forwarding::{self, Requester};
 use crate::broker::cluster::tiering_hint;
@@ -101,8 +102,15 @@ async fn relay(
     broker.served().await;
     let header = check(&frame)?;
     let id = header.correlation_id.to_be_bytes();
+    let deletion = match header.api_key {
+        api::DELETE_TOPICS => Some(ForwardedDeletion::begin(broker, connection, frame.clone())?),
+        _ => None,
+    };
     let code = match forwarding::forward(broker, &Requester::of(connection), &frame).await {
         Ok(answer) if answer.starts_with(&id) => {
+            if let Some(deletion) = deletion {
+                deletion.log_answer(&answer);
+            }
             let creation = Some(&answer[..]).filter(|_| header.api_key == api::CREATE_TOPICS);
             let amended = creation.and_then(|it| tiering_hint::amend_creation(it, header.version));
             let answer = amended.as_deref().unwrap_or(&answer);

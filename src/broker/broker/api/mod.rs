@@ -32,6 +32,8 @@ pub mod create_topics;
 
 pub mod delete_topics;
 
+mod forwarded_deletion;
+
 pub mod describe_configs;
 
 pub mod describe_cluster;

@@ -1,7 +1,9 @@
 //! The audit log: Kafka's `kafka.authorizer.logger`, with its levels and the form of its lines.
 
 use std::collections::HashSet;
+use std::fmt::Display;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use crate::broker::authorization::cache::Fingerprint;
 use crate::broker::authorization::decide::{Resource, Rights, Rule};
@@ -9,6 +11,7 @@ use crate::broker::metadata::acls::Acls;
 use crate::config::AuthorizerConfig;
 use crate::format::acl::Operation;
 use crate::logger;
+use crate::net::ConnectionInfo;
 
 /// The logger's name as `tracing` has it.
 pub const TARGET: &str = "kafka::authorizer::logger";
@@ -43,6 +46,32 @@ impl Denials {
         let is_logged = self.logged.len() < DENIALS_PER_SECOND_MAX && self.logged.insert(denial);
         self.left_out += u64::from(!is_logged);
         is_logged
+    }
+}
+
+/// The client that has asked for a change. The task that makes the change logs it, because the
+/// request may fail or end afterwards.
+#[derive(Clone, Debug)]
+pub struct Author {
+    principal: Arc<str>,
+    address: IpAddr,
+}
+
+impl Author {
+    /// The client of a connection.
+    pub fn of(connection: &ConnectionInfo) -> Author {
+        Author { principal: connection.principal(), address: connection.peer.ip() }
+    }
+
+    /// Logs what the client has done, and to what.
+    pub fn log(&self, verb: &str, what: &impl Display) {
+        logger::info!(
+            target: TARGET,
+            "Principal = {} from host = {} {verb} {}",
+            escaped(&self.principal),
+            java_address(self.address),
+            escaped(&what.to_string())
+        );
     }
 }
 

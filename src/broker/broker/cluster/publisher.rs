@@ -107,7 +107,7 @@ impl<'a> Publisher<'a> {
                 ControllerCommand::CreateTopics { topics, answer } => {
                     drop(answer.send(vec![Err(refusal.clone()); topics.len()]));
                 }
-                ControllerCommand::DeleteTopics { topics, answer } => {
+                ControllerCommand::DeleteTopics { topics, answer, .. } => {
                     drop(answer.send(vec![Err(refusal.clone()); topics.len()]));
                 }
                 ControllerCommand::Change { changes, answer, .. } => {
@@ -145,6 +145,9 @@ impl<'a> Publisher<'a> {
         let is_active = image.broker(self.shared.node).is_some_and(|it| !it.is_fenced);
         self.agent.update(|it| it.is_shown_active = is_active);
         super::shared_addresses::warn(shown.as_deref(), &image);
+        if let Some(before) = shown.as_deref() {
+            log_deleted_topics(before, &image);
+        }
         *shown = Some(image);
         Ok(())
     }
@@ -180,6 +183,13 @@ impl<'a> Publisher<'a> {
         written
             .ok_or_else(stopping)?
             .map_err(|it| Refusal::new(ErrorCode::KafkaStorageError, it.to_string()))
+    }
+}
+
+/// The metadata does not say who has asked. Only the node that got the request knows that.
+fn log_deleted_topics(before: &Image, image: &Image) {
+    for topic in before.topics().filter(|topic| image.topic_by_id(topic.id).is_none()) {
+        logger::info!(target: audit::TARGET, "the cluster has deleted topic {}", topic.name);
     }
 }
 

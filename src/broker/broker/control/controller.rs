@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 
 use tokio::sync::oneshot;
 
-use crate::broker::authorization::audit;
+use crate::broker::authorization::audit::{self, Author};
 use crate::broker::background::checkpoint_files;
 use crate::broker::control::leftovers;
 use crate::broker::control::metadata_log::{MetadataError, MetadataLog, formatted_users};
@@ -148,8 +148,8 @@ impl Controller {
                 ControllerCommand::CreateTopics { topics, answer } => {
                     drop(answer.send(self.create_topics(topics).await));
                 }
-                ControllerCommand::DeleteTopics { topics, answer } => {
-                    drop(answer.send(self.delete_topics(&topics).await));
+                ControllerCommand::DeleteTopics { topics, author, answer } => {
+                    drop(answer.send(self.delete_topics(&topics, &author).await));
                 }
                 ControllerCommand::Change { changes, is_trial, answer } => {
                     drop(answer.send(self.change(changes, is_trial).await));
@@ -336,7 +336,11 @@ impl Controller {
         self.publish().await.is_none().then(stopping)
     }
 
-    async fn delete_topics(&mut self, wanted: &[TopicId]) -> Vec<Result<(), Refusal>> {
+    async fn delete_topics(
+        &mut self,
+        wanted: &[TopicId],
+        author: &Author,
+    ) -> Vec<Result<(), Refusal>> {
         let mut gone = HashSet::new();
         let unknown =
             || Refusal::new(ErrorCode::UnknownTopicId, "the topic has been deleted already");
@@ -351,7 +355,7 @@ impl Controller {
         if let Err(error) = self.log.write(&groups).await {
             return vec![Err(storage_refusal(&error)); wanted.len()];
         }
-        names.iter().for_each(|name| logger::info!("deleted topic {name}"));
+        names.iter().for_each(|name| author.log("deleted topic", name));
         self.stale.extend(names);
         if !groups.is_empty() {
             match self.publish().await {

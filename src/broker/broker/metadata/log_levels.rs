@@ -15,7 +15,7 @@ use crate::wire::error::ErrorCode;
 const ROOT: &str = "root";
 
 /// What logs: the layers by their paths, with dots as Kafka's loggers have them.
-const LOGGERS: [&str; 9] = [
+const LOGGERS: [&str; 10] = [
     ROOT,
     "kafka.authorizer.logger",
     "uringlog",
@@ -23,6 +23,7 @@ const LOGGERS: [&str; 9] = [
     "uringlog.broker.coordinators",
     "uringlog.cli",
     "uringlog.log",
+    "uringlog.retention",
     "uringlog.ring",
     "uringlog.shard",
 ];

@@ -11,7 +11,7 @@ use bytes::BytesMut;
 use rustc_hash::FxHashMap;
 use tokio::sync::{Mutex, Notify, Semaphore, oneshot};
 
-use crate::broker::authorization::audit::Denials;
+use crate::broker::authorization::audit::{Author, Denials};
 use crate::broker::authorization::cache::Cache;
 use crate::broker::clients::fetch_memory::FetchMemory;
 use crate::broker::clients::quota::Limits;
@@ -351,9 +351,13 @@ impl BrokerShard {
     }
 
     /// Asks the controller to delete topics; every one is answered.
-    pub async fn delete_topics(&self, topics: Vec<TopicId>) -> Vec<Result<(), Refusal>> {
+    pub async fn delete_topics(
+        &self,
+        topics: Vec<TopicId>,
+        author: Author,
+    ) -> Vec<Result<(), Refusal>> {
         let count = topics.len();
-        let order = |answer| ControllerCommand::DeleteTopics { topics, answer };
+        let order = |answer| ControllerCommand::DeleteTopics { topics, author, answer };
         self.ask(order).await.unwrap_or_else(|refusal| vec![Err(refusal); count])
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
+use crate::broker::authorization::audit::Author;
 use crate::broker::files::directory::{PartitionKey, PartitionReport};
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::{Image, Topic};
@@ -32,6 +33,8 @@ pub enum ControllerCommand {
     DeleteTopics {
         /// Which ones.
         topics: Vec<TopicId>,
+        /// Who has asked.
+        author: Author,
         /// Where the answers go.
         answer: oneshot::Sender<Vec<Result<(), Refusal>>>,
     },

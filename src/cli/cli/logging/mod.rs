@@ -45,7 +45,13 @@ pub(super) fn start(level: Option<&str>, format: LogFormat) -> LogLevels {
         has_colour: io::stderr().is_terminal() && console::colors_enabled_stderr(),
     });
     let filter = level.map(EnvFilter::new).or_else(|| EnvFilter::try_from_default_env().ok());
-    let filter = filter.unwrap_or_else(|| EnvFilter::new(format!("warn,{}=info", audit::TARGET)));
+    let filter = filter.unwrap_or_else(|| {
+        EnvFilter::new(format!(
+            "warn,{}=info,{}=info",
+            audit::TARGET,
+            crate::shard::RETENTION_TARGET
+        ))
+    });
     let base = filter.to_string();
     let (filter, handle) = reload::Layer::new(filter);
     tracing_subscriber::registry().with(Lines).with(filter).init();

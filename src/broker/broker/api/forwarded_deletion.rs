@@ -1,0 +1,80 @@
+//! The audit lines of a DeleteTopics request that a cluster's controller answers.
+
+use std::collections::BTreeSet;
+
+use bytes::{Bytes, BytesMut};
+use kafka_protocol::messages::{DeleteTopicsResponse, ResponseHeader};
+use kafka_protocol::protocol::{Decodable, HeaderVersion};
+
+use super::delete_topics;
+use crate::broker::authorization::audit::Author;
+use crate::broker::state::BrokerShard;
+use crate::net::ConnectionInfo;
+use crate::wire::control::{self, Request};
+use crate::wire::error::{ErrorCode, WireError};
+use crate::wire::frame;
+
+/// A request on its way. The controller may carry it out although no answer comes, so dropping
+/// this logs the topics whose outcome is unknown.
+pub(super) struct ForwardedDeletion {
+    author: Author,
+    version: i16,
+    /// The names of the existing topics that the request means, and that have no outcome yet.
+    unanswered: BTreeSet<String>,
+}
+
+impl ForwardedDeletion {
+    /// Notes the topics of a DeleteTopics frame before it is forwarded.
+    pub fn begin(
+        broker: &BrokerShard,
+        connection: &ConnectionInfo,
+        frame: BytesMut,
+    ) -> Result<ForwardedDeletion, WireError> {
+        let (header, body) = frame::split(frame)?;
+        let Request::DeleteTopics(request) = control::decode(&header, body)? else {
+            unreachable!("the caller has checked the API key");
+        };
+        let image = broker.image();
+        let wanted = delete_topics::wanted(request, header.version);
+        let existing = wanted.iter().filter_map(|state| delete_topics::find(&image, state).ok());
+        Ok(ForwardedDeletion {
+            author: Author::of(connection),
+            version: header.version,
+            unanswered: existing.map(|topic| topic.name.to_string()).collect(),
+        })
+    }
+
+    /// Logs the topics that the controller has deleted. `answer` begins with its header.
+    pub fn log_answer(mut self, answer: &Bytes) {
+        let Some(response) = decode(answer.clone(), self.version) else { return };
+        let mut has_timed_out = false;
+        for result in &response.responses {
+            if result.error_code == ErrorCode::RequestTimedOut.to_wire() {
+                has_timed_out = true;
+                continue;
+            }
+            let Some(name) = result.name.as_ref().map(|name| name.as_str()) else { continue };
+            self.unanswered.remove(name);
+            if result.error_code == ErrorCode::None.to_wire() {
+                self.author.log("deleted topic", &name);
+            }
+        }
+        // The refusal of a topic id may lack the name.
+        if !has_timed_out {
+            self.unanswered.clear();
+        }
+    }
+}
+
+impl Drop for ForwardedDeletion {
+    fn drop(&mut self) {
+        for name in &self.unanswered {
+            self.author.log("asked, with an unknown outcome, to delete topic", name);
+        }
+    }
+}
+
+fn decode(mut answer: Bytes, version: i16) -> Option<DeleteTopicsResponse> {
+    ResponseHeader::decode(&mut answer, DeleteTopicsResponse::header_version(version)).ok()?;
+    control::decode_answer(version, BytesMut::from(&answer[..])).ok()
+}

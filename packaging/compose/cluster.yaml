@@ -7,7 +7,7 @@ x-controllers: &controllers controller-1:9093,controller-2:9093,controller-3:909
 
 x-node: &node
   restart: unless-stopped
-  stop_grace_period: 1m
+  stop_grace_period: 2m
   cap_drop: [ALL]
 
 x-broker: &broker

@@ -18,6 +18,7 @@ mod cluster_settings;
 mod coordinator_settings;
 mod coordinators;
 mod describe;
+mod descriptors;
 mod dynamic;
 mod environment;
 mod escapes;
@@ -61,6 +62,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt;
 use std::path::PathBuf;
+use std::time::Duration;
 
 pub use access::Access;
 pub use address::{ADDRESS_DEFAULT, HostPort};
@@ -74,6 +76,7 @@ pub use describe::{
     ConfigSource, Described, Synonym, describe_common, describe_listeners, describe_logger,
     describe_metrics, describe_server, describe_topic,
 };
+pub use descriptors::DescriptorShares;
 pub use dynamic::{
     DynamicError, is_dynamic, server_list_default, server_name_of, topic_list_default,
     validate_dynamic,
@@ -231,6 +234,10 @@ pub struct ServerConfig {
     pub splice_bytes_min: ByteCount,
     /// `uringlog.frames.bytes.max`.
     pub frames_bytes_max: ByteCount,
+    /// `uringlog.disk.timeout.ms`.
+    pub disk_timeout: Duration,
+    /// The division of the process's descriptors, which the start works out.
+    pub descriptors: DescriptorShares,
     /// `uringlog.connection.pipeline.max`.
     pub pipeline_max: u32,
     /// `uringlog.connection.follow.enable`.
@@ -489,6 +496,7 @@ impl ServerConfig {
 
     fn from_values(given: BTreeMap<&'static str, Value>, mode: Mode) -> ServerConfig {
         let values = Values(&given);
+        let ms = |name| values.bytes(name).0;
         let idle_ms = values.number("connections.max.idle.ms");
         ServerConfig {
             node_id: BrokerId(values.int("node.id")),
@@ -515,12 +523,8 @@ impl ServerConfig {
             retention_check_ms: values.bytes("log.retention.check.interval.ms").0,
             first_task_delay_ms: values.bytes("log.initial.task.delay.ms").0,
             recovery_point_checkpoint_ms: values.bytes("log.flush.offset.checkpoint.interval.ms").0,
-            log_start_checkpoint_ms: values
-                .bytes("log.flush.start.offset.checkpoint.interval.ms")
-                .0,
-            high_watermark_checkpoint_ms: values
-                .bytes("replica.high.watermark.checkpoint.interval.ms")
-                .0,
+            log_start_checkpoint_ms: ms("log.flush.start.offset.checkpoint.interval.ms"),
+            high_watermark_checkpoint_ms: ms("replica.high.watermark.checkpoint.interval.ms"),
             coordinators: CoordinatorConfig::from_values(&values),
             metadata_log: MetadataLogConfig::from_values(&values),
             cleaner: values.cleaner(),
@@ -537,6 +541,8 @@ impl ServerConfig {
             splice_bytes_min: values.bytes("uringlog.splice.bytes.min"),
             frames_bytes_max: values.bytes("uringlog.frames.bytes.max"),
             connections_follow: values.text("uringlog.connection.follow.enable") == "true",
+            disk_timeout: Duration::from_millis(values.count("uringlog.disk.timeout.ms").into()),
+            descriptors: DescriptorShares::UNLIMITED,
             pipeline_max: values.count("uringlog.connection.pipeline.max"),
             ring_entries: values.count("uringlog.ring.entries").next_power_of_two(),
             ring_files_max: values.count("uringlog.ring.files.max"),

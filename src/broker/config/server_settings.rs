@@ -117,7 +117,8 @@ const BROKER: &[Setting] = &[
         "max.connections",
         Kind::INT_NOT_NEGATIVE,
         Some("10000"),
-        "Maximum number of client connections. A memory budget can lower the default.",
+        "Maximum number of client connections. A memory budget can lower the default, and the \
+         limit on open files caps any value.",
     ),
     of(
         "max.incremental.fetch.session.cache.slots",
@@ -546,6 +547,12 @@ const BROKER: &[Setting] = &[
         Some("134217728"),
         "Maximum size of a record batch after decompression. A memory budget can lower the \
          default.",
+    ),
+    of(
+        "uringlog.disk.timeout.ms",
+        Kind::Int(1, 3_600_000),
+        Some("20000"),
+        "Time that a Produce request waits for a stalled disk, and a shutdown for a slow one.",
     ),
     of(
         "uringlog.connection.pipeline.max",

@@ -98,7 +98,8 @@ const DESCRIPTORS: Limit = Limit {
 const CONNECTIONS: Limit = Limit {
     name: "connections",
     things: "connections",
-    remedy: "Look for clients that leak them, or raise max.connections",
+    remedy: "Look for clients that leak them, or raise max.connections and, if that is \
+             higher already, LimitNOFILE= or ulimit -Hn",
 };
 const ADDRESS_CONNECTIONS: Limit = Limit {
     name: "connections_per_ip",

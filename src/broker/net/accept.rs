@@ -23,7 +23,7 @@ use crate::net::LOGGER;
 use crate::net::handshake::{self, Handshakes};
 use crate::net::limits::{ConnectionLimits, Excess, Permit};
 use crate::net::listener_policy::{ListenerPolicy, PeerState};
-use crate::net::transport::TlsSession;
+use crate::net::tls_session::TlsSession;
 use crate::shard::Watchdog;
 
 /// A shard that is silent for longer gets no connection while another one can take it.

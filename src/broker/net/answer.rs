@@ -9,6 +9,7 @@ use std::task::{Context, Poll, Waker};
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
+use crate::net::memory::Piece;
 use crate::net::transport::Transport;
 use crate::net::{cached, sendfile};
 use crate::ring::SendError;
@@ -19,6 +20,9 @@ use crate::units::{byte_count, usize_of};
 
 /// Longer answers leave in pieces, which count against the memory for responses.
 const SMALL_BYTES_MAX: usize = 16 << 10;
+
+/// The measured memory of a TLS answer that is stalled with the smallest piece.
+const STALLED_TLS_ANSWER_BYTES: usize = 16 << 10;
 
 /// A piece of an answer's frame.
 pub enum AnswerPart {
@@ -173,6 +177,7 @@ pub async fn send(
     }
     // A slow reader holds no more of the records in memory than this.
     let piece = transport.memory.piece();
+    let _unread = transport.memory.hold_unread(unread_bytes(transport, &parts, &piece));
     let mut gathered = AnswerParts::with_capacity(parts.len());
     let mut bytes = 0;
     for part in parts {
@@ -205,7 +210,16 @@ pub async fn send(
                 progress();
                 bytes = 0;
             },
-            AnswerPart::Bytes(bytes) => AnswerPart::Bytes(bytes),
+            AnswerPart::Bytes(mut rest) => {
+                // Pieces show a slow reader's progress, and keep TLS's copy small.
+                while piece.is_limited() && piece.bytes < rest.len() {
+                    gathered.push(AnswerPart::Bytes(rest.split_to(piece.bytes)));
+                    send_gathered(transport, std::mem::take(&mut gathered), false).await?;
+                    progress();
+                    bytes = 0;
+                }
+                AnswerPart::Bytes(rest)
+            }
         };
         bytes += part.length();
         gathered.push(part);
@@ -218,6 +232,20 @@ pub async fn send(
     send_gathered(transport, gathered, false).await?;
     progress();
     Ok(())
+}
+
+/// The memory of an answer that no share of its connection or of its pieces covers.
+fn unread_bytes(transport: &Transport, parts: &AnswerParts, piece: &Piece<'_>) -> usize {
+    let in_memory = parts.iter().filter(|part| matches!(part, AnswerPart::Bytes(_)));
+    let in_memory = in_memory.map(AnswerPart::length).sum();
+    if SMALL_BYTES_MAX < in_memory {
+        in_memory
+    } else if transport.is_encrypted() && piece.is_smallest() {
+        // The session takes all of a TLS connection's own share.
+        STALLED_TLS_ANSWER_BYTES
+    } else {
+        0
+    }
 }
 
 /// `false` when what is left of the slice can't be spliced now, and has to be copied.

@@ -199,10 +199,10 @@ impl Charge<'_> {
 }
 
 /// Counts a waiting frame until it is dropped.
-struct Waiting<'a>(&'a Cell<u64>);
+pub(super) struct Waiting<'a>(&'a Cell<u64>);
 
 impl Waiting<'_> {
-    fn begin(count: &Cell<u64>) -> Waiting<'_> {
+    pub fn begin(count: &Cell<u64>) -> Waiting<'_> {
         count.update(|it| it + 1);
         Waiting(count)
     }

@@ -1,10 +1,10 @@
-//! How a stop closes a connection without destroying its last answers.
+//! How the server closes a connection without destroying its last answers.
 //!
 //! The kernel resets a socket that is closed with unread input, or that gets input afterwards. That
 //! drops what was not delivered, and a client whose write fails does not read what was. A producer
-//! would then send stored batches again. So a stop takes no further request, discards all input,
-//! sends the answers that are due, closes its own half, and waits for the client to close the
-//! other: the "lingering close" of HTTP servers.
+//! would then send stored batches again. So whatever the reason for closing is, the server takes no
+//! further request, discards all input, sends the answers that are due, closes its own half, and
+//! waits for the client to close the other: the "lingering close" of HTTP servers.
 //!
 //! Many idle clients never look at their sockets. A connection that shows no sign of an unread
 //! answer is therefore closed after a short silence.
@@ -12,6 +12,7 @@
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
+use crate::net::signal::Signal;
 use crate::net::transport::Transport;
 use crate::shard::runtime::Socket;
 
@@ -22,7 +23,15 @@ const SILENCE: Duration = Duration::from_millis(200);
 /// reads. It is as long as a stop waits at all, since a producer may pause for seconds.
 const SILENCE_OF_PIPELINING: Duration = Duration::from_secs(5);
 
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+/// The longest wait for a producer's end. It may be in the middle of a large request.
+const LINGER_OF_PRODUCER_MAX: Duration = Duration::from_secs(30);
+
+/// The longest wait for another client's end. It can repeat its requests without harm.
+const LINGER_MAX: Duration = Duration::from_secs(1);
+
+/// The pause between two looks at the socket doubles from the first to the second.
+const LOOK_AFTER_MIN: Duration = Duration::from_millis(10);
+const LOOK_AFTER_MAX: Duration = Duration::from_millis(80);
 
 /// Every connection has such a buffer, also in a server with little memory.
 const DISCARD_BYTES: usize = 4 << 10;
@@ -30,14 +39,32 @@ const DISCARD_BYTES: usize = 4 << 10;
 /// The facts that decide when one connection may be closed.
 #[derive(Default)]
 pub(super) struct Closing {
+    /// Whether the connection takes no further request.
+    has_begun: Cell<bool>,
+    has_produced: Cell<bool>,
     /// Whether a request has ever come while another was unanswered.
     has_pipelined: Cell<bool>,
-    /// Whether the client was sending at the stop or after it. Only its end closes the connection.
+    /// Whether the client was sending when the closing began, or later. Silence ends no wait then.
     is_sending: Cell<bool>,
     has_peer_ended: Cell<bool>,
+    peer_ended: Signal,
 }
 
 impl Closing {
+    /// Begins the closing; `false` if it has begun before.
+    pub fn begin(&self) -> bool {
+        !self.has_begun.replace(true)
+    }
+
+    pub fn has_begun(&self) -> bool {
+        self.has_begun.get()
+    }
+
+    /// Notes a request that the client must not repeat.
+    pub fn note_producing(&self) {
+        self.has_produced.set(true);
+    }
+
     /// Notes that a request has come while another was unanswered.
     pub fn note_pipelining(&self) {
         self.has_pipelined.set(true);
@@ -54,6 +81,7 @@ impl Closing {
             buffer = filled;
         }
         self.has_peer_ended.set(true);
+        self.peer_ended.raise();
     }
 
     /// Closes the sending half after the last answer, and returns when the socket may be closed.
@@ -62,9 +90,13 @@ impl Closing {
         let silence = if self.has_pipelined.get() { SILENCE_OF_PIPELINING } else { SILENCE };
         // The FIN counts as one byte, which a host that is gone never acknowledges.
         let is_delivered = || transport.socket.undelivered_bytes() <= 1;
-        loop {
+        let longest = if self.has_produced.get() { LINGER_OF_PRODUCER_MAX } else { LINGER_MAX };
+        let end = Instant::now() + longest;
+        let mut pause = LOOK_AFTER_MIN;
+        while Instant::now() < end {
             // First, so that input which is already there has been seen.
-            tokio::time::sleep(LOOK_EVERY).await;
+            let _ = tokio::time::timeout(pause, self.peer_ended.raised()).await;
+            pause = (2 * pause).min(LOOK_AFTER_MAX);
             let is_idle = !self.is_sending.get() && silence <= last_progress.elapsed();
             if self.has_peer_ended.get() || (is_idle && is_delivered()) {
                 return;

@@ -4,7 +4,7 @@
 //! their answers are sent in the order of the requests. Every other request is a barrier: it is
 //! handed on when all answers before it have left, and the next one when its own has, as Kafka's
 //! muted channels do. Between two frames, when nothing is in flight, it may move to another shard.
-//! [`super::closing`] describes its end at a stop.
+//! [`super::closing`] describes how the server ends it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -65,7 +65,7 @@ pub(crate) struct Connection {
     departed: Signal,
     /// No further request will come.
     ended: Cell<bool>,
-    /// An answer could not be sent, or the service gave the connection up.
+    /// No further answer can be sent.
     broken: Cell<bool>,
     /// It goes on on another shard.
     pub(super) has_moved: Cell<bool>,
@@ -73,6 +73,10 @@ pub(crate) struct Connection {
     in_frame: Cell<bool>,
     /// Whether the answer to a pipelined request is being sent.
     pub is_acknowledging: Cell<bool>,
+    /// Whether the answer to a pipelined request is being waited for.
+    is_storing: Cell<bool>,
+    /// Whether any answer is being sent.
+    is_sending: Cell<bool>,
     /// Whether the service has a request whose reply is not in the queue yet.
     is_calling: Cell<bool>,
     /// Told when the task that receives is to end wherever it waits.
@@ -110,14 +114,21 @@ impl Connection {
             last_progress: Cell::new(Instant::now()),
             in_frame: Cell::new(false),
             is_acknowledging: Cell::new(false),
+            is_storing: Cell::new(false),
+            is_sending: Cell::new(false),
             is_calling: Cell::new(false),
             interrupted: Signal::default(),
             closing: Closing::default(),
         }
     }
 
-    /// Takes no further request, because the server stops. What has come of one is discarded.
+    /// Takes no further request, and ends the connection after the answers that are due. What has
+    /// come of a request is discarded.
     pub fn stop_reading(self: &Rc<Self>) {
+        if !self.closing.begin() {
+            return;
+        }
+        self.in_frame.set(false);
         // A request that may have taken effect has to be answered; its task ends by itself then.
         if !self.is_calling.get() {
             self.interrupted.raise();
@@ -128,9 +139,24 @@ impl Connection {
         });
     }
 
-    /// Ends the connection: whatever waits on its socket completes.
-    pub fn shut_down(&self) {
-        self.transport.shut_down();
+    /// The connection has come from another shard, where it may have produced.
+    pub fn note_moved_here(&self) {
+        self.closing.note_producing();
+    }
+
+    /// Whether the connection takes no further request.
+    pub fn is_closing(&self) -> bool {
+        self.closing.has_begun() || self.broken.get()
+    }
+
+    /// Whether the service is at work on a pipelined request.
+    pub fn is_storing(&self) -> bool {
+        self.is_storing.get() || self.is_calling.get()
+    }
+
+    /// Whether an answer is on its way into the socket.
+    pub fn is_sending(&self) -> bool {
+        self.is_sending.get()
     }
 
     /// Gives the socket's buffers this size.
@@ -181,11 +207,15 @@ impl Connection {
         joined
     }
 
-    fn give_up(&self) {
+    /// Ends the connection without the due answers: whatever waits on its socket completes.
+    pub fn give_up(&self) {
         self.broken.set(true);
         self.transport.shut_down();
         self.arrived.raise();
         self.departed.raise();
+        if !self.is_calling.get() {
+            self.interrupted.raise();
+        }
     }
 
     fn push(&self, reply: Reply, held: Held) {
@@ -246,14 +276,18 @@ async fn requests<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>,
         () = connection.interrupted.raised() => {}
         () = receive(&server, &connection, head) => {}
     }
+    connection.transport.end_receiving();
     connection.ended.set(true);
     connection.arrived.raise();
 }
 
-async fn receive<S: Service>(server: &Server<S>, connection: &Connection, head: Vec<u8>) {
+async fn receive<S: Service>(server: &Server<S>, connection: &Rc<Connection>, head: Vec<u8>) {
     let limit = server.options.frame_bytes_max;
     let mut reader = FrameReader::new(&connection.transport, head, &server.read_buffers, limit);
-    while connection.info.admission() != Admission::Refused && !server.is_stopping() {
+    while !connection.is_closing() {
+        if connection.info.admission() == Admission::Refused {
+            return connection.stop_reading();
+        }
         connection.info.unmuted().await;
         // No limit counts the bytes that a connection takes along, which matters with little
         // memory.
@@ -268,8 +302,7 @@ async fn receive<S: Service>(server: &Server<S>, connection: &Connection, head: 
             Err(error) => {
                 server.reject(connection.info.peer, &error);
                 server.engine.core().stats.connections_refused.add(1);
-                connection.give_up();
-                break;
+                return connection.stop_reading();
             }
         };
         connection.in_frame.set(false);
@@ -306,7 +339,7 @@ async fn next_frame<S: Service>(
 /// Hands one frame to the service; `false` when the connection broke.
 async fn take<S: Service>(
     server: &Server<S>,
-    connection: &Connection,
+    connection: &Rc<Connection>,
     frame: BytesMut,
     mut held: Held,
 ) -> bool {
@@ -316,6 +349,7 @@ async fn take<S: Service>(
         && !matches!(connection.info.admission(), Admission::Pending(_));
     if pipelined {
         held.join_backlog();
+        connection.closing.note_producing();
     }
     if connection.is_working() {
         connection.closing.note_pipelining();
@@ -333,7 +367,12 @@ async fn take<S: Service>(
     if pipelined {
         stats.parse.record(took);
     }
-    connection.push(reply.unblocked().await, held);
+    let reply = reply.unblocked().await;
+    // The requests after this one could not be answered, so they must have no effect.
+    if matches!(reply, Reply::Ready(Answer::Close(_))) {
+        connection.stop_reading();
+    }
+    connection.push(reply, held);
     connection.is_calling.set(false);
     if LONG_CALL < took {
         server.engine.core().enter_and_reap();
@@ -353,7 +392,12 @@ async fn answers<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>) 
         };
         let Pending { reply, held } = pending;
         let mut joined = Joined::new();
+        if !held.is_backlog() {
+            connection.transport.memory.room_for_response().await;
+        }
+        connection.is_storing.set(held.is_backlog());
         let answer = reply.answer().await;
+        connection.is_storing.set(false);
         connection.is_acknowledging.set(held.is_backlog());
         let (sent, rest) = match answer {
             Answer::Parts(mut parts) => {
@@ -367,12 +411,17 @@ async fn answers<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>) 
             Answer::Close(reason) => {
                 server.service.rejected(connection.info.peer, &reason);
                 server.engine.core().stats.connections_refused.add(1);
-                (false, None)
+                // Later requests may have taken effect already, and are still answered.
+                connection.stop_reading();
+                (true, None)
             }
         };
         connection.is_acknowledging.set(false);
-        if !sent {
-            connection.give_up();
+        match sent {
+            true => {}
+            false if held.is_backlog() => connection.give_up(),
+            // A file may have failed. No answer follows this one, but earlier ones may be unread.
+            false => connection.stop_reading(),
         }
         match rest {
             Some(rest) => connection.release_after(rest, held),
@@ -388,13 +437,14 @@ async fn answers<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>) 
         return;
     }
     // A socket pair is never reset.
-    if server.is_stopping() && !connection.broken.get() && !connection.info.policy().is_in_process {
+    let may_be_reset = connection.closing.has_begun() && !connection.info.policy().is_in_process;
+    if may_be_reset && !connection.broken.get() {
         connection.closing.linger(&connection.transport, connection.last_progress()).await;
     }
     server.forget(&connection);
     server.engine.core().stats.connections_closed.add(1);
     connection.permit.take();
-    connection.shut_down();
+    connection.transport.shut_down();
     let queue = std::mem::take(&mut *connection.queue.borrow_mut());
     unheard(queue).await;
     let token = connection.info.token().take();
@@ -422,11 +472,13 @@ async fn send<S: Service>(
     let due = Instant::now();
     connection.last_progress.set(due);
     let progress = || connection.last_progress.set(Instant::now());
+    connection.is_sending.set(true);
     // The general future is large, and would otherwise be part of every connection's task.
     let sent = match answer::take_small(&mut parts) {
         Some(bytes) => connection.transport.send(bytes).await.map_err(Into::into),
         None => Box::pin(answer::send(&connection.transport, parts, progress)).await,
     };
+    connection.is_sending.set(false);
     match sent {
         Ok(()) => {
             progress();

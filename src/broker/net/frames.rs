@@ -8,7 +8,7 @@ use std::io;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::net::budget::{Budget, Held};
+use crate::net::budget::{Budget, Charge, Held};
 use crate::net::read_ahead::{FIRST_READ_BYTES, LargeBuffers, ReadAhead};
 use crate::net::transport::Transport;
 use crate::security::tls::HANDSHAKE_RECORD;
@@ -112,28 +112,12 @@ impl<'a> FrameReader<'a> {
         progress: impl Fn(bool),
     ) -> Result<(BytesMut, Held), FrameError> {
         let mut charge = budget.open(length);
-        if budget.reserves() {
-            // A frame that is only announced reserves nothing.
-            self.fill_head(FIRST_READ_BYTES.min(LENGTH_BYTES + length), &progress).await?;
-            let is_pipelined =
-                is_pipelined(&self.head.bytes()[LENGTH_BYTES..][..length.min(KIND_BYTES)]);
-            // A connection has many pipelined requests in memory, but only one of the others.
-            if charge.must_wait() && (is_pipelined || FIRST_READ_BYTES < length) {
-                progress(false);
-                charge.wait(is_pipelined).await;
-            }
-            charge.reserve(length);
-        } else if charge.must_wait() {
-            self.fill_head(LENGTH_BYTES + length.min(KIND_BYTES), &progress).await?;
-            // A frame that was read ahead as a whole would not meet the wait below.
-            if FIRST_READ_BYTES < length {
-                progress(false);
-                charge.wait(is_pipelined(&self.head.bytes()[LENGTH_BYTES..])).await;
-            }
-        }
+        self.admit(length, budget, &mut charge, &is_pipelined, &progress).await?;
         let mut frame = Vec::new();
         // A large frame's last read brings the next one's length along, which saves a read each.
-        let room = if FIRST_READ_BYTES < length { length + LENGTH_BYTES } else { length };
+        // TLS would decrypt a whole record for it.
+        let reads_on = FIRST_READ_BYTES < length && !self.transport.is_encrypted();
+        let room = if reads_on { length + LENGTH_BYTES } else { length };
         frame.try_reserve_exact(room).map_err(|_| FrameError::NoMemory(u64_of(length)))?;
         let present = length.min(self.head.bytes().len() - LENGTH_BYTES);
         frame.extend_from_slice(&self.head.bytes()[LENGTH_BYTES..LENGTH_BYTES + present]);
@@ -161,6 +145,7 @@ impl<'a> FrameReader<'a> {
         if length < frame.len() {
             self.head.own().extend_from_slice(&frame[length..]);
         }
+        self.transport.end_frame();
         // TLS reads ahead by itself.
         self.expects_many = length <= SMALL_BYTES_MAX
             && is_pipelined(&frame[..length])
@@ -170,6 +155,41 @@ impl<'a> FrameReader<'a> {
         let mut frame = BytesMut::from(Bytes::from(frame));
         frame.truncate(length);
         Ok((frame, charge.finish()))
+    }
+
+    /// Waits until the frame may take memory.
+    async fn admit(
+        &mut self,
+        length: usize,
+        budget: &Budget,
+        charge: &mut Charge<'_>,
+        is_pipelined: &impl Fn(&[u8]) -> bool,
+        progress: &impl Fn(bool),
+    ) -> Result<(), FrameError> {
+        if budget.reserves() {
+            // A frame that is only announced reserves nothing.
+            self.fill_head(FIRST_READ_BYTES.min(LENGTH_BYTES + length), progress).await?;
+            let is_pipelined =
+                is_pipelined(&self.head.bytes()[LENGTH_BYTES..][..length.min(KIND_BYTES)]);
+            if self.transport.is_encrypted() {
+                progress(false);
+                self.transport.begin_frame(length).await;
+            }
+            // A connection has many pipelined requests in memory, but only one of the others.
+            if charge.must_wait() && (is_pipelined || FIRST_READ_BYTES < length) {
+                progress(false);
+                charge.wait(is_pipelined).await;
+            }
+            charge.reserve(length);
+        } else if charge.must_wait() {
+            self.fill_head(LENGTH_BYTES + length.min(KIND_BYTES), progress).await?;
+            // A frame that was read ahead as a whole would not meet the wait below.
+            if FIRST_READ_BYTES < length {
+                progress(false);
+                charge.wait(is_pipelined(&self.head.bytes()[LENGTH_BYTES..])).await;
+            }
+        }
+        Ok(())
     }
 
     /// Receives until so many bytes are there; `false` when the peer is done and none is.

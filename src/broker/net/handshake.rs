@@ -9,7 +9,7 @@ use crate::logger;
 use crate::net::LOGGER;
 use crate::net::accept::{Arrival, Dispatcher};
 use crate::net::listener_policy::PeerState;
-use crate::net::transport::TlsSession;
+use crate::net::tls_session::TlsSession;
 use crate::security::quoted;
 use crate::tasks;
 
@@ -50,7 +50,8 @@ async fn shake(arrival: Arrival) -> io::Result<Option<Arrival>> {
     arrival.stream.set_nonblocking(true)?;
     arrival.stream.set_nodelay(true)?;
     let stream = tokio::net::TcpStream::from_std(arrival.stream)?;
-    let Some(stream) = tls.accept(stream).await.map_err(io::Error::other)? else { return Ok(None) };
+    let accepted = tls.accept_within(stream, policy.large_handshakes.as_ref()).await;
+    let Some(stream) = accepted.map_err(io::Error::other)? else { return Ok(None) };
     let ((stream, session), mut peer_state) = (stream.into_inner(), PeerState::new(policy.clone()));
     // With SASL the user counts, never the certificate.
     if policy.login_bytes_max.is_none() {

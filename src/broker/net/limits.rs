@@ -12,6 +12,9 @@ const BURST: Duration = Duration::from_secs(1);
 /// How soon a listener that is held asks again.
 const HELD_PAUSE: Duration = Duration::from_millis(5);
 
+/// The inter-broker listener has one in so many of the descriptors for connections.
+const INTER_BROKER_FRACTION: u32 = 4;
+
 /// Those who are counted together.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Scope {
@@ -35,6 +38,22 @@ pub struct LimitRules {
     /// The listener of other brokers. It is counted apart, so that clients of the other listeners
     /// can't keep followers out.
     pub inter_broker: Option<usize>,
+    /// The number of connections that the process has descriptors for. It caps `max.connections`.
+    pub descriptors: Option<u32>,
+}
+
+impl LimitRules {
+    /// The part of the descriptors that a scope may take, if that is below its own limit.
+    fn descriptor_cap(&self, scope: Scope) -> Option<u32> {
+        let all = self.descriptors?;
+        let of_brokers = if self.inter_broker.is_some() { all / INTER_BROKER_FRACTION } else { 0 };
+        let cap = match scope {
+            Scope::Broker => all - of_brokers,
+            Scope::InterBroker => of_brokers,
+            Scope::Listener(_) | Scope::Address(_) => return None,
+        };
+        rule(&self.open_max, scope).is_none_or(|own| cap < own).then_some(cap)
+    }
 }
 
 /// The rules and the counts; cheap to clone. Locked only when a connection begins or ends.
@@ -61,6 +80,10 @@ pub(super) struct Permit {
 pub(super) enum Excess {
     #[error("{0} is reached ({1})")]
     Count(&'static str, u32),
+    #[error(
+        "the limit on open files allows only {0} connections; raise LimitNOFILE= or ulimit -Hn"
+    )]
+    Descriptors(u32),
     /// The next one may come after so long.
     #[error("its address is beyond the quota connection_creation_rate")]
     Rate(Duration),
@@ -84,9 +107,12 @@ impl ConnectionLimits {
 
     /// Each scope that has a limit: its open connections, and the limit.
     pub fn usage(&self) -> Vec<(Scope, u32, u32)> {
-        let Ledger { rules: LimitRules { open_max, .. }, open, .. } = &*self.ledger();
+        let Ledger { rules, open, .. } = &*self.ledger();
+        let open_max = &rules.open_max;
         let idle = open_max.keys().filter(|scope| !open.contains_key(scope)).map(|it| (it, &0));
-        let limited = |(&scope, &open): (&Scope, &u32)| Some((scope, open, rule(open_max, scope)?));
+        let limited = |(&scope, &open): (&Scope, &u32)| {
+            Some((scope, open, rules.descriptor_cap(scope).or(rule(open_max, scope))?))
+        };
         open.iter().chain(idle).filter_map(limited).collect()
     }
 
@@ -110,6 +136,9 @@ impl ConnectionLimits {
         let names = ["max.connections", "the listener's max.connections", "max.connections.per.ip"];
         for (scope, name) in scopes.into_iter().zip(names) {
             let open = ledger.open.get(&scope).copied().unwrap_or(0);
+            if let Some(most) = ledger.rules.descriptor_cap(scope).filter(|most| *most <= open) {
+                return Err(Excess::Descriptors(most));
+            }
             if let Some(most) = rule(&ledger.rules.open_max, scope).filter(|most| *most <= open) {
                 return Err(Excess::Count(name, most));
             }
@@ -196,10 +225,26 @@ mod tests {
     }
 
     #[test]
+    fn clients_do_not_use_up_the_descriptors_of_other_brokers() {
+        let limits = ConnectionLimits::default();
+        let rules = LimitRules::default();
+        limits.enforce(LimitRules { inter_broker: Some(1), descriptors: Some(4), ..rules });
+        let admit = |listener| limits.admit(listener, IpAddr::from([127, 0, 0, 1]), Instant::now());
+        let _open = [0, 0, 2, 1].map(|listener| admit(listener).expect("it has a descriptor"));
+        assert_eq!(admit(0).err(), Some(Excess::Descriptors(3)));
+        assert_eq!(admit(1).err(), Some(Excess::Descriptors(1)));
+    }
+
+    #[test]
     fn clients_do_not_use_up_the_limits_of_other_brokers() {
         let (limits, now) = (ConnectionLimits::default(), Instant::now());
         let one = || HashMap::from([(Scope::Broker, 1)]);
-        limits.enforce(LimitRules { open_max: one(), rates: one(), inter_broker: Some(1) });
+        limits.enforce(LimitRules {
+            open_max: one(),
+            rates: one(),
+            inter_broker: Some(1),
+            descriptors: None,
+        });
         let admit = |listener| limits.admit(listener, IpAddr::from([127, 0, 0, 1]), now);
         let _client = admit(0).expect("it is the first");
         assert_eq!([0, 1].map(|it| limits.pause(it, now)), [BURST, Duration::ZERO]);

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use tokio::sync::Semaphore;
+
 use crate::security::principal::ANONYMOUS;
 use crate::security::tls::ServerTls;
 use crate::units::ByteCount;
@@ -24,6 +26,8 @@ pub struct ListenerPolicy {
     pub timeout: Duration,
     /// `connection.failed.authentication.delay.ms`.
     pub refusal_delay: Duration,
+    /// The permits for TLS handshakes in which the client sends much; `None`: any number.
+    pub large_handshakes: Option<Semaphore>,
     /// TLS handshakes that failed or took too long.
     pub failed_handshakes: Counter,
     /// Connections that were closed because their session was over.

@@ -3,10 +3,16 @@
 //!
 //! A consumer that does not read holds all of these for as long as it likes. So nobody waits for
 //! this memory: when it is short, responses are copied instead of spliced, and in smaller pieces.
+//!
+//! A response that is built in memory, as for Metadata, cannot shrink. While too many bytes of such
+//! responses are unread, no further one is built, and clients that do not read theirs are closed.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::os::fd::AsFd;
 use std::rc::Rc;
+use std::task::{Poll, Waker};
 
 use rustix::net::sockopt::{set_socket_recv_buffer_size, set_socket_send_buffer_size};
 
@@ -54,6 +60,11 @@ pub(super) struct ResponseMemory {
     shares: NetworkMemory,
     gathered: Cell<u64>,
     spliced: Cell<u64>,
+    /// The bytes of responses that were built in memory, and have not left.
+    unread: Cell<u64>,
+    /// The connections that wait for fewer unread bytes, in the order of their arrival.
+    waiting: RefCell<BTreeMap<u64, Waker>>,
+    arrivals: Cell<u64>,
 }
 
 /// One connection's use of [`ResponseMemory`].
@@ -61,7 +72,11 @@ pub(super) struct ResponseAccount {
     /// `None` without a memory budget.
     shard: Option<Rc<ResponseMemory>>,
     spliced: Cell<u64>,
+    unread: Cell<u64>,
 }
+
+/// Counts a response as unread until it is dropped.
+pub(super) struct Unread<'a>(&'a ResponseAccount);
 
 /// The permission to gather so many bytes of a response at a time.
 pub(super) struct Piece<'a> {
@@ -71,13 +86,57 @@ pub(super) struct Piece<'a> {
 
 impl ResponseMemory {
     pub fn new(shares: NetworkMemory) -> Rc<ResponseMemory> {
-        Rc::new(ResponseMemory { shares, gathered: Cell::new(0), spliced: Cell::new(0) })
+        Rc::new(ResponseMemory {
+            shares,
+            gathered: Cell::new(0),
+            spliced: Cell::new(0),
+            unread: Cell::new(0),
+            waiting: RefCell::default(),
+            arrivals: Cell::new(0),
+        })
+    }
+
+    /// How many responses wait to be built.
+    pub fn waiting(&self) -> u64 {
+        u64_of(self.waiting.borrow().len())
+    }
+
+    fn has_room(&self) -> bool {
+        self.unread.get() < self.shares.responses.0
     }
 }
 
 impl ResponseAccount {
     pub fn new(shard: Option<Rc<ResponseMemory>>) -> ResponseAccount {
-        ResponseAccount { shard, spliced: Cell::new(0) }
+        ResponseAccount { shard, spliced: Cell::new(0), unread: Cell::new(0) }
+    }
+
+    /// Waits until a response may be built.
+    pub async fn room_for_response(&self) {
+        let Some(shard) = &self.shard else { return };
+        let arrival = shard.arrivals.replace(shard.arrivals.get() + 1);
+        poll_fn(|context| {
+            if shard.has_room() {
+                return Poll::Ready(());
+            }
+            shard.waiting.borrow_mut().insert(arrival, context.waker().clone());
+            Poll::Pending
+        })
+        .await;
+    }
+
+    /// Counts so many bytes of the response that is being sent.
+    pub fn hold_unread(&self, bytes: usize) -> Unread<'_> {
+        if let Some(shard) = &self.shard {
+            self.unread.set(u64_of(bytes));
+            shard.unread.update(|unread| unread + u64_of(bytes));
+        }
+        Unread(self)
+    }
+
+    /// Whether other responses wait for the memory of this connection's.
+    pub fn keeps_others_waiting(&self) -> bool {
+        0 < self.unread.get() && self.shard.as_ref().is_some_and(|shard| 0 < shard.waiting())
     }
 
     /// The piece for the next response.
@@ -112,9 +171,32 @@ impl ResponseAccount {
     }
 }
 
+impl Piece<'_> {
+    /// Whether a memory budget counts it.
+    pub fn is_limited(&self) -> bool {
+        self.charged_to.is_some()
+    }
+
+    /// Whether the share is so nearly spent that pieces cannot shrink any further.
+    pub fn is_smallest(&self) -> bool {
+        u64_of(self.bytes) == PIECE_BYTES_MIN
+    }
+}
+
 impl Drop for ResponseAccount {
     fn drop(&mut self) {
         self.release_spliced();
+    }
+}
+
+impl Drop for Unread<'_> {
+    fn drop(&mut self) {
+        let Some(shard) = &self.0.shard else { return };
+        shard.unread.update(|unread| unread - self.0.unread.take());
+        if shard.has_room() {
+            // The newest goes first, so that a crowd that never reads delays a request only once.
+            shard.waiting.take().into_values().rev().for_each(Waker::wake);
+        }
     }
 }
 

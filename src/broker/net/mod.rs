@@ -9,6 +9,8 @@ mod limits;
 
 mod memory;
 
+mod tls_memory;
+mod tls_session;
 mod transport;
 mod wakeup_coalescing;
 

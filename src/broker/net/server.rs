@@ -23,6 +23,7 @@ use crate::net::info::ConnectionInfo;
 use crate::net::listener_policy::Admission;
 use crate::net::memory::{NetworkMemory, ResponseAccount, ResponseMemory, SocketBuffers};
 use crate::net::read_ahead::LargeBuffers;
+use crate::net::tls_memory::TlsMemory;
 use crate::net::transport::Transport;
 use crate::shard::Engine;
 use crate::shard::runtime::{self, Socket};
@@ -90,7 +91,11 @@ impl Default for NetworkOptions {
 /// so that it can't keep the others waiting. So is one that takes no answers to its backlog.
 const STALLED_FRAME: Duration = Duration::from_secs(10);
 
-/// How long answers that are due may still leave after the order to stop.
+/// While responses wait for memory, a client that takes nothing of a large one for this long is
+/// closed.
+const UNREAD_RESPONSE: Duration = Duration::from_secs(1);
+
+/// How long a stop waits for clients to take the answers that are ready.
 pub const STOP_GRACE: Duration = Duration::from_secs(5);
 
 /// How often a stop looks whether all connections have ended.
@@ -112,6 +117,7 @@ pub(crate) struct Server<S> {
     pub login_budget: Budget,
     pub read_buffers: LargeBuffers,
     response_memory: Option<Rc<ResponseMemory>>,
+    tls_memory: Option<Rc<TlsMemory>>,
     /// The size that all connections' sockets have; `None` while the kernel chooses it.
     socket_buffers: Cell<Option<SocketBuffers>>,
     connections: RefCell<HashMap<u64, Rc<Connection>>>,
@@ -145,14 +151,27 @@ impl<S: Service> Serving<S> {
     /// Takes no further request, answers those that were taken, and closes all connections. What is
     /// left after `grace` is cut off.
     pub async fn stop(self, grace: Duration) {
-        let (Serving(server), deadline) = (self, Instant::now() + grace);
+        self.stop_after_storing(grace, Duration::ZERO).await;
+    }
+
+    /// As [`Serving::stop`], but `grace` begins when the service has done all pipelined requests,
+    /// or after `storing_max`.
+    pub async fn stop_after_storing(self, grace: Duration, storing_max: Duration) {
+        let Serving(server) = self;
+        let began = Instant::now();
+        let mut deadline = began + grace;
         server.stopping.set(true);
         server.all().iter().for_each(Connection::stop_reading);
         while !server.connections.borrow().is_empty() && Instant::now() < deadline {
+            let is_storing = server.connections.borrow().values().any(|open| open.is_storing());
+            let extends = is_storing && began.elapsed() < storing_max;
             tokio::time::sleep(STOP_LOOK_EVERY).await;
+            if extends {
+                deadline = Instant::now() + grace;
+            }
         }
         let left = server.all();
-        left.iter().for_each(|it| it.shut_down());
+        left.iter().for_each(|connection| connection.give_up());
         let mut unanswered = left.iter().filter(|it| it.is_working() && !grace.is_zero());
         if let Some(first) = unanswered.next() {
             let (peer, others, seconds) = (first.info.peer, unanswered.count(), grace.as_secs());
@@ -198,6 +217,7 @@ impl<S: Service> Server<S> {
             login_budget: budget(LOGIN_FRAMES_BYTES_MAX.min(login_share)),
             read_buffers: LargeBuffers::default(),
             response_memory: options.memory.map(ResponseMemory::new),
+            tls_memory: options.memory.map(|shares| Rc::new(TlsMemory::new(shares.responses))),
             socket_buffers: Cell::new(None),
             connections: RefCell::default(),
             socket_guards: RefCell::default(),
@@ -220,11 +240,14 @@ impl<S: Service> Server<S> {
         let guard = self.dispatcher.sockets(self.shard).insert(socket.descriptor().clone());
         self.socket_guards.borrow_mut().insert(id, guard);
         let info = ConnectionInfo::new(peer, id, Rc::downgrade(socket.descriptor()), peer_state);
-        let transport =
-            Transport::new(socket, tls, ResponseAccount::new(self.response_memory.clone()));
+        let account = ResponseAccount::new(self.response_memory.clone());
+        let transport = Transport::new(socket, tls, account, self.tls_memory.clone());
         let connection = Rc::new(Connection::new(info, transport, permit));
         match service_state {
-            Some(service_state) => self.service.unpack(&connection.info, service_state),
+            Some(service_state) => {
+                connection.note_moved_here();
+                self.service.unpack(&connection.info, service_state);
+            }
             None => self.engine.core().stats.connections_opened.add(1),
         }
         self.connections.borrow_mut().insert(id, connection.clone());
@@ -255,7 +278,10 @@ impl<S: Service> Server<S> {
 
     /// Samples the requests that wait for memory; it is called once a second.
     fn count_waiting(&self) {
-        let waiting = self.budget.waiting() + self.login_budget.waiting();
+        let waiting = self.budget.waiting()
+            + self.login_budget.waiting()
+            + self.tls_memory.as_ref().map_or(0, |memory| memory.waiting())
+            + self.response_memory.as_ref().map_or(0, |memory| memory.waiting());
         self.engine.core().stats.memory_waiting_requests.set(waiting);
         self.engine.core().stats.memory_wait_seconds.add(u64::from(0 < waiting));
     }
@@ -274,29 +300,52 @@ impl<S: Service> Server<S> {
 
 /// Closes connections that nothing moves on.
 async fn sweep<S: Service>(server: Rc<Server<S>>) {
-    let idle = Duration::from_millis(server.options.idle_ms);
     while !server.is_stopping() {
         tokio::time::sleep(LOOK_EVERY).await;
         let refused = server.dispatcher.refused.swap(0, Ordering::Relaxed);
         server.engine.core().stats.connections_refused.add(refused);
         server.count_waiting();
-        let spent = server.options.frames_bytes_max <= server.budget.used();
         for connection in server.all() {
-            let still = connection.last_progress().elapsed();
-            let holds_up = (spent && connection.is_in_frame())
-                || (server.budget.is_backlogged() && connection.is_acknowledging.get());
-            let stalled = holds_up && STALLED_FRAME < still;
-            let peer = connection.info.peer;
-            let admission = connection.info.admission();
-            if matches!(admission, Admission::Pending(end) if end < Instant::now()) {
-                server.service.rejected(peer, "no login within uringlog.login.timeout.ms");
-                connection.shut_down();
-            } else if idle < still || stalled {
-                logger::info!(target: LOGGER, %peer, stalled, "connection closed: nothing moved");
-                connection.shut_down();
-            }
+            close_if_still(&server, &connection);
         }
     }
+}
+
+fn close_if_still<S: Service>(server: &Server<S>, connection: &Rc<Connection>) {
+    // A connection that is closing ends by itself, unless its client takes no answers.
+    if connection.is_closing() && !connection.is_sending() {
+        return;
+    }
+    let peer = connection.info.peer;
+    let still = connection.last_progress().elapsed();
+    let is_idle = Duration::from_millis(server.options.idle_ms) < still && !connection.is_storing();
+    let stalled = is_stalled(server, connection);
+    if matches!(connection.info.admission(), Admission::Pending(end) if end < Instant::now()) {
+        server.service.rejected(peer, "no login within uringlog.login.timeout.ms");
+    } else if UNREAD_RESPONSE < still && connection.transport.memory.keeps_others_waiting() {
+        server.service.rejected(peer, "it does not read a large response, and memory is short");
+    } else if is_idle || stalled {
+        logger::info!(target: LOGGER, %peer, stalled, "connection closed: nothing moved");
+    } else {
+        return;
+    }
+    // The last answer may never leave: the client does not read, or it is a long poll's.
+    if connection.is_sending() || (connection.is_working() && !connection.is_storing()) {
+        connection.give_up();
+    } else {
+        connection.stop_reading();
+    }
+}
+
+/// Whether the client holds memory that others wait for, and neither sends nor reads.
+fn is_stalled<S>(server: &Server<S>, connection: &Connection) -> bool {
+    let transport = &connection.transport;
+    let is_spent = server.options.frames_bytes_max <= server.budget.used();
+    let holds_up = (is_spent && connection.is_in_frame())
+        || (server.budget.is_backlogged() && connection.is_acknowledging.get())
+        || (connection.is_sending() && transport.holds_scarce_record());
+    (holds_up && STALLED_FRAME < connection.last_progress().elapsed())
+        || transport.silence_in_scarce_record().is_some_and(|silence| STALLED_FRAME < silence)
 }
 
 #[cfg(test)]

@@ -1,19 +1,18 @@
 //! A connection's bytes, as they are or through TLS. The handshake is over by now.
 
 use std::cell::{Cell, RefCell, RefMut};
-use std::io::{self, BufRead, Write};
+use std::io;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use rustix::net::SendFlags;
-use rustls::ServerConnection;
 
 use crate::net::memory::ResponseAccount;
+use crate::net::tls_memory::TlsMemory;
+use crate::net::tls_session::{Decrypted, SMALL_RECORD_BYTES_MAX, TlsSession};
 use crate::net::wakeup_coalescing::WakeupCoalescing;
 use crate::shard::runtime::Socket;
-
-/// What is received at a time: little for a connection that may be idle, more for one that streams.
-const RECEIVE_BYTES_MIN: usize = 1 << 10;
-const RECEIVE_BYTES_MAX: usize = 64 << 10;
 
 /// What is encrypted at a time, so that a large answer neither doubles nor holds the shard.
 const SEND_BYTES_MAX: usize = 256 << 10;
@@ -31,6 +30,10 @@ pub struct Transport {
     is_encrypted: bool,
     /// `None` in plain text, and after the connection has moved on.
     tls: RefCell<Option<Box<TlsSession>>>,
+    /// `None` without a memory budget.
+    tls_memory: Option<Rc<TlsMemory>>,
+    /// Since when a receive has been waiting while the session has the permit for records.
+    receiving_since: Cell<Option<Instant>>,
     /// How many more receives don't wait.
     receives_now: Cell<u32>,
     /// Whether the last receive has emptied the socket, so that another would find nothing.
@@ -39,20 +42,12 @@ pub struct Transport {
     received: Cell<usize>,
 }
 
-pub struct TlsSession {
-    connection: ServerConnection,
-    /// Records as they came; those before `fed` have been given to rustls.
-    received: Vec<u8>,
-    fed: usize,
-    /// Part of a record may be on the wire, and nothing else can follow it.
-    is_sending: bool,
-}
-
 impl Transport {
     pub(super) fn new(
         socket: Socket,
         tls: Option<Box<TlsSession>>,
         memory: ResponseAccount,
+        tls_memory: Option<Rc<TlsMemory>>,
     ) -> Transport {
         let (coalescing, is_encrypted) = (WakeupCoalescing::default(), tls.is_some());
         Transport {
@@ -61,6 +56,8 @@ impl Transport {
             memory,
             is_encrypted,
             tls: tls.into(),
+            tls_memory,
+            receiving_since: None.into(),
             receives_now: 0.into(),
             is_drained: false.into(),
             received: 0.into(),
@@ -83,6 +80,42 @@ impl Transport {
             return (self.receive_encrypted(&mut buffer).await, buffer);
         }
         self.receive_raw(buffer).await
+    }
+
+    /// Waits for TLS's memory for a frame of this length. It must come before the frame's share of
+    /// the budget, or frames that have one of the two would wait for each other.
+    pub async fn begin_frame(&self, length: usize) {
+        if self.is_encrypted && SMALL_RECORD_BYTES_MAX < length {
+            self.permit_records().await;
+        }
+    }
+
+    /// Lets another connection have TLS's memory.
+    pub fn end_frame(&self) {
+        if self.is_encrypted {
+            self.tls().release_records();
+        }
+    }
+
+    /// Frees TLS's memory, since nothing more is decrypted.
+    pub fn end_receiving(&self) {
+        self.receiving_since.set(None);
+        if let Some(tls) = self.tls.borrow_mut().as_mut() {
+            tls.end_receiving();
+        }
+    }
+
+    /// Whether it has the permit for TLS records while others wait for one.
+    pub fn holds_scarce_record(&self) -> bool {
+        self.tls_memory.as_ref().is_some_and(|memory| 0 < memory.waiting())
+            && self.tls.borrow().as_ref().is_some_and(|tls| tls.has_record_permit())
+    }
+
+    /// For how long the client has sent nothing, if it [holds](Transport::holds_scarce_record) a
+    /// permit and owes bytes.
+    pub fn silence_in_scarce_record(&self) -> Option<Duration> {
+        let since = self.receiving_since.get()?;
+        self.holds_scarce_record().then(|| since.elapsed())
     }
 
     /// Waits until bytes may have come, if the last receive has emptied the socket.
@@ -112,12 +145,13 @@ impl Transport {
     }
 
     /// As [`Socket::send`].
-    pub async fn send(&self, bytes: Bytes) -> io::Result<()> {
+    pub async fn send(&self, mut bytes: Bytes) -> io::Result<()> {
         if !self.is_encrypted {
             return self.socket.send(bytes).await;
         }
-        for piece in bytes.chunks(SEND_BYTES_MAX) {
-            let records = self.tls().encrypt(piece)?;
+        while !bytes.is_empty() {
+            // The last piece is freed before the wait for a slow reader.
+            let records = self.tls().encrypt(&bytes.split_to(bytes.len().min(SEND_BYTES_MAX)))?;
             self.socket.send(records.into()).await?;
             self.tls().is_sending = false;
         }
@@ -126,10 +160,7 @@ impl Transport {
 
     /// Ends the sending half, after TLS's closing word. The peer still gets all that was sent.
     pub async fn end_sending(&self) {
-        let closing_word = self.tls.borrow_mut().as_mut().and_then(|tls| {
-            tls.connection.send_close_notify();
-            tls.encrypt(&[]).ok()
-        });
+        let closing_word = self.tls.borrow_mut().as_mut().and_then(|tls| tls.close_notify().ok());
         // Either fails only if the peer is gone, which the receiving half sees as well.
         if let Some(records) = closing_word {
             let _ = self.socket.send(records.into()).await;
@@ -140,10 +171,9 @@ impl Transport {
     /// Ends the connection, with TLS's closing word if that can leave at once.
     pub fn shut_down(&self) {
         if let Some(tls) = self.tls.borrow_mut().as_mut().filter(|it| !it.is_sending) {
-            tls.connection.send_close_notify();
             let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
             // A peer that misses it sees the end of the stream all the same.
-            let _ = rustix::net::send(&self.socket, &tls.encrypt(&[]).unwrap_or_default(), flags);
+            let _ = rustix::net::send(&self.socket, &tls.close_notify().unwrap_or_default(), flags);
         }
         self.socket.shut_down();
     }
@@ -152,17 +182,34 @@ impl Transport {
         RefMut::map(self.tls.borrow_mut(), |it| it.as_mut().expect("it moves only when idle"))
     }
 
+    async fn permit_records(&self) {
+        if let Some(memory) = &self.tls_memory
+            && !self.tls().has_record_permit()
+        {
+            // The future is large, and would otherwise be part of every connection's task.
+            let permit = Box::pin(memory.record()).await;
+            self.tls().permit_records(permit);
+        }
+    }
+
     async fn receive_encrypted(&self, buffer: &mut Vec<u8>) -> io::Result<usize> {
         loop {
-            if let Some(count) = self.tls().decrypt(buffer)? {
-                return Ok(count);
+            let decrypted = self.tls().decrypt(buffer, self.tls_memory.is_some())?;
+            match decrypted {
+                Decrypted::Text(count) => return Ok(count),
+                Decrypted::NeedsPermit => self.permit_records().await,
+                Decrypted::NeedsBytes => {
+                    let wanted = buffer.capacity() - buffer.len();
+                    let room = self.tls().room(wanted, self.tls_memory.as_deref());
+                    self.receiving_since.set(self.tls().has_record_permit().then(Instant::now));
+                    let (count, records) = self.receive_raw(room).await;
+                    self.receiving_since.set(None);
+                    self.tls().receive(records);
+                    if count? == 0 {
+                        return Ok(0);
+                    }
+                }
             }
-            let room = self.tls().room(buffer.capacity() - buffer.len());
-            let (count, records) = self.receive_raw(room).await;
-            if count? == 0 {
-                return Ok(0);
-            }
-            self.tls().received = records;
         }
     }
 
@@ -177,59 +224,5 @@ impl Transport {
         }
         self.receives_now.set(RECEIVES_NOW_MAX);
         self.socket.receive(buffer).await
-    }
-}
-
-impl TlsSession {
-    pub fn new(mut connection: ServerConnection) -> Box<TlsSession> {
-        connection.set_buffer_limit(None);
-        Box::new(TlsSession { connection, received: Vec::new(), fed: 0, is_sending: false })
-    }
-
-    /// Fills the spare capacity as far as records have come; `None` when more are needed.
-    fn decrypt(&mut self, buffer: &mut Vec<u8>) -> io::Result<Option<usize>> {
-        let before = buffer.len();
-        while buffer.len() < buffer.capacity() {
-            let mut reader = self.connection.reader();
-            match reader.fill_buf() {
-                Ok([]) => break,
-                Ok(text) => {
-                    let count = text.len().min(buffer.capacity() - buffer.len());
-                    buffer.extend_from_slice(&text[..count]);
-                    reader.consume(count);
-                }
-                Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error),
-                Err(_) if self.fed == self.received.len() => {
-                    return Ok(Some(buffer.len() - before).filter(|count| *count != 0));
-                }
-                Err(_) => {
-                    self.fed += self.connection.read_tls(&mut &self.received[self.fed..])?;
-                    self.connection.process_new_packets().map_err(io::Error::other)?;
-                }
-            }
-        }
-        Ok(Some(buffer.len() - before))
-    }
-
-    /// An empty buffer for the next records. That the last one was filled says that more is there.
-    fn room(&mut self, wanted: usize) -> Vec<u8> {
-        let mut last = std::mem::take(&mut self.received);
-        let is_streaming =
-            RECEIVE_BYTES_MIN < wanted || (!last.is_empty() && last.len() == last.capacity());
-        let bytes = if is_streaming { RECEIVE_BYTES_MAX } else { RECEIVE_BYTES_MIN };
-        self.fed = 0;
-        last.clear();
-        if last.capacity() == bytes { last } else { Vec::with_capacity(bytes) }
-    }
-
-    fn encrypt(&mut self, text: &[u8]) -> io::Result<Vec<u8>> {
-        self.is_sending = true;
-        self.connection.writer().write_all(text)?;
-        // A record of 16 KiB adds less than 32 bytes.
-        let mut records = Vec::with_capacity(text.len() + text.len() / 512 + 32);
-        while self.connection.wants_write() {
-            self.connection.write_tls(&mut records)?;
-        }
-        Ok(records)
     }
 }

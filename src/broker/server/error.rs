@@ -98,6 +98,9 @@ pub enum StopError {
     /// It came during a recovery; nothing is wrong.
     #[error("{0} partitions have not been recovered yet")]
     Unrecovered(usize),
+    /// Batches that were not acknowledged have been dropped, and the partitions were left open.
+    #[error("the disk was too slow to close the partitions; the next start recovers them")]
+    SlowDisk,
     /// The node has left its cluster unasked. Its logs may be closed in order all the same.
     #[error(transparent)]
     Cluster(ClusterFault),

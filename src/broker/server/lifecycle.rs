@@ -142,8 +142,8 @@ impl Server {
         recorded.check_access(&options.config)?;
         recorded.keep_retention(&mut options.config);
         let tier = open_tier(&options.config)?;
-        let ports = Ports::listen(&options)?;
         capacity::fit(&mut options.config, chosen.kind, options.shards);
+        let ports = Ports::listen(&options)?;
         let (member, directory) = take_directory(&options, &ports, gives_up)?;
         recorded.mark_backup(directory.path())?;
         let shards = u32::try_from(options.shards).expect("shards are at most SHARDS_MAX");
@@ -325,7 +325,7 @@ impl Server {
     pub fn stop(mut self) -> Result<(), StopError> {
         // After a fault the node has begun to leave already.
         if self.member.as_ref().is_some_and(|it| !it.has_failed()) {
-            handover::prepare(&self.shards.mailboxes);
+            handover::prepare(&self.shards.mailboxes, self.shared.config.disk_timeout);
         }
         let Some(mut departure) = self.member.take().map(Member::leave) else {
             return self.close(None);
@@ -357,6 +357,7 @@ impl Server {
                     all.reports.extend(closed.reports);
                     all.failed.extend(closed.failed);
                     all.unrecovered += closed.unrecovered;
+                    all.has_dropped_batches |= closed.has_dropped_batches;
                 }
                 Err(reason) => all.failed.push(reason.to_string()),
             }
@@ -368,6 +369,9 @@ impl Server {
         let _alone = root.checkpointing.lock();
         // The control thread may have been at it.
         self.shared.log_dir().reserve.release();
+        if all.has_dropped_batches {
+            return Err(StopError::SlowDisk);
+        }
         root.write_checkpoints(&all.reports)?;
         if !all.failed.is_empty() {
             return Err(StopError::Unclosed(all.failed));

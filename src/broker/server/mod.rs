@@ -16,6 +16,7 @@ pub mod mounts;
 
 mod write_cache;
 
+mod shard_stop;
 mod shards;
 
 mod ready_lines;

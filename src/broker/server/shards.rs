@@ -4,7 +4,6 @@ use std::io;
 use std::rc::Rc;
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
-use std::time::Duration;
 
 use tokio::sync::{Barrier, Notify, oneshot};
 
@@ -27,7 +26,7 @@ use crate::net::{self, Arrivals, NetworkMemory, NetworkOptions};
 use crate::ring::RingOptions;
 use crate::server::cores::{self, Claim};
 use crate::server::lifecycle::{Chosen, StartError};
-use crate::server::write_cache;
+use crate::server::{shard_stop, write_cache};
 use crate::shard::{
     Channel, Engine, EngineError, EngineOptions, Inbox, JournalFile, Mailbox, ThreadOptions,
     runtime, start_thread,
@@ -248,18 +247,7 @@ async fn run(start: ShardStart, channel: Rc<Channel<Message>>) -> Result<Closed,
     }
     let serving = net::serve(&engine, start.arrivals, broker.clone(), options);
     stop.notified().await;
-    broker.stopping.close();
-    // After a start that has failed, requests would wait in vain for the shard to serve.
-    serving.stop(if broker.is_serving() { net::STOP_GRACE } else { Duration::ZERO }).await;
-    if broker.is_serving() {
-        // What any connection has handed over is appended before a log closes.
-        broker.peers.caught_up(0..broker.shared.shards).await;
-        let _ =
-            tokio::time::timeout(net::STOP_GRACE + peers::SILENCE_MAX, start.deserted.wait()).await;
-        // The reserve has made room, and a read-only log can't be closed in order.
-        engine.core().resume_now();
-    }
-    Ok(apply::close(&broker).await)
+    Ok(shard_stop::run(&broker, serving, &start.deserted).await)
 }
 
 impl Control {

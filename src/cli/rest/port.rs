@@ -147,15 +147,25 @@ impl Connections {
                 Some((stream, peer)) = arrivals.recv() => self.admit(stream, peer),
             }
             self.gateway.shared.traffic.connections.store(self.open.len(), Ordering::Relaxed);
+            if deadline.is_some() && self.waits_for_disk() {
+                deadline = Some(Instant::now() + STOP_GRACE);
+            }
         }
         let requests = self.gateway.shared.in_progress.load(Ordering::SeqCst);
         if requests != 0 {
-            let seconds = STOP_GRACE.as_secs();
+            let seconds = self.gateway.stop_began().elapsed().as_secs();
             logger::warn!(
                 requests,
                 "REST port: the stop could not send its responses within {seconds} s"
             );
         }
+    }
+
+    /// Whether the shutdown still waits for a write that a slow disk is storing.
+    fn waits_for_disk(&self) -> bool {
+        let shared = &self.gateway.shared;
+        shared.in_progress.load(Ordering::SeqCst) != 0
+            && self.gateway.stop_began().elapsed() < shared.broker.config().disk_timeout
     }
 
     fn admit(&mut self, stream: TcpStream, peer: SocketAddr) {

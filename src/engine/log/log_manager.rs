@@ -58,6 +58,8 @@ pub struct Logs {
     housekeeping_plans: Vec<Plan>,
     /// Whether the end of this turn may have something to do.
     is_begun: bool,
+    /// See [`Logs::stop_planning_appends`].
+    has_stopped_appends: bool,
     scheduler: sync_scheduler::SyncScheduler,
     throttle: throttle::Throttle,
     write_behind: Option<write_behind::WriteBehind>,
@@ -111,14 +113,21 @@ impl Logs {
         assert!(plans.is_empty(), "those of the turn before were submitted");
         self.roll_back();
         self.cached = 0;
-        self.plan_dirty(now, plans);
-        self.plan_queued(now, plans);
+        if !self.has_stopped_appends {
+            self.plan_dirty(now, plans);
+            self.plan_queued(now, plans);
+        }
         if let Some(record) = self.journal.as_mut().and_then(Journal::seal) {
             plans.insert(0, record);
         }
         self.start_due_syncs(now);
         plans.append(&mut self.housekeeping_plans);
         self.is_begun = false;
+    }
+
+    /// Plans no further append. The logs cannot be closed afterwards, only recovered.
+    pub(crate) fn stop_planning_appends(&mut self) {
+        self.has_stopped_appends = true;
     }
 
     fn list(&mut self, number: u32) {

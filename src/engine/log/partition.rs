@@ -359,6 +359,15 @@ impl PartitionLog {
         self.retry.is_some() || (self.state == LogState::Serving && has_more)
     }
 
+    /// How many offsets are assigned and not stored yet; 0 if the log cannot store them any more.
+    #[doc(hidden)]
+    pub fn unstored_offsets(&self) -> u64 {
+        if self.state != LogState::Serving {
+            return 0;
+        }
+        self.cursors.next.0.saturating_sub(self.stored_end().0)
+    }
+
     /// Why nothing can be appended, or what was appended and is not yet due can't be acknowledged.
     pub fn append_refusal(&self) -> Option<AppendError> {
         self.check_serving().err()

@@ -6,6 +6,7 @@
 //! is not a stable interface.
 
 mod background_tasks;
+mod backlog;
 mod channel;
 mod cleaner;
 pub(crate) mod coordinator_log;

@@ -12,20 +12,21 @@
 use std::cell::Cell;
 use std::future::{Future, poll_fn};
 use std::io;
-use std::net::{Shutdown, SocketAddr};
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
+use std::net::SocketAddr;
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
 use bytes::{Buf, Bytes};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use rustix::net::{RecvFlags, SendFlags};
+use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
-use tokio::io::{Interest, Ready};
 use tokio_uring::buf::BoundedBuf;
 
-use crate::ring::{set_receive_low_water, undelivered_bytes};
+use crate::ring::{SharedDescriptor, set_receive_low_water, undelivered_bytes};
 
 // The names of release 0.1.0, which stay usable.
 pub use self::{RuntimeKind as EdgeKind, yield_to_reactor as give_way};
@@ -148,7 +149,7 @@ impl Listener {
             }
             Listener::Tokio(listener) => {
                 let (stream, peer) = listener.accept().await?;
-                (Stream::Tokio(stream), peer)
+                (Stream::Tokio(SharedDescriptor::new(stream)), peer)
             }
         };
         Ok((Socket::new(stream)?, peer))
@@ -156,29 +157,30 @@ impl Listener {
 }
 
 enum Stream {
-    Uring(AsyncFd<tokio_uring::net::TcpStream>),
-    Tokio(tokio::net::TcpStream),
+    Uring(AsyncFd<SharedDescriptor<tokio_uring::net::TcpStream>>),
+    Tokio(SharedDescriptor<tokio::net::TcpStream>),
 }
 
 impl Stream {
     fn of_ring(stream: tokio_uring::net::TcpStream) -> io::Result<Stream> {
-        watch_for(stream, Interest::READABLE).map(Stream::Uring)
+        watch(SharedDescriptor::new(stream)).map(Stream::Uring)
     }
 
-    fn raw(&self) -> RawFd {
+    /// The descriptor for the calls that bypass the runtime, such as splices.
+    fn descriptor(&self) -> &Rc<OwnedFd> {
         match self {
-            Stream::Uring(stream) => stream.as_raw_fd(),
-            Stream::Tokio(stream) => stream.as_raw_fd(),
+            Stream::Uring(stream) => stream.get_ref().handle(),
+            Stream::Tokio(stream) => stream.handle(),
         }
     }
 
-    /// Right after the socket was found empty. What the runtime has heard of it is older than
-    /// that, and is forgotten; what has come since, epoll has yet to tell.
-    fn note_empty(&self) {
-        let empty = || Err::<(), _>(io::ErrorKind::WouldBlock.into());
+    /// Right after the socket was found empty, or full. What the runtime has heard of it is older
+    /// than that, and is forgotten; what has come since, epoll has yet to tell.
+    fn forget(&self, interest: Interest) {
+        let blocks = || Err::<(), _>(io::ErrorKind::WouldBlock.into());
         let _ = match self {
-            Stream::Uring(stream) => stream.try_io(Interest::READABLE, |_| empty()),
-            Stream::Tokio(stream) => stream.try_io(Interest::READABLE, empty),
+            Stream::Uring(stream) => stream.try_io(interest, |_| blocks()),
+            Stream::Tokio(stream) => stream.stream().try_io(interest, blocks),
         };
     }
 
@@ -187,7 +189,7 @@ impl Stream {
             Stream::Uring(stream) => {
                 stream.poll_read_ready(context).map_ok(|mut it| it.retain_ready())
             }
-            Stream::Tokio(stream) => stream.poll_read_ready(context),
+            Stream::Tokio(stream) => stream.stream().poll_read_ready(context),
         }
     }
 }
@@ -196,9 +198,6 @@ impl Stream {
 #[derive(Clone)]
 pub struct Socket {
     stream: Rc<Stream>,
-    // A second descriptor of the same socket, for the calls that go past the runtime: splices,
-    // the first part of a spliced answer, shutdown. It lives as long as any of them needs it.
-    descriptor: Rc<OwnedFd>,
 }
 
 impl Socket {
@@ -206,32 +205,34 @@ impl Socket {
     /// runtime.
     ///
     /// # Errors
-    /// When the socket can't be registered, or no descriptor is left.
+    /// When the socket can't be registered.
     pub fn from_std(stream: std::net::TcpStream) -> io::Result<Socket> {
         stream.set_nonblocking(true)?;
         Socket::new(match RUNNING.get() {
             RuntimeKind::Uring => Stream::of_ring(tokio_uring::net::TcpStream::from_std(stream))?,
-            RuntimeKind::Tokio => Stream::Tokio(tokio::net::TcpStream::from_std(stream)?),
+            RuntimeKind::Tokio => {
+                Stream::Tokio(SharedDescriptor::new(tokio::net::TcpStream::from_std(stream)?))
+            }
         })
     }
 
     fn new(stream: Stream) -> io::Result<Socket> {
-        let descriptor = duplicate(&stream)?;
+        let descriptor = stream.descriptor();
         // Non-blocking from here on: a splice to a full socket then says EAGAIN instead of parking
         // a kernel worker. Receives and sends of the edge's ring are poll-armed all the same.
-        let flags = fcntl_getfl(&descriptor)?;
-        fcntl_setfl(&descriptor, flags | OFlags::NONBLOCK)?;
-        match rustix::net::sockopt::set_tcp_nodelay(&descriptor, true) {
+        let flags = fcntl_getfl(descriptor)?;
+        fcntl_setfl(descriptor, flags | OFlags::NONBLOCK)?;
+        match rustix::net::sockopt::set_tcp_nodelay(descriptor, true) {
             // A connection from inside the process is a socket pair, which delays nothing.
             Ok(()) | Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOPROTOOPT) => {}
             Err(error) => return Err(error.into()),
         }
-        Ok(Socket { stream: Rc::new(stream), descriptor: Rc::new(descriptor) })
+        Ok(Socket { stream: Rc::new(stream) })
     }
 
     /// The socket as the storage ring's splices take it.
     pub fn descriptor(&self) -> &Rc<OwnedFd> {
-        &self.descriptor
+        self.stream.descriptor()
     }
 
     /// Receives into the spare capacity of `buffer`, which comes back longer by what arrived.
@@ -239,8 +240,8 @@ impl Socket {
     pub async fn receive(&self, buffer: Vec<u8>) -> (io::Result<usize>, Vec<u8>) {
         assert!(buffer.len() < buffer.capacity());
         match &*self.stream {
-            Stream::Uring(stream) => receive_by_ring(stream.get_ref(), buffer).await,
-            Stream::Tokio(stream) => receive_by_tokio(stream, buffer).await,
+            Stream::Uring(stream) => self.receive_by_ring(stream.get_ref().stream(), buffer).await,
+            Stream::Tokio(stream) => receive_by_tokio(stream.stream(), buffer).await,
         }
     }
 
@@ -251,7 +252,7 @@ impl Socket {
     pub fn receive_now(&self, buffer: &mut Vec<u8>) -> io::Result<Option<usize>> {
         let receive = || {
             let spare = rustix::buffer::spare_capacity(buffer);
-            rustix::net::recv(&self.descriptor, spare, RecvFlags::DONTWAIT)
+            rustix::net::recv(self.descriptor(), spare, RecvFlags::DONTWAIT)
         };
         let received = match rustix::io::retry_on_intr(receive) {
             Ok((received, _)) => Some(received),
@@ -259,7 +260,7 @@ impl Socket {
             Err(error) => return Err(error.into()),
         };
         if buffer.len() < buffer.capacity() {
-            self.stream.note_empty();
+            self.stream.forget(Interest::READABLE);
         }
         Ok(received)
     }
@@ -293,7 +294,7 @@ impl Socket {
             yield_to_reactor().await;
             return Ok(());
         }
-        if set_receive_low_water(&self.descriptor, count).is_err() {
+        if set_receive_low_water(self.descriptor(), count).is_err() {
             return Ok(());
         }
         let waited = tokio::select! {
@@ -301,7 +302,7 @@ impl Socket {
             waited = poll_fn(|context| self.stream.poll_readable(context)) => waited,
             _ = otherwise => Ok(()),
         };
-        set_receive_low_water(&self.descriptor, 1).and(waited)
+        set_receive_low_water(self.descriptor(), 1).and(waited)
     }
 
     /// Sends all of `bytes`.
@@ -314,8 +315,10 @@ impl Socket {
         }
         while !bytes.is_empty() {
             let (sent, rest) = match &*self.stream {
-                Stream::Uring(stream) => by_ring(stream.get_ref().write(bytes).submit()).await,
-                Stream::Tokio(stream) => send_by_tokio(stream, bytes).await,
+                Stream::Uring(stream) => {
+                    by_ring(stream.get_ref().stream().write(bytes).submit()).await
+                }
+                Stream::Tokio(stream) => send_by_tokio(stream.stream(), bytes).await,
             };
             bytes = rest;
             match sent {
@@ -345,7 +348,7 @@ impl Socket {
             return Ok(());
         }
         let flags = flags | SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
-        match rustix::net::send(&self.descriptor, bytes, flags) {
+        match rustix::net::send(self.descriptor(), bytes, flags) {
             Ok(count) => bytes.advance(count),
             Err(rustix::io::Errno::AGAIN | rustix::io::Errno::INTR) => {}
             Err(error) => return Err(error.into()),
@@ -356,57 +359,66 @@ impl Socket {
     /// Ends the connection in both directions; a receive that waits completes with zero bytes.
     pub fn shut_down(&self) {
         // ENOTCONN is the peer having been faster.
-        let _ = match &*self.stream {
-            Stream::Uring(stream) => stream.get_ref().shutdown(Shutdown::Both),
-            Stream::Tokio(_) => {
-                rustix::net::shutdown(&self.descriptor, rustix::net::Shutdown::Both)
-                    .map_err(io::Error::from)
-            }
-        };
+        let _ = rustix::net::shutdown(self, rustix::net::Shutdown::Both);
     }
 
     /// The bytes that were sent and that the peer has not acknowledged; 0 if the kernel won't say.
     pub fn undelivered_bytes(&self) -> i32 {
-        undelivered_bytes(&self.descriptor).unwrap_or(0)
+        undelivered_bytes(self.descriptor()).unwrap_or(0)
     }
 
     /// Waits until the socket has room again.
     #[doc(hidden)]
     pub async fn writable(&self) -> io::Result<()> {
-        wait(self.descriptor.clone(), Interest::WRITABLE).await
+        self.wait(Interest::WRITABLE, PollFlags::OUT).await
     }
-}
 
-/// Waits by epoll for the rare cases that no ring waits for.
-async fn wait(descriptor: impl AsRawFd, interest: Interest) -> io::Result<()> {
-    let watched = watch(descriptor)?;
-    let mut guard = watched.ready(interest).await?;
-    guard.clear_ready_matching(Ready::ALL);
-    Ok(())
+    /// Waits by epoll for the rare cases that no ring waits for.
+    async fn wait(&self, interest: Interest, flags: PollFlags) -> io::Result<()> {
+        // The event may have come since the call that failed, so the kernel is asked again.
+        self.stream.forget(interest);
+        let now = || poll(&mut [PollFd::new(self, flags)], Some(&Timespec::default()));
+        if rustix::io::retry_on_intr(now)? != 0 {
+            return Ok(());
+        }
+        match &*self.stream {
+            Stream::Uring(stream) => stream.ready(interest).await.map(drop),
+            Stream::Tokio(stream) => stream.stream().ready(interest).await.map(drop),
+        }
+    }
+
+    async fn receive_by_ring(
+        &self,
+        stream: &tokio_uring::net::TcpStream,
+        mut buffer: Vec<u8>,
+    ) -> (io::Result<usize>, Vec<u8>) {
+        loop {
+            let filled = buffer.len();
+            let (result, slice) = by_ring(stream.read(buffer.slice(filled..))).await;
+            buffer = slice.into_inner();
+            match result {
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) if is_would_block(&error) => {
+                    if let Err(error) = self.wait(Interest::READABLE, PollFlags::IN).await {
+                        return (Err(error), buffer);
+                    }
+                }
+                other => return (other, buffer),
+            }
+        }
+    }
 }
 
 /// Has the runtime's epoll watch a descriptor that is owned, alone or shared.
 ///
 /// # Errors
 /// As `epoll_ctl(2)`.
-pub fn watch<T: AsRawFd>(descriptor: T) -> io::Result<AsyncFd<T>> {
-    watch_for(descriptor, Interest::READABLE | Interest::WRITABLE)
-}
-
 #[expect(
     deprecated,
     reason = "its successor is for types that may lend a closed descriptor; OwnedFd never does"
 )]
-fn watch_for<T: AsRawFd>(descriptor: T, interest: Interest) -> io::Result<AsyncFd<T>> {
-    AsyncFd::with_interest(descriptor, interest)
-}
-
-fn duplicate(stream: &Stream) -> io::Result<OwnedFd> {
-    match stream {
-        Stream::Tokio(stream) => stream.as_fd().try_clone_to_owned(),
-        // tokio-uring's stream lends no BorrowedFd, only the number.
-        Stream::Uring(_) => crate::ring::duplicate(stream.raw()),
-    }
+pub fn watch<T: AsRawFd>(descriptor: T) -> io::Result<AsyncFd<T>> {
+    AsyncFd::with_interest(descriptor, Interest::READABLE | Interest::WRITABLE)
 }
 
 fn is_would_block(error: &io::Error) -> bool {
@@ -430,30 +442,6 @@ fn is_ring_starved() -> bool {
     let epoll_waits = if submitted < started { epoll_waits.saturating_add(1) } else { 0 };
     SUBMISSIONS.set(Submissions { started, submitted, epoll_waits });
     EPOLL_WAITS_MAX < epoll_waits
-}
-
-async fn receive_by_ring(
-    stream: &tokio_uring::net::TcpStream,
-    mut buffer: Vec<u8>,
-) -> (io::Result<usize>, Vec<u8>) {
-    loop {
-        let filled = buffer.len();
-        let (result, slice) = by_ring(stream.read(buffer.slice(filled..))).await;
-        buffer = slice.into_inner();
-        match result {
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) if is_would_block(&error) => {
-                let waited = match crate::ring::duplicate(stream.as_raw_fd()) {
-                    Ok(descriptor) => wait(descriptor, Interest::READABLE).await,
-                    Err(error) => Err(error),
-                };
-                if let Err(error) = waited {
-                    return (Err(error), buffer);
-                }
-            }
-            other => return (other, buffer),
-        }
-    }
 }
 
 async fn receive_by_tokio(
@@ -484,6 +472,6 @@ async fn send_by_tokio(stream: &tokio::net::TcpStream, bytes: Bytes) -> (io::Res
 
 impl AsFd for Socket {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.descriptor.as_fd()
+        self.descriptor().as_fd()
     }
 }

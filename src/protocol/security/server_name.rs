@@ -18,6 +18,7 @@ use rustls::{
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::tls::HANDSHAKE_RECORD;
 
@@ -26,6 +27,9 @@ const HEADER_BYTES: u16 = 5;
 /// RFC 5246, 6.2.3.
 const RECORD_BYTES_MAX: u16 = (1 << 14) + 2048;
 const CLIENT_HELLO: u8 = 1;
+
+/// This holds a hello and a certificate.
+const USUAL_HANDSHAKE_BYTES_MAX: usize = 4 << 10;
 
 /// Types of extensions. The second is from the range for private use.
 const SERVER_NAME: [u8; 2] = [0, 0];
@@ -42,20 +46,47 @@ pub struct Configs {
     pub for_invalid_names: Arc<ServerConfig>,
 }
 
-/// Answers the client's hello. With an invalid name in it this does the whole handshake, since a
-/// second hello may follow.
-pub async fn begin(stream: &mut TcpStream, configs: Configs) -> io::Result<ServerConnection> {
-    let mut record = read_record(stream).await?;
+/// Does a listener's handshake. It reads whole records, and none after the handshake's last. A
+/// client that sends more than usual waits for one of the `large_handshakes`.
+pub async fn shake_hands(
+    stream: &mut TcpStream,
+    configs: Configs,
+    large_handshakes: Option<&Semaphore>,
+) -> io::Result<ServerConnection> {
+    let mut allowance = Allowance { large_handshakes, received: 0, permit: None };
+    let mut record = read_record(stream, &mut allowance).await?;
     let is_invalid = ignore_invalid_name(&mut record);
     let config = if is_invalid { configs.for_invalid_names } else { configs.usual };
     let mut session = ServerConnection::new(config).map_err(io::Error::other)?;
-    answer(stream, &mut session, &record).await?;
-    while is_invalid && session.is_handshaking() {
-        record = read_record(stream).await?;
-        ignore_invalid_name(&mut record);
-        answer(stream, &mut session, &record).await?;
+    answer(stream, &mut session, record).await?;
+    while session.is_handshaking() {
+        let mut record = read_record(stream, &mut allowance).await?;
+        // A second hello may follow.
+        if is_invalid {
+            ignore_invalid_name(&mut record);
+        }
+        answer(stream, &mut session, record).await?;
     }
     Ok(session)
+}
+
+/// Counts the bytes of a client's handshake.
+struct Allowance<'a> {
+    large_handshakes: Option<&'a Semaphore>,
+    received: usize,
+    permit: Option<SemaphorePermit<'a>>,
+}
+
+impl Allowance<'_> {
+    async fn admit(&mut self, bytes: u16) {
+        self.received += usize::from(bytes);
+        if let Some(permits) = self.large_handshakes
+            && USUAL_HANDSHAKE_BYTES_MAX < self.received
+            && self.permit.is_none()
+        {
+            self.permit = permits.acquire().await.ok();
+        }
+    }
 }
 
 /// Handshake messages, with the change to a hello at their start undone.
@@ -101,11 +132,12 @@ pub fn invalid_host(name: &str) -> Option<&str> {
 }
 
 /// One record, or only its header if rustls will refuse that.
-async fn read_record(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
+async fn read_record(stream: &mut TcpStream, allowance: &mut Allowance<'_>) -> io::Result<Vec<u8>> {
     let mut record = Vec::new();
     read_more(stream, &mut record, HEADER_BYTES).await?;
     let length = u16::from_be_bytes([record[3], record[4]]);
     if record[1] == 3 && length <= RECORD_BYTES_MAX {
+        allowance.admit(length).await;
         read_more(stream, &mut record, length).await?;
     }
     Ok(record)
@@ -122,9 +154,10 @@ async fn read_more(stream: &mut TcpStream, buffer: &mut Vec<u8>, count: u16) -> 
 async fn answer(
     stream: &mut TcpStream,
     session: &mut ServerConnection,
-    mut record: &[u8],
+    record: Vec<u8>,
 ) -> io::Result<()> {
-    while !record.is_empty() && session.read_tls(&mut record)? != 0 {}
+    let mut unread = &record[..];
+    while !unread.is_empty() && session.read_tls(&mut unread)? != 0 {}
     let outcome = session.process_new_packets().map(drop);
     let mut reply = Vec::new();
     while session.wants_write() {

@@ -11,6 +11,7 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{AlertDescription, CertificateError, ClientConfig, Error, ServerConfig};
 use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client};
 
@@ -388,6 +389,19 @@ impl ServerTls {
     /// # Errors
     /// The likely cause.
     pub async fn accept(&self, stream: TcpStream) -> Result<Option<TlsStream<TcpStream>>, String> {
+        self.accept_within(stream, None).await
+    }
+
+    /// As [`ServerTls::accept`]. A client that sends more than usual waits for one of the
+    /// `large_handshakes`, since the session keeps those bytes in memory.
+    ///
+    /// # Errors
+    /// The likely cause.
+    pub async fn accept_within(
+        &self,
+        stream: TcpStream,
+        large_handshakes: Option<&Semaphore>,
+    ) -> Result<Option<TlsStream<TcpStream>>, String> {
         let mut first = [0];
         if stream.peek(&mut first).await.unwrap_or(0) == 0 {
             return Ok(None);
@@ -400,7 +414,8 @@ impl ServerTls {
         }
         let configs = lock(&self.current).configs.clone();
         // Boxed, so that a client that sends nothing holds next to nothing.
-        Box::pin(shake_hands(stream, configs)).await.map(Some).map_err(|error| explain(&error))
+        let handshake = Box::pin(shake_hands(stream, configs, large_handshakes));
+        handshake.await.map(Some).map_err(|error| explain(&error))
     }
 
     /// Who the client is by its certificate.
@@ -419,9 +434,13 @@ impl ServerTls {
     }
 }
 
-async fn shake_hands(mut stream: TcpStream, configs: Configs) -> io::Result<TlsStream<TcpStream>> {
+async fn shake_hands(
+    mut stream: TcpStream,
+    configs: Configs,
+    large_handshakes: Option<&Semaphore>,
+) -> io::Result<TlsStream<TcpStream>> {
     let acceptor = TlsAcceptor::from(configs.usual.clone());
-    let session = server_name::begin(&mut stream, configs).await?;
+    let session = server_name::shake_hands(&mut stream, configs, large_handshakes).await?;
     acceptor.accept_with(stream, |fresh| *fresh = session).await
 }
 

@@ -3,6 +3,7 @@
 pub mod admin;
 mod batches;
 mod broker;
+mod closing;
 pub mod commits;
 mod compaction;
 mod frames;

@@ -290,7 +290,12 @@ fn an_idempotent_producer_keeps_its_order_on_all_shards_through_kills() {
 /// A server of two shards in this process, in which each durable append syncs its own file.
 fn with_faults(engine: EngineChoice, directory: &TempDir, faults: &FaultHook) -> Server {
     // A background sync would take the delay that is meant for an append.
-    let set = [STAYS, "journal.enable=false", "uringlog.sync.interval.ms=0"];
+    let set = [
+        STAYS,
+        "journal.enable=false",
+        "uringlog.sync.interval.ms=0",
+        "uringlog.disk.timeout.ms=300",
+    ];
     let set = Vec::from(set.map(str::to_owned));
     let listen = Listen::resolve("127.0.0.1", 0).expect("an address");
     let server = Server::start(ServerOptions {
@@ -431,6 +436,8 @@ fn what_the_limit_cuts_off_does_not_count_as_sent() {
 #[test]
 fn readers_go_on_when_no_more_files_can_be_lent() {
     let launch = Launch::new("plain-file").wrapped(["prlimit", "--nofile=320"]).shards(2);
+    // Few connections leave the shards enough descriptors to keep all files open.
+    let launch = launch.set("max.connections=10");
     let broker = launch.with(&["--durability", "page-cache"]).start();
     let mut client = Client::open(broker.ports()[1]);
     client.create(TOPIC, 36, &[]);

@@ -1,10 +1,11 @@
 //! Hosts that allow few open files, or no large pipes: slower, but everything is served.
 
 use crate::host::places::public_binary;
-use crate::support::ENGINES;
 use crate::support::batch::{consume, large};
+use crate::support::client::Client;
 use crate::support::load::Load;
 use crate::support::process::{Launch, directory};
+use crate::support::{ENGINES, wait};
 
 #[test]
 fn more_partitions_are_served_than_files_may_be_open() {
@@ -31,6 +32,34 @@ fn more_partitions_are_served_than_files_may_be_open() {
         let (stopped, _) = broker.stop();
         assert!(stopped.status.success(), "{}", stopped.output);
         assert!(stopped.output.contains("128 open files are allowed"), "{}", stopped.output);
+    }
+}
+
+#[test]
+fn connections_take_one_descriptor_and_leave_enough_for_partitions_to_roll() {
+    const PARTITIONS: i32 = 60;
+    for launch in
+        [Launch::new("uring"), Launch::new("plain-file"), Launch::without_io_uring("auto")]
+    {
+        let launch =
+            launch.wrapped(["/usr/bin/prlimit", "--nofile=512"]).set("max.connections=100000");
+        let broker = launch.with(&["--durability", "page-cache"]).start();
+        let mut producer = broker.connect();
+        producer.create("topic", PARTITIONS, &[("internal.segment.bytes", "2000")]);
+        let served = || {
+            let mut client = Client::open(broker.ports()[0]);
+            client.try_metadata(Some("topic")).ok().map(|_| client)
+        };
+        wait::until("the probes have left", || {
+            broker.count("connections_opened") == broker.count("connections_closed") + 1
+        });
+        let others = Vec::from_iter(std::iter::from_fn(served).take(512));
+        assert_eq!(others.len() + 1, 312, "three quarters of those outside the reserve");
+        for partition in (0..PARTITIONS).cycle().take(180) {
+            producer.accepted("topic", partition, large(1, 1_500));
+        }
+        assert!(broker.get("/status").contains("312 of 312 connections"));
+        wait::until("the log tells", || broker.output().contains("allows only 312 connections"));
     }
 }
 

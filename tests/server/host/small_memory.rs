@@ -1,6 +1,7 @@
 //! The server in a cgroup with little memory: it is slower, and the kernel never kills it.
 
 mod clients;
+mod connections;
 mod settings;
 mod storage;
 

@@ -11,7 +11,7 @@ use uringlog::format::producer_snapshot::{self, LastBatch, ProducerEntry};
 use uringlog::units::{Offset, ProducerEpoch, ProducerId, Sequence};
 
 use crate::monitor::monitoring::commit;
-use crate::support::client::text;
+use crate::support::client::{Client, text};
 use crate::support::process::{Broker, Launch};
 use crate::support::{batch, wait};
 
@@ -110,11 +110,12 @@ fn offsets_members_connections_and_transactional_ids_are_counted() {
 fn descriptors_are_counted() {
     let broker = Launch::new("uring").wrapped(["prlimit", "--nofile=256"]).start();
     assert_eq!(problems(&broker, "limit"), [""; 0]);
-    let mut clients = Vec::new();
-    while broker.descriptors() < 210 {
-        clients.push(broker.connect());
-        clients.last_mut().expect("just pushed").try_metadata(None).expect("it is served");
-    }
+    // Kafka clients alone are refused before they take so many.
+    let mut clients = Vec::from_iter((0..110).map(|_| broker.connect()));
+    clients.iter_mut().for_each(|client| drop(client.try_metadata(None).expect("it is served")));
+    let scrapers = broker.descriptors()..210;
+    let _scrapers = Vec::from_iter(scrapers.map(|_| Client::open(broker.http)));
+    wait::until("all are accepted", || 210 <= broker.descriptors());
     check_warned(&broker, "of 256 file descriptors", "LimitNOFILE");
     assert!(matches!(usage(&broker, "descriptors"), [205..=256, 256]));
 }

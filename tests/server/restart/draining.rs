@@ -1,33 +1,27 @@
 //! An orderly stop answers every request that it has taken, and no reset destroys the answers.
 
-use std::io::{self, ErrorKind, Read, Write};
-use std::net::{Ipv4Addr, TcpStream};
-use std::path::Path;
-use std::process::Command;
-use std::sync::Arc;
+use std::io::{ErrorKind, Read, Write};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::{
     DescribeGroupsRequest, FetchRequest, GroupId, JoinGroupRequest, OffsetFetchRequest,
-    ProduceRequest, ProduceResponse, ResponseHeader,
+    ProduceRequest,
 };
-use kafka_protocol::protocol::{Decodable, HeaderVersion};
 use rustix::process::Signal;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
 use crate::api::groups::{commit, coordinated};
 use crate::support::client::{
-    Client, FETCH, PRODUCE, encode, fetch_request, only, produce_request, text,
+    Client, FETCH, PRODUCE, acknowledgement, encode, fetch_request, only, produce_request, text,
 };
 use crate::support::faulty_disk::FaultyDisk;
-use crate::support::process::{Broker, Launch, directory, free_ports};
+use crate::support::process::{Broker, Launch};
 use crate::support::rest::{self, Http};
+use crate::support::tls::TlsPort;
 use crate::support::{batch, hosts, wait};
 
+const NOT_LEADER: i16 = 6;
 const NOT_COORDINATOR: i16 = 16;
 const PARTITIONS: i32 = 4;
 
@@ -48,20 +42,6 @@ fn stored(launch: &Launch) -> i64 {
     let broker = launch.start();
     let mut client = broker.connect();
     (0..PARTITIONS).map(|partition| client.end("topic", partition)).sum()
-}
-
-/// The next answer to a Produce; `None` at the regular end of the stream.
-fn acknowledgement(stream: &mut impl Read) -> io::Result<Option<ProduceResponse>> {
-    let mut size = [0; 4];
-    if stream.read(&mut size[..1])? == 0 {
-        return Ok(None);
-    }
-    stream.read_exact(&mut size[1..])?;
-    let mut frame = vec![0; usize::try_from(i32::from_be_bytes(size)).expect("a size")];
-    stream.read_exact(&mut frame)?;
-    let mut frame = Bytes::from(frame);
-    ResponseHeader::decode(&mut frame, ProduceResponse::header_version(PRODUCE)).expect("a header");
-    Ok(Some(ProduceResponse::decode(&mut frame, PRODUCE).expect("an answer")))
 }
 
 /// A producer without idempotence, which would send again whatever is not acknowledged. Like Java's
@@ -99,41 +79,12 @@ fn every_batch_that_is_stored_is_acknowledged() {
     }
 }
 
-/// Makes `key.pem` and `cert.pem`, and returns a client that trusts them.
-fn tls_client(folder: &Path) -> ClientConnection {
-    let line = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost \
-                -addext subjectAltName=DNS:localhost -addext basicConstraints=CA:FALSE \
-                -keyout key.pem -out cert.pem";
-    let made = Command::new("openssl").args(line.split_whitespace()).current_dir(folder).output();
-    assert!(made.expect("openssl is needed").status.success());
-    let mut roots = RootCertStore::empty();
-    let certificate = CertificateDer::from_pem_file(folder.join("cert.pem")).expect("it was made");
-    roots.add(certificate).expect("a certificate");
-    #[expect(deprecated, reason = "the server has this provider too")]
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let versions =
-        ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let config =
-        versions.expect("ring has them").with_root_certificates(roots).with_no_client_auth();
-    let name = "localhost".try_into().expect("a name");
-    ClientConnection::new(Arc::new(config), name).expect("a client")
-}
-
 #[test]
 fn every_batch_that_is_stored_is_acknowledged_through_tls() {
     for launch in [Launch::new("uring"), Launch::without_io_uring("auto")] {
-        let (folder, port) = (directory(), free_ports(1));
-        let client = tls_client(folder.path());
-        let (file, home) = (folder.path().join("server.properties"), folder.path().display());
-        let settings = format!(
-            "listeners=PLAINTEXT://127.0.0.1:1,SSL://127.0.0.1:{port}\n\
-             ssl.keystore.location={home}/cert.pem\nssl.key.location={home}/key.pem\n"
-        );
-        std::fs::write(&file, settings).expect("written");
-        let broker = launch.with(&["--config", &file.to_string_lossy()]).start();
-        let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).expect("it listens");
-        stream.set_read_timeout(Some(wait::PATIENCE)).expect("not zero");
-        produce_through_a_stop(broker, StreamOwned::new(client, stream));
+        let tls = TlsPort::new();
+        let broker = tls.add_to(launch).start();
+        produce_through_a_stop(broker, tls.connect().expect("it listens"));
     }
 }
 
@@ -167,6 +118,67 @@ fn a_batch_and_a_commit_that_wait_for_the_disk_are_answered() {
     let asked = OffsetFetchRequest::default().with_group_id(GroupId(text("group")));
     let offsets = client.call(&asked.with_topics(None), 7);
     assert_eq!((client.end("topic", 0), offsets.topics[0].partitions[0].committed_offset), (2, 2));
+}
+
+#[test]
+fn producers_are_answered_after_the_time_that_clients_get() {
+    const STALL: Duration = Duration::from_millis(5_500);
+    let Some(mut disk) = FaultyDisk::mount() else { return };
+    let mut broker = disk.launch("uring", "data").journal(false).start();
+    let mut producer = broker.connect();
+    producer.create("topic", PARTITIONS, &[]);
+    producer.accepted("topic", 0, batch::of(&["first"]));
+    let mut fault = disk.fail(r"stall sync topic-0/.*\.log 0");
+    let request = produce_request("topic", 0, batch::of(&["second"]).into(), -1);
+    producer.post(&request, PRODUCE).expect("the server reads");
+    wait::until("it waits for the disk", || 0 < fault.strikes());
+    begin_stop(&mut broker);
+    let began = Instant::now();
+    wait::until("the stall is over", || STALL <= began.elapsed());
+    drop(fault);
+    let answer = only(producer.collect::<ProduceRequest>(PRODUCE).expect("it is answered"));
+    assert_eq!((answer.error_code, answer.base_offset), (0, 1));
+    drop(producer);
+    let (output, launch) = ended(broker);
+    assert!(output.contains("all data is safe"), "{output}");
+    assert_eq!(stored(&launch), 2);
+}
+
+#[test]
+fn batches_that_a_slow_disk_has_not_begun_are_dropped_and_an_idempotent_retry_stores_them() {
+    let Some(mut disk) = FaultyDisk::mount() else { return };
+    let launch = disk.launch("uring", "data").journal(false).set("uringlog.disk.timeout.ms=300");
+    let mut broker = launch.start();
+    let mut producer = broker.connect();
+    producer.create("topic", PARTITIONS, &[]);
+    let id = producer.producer_id();
+    let numbered = |sequence: i32| batch::sequenced(id, sequence, &[sequence.to_string()]);
+    let request = |sequence| produce_request("topic", 0, numbered(sequence).into(), -1);
+    producer.accepted("topic", 0, numbered(0));
+    let mut fault = disk.fail(r"stall sync topic-0/.*\.log 0");
+    producer.post(&request(1), PRODUCE).expect("the server reads");
+    wait::until("it is being written", || 0 < fault.strikes());
+    let before = broker.count("requests");
+    (2..5).for_each(|sequence| producer.post(&request(sequence), PRODUCE).expect("it is sent"));
+    wait::until("the others are staged", || before + 3 == broker.count("requests"));
+    begin_stop(&mut broker);
+    wait::until("the stop gives up", || broker.output().contains("4 records are not stored"));
+    drop(fault);
+    let errors = [(); 4].map(|()| {
+        only(producer.collect::<ProduceRequest>(PRODUCE).expect("it is answered")).error_code
+    });
+    assert_eq!(errors, [0, NOT_LEADER, NOT_LEADER, NOT_LEADER]);
+    drop(producer);
+
+    let broker = ended(broker).1.start();
+    assert!(broker.output().contains("the last stop was not clean"), "{}", broker.output());
+    let mut producer = broker.connect();
+    assert_eq!(producer.end("topic", 0), 2);
+    for sequence in 1..5 {
+        assert_eq!(producer.accepted("topic", 0, numbered(sequence)), i64::from(sequence));
+    }
+    let expected = (0..5).map(|offset: i64| (offset, offset.to_string().into_bytes()));
+    assert_eq!(batch::consume(&mut producer, "topic", 0, 0), Vec::from_iter(expected));
 }
 
 #[test]

@@ -291,7 +291,9 @@ fn recovering() -> (Server, FaultHook, Launch) {
     let (launch, faults) = (broker.kill(), FaultHook::new());
     // The metadata log is opened first, and has to get through.
     faults.hold_syncs_from_opening(2);
-    let set = vec!["journal.enable=false".to_owned(), "uringlog.sync.interval.ms=0".to_owned()];
+    let set =
+        ["journal.enable=false", "uringlog.sync.interval.ms=0", "uringlog.disk.timeout.ms=500"];
+    let set = Vec::from(set.map(str::to_owned));
     let server = Server::begin(ServerOptions {
         config: ServerConfig::load(&Sources { set, ..Sources::default() }).expect("valid"),
         directory: launch.place().to_owned(),

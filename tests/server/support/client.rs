@@ -316,3 +316,17 @@ impl Client {
 pub fn only(mut answer: ProduceResponse) -> PartitionProduceResponse {
     answer.responses.remove(0).partition_responses.remove(0)
 }
+
+/// The next answer to a Produce; `None` at the regular end of the stream.
+pub fn acknowledgement(stream: &mut impl Read) -> io::Result<Option<ProduceResponse>> {
+    let mut size = [0; 4];
+    if stream.read(&mut size[..1])? == 0 {
+        return Ok(None);
+    }
+    stream.read_exact(&mut size[1..])?;
+    let mut frame = vec![0; usize::try_from(i32::from_be_bytes(size)).expect("a size")];
+    stream.read_exact(&mut frame)?;
+    let mut frame = Bytes::from(frame);
+    ResponseHeader::decode(&mut frame, ProduceResponse::header_version(PRODUCE)).expect("a header");
+    Ok(Some(ProduceResponse::decode(&mut frame, PRODUCE).expect("an answer")))
+}

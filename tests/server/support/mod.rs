@@ -10,6 +10,7 @@ pub mod load;
 pub mod mount;
 pub mod process;
 pub mod rest;
+pub mod tls;
 pub mod wait;
 
 use process::Launch;

@@ -2,6 +2,7 @@
 //!
 //! - The batches are appended, or on their way to their shards, before the call returns; the answer
 //!   waits until all of them are as durable as their partitions promise, and as `acks` asks.
+//! - The request's timeout bounds the wait for followers. A stalled disk has a limit of its own.
 //! - acks 0 is answered by nothing, and by the end of the connection when anything fails: the
 //!   client then asks for metadata anew.
 //! - Topics by id from version 13. A partition whose shard is unresponsive is error 7.
@@ -27,11 +28,10 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use smallvec::SmallVec;
-use tokio::time::Instant;
 
 use self::acks::Acks;
 use self::append::PartitionAppend;
-use self::pending::{Pending, Pendings};
+use self::pending::{Patience, Pending, Pendings};
 use self::shares::Shares;
 use self::txn_verification::{Question, Verified};
 use crate::broker::api::caller::Caller;
@@ -84,11 +84,11 @@ pub fn answer(
         Err(error) => return Reply::Ready(Answer::Close(format!("Produce: {error}"))),
     };
     connection.note_memory(REQUEST_MEMORY_BYTES + BATCH_MEMORY_BYTES * frame.partitions.len());
-    let patience = Duration::from_millis(u64::try_from(frame.timeout_ms).unwrap_or(0));
+    let timeout = Duration::from_millis(u64::try_from(frame.timeout_ms).unwrap_or(0));
     let (acks, now) = (frame.acks, Clocks::read());
-    let deadline = (acks != 0).then(|| Instant::from_std(now.steady + patience));
+    let patience = (acks != 0).then(|| Patience { arrival: now.steady.into(), timeout });
     let hints = Hints::of(broker, connection);
-    let request = Request { broker: broker.clone(), header, throttle_ms, acks, deadline, hints };
+    let request = Request { broker: broker.clone(), header, throttle_ms, acks, patience, hints };
     if !(-1..=1).contains(&acks) {
         return request.refuse(frame, ErrorCode::InvalidRequiredAcks);
     }
@@ -112,9 +112,8 @@ struct Request {
     header: RequestHeader,
     throttle_ms: i32,
     acks: i16,
-    /// Counts from its arrival: the answers before it may have waited for the same shard.
     /// A request without an answer has none.
-    deadline: Option<Instant>,
+    patience: Option<Patience>,
     hints: Hints,
 }
 
@@ -180,7 +179,7 @@ impl Request {
             }
         }
         connection.wants(shards.iter().copied());
-        shares.send(&broker, self.deadline);
+        shares.send(&broker, self.patience);
         let reply = self.reply(frame.topics, pendings, shares);
         shards.retain(|shard| *shard != broker.shard && broker.peers.channel.is_full(*shard));
         if shards.is_empty() {
@@ -227,13 +226,13 @@ impl Request {
         }
     }
 
-    /// Waits until every batch is due, or the client's patience ends. The frame counts against the
+    /// Waits until every batch is due, or has timed out. The frame counts against the
     /// limits of connection and shard until all are, answered or not: else a producer that is
     /// faster than the disk would fill the memory.
     fn reply(self, topics: TopicGroups, mut pendings: Pendings, mut shares: Shares) -> Reply {
         Reply::Later(Box::pin(async move {
-            let is_due_here = pending::wait(&self.broker, &mut pendings, self.deadline).await;
-            let is_due = shares.wait(&mut pendings, self.deadline).await && is_due_here;
+            let is_due_here = pending::wait(&self.broker, &mut pendings, self.patience).await;
+            let is_due = shares.wait(&mut pendings).await && is_due_here;
             if self.acks == 0 {
                 let failed = pendings.iter().map(Pending::answer).find(|it| !it.error.is_none());
                 return failed.map_or(Answer::Nothing, unanswered);

@@ -16,15 +16,19 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(3);
 const LOOK_EVERY: Duration = Duration::from_millis(2);
 
 /// Pauses the clients on all shards, and blocks until all that they have written is committed.
-pub fn prepare(shards: &[Mailbox<ShardCommand>]) {
-    let deadline = Instant::now() + CATCH_UP_MAX;
+/// A disk that makes progress has `disk_timeout` to store it.
+pub fn prepare(shards: &[Mailbox<ShardCommand>], disk_timeout: Duration) {
     // Any shard may append to any partition, so all have to pause before one can be sure.
-    let is_paused = on_all(shards, deadline, |broker| async move {
+    let is_paused = on_all(shards, Instant::now() + CATCH_UP_MAX, |broker| async move {
         broker.pause_clients();
         if broker.is_serving() {
             broker.peers.caught_up(0..broker.shared.shards).await;
         }
     });
+    if is_paused {
+        on_all(shards, Instant::now() + disk_timeout, store);
+    }
+    let deadline = Instant::now() + CATCH_UP_MAX;
     let catch_up = |broker: Rc<BrokerShard>| async move {
         while !broker.is_all_committed() {
             tokio::time::sleep(LOOK_EVERY).await;
@@ -37,6 +41,20 @@ pub fn prepare(shards: &[Mailbox<ShardCommand>]) {
              store some twice",
             CATCH_UP_MAX.as_secs()
         );
+    }
+}
+
+/// Waits until the leaders have stored their batches, or the disk has stopped making progress.
+async fn store(broker: Rc<BrokerShard>) {
+    let mut fewest = u64::MAX;
+    let mut last_progress = Instant::now();
+    while 0 < fewest && last_progress.elapsed() < CATCH_UP_MAX {
+        tokio::time::sleep(LOOK_EVERY).await;
+        let unstored = broker.unstored_led_offsets();
+        if unstored < fewest {
+            fewest = unstored;
+            last_progress = Instant::now();
+        }
     }
 }
 

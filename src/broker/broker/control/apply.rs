@@ -396,7 +396,8 @@ pub async fn close(broker: &BrokerShard) -> Closed {
     let closing = open.iter().filter_map(|it| it.cell().log_mut().closing_checkpoint());
     syncs::write_checkpoints(broker, closing.collect()).await;
     let failed = failed.into_iter().map(|(path, error)| format!("{}: {error}", path.display()));
-    let mut closed = Closed { reports: broker.reports(), failed: failed.collect(), unrecovered: 0 };
+    let mut closed =
+        Closed { reports: broker.reports(), failed: failed.collect(), ..Closed::default() };
     let (log_dir, mut untouched) = (broker.shared.log_dir(), pending);
     for topic in broker.image().topics() {
         for number in topic.partitions().filter(|number| broker.owns(topic.id, *number)) {

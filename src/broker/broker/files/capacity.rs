@@ -1,14 +1,14 @@
-//! How many files fit: the settings, cut down to what the process may open.
+//! How many files and connections fit: the settings, cut down to what the process may open.
 //!
-//! That limits speed, not the number of partitions: further files are closed and opened again
-//! ([`crate::disk::reopening`]).
+//! For files that limits speed, not the number of partitions: further files are closed and
+//! opened again ([`crate::disk::reopening`]).
 
-use crate::config::{MemoryUse, ServerConfig};
+use crate::config::{DescriptorShares, MemoryUse, ServerConfig};
 use crate::internals::OPENINGS_MAX;
 use crate::logger;
 use crate::ring::{RingOptions, limits};
 use crate::shard::EngineKind;
-use crate::units::usize_of;
+use crate::units::{u64_of, usize_of};
 
 /// Files of an active segment: `.log` and its two indexes.
 const FILES_PER_PARTITION: usize = 3;
@@ -31,9 +31,13 @@ const FILES_MIN: usize = 8;
 /// With room for fewer partitions than this, a start warns.
 const PARTITIONS_FEW: usize = 2000;
 
-/// Cuts `uringlog.ring.files.max` down to what fits, and says so.
+/// With room for fewer connections than this, a start warns.
+const CONNECTIONS_FEW: u64 = 5000;
+
+/// Cuts `uringlog.ring.files.max` and the limits on connections down to what fits, and says so.
 pub fn fit(config: &mut ServerConfig, kind: EngineKind, shards: usize) {
     let limits = limits::read();
+    divide_descriptors(config, &limits, shards);
     let (entries, files_max) = (config.ring_entries, config.ring_files_max);
     let ring = RingOptions { entries, files_max, ..RingOptions::default() }.fitted(limits.nofile);
     let files = match kind {
@@ -52,9 +56,39 @@ pub fn fit(config: &mut ServerConfig, kind: EngineKind, shards: usize) {
     if partitions < PARTITIONS_FEW { logger::warn!("{line}") } else { logger::info!("{line}") }
 }
 
+fn divide_descriptors(config: &mut ServerConfig, limits: &limits::Limits, shards: usize) {
+    let Some(nofile) = limits.nofile else { return };
+    let files_max = u64::from(config.ring_files_max) * u64_of(shards);
+    let has_rest = config.rest.address.is_some();
+    let wanted = DescriptorShares {
+        files: u64_of(limits.descriptors_for_files()).min(files_max),
+        connections: config.connections_max.into(),
+        rest_connections: if has_rest { u64_of(config.rest.limits.connections_max) } else { 0 },
+    };
+    let shares = wanted.within(nofile, u64_of(shards));
+    config.descriptors = shares;
+    if has_rest {
+        config.rest.limits.connections_max = usize_of(shares.rest_connections);
+    }
+    if shares.connections < wanted.connections || shares.rest_connections < wanted.rest_connections
+    {
+        let rest = match shares.rest_connections {
+            0 => String::new(),
+            count => format!(" and {count} to the REST port"),
+        };
+        let line = format!(
+            "the limit of {nofile} open files allows {} connections{rest}. Further ones are \
+             refused; raise the limit with LimitNOFILE= or ulimit -Hn",
+            shares.connections
+        );
+        let is_few = shares.connections < CONNECTIONS_FEW;
+        if is_few { logger::warn!("{line}") } else { logger::info!("{line}") }
+    }
+}
+
 /// Descriptors that one shard's files may take: all shards share those of the process.
 pub fn descriptors_max(config: &ServerConfig, shards: usize) -> usize {
-    let share = (limits::read().descriptors_for_files() / shards).max(FILES_MIN);
+    let share = usize_of(config.descriptors.files / u64_of(shards)).max(FILES_MIN);
     share.min(usize_of(u64::from(config.ring_files_max)))
 }
 

@@ -36,7 +36,8 @@ pub(super) fn rules(config: &ServerConfig, settings: &Settings) -> Result<LimitR
         let address = entity.get(part::IP)?.as_deref().map(str::parse).transpose().ok()?;
         rule(scope(address), Some(&quotas.get("connection_creation_rate")?.round().to_string()))
     }));
-    Ok(LimitRules { open_max, rates, inter_broker: inter_broker(config) })
+    let descriptors = u32::try_from(config.descriptors.connections).ok();
+    Ok(LimitRules { open_max, rates, inter_broker: inter_broker(config), descriptors })
 }
 
 /// The number of the inter-broker listener, unless all clients have to share it.

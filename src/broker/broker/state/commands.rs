@@ -148,4 +148,6 @@ pub struct Closed {
     pub failed: Vec<String>,
     /// How many still wait for their recovery.
     pub unrecovered: usize,
+    /// Whether staged batches were dropped, so that no partition could be closed.
+    pub has_dropped_batches: bool,
 }

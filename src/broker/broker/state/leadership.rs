@@ -141,6 +141,13 @@ impl BrokerShard {
         })
     }
 
+    /// How many offsets are assigned and not stored yet in the partitions that are led here.
+    pub(crate) fn unstored_led_offsets(&self) -> u64 {
+        let led = self.leaderships.led.borrow();
+        let logs = led.values().map(|led| led.partition.cell().log());
+        logs.map(|log| log.unstored_offsets()).sum()
+    }
+
     /// The epoch in which a partition is led here.
     pub(crate) fn led_epoch(&self, id: Id) -> Option<LeaderEpoch> {
         self.leaderships.led.borrow().get(&id).map(|it| it.leadership.leader_epoch())

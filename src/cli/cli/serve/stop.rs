@@ -36,6 +36,7 @@ pub fn stop(
         Err(left @ StopError::Unrecovered(_)) => {
             say(&format!("stopped: {left}; the next start goes on"))
         }
+        Err(left @ StopError::SlowDisk) => say(&format!("stopped: {left}")),
         Err(StopError::Cluster(fault)) => return Err(ServeError::Left(fault)),
         Err(error) => return Err(error.into()),
     }

@@ -2,25 +2,39 @@
 //!
 //! A request waits for one batch at a time, and has one timer. Small batches share a journal
 //! record, so the first one's wake-up mostly finds all of them due.
+//!
+//! The client sends a batch that has timed out again, although it is stored in the end. So the
+//! request's timeout ends only the wait for followers, as in Kafka. The wait for the disk ends when
+//! that has stalled, and never before the timeout.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
 
 use smallvec::SmallVec;
 use tokio::sync::oneshot;
 use tokio::task::unconstrained;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::answers::{failed, timed_out};
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::Location;
-use crate::shard::{HighWatermarkWait, StoredWait};
+use crate::shard::{HighWatermarkWait, StoredWait, Watchdog};
 use crate::wire::error::ErrorCode;
 use crate::wire::produce::PartitionAnswer;
 
 /// Many clients send one batch in a request.
 pub type Pendings = SmallVec<[Pending; 1]>;
+
+/// How long a request waits.
+#[derive(Clone, Copy)]
+pub struct Patience {
+    /// The limits count from here: the answers before it may have waited for the same shard.
+    pub arrival: Instant,
+    /// The timeout in the request.
+    pub timeout: Duration,
+}
 
 /// A partition's part of the answer, and what has to happen before that may be told.
 pub struct Pending {
@@ -39,29 +53,83 @@ pub enum Due {
     Elsewhere,
 }
 
-/// Waits until all batches are due, or the deadline has passed. Returns whether all are.
+/// Waits until all batches are due, or have timed out. Returns whether all are due.
 pub async fn wait(
     broker: &BrokerShard,
     pendings: &mut [Pending],
-    deadline: Option<Instant>,
+    patience: Option<Patience>,
 ) -> bool {
+    let deadline = patience.map(|patience| patience.arrival + patience.timeout);
+    if until(deadline, all_due(broker, pendings)).await.is_some() {
+        return true;
+    }
+    let patience = patience.expect("only a wait with a deadline ends early");
+    // The rare future is large, and would otherwise be part of every request's.
+    Box::pin(wait_after_timeout(broker, pendings, patience)).await;
+    let mut is_due = true;
+    for pending in pendings {
+        // The batches after the one that was waited for may be due.
+        is_due &= is_ready(poll_fn(|context| pending.poll(broker, true, context)));
+    }
+    is_due
+}
+
+/// Waits for the disk after the request's timeout. Followers can only fetch what is stored, so
+/// after a late write they get the whole timeout anew.
+async fn wait_after_timeout(broker: &BrokerShard, pendings: &mut [Pending], patience: Patience) {
+    let limit = patience.arrival + patience.timeout.max(broker.shared.config.disk_timeout);
+    let is_opening = pendings.iter().any(|pending| matches!(pending.due, Due::Opened(_)));
+    if !is_opening && is_ready(all_stored(broker, pendings)) {
+        return;
+    }
+    for pending in pendings.iter_mut() {
+        if let Due::Opened(opened) = &mut pending.due
+            && let Some(appended) = until(Some(limit), opened).await
+        {
+            *pending = appended.expect("every opening ends");
+        }
+    }
+    tokio::select! {
+        biased;
+        () = all_stored(broker, pendings) => {}
+        () = stalled(broker, limit) => return,
+    }
+    if pendings.iter().any(|pending| matches!(pending.due, Due::Replicated(..))) {
+        until(Some(Instant::now() + patience.timeout), all_due(broker, pendings)).await;
+    }
+}
+
+/// Returns from `limit` on, as soon as the shard's writes are not completing.
+async fn stalled(broker: &BrokerShard, limit: Instant) {
+    sleep_until(limit).await;
+    loop {
+        let oldest_write = Watchdog::EVERY * broker.shared.watchdogs[broker.shard].writes().oldest;
+        if oldest_write.is_zero() || broker.shared.config.disk_timeout <= oldest_write {
+            return;
+        }
+        sleep(Watchdog::EVERY).await;
+    }
+}
+
+fn all_due(broker: &BrokerShard, pendings: &mut [Pending]) -> impl Future<Output = ()> + Unpin {
     let mut left = pendings.iter_mut().peekable();
-    let all = poll_fn(|context| {
+    poll_fn(move |context| {
         while let Some(pending) = left.peek_mut() {
             ready!(pending.poll(broker, true, context));
             left.next();
         }
         Poll::Ready(())
-    });
-    if until(deadline, all).await.is_some() {
-        return true;
+    })
+}
+
+async fn all_stored(broker: &BrokerShard, pendings: &mut [Pending]) {
+    for pending in pendings {
+        pending.stored(broker).await;
     }
-    for pending in left {
-        // The batches after the one that was waited for may be due.
-        let once = unconstrained(poll_fn(|context| pending.poll(broker, true, context)));
-        let _ = pin!(once).poll(&mut Context::from_waker(Waker::noop()));
-    }
-    false
+}
+
+fn is_ready(wait: impl Future) -> bool {
+    pin!(unconstrained(wait)).poll(&mut Context::from_waker(Waker::noop())).is_ready()
 }
 
 /// Waits until the batches of a request that has timed out take no more memory. The high watermark
@@ -73,7 +141,7 @@ pub async fn released(broker: &BrokerShard, pendings: Pendings) {
 }
 
 /// The outcome of a wait, unless the deadline comes first. A wait that is over needs no timer.
-pub async fn until<F: Future + Unpin>(deadline: Option<Instant>, mut wait: F) -> Option<F::Output> {
+async fn until<F: Future + Unpin>(deadline: Option<Instant>, mut wait: F) -> Option<F::Output> {
     match (poll_fn(|context| Poll::Ready(Pin::new(&mut wait).poll(context))).await, deadline) {
         (Poll::Ready(outcome), _) => Some(outcome),
         (Poll::Pending, Some(deadline)) => timeout_at(deadline, wait).await.ok(),
@@ -103,6 +171,16 @@ impl Pending {
                     | ErrorCode::NotEnoughReplicas
                     | ErrorCode::KafkaStorageError
             )
+    }
+
+    /// Waits until a batch that is appended has been stored, or has failed.
+    async fn stored(&mut self, broker: &BrokerShard) {
+        match &self.due {
+            // The wait for the high watermark reports a failure too.
+            Due::Replicated(committed, _) => drop(committed.only_stored().await),
+            Due::Stored(_) => poll_fn(|context| self.poll(broker, true, context)).await,
+            Due::Now | Due::Opened(_) | Due::Elsewhere => {}
+        }
     }
 
     fn poll(

@@ -1,27 +1,22 @@
 //! A request's batches for other shards. Each shard gets its *share* in one call, and returns all
 //! answers in one.
 //!
-//! That shard keeps the request's deadline, so a partition that is late makes only its own batch
+//! That shard keeps the request's time limits, so a partition that is late makes only its own batch
 //! time out.
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use smallvec::SmallVec;
 use tokio::sync::oneshot;
-use tokio::time::Instant;
 
 use super::answers::timed_out;
 use super::append::PartitionAppend;
-use super::pending::{self, Due, Pending, Pendings};
+use super::pending::{self, Due, Patience, Pending, Pendings};
 use crate::broker::state::BrokerShard;
 use crate::broker::state::peers::Asked;
 use crate::internals::Clocks;
 use crate::shard::runtime;
 use crate::wire::produce::PartitionAnswer;
-
-/// The time after the deadline in which another shard may tell which of its batches are due.
-const GRACE: Duration = Duration::from_millis(100);
 
 /// The shares of one request.
 #[derive(Default)]
@@ -67,22 +62,18 @@ impl Shares {
     }
 
     /// Hands each share to its shard, after those of earlier requests.
-    pub fn send(&mut self, broker: &BrokerShard, deadline: Option<Instant>) {
+    pub fn send(&mut self, broker: &BrokerShard, patience: Option<Patience>) {
         for share in &mut self.0 {
             let appends = std::mem::take(&mut share.unsent);
             share.asked =
-                Some(broker.peers.ask(share.shard, move |it| append(it, appends, deadline)));
+                Some(broker.peers.ask(share.shard, move |it| append(it, appends, patience)));
         }
     }
 
     /// Puts the other shards' answers in their places. Returns whether none of them is late.
-    pub async fn wait(&mut self, pendings: &mut [Pending], deadline: Option<Instant>) -> bool {
+    pub async fn wait(&mut self, pendings: &mut [Pending]) -> bool {
         for share in &mut self.0 {
-            let asked = share.asked.as_mut().expect("the shares were sent");
-            let Some(outcome) = pending::until(deadline.map(|it| it + GRACE), asked).await else {
-                continue;
-            };
-            share.asked = None;
+            let outcome = share.asked.take().expect("the shares were sent").await;
             // The batches of an unresponsive shard have timed out.
             let Ok(Outcome { answers, late }) = outcome else { continue };
             share.late = late;
@@ -90,15 +81,12 @@ impl Shares {
                 pendings[*place] = answer.into();
             }
         }
-        self.0.iter().all(|it| it.asked.is_none() && it.late.is_none())
+        self.0.iter().all(|it| it.late.is_none())
     }
 
     /// Waits until the late batches take no more memory, or their shards are unresponsive.
     pub async fn released(self, broker: &BrokerShard) {
-        for Share { shard, asked, mut late, .. } in self.0 {
-            if let Some(asked) = asked {
-                late = asked.await.ok().and_then(|it| it.late);
-            }
+        for Share { shard, late, .. } in self.0 {
             if let Some(late) = late {
                 let _ = broker.peers.ask(shard, |_| late).await;
             }
@@ -110,7 +98,7 @@ impl Shares {
 fn append(
     broker: Rc<BrokerShard>,
     appends: Vec<PartitionAppend>,
-    deadline: Option<Instant>,
+    patience: Option<Patience>,
 ) -> impl Future<Output = Outcome> {
     let now = Clocks::read();
     let (mut pendings, mut appends) = (Pendings::with_capacity(appends.len()), appends.into_iter());
@@ -120,7 +108,7 @@ fn append(
         pendings.push(append.append(&broker, now));
     }
     async move {
-        let is_due = pending::wait(&broker, &mut pendings, deadline).await;
+        let is_due = pending::wait(&broker, &mut pendings, patience).await;
         let answers = pendings.iter().map(Pending::answer).collect();
         let late = (!is_due).then(|| {
             let (tell, told) = oneshot::channel();

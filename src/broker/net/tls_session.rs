@@ -1,0 +1,210 @@
+//! A TLS session after its handshake, without the socket.
+//!
+//! rustls gets no record before its text is asked for, and no large one without a
+//! [permit](super::tls_memory). For that the session follows the records' headers. The handshake
+//! reads whole records, so the first byte here begins one.
+
+use std::io::{self, BufRead, Read, Write};
+
+use rustls::ServerConnection;
+use tokio::sync::OwnedSemaphorePermit;
+
+use crate::net::tls_memory::{STREAMING_BYTES, TlsMemory};
+
+/// Type, version and length.
+const HEADER_BYTES: usize = 5;
+
+/// A record up to this size needs no permit.
+pub(super) const SMALL_RECORD_BYTES_MAX: usize = 2 << 10;
+
+/// What is received at a time for a connection that may be idle.
+const RECEIVE_BYTES_MIN: usize = 1 << 10;
+
+pub struct TlsSession {
+    connection: ServerConnection,
+    /// Records as they came; those before `fed` have been given to rustls.
+    received: Vec<u8>,
+    fed: usize,
+    /// How many more bytes rustls may get, received or not. They end with a record.
+    admitted: usize,
+    record_permit: Option<OwnedSemaphorePermit>,
+    /// The permit for `received` to be a large buffer.
+    stream_permit: Option<OwnedSemaphorePermit>,
+    /// Part of a record may be on the wire, and nothing else can follow it.
+    pub(super) is_sending: bool,
+}
+
+/// The outcome of [`TlsSession::decrypt`].
+pub(super) enum Decrypted {
+    /// So many bytes of text; none at the end of the stream.
+    Text(usize),
+    NeedsBytes,
+    NeedsPermit,
+}
+
+/// A source that has nothing yet.
+struct Pending;
+
+impl TlsSession {
+    pub fn new(mut connection: ServerConnection) -> Box<TlsSession> {
+        connection.set_buffer_limit(None);
+        let mut session = Box::new(TlsSession {
+            connection,
+            received: Vec::new(),
+            fed: 0,
+            admitted: 0,
+            record_permit: None,
+            stream_permit: None,
+            is_sending: false,
+        });
+        session.shrink();
+        session
+    }
+
+    /// Fills the spare capacity as far as records have come. Large records need a permit if
+    /// `is_limited`.
+    pub(super) fn decrypt(
+        &mut self,
+        buffer: &mut Vec<u8>,
+        is_limited: bool,
+    ) -> io::Result<Decrypted> {
+        let before = buffer.len();
+        while buffer.len() < buffer.capacity() {
+            let wanted = buffer.capacity() - buffer.len();
+            let mut reader = self.connection.reader();
+            match reader.fill_buf() {
+                Ok([]) => break,
+                Ok(text) => {
+                    let count = text.len().min(wanted);
+                    buffer.extend_from_slice(&text[..count]);
+                    reader.consume(count);
+                }
+                Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error),
+                Err(_) => match self.feed(wanted, is_limited)? {
+                    None => {}
+                    Some(_) if before < buffer.len() => break,
+                    Some(need) => return Ok(need),
+                },
+            }
+        }
+        Ok(Decrypted::Text(buffer.len() - before))
+    }
+
+    /// The buffer for the next records, with the part of a header that has come. That the last one
+    /// was filled says that more is there.
+    pub(super) fn room(&mut self, wanted: usize, memory: Option<&TlsMemory>) -> Vec<u8> {
+        let mut last = std::mem::take(&mut self.received);
+        let wants_stream =
+            RECEIVE_BYTES_MIN < wanted || (!last.is_empty() && last.len() == last.capacity());
+        if !wants_stream {
+            self.stream_permit = None;
+        } else if self.stream_permit.is_none() {
+            self.stream_permit = memory.and_then(TlsMemory::stream);
+        }
+        let bytes = if wants_stream && (memory.is_none() || self.stream_permit.is_some()) {
+            STREAMING_BYTES
+        } else {
+            (self.admitted + HEADER_BYTES).max(RECEIVE_BYTES_MIN)
+        };
+        last.drain(..std::mem::take(&mut self.fed));
+        if last.capacity() == bytes {
+            return last;
+        }
+        let mut room = Vec::with_capacity(bytes);
+        room.extend_from_slice(&last);
+        room
+    }
+
+    /// Takes the buffer of [`TlsSession::room`] back.
+    pub(super) fn receive(&mut self, records: Vec<u8>) {
+        self.received = records;
+    }
+
+    pub(super) fn has_record_permit(&self) -> bool {
+        self.record_permit.is_some()
+    }
+
+    pub(super) fn permit_records(&mut self, permit: OwnedSemaphorePermit) {
+        self.record_permit = Some(permit);
+    }
+
+    /// Gives the permit for records back, unless part of a record is still held.
+    pub(super) fn release_records(&mut self) {
+        if self.record_permit.is_none() || 0 < self.admitted {
+            return;
+        }
+        if self.connection.reader().fill_buf().is_ok_and(|text| !text.is_empty()) {
+            return;
+        }
+        self.shrink();
+        if self.stream_permit.is_none() {
+            self.received.drain(..std::mem::take(&mut self.fed));
+            self.received.shrink_to(RECEIVE_BYTES_MIN);
+        }
+        self.record_permit = None;
+    }
+
+    /// Frees what was received. Nothing is decrypted afterwards.
+    pub(super) fn end_receiving(&mut self) {
+        self.received = Vec::new();
+        self.fed = 0;
+        self.stream_permit = None;
+        self.release_records();
+    }
+
+    /// The records of this text.
+    pub(super) fn encrypt(&mut self, text: &[u8]) -> io::Result<Vec<u8>> {
+        self.is_sending = true;
+        self.connection.writer().write_all(text)?;
+        // A record of 16 KiB adds less than 32 bytes.
+        let mut records = Vec::with_capacity(text.len() + text.len() / 512 + 32);
+        while self.connection.wants_write() {
+            self.connection.write_tls(&mut records)?;
+        }
+        Ok(records)
+    }
+
+    /// The record that ends the stream.
+    pub(super) fn close_notify(&mut self) -> io::Result<Vec<u8>> {
+        self.connection.send_close_notify();
+        self.encrypt(&[])
+    }
+
+    /// Gives rustls more bytes, or says what is missing for that.
+    fn feed(&mut self, wanted: usize, is_limited: bool) -> io::Result<Option<Decrypted>> {
+        let unfed = &self.received[self.fed..];
+        // A record is longer than its text, so all of these records are asked for.
+        while self.admitted < wanted {
+            let header = unfed.get(self.admitted..).and_then(<[u8]>::first_chunk::<HEADER_BYTES>);
+            let Some(&[.., high, low]) = header else { break };
+            let length = usize::from(u16::from_be_bytes([high, low]));
+            if is_limited && SMALL_RECORD_BYTES_MAX < length && self.record_permit.is_none() {
+                if self.admitted == 0 {
+                    return Ok(Some(Decrypted::NeedsPermit));
+                }
+                break;
+            }
+            self.admitted += HEADER_BYTES + length;
+        }
+        let mut bytes = &unfed[..self.admitted.min(unfed.len())];
+        if bytes.is_empty() {
+            return Ok(Some(Decrypted::NeedsBytes));
+        }
+        let count = self.connection.read_tls(&mut bytes)?;
+        self.fed += count;
+        self.admitted -= count;
+        self.connection.process_new_packets().map_err(io::Error::other)?;
+        Ok(None)
+    }
+
+    /// rustls shrinks its empty buffer only when it is about to read.
+    fn shrink(&mut self) {
+        let _ = self.connection.read_tls(&mut Pending);
+    }
+}
+
+impl Read for Pending {
+    fn read(&mut self, _buffer: &mut [u8]) -> io::Result<usize> {
+        Err(io::ErrorKind::WouldBlock.into())
+    }
+}

@@ -1,0 +1,66 @@
+//! A shard's part of the orderly stop: it answers the requests that it has taken, and closes its
+//! partitions.
+//!
+//! Producers stay connected until their batches are stored, since they would send them again
+//! otherwise. Supervisors kill a server that takes long, so the batches that are still staged after
+//! `uringlog.disk.timeout.ms` are refused and dropped.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use tokio::sync::Barrier;
+use tokio::time::timeout;
+
+use crate::broker::control::apply;
+use crate::broker::state::commands::Closed;
+use crate::broker::state::{BrokerShard, peers};
+use crate::internals::EngineInternals;
+use crate::logger;
+use crate::net::{STOP_GRACE, Serving};
+
+/// After the disk's timeout, producers wait at most so long for the appends in flight.
+const IN_FLIGHT_MAX: Duration = Duration::from_secs(20);
+
+/// Stops the shard. All shards pass `deserted` when none has a connection any more.
+pub(super) async fn run(
+    broker: &BrokerShard,
+    serving: Serving<BrokerShard>,
+    deserted: &Barrier,
+) -> Closed {
+    broker.stopping.close();
+    // After a start that has failed, requests would wait in vain for the shard to serve.
+    if !broker.is_serving() {
+        serving.stop(Duration::ZERO).await;
+        return apply::close(broker).await;
+    }
+    let core = broker.engine.core();
+    let disk_timeout = broker.shared.config.disk_timeout;
+    let mut answering = pin!(answer(broker, serving, deserted));
+    if timeout(disk_timeout, &mut answering).await.is_err() {
+        let records = core.unstored_offsets();
+        if 0 < records {
+            logger::warn!(
+                "shard {}: {records} records are not stored {} ms into the stop \
+                 (uringlog.disk.timeout.ms). Those that are not being written are refused, so \
+                 their producers send them again",
+                broker.shard,
+                disk_timeout.as_millis()
+            );
+            tokio::join!(core.drop_staged(STOP_GRACE), answering);
+            return Closed { has_dropped_batches: true, ..Closed::default() };
+        }
+        answering.await;
+    }
+    // The reserve has made room, and a read-only log can't be closed in order.
+    core.resume_now();
+    apply::close(broker).await
+}
+
+/// Returns when the connections of all shards have ended.
+async fn answer(broker: &BrokerShard, serving: Serving<BrokerShard>, deserted: &Barrier) {
+    let storing_max = broker.shared.config.disk_timeout + IN_FLIGHT_MAX;
+    serving.stop_after_storing(STOP_GRACE, storing_max).await;
+    // What any connection has handed over is appended before a log closes.
+    broker.peers.caught_up(0..broker.shared.shards).await;
+    let _ = timeout(storing_max + STOP_GRACE + peers::SILENCE_MAX, deserted.wait()).await;
+}

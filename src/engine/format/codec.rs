@@ -1,7 +1,7 @@
 //! The codecs that a batch's records may be packed with.
 //!
-//! Unpacking stops at the caller's limit and never allocates by a size that the bytes announce, so
-//! a bomb costs no more memory than the limit.
+//! Unpacking stops at the caller's limit and never fills memory by a size that the bytes announce,
+//! so the limit bounds what a bomb costs.
 //!
 //! ```text
 //! gzip    RFC 1952
@@ -22,6 +22,7 @@ use flate2::Compression;
 use lz4_flex::block;
 use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
 use twox_hash::XxHash32;
+use zstd::zstd_safe::CParameter;
 
 use crate::format::batch::Codec;
 use crate::units::{ByteCount, usize_of};
@@ -46,10 +47,12 @@ const LZ4_GROWTH_MAX: usize = 255;
 const LZ4_PLAIN_BLOCK: u32 = 1 << 31;
 /// What a gzip member begins with: magic, and deflate as its method.
 const GZIP_HEAD: [u8; 3] = [0x1f, 0x8b, 8];
-/// The window that a zstd frame may ask for whatever the limit is: ordinary levels need 8 MiB.
-const ZSTD_WINDOW_LOG_MIN: u32 = 23;
-/// The largest window of zstd's levels, and the library's own bound.
-const ZSTD_WINDOW_LOG_MAX: u32 = 27;
+/// The highest level whose own window and tables are small: together they take under 4 MiB.
+const ZSTD_SMALL_LEVEL_MAX: i32 = 3;
+/// The window and the tables of the higher levels. The tables take 4 MiB, where level 22 would take
+/// 640 MiB.
+const ZSTD_BOUNDS: [CParameter; 3] =
+    [CParameter::WindowLog(21), CParameter::HashLog(19), CParameter::ChainLog(19)];
 /// First step of the output buffer; it doubles from there.
 const OUTPUT_BYTES_MIN: usize = 16 << 10;
 
@@ -136,7 +139,7 @@ pub fn compress(codec: Codec, levels: Levels, records: &[u8]) -> Result<Vec<u8>,
         Codec::Gzip => pack_gzip(levels.gzip, records),
         Codec::Snappy => pack_snappy(records),
         Codec::Lz4 => pack_lz4(records),
-        Codec::Zstd => zstd::stream::encode_all(records, levels.zstd),
+        Codec::Zstd => pack_zstd(levels.zstd, records),
     };
     packed.map_err(|error| CodecError::Corrupt { codec: codec.name(), why: error.to_string() })
 }
@@ -315,11 +318,11 @@ fn unpack_lz4_block(
     }
 }
 
+/// A frame that was streamed at a high level announces a window of up to 128 MiB, however small its
+/// records are. The decoder reserves addresses for that window, but touches only as much of it as
+/// it has decoded, so the limit also bounds the window's memory.
 fn unpack_zstd(payload: &[u8], limit: usize) -> Result<Vec<u8>, Fault> {
-    let mut decoder = zstd::stream::read::Decoder::with_buffer(payload)?;
-    let log = limit.checked_ilog2().unwrap_or(0);
-    decoder.window_log_max(log.clamp(ZSTD_WINDOW_LOG_MIN, ZSTD_WINDOW_LOG_MAX))?;
-    read_limited(decoder, limit)
+    read_limited(zstd::stream::read::Decoder::with_buffer(payload)?, limit)
 }
 
 fn unpack_snappy(payload: &[u8], limit: usize) -> Result<Vec<u8>, Fault> {
@@ -369,6 +372,18 @@ fn pack_gzip(level: i32, records: &[u8]) -> io::Result<Vec<u8>> {
     let mut encoder = flate2::write::GzEncoder::new(Vec::new(), level);
     encoder.write_all(records)?;
     encoder.finish()
+}
+
+fn pack_zstd(level: i32, records: &[u8]) -> io::Result<Vec<u8>> {
+    if level <= ZSTD_SMALL_LEVEL_MAX {
+        return zstd::stream::encode_all(records, level);
+    }
+    // This compressor knows the size of the records, and shrinks its tables to fit small ones.
+    let mut compressor = zstd::bulk::Compressor::new(level)?;
+    for bound in ZSTD_BOUNDS {
+        compressor.set_parameter(bound)?;
+    }
+    compressor.compress(records)
 }
 
 fn pack_snappy(records: &[u8]) -> io::Result<Vec<u8>> {

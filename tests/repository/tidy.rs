@@ -47,6 +47,7 @@ const LAYERS: &[&str] = &[
 ];
 /// The modules of `broker`, lowest layer first. Each may use those before it, and nothing after.
 const BROKER_MODULES: &[&str] = &[
+    "process_memory",
     "metadata",
     // A shard's state.
     "files",

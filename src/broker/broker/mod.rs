@@ -7,6 +7,8 @@
 
 // 1. Metadata.
 
+pub mod process_memory;
+
 pub mod metadata;
 
 // 2. A shard's state: its parts, then the whole.

@@ -2,6 +2,10 @@
 //!
 //! A share only ever lowers a limit: with a large budget, or without one, each user keeps its own
 //! default. `memory_settings` turns shares into the defaults of settings.
+//!
+//! Buffers can all be full at once. They divide what the budget has left after the fixed bytes and
+//! a quarter for the state that clients create. State can only be limited by refusing clients, so
+//! each kind of it may grow to that quarter.
 
 use std::fmt;
 
@@ -12,6 +16,16 @@ pub(super) const MIB: u64 = 1 << 20;
 
 /// Shares are counted in so many parts of the budget.
 const PARTS: u64 = 64;
+
+/// The parts that buffers leave for the state that clients create.
+const STATE_PARTS: u64 = 16;
+
+/// A buffer's part is at least this fraction of the budget. With smaller buffers a server would be
+/// too slow to use, so the start warns instead.
+const BUFFER_PARTS_MAX: u64 = 4 * PARTS;
+
+/// A buffer's part is a multiple of this, so that the sizes that people see are round.
+const BUFFER_PART_STEP_BYTES: u64 = 64 << 10;
 
 /// The program's code, its threads and their stacks.
 const PROCESS_BYTES: u64 = 12 * MIB;
@@ -31,6 +45,8 @@ pub struct MemoryBudget {
     pub cgroup_bytes: Option<ByteCount>,
     /// How many shards divide the shares that each shard has for itself.
     pub shards: usize,
+    /// The size of one part of a buffer's share, which [`MemoryBudget::divided_among`] sets.
+    pub(super) buffer_part_bytes: u64,
 }
 
 /// A user of memory. Its share is in bytes, unless its description names another unit.
@@ -82,6 +98,14 @@ pub enum MemoryUse {
     Partitions,
     /// The number of producers that a shard's partitions remember together.
     Producers,
+    /// The number of local segments of a shard's partitions.
+    Segments,
+    /// The state of all coordinators of one kind: groups, transactions or share state.
+    CoordinatorState,
+    /// The records of all coordinators of one kind that wait for the disk or for followers.
+    CoordinatorWrites,
+    /// Configs, ACLs, quotas and SCRAM credentials.
+    Metadata,
     /// The number of consumer groups.
     Groups,
     /// The number of transactional ids.
@@ -111,8 +135,28 @@ struct Share {
 }
 
 impl MemoryUse {
-    /// Buffers can all be full at once, so their parts add up to at most the budget. State that
-    /// grows with clients can only be limited by refusing them, so each kind may grow to a quarter.
+    /// The buffers that every server has.
+    pub(super) const COMMON_BUFFERS: [MemoryUse; 12] = [
+        MemoryUse::WriteCache,
+        MemoryUse::Requests,
+        MemoryUse::LargestRequest,
+        MemoryUse::Decompression,
+        MemoryUse::Responses,
+        MemoryUse::Copies,
+        MemoryUse::Sockets,
+        MemoryUse::Splices,
+        MemoryUse::SealedIndexes,
+        MemoryUse::ActiveIndexes,
+        MemoryUse::SessionPartitions,
+        MemoryUse::FetchPartitions,
+    ];
+
+    fn is_buffer(self) -> bool {
+        let optional =
+            [MemoryUse::Cleaner, MemoryUse::Rest, MemoryUse::Remote, MemoryUse::Replication];
+        MemoryUse::COMMON_BUFFERS.contains(&self) || optional.contains(&self)
+    }
+
     fn share(self) -> Share {
         let whole = |parts| Share { parts, is_per_shard: false, unit_bytes: 1, units_min: 1 };
         let per_shard = |parts| Share { is_per_shard: true, ..whole(parts) };
@@ -147,7 +191,13 @@ impl MemoryUse {
             MemoryUse::RestConnections => Share { unit_bytes: 128 << 10, ..whole(16) },
             // Half of that is the kernel's memory for a partition's open files.
             MemoryUse::Partitions => Share { unit_bytes: 16 << 10, ..whole(16) },
-            MemoryUse::Producers => Share { unit_bytes: 512, ..per_shard(16) },
+            MemoryUse::Producers | MemoryUse::Segments => {
+                Share { unit_bytes: 512, ..per_shard(16) }
+            }
+            MemoryUse::CoordinatorState => whole(STATE_PARTS),
+            // The decoded requests that wait with the records take about as much again.
+            MemoryUse::CoordinatorWrites => Share { units_min: 2 * MIB, ..whole(2) },
+            MemoryUse::Metadata => whole(8),
             MemoryUse::ShareMembers => Share { unit_bytes: 2 << 10, ..per_shard(16) },
             MemoryUse::Groups => Share { unit_bytes: 2 << 10, ..whole(16) },
             MemoryUse::TransactionalIds | MemoryUse::ShareStates => {
@@ -166,7 +216,42 @@ impl MemoryBudget {
     pub fn share(&self, user: MemoryUse) -> Option<u64> {
         let Share { parts, is_per_shard, unit_bytes, units_min } = user.share();
         let holders = if is_per_shard { self.shard_count() } else { 1 };
-        Some((self.bytes?.0 / PARTS * parts / holders / unit_bytes).max(units_min))
+        let budget = self.bytes?.0;
+        let part_bytes = if user.is_buffer() { self.buffer_part_bytes } else { budget / PARTS };
+        Some((part_bytes * parts / holders / unit_bytes).max(units_min))
+    }
+
+    /// The budget with the largest shares that fit it, for a server that has these buffers.
+    pub(super) fn divided_among(self, buffers: &[MemoryUse]) -> MemoryBudget {
+        let Some(ByteCount(budget)) = self.bytes else { return self };
+        let room = (budget - budget / PARTS * STATE_PARTS).saturating_sub(self.fixed_bytes());
+        let with =
+            |steps| MemoryBudget { buffer_part_bytes: steps * BUFFER_PART_STEP_BYTES, ..self };
+        // A bisection, because buffers at their minimum take more than their parts.
+        let mut low = (budget / BUFFER_PARTS_MAX / BUFFER_PART_STEP_BYTES).max(1);
+        let mut high = budget / PARTS / BUFFER_PART_STEP_BYTES;
+        while low < high {
+            let middle = (low + high).div_ceil(2);
+            if with(middle).bytes_of_shares(buffers) <= room {
+                low = middle;
+            } else {
+                high = middle - 1;
+            }
+        }
+        with(low)
+    }
+
+    /// The memory that these users take in the whole server when their shares are full.
+    pub(super) fn bytes_of_shares(&self, users: &[MemoryUse]) -> u64 {
+        let bytes = users.iter().map(|user| self.bytes_of(*user, self.share(*user).unwrap_or(0)));
+        bytes.fold(0, u64::saturating_add)
+    }
+
+    /// The memory of the process from which on no state grows, however far each kind is from its
+    /// share. The rest is for the kernel's memory for files and sockets, and for buffers that fill
+    /// later. `None` unless a cgroup can have the server killed.
+    pub fn growth_ends_at_bytes(&self) -> Option<u64> {
+        Some(self.bytes?.max(self.cgroup_bytes?).0 / PARTS * (PARTS - STATE_PARTS))
     }
 
     /// A user's own limit, or its share if that is less.
@@ -180,7 +265,7 @@ impl MemoryBudget {
     }
 
     /// The memory that the process and its shards need apart from all shares.
-    pub(super) fn fixed_bytes(&self) -> u64 {
+    pub fn fixed_bytes(&self) -> u64 {
         PROCESS_BYTES + SHARD_BYTES * self.shard_count()
     }
 

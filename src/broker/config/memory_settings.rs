@@ -43,17 +43,6 @@ const BUFFER_SETTINGS: [(&str, MemoryUse); 7] = [
     (remote_settings::MEMORY, MemoryUse::Remote),
 ];
 
-/// The buffers of every server that no setting sizes.
-const OTHER_BUFFERS: [MemoryUse; 7] = [
-    MemoryUse::Responses,
-    MemoryUse::Copies,
-    MemoryUse::Sockets,
-    MemoryUse::Splices,
-    MemoryUse::SealedIndexes,
-    MemoryUse::SessionPartitions,
-    MemoryUse::FetchPartitions,
-];
-
 /// The values of the settings that nobody gave and that differ from the table's defaults.
 pub(super) type Derived = BTreeMap<&'static str, String>;
 
@@ -65,7 +54,8 @@ impl MemoryBudget {
             Some(0) => None,
             Some(bytes) => Some(ByteCount(bytes)),
         };
-        MemoryBudget { bytes, cgroup_bytes, shards: values.parsed("uringlog.shards").unwrap_or(1) }
+        let shards = values.parsed("uringlog.shards").unwrap_or(1);
+        MemoryBudget { bytes, cgroup_bytes, shards, buffer_part_bytes: 0 }
     }
 }
 
@@ -77,12 +67,14 @@ impl ServerConfig {
             MemoryBudget { shards, ..MemoryBudget::of(&Values(&self.given), cgroup_bytes) };
         if memory.bytes.is_some() || self.memory.bytes.is_some() {
             self.derive_defaults(memory);
+        } else {
+            self.memory = memory;
         }
-        self.memory = memory;
     }
 
     /// Replaces the defaults that depend on the budget or on other settings.
     pub(super) fn derive_defaults(&mut self, memory: MemoryBudget) {
+        let memory = memory.divided_among(&self.buffers());
         let mut deriving =
             Deriving { values: Values(&self.given), memory, derived: Derived::new() };
         deriving.requests();
@@ -142,7 +134,7 @@ impl ServerConfig {
 
     /// A sentence for each reason why the server may use more memory than it has.
     pub fn memory_warnings(&self) -> Vec<String> {
-        let MemoryBudget { bytes: Some(budget), cgroup_bytes, shards } = self.memory else {
+        let MemoryBudget { bytes: Some(budget), cgroup_bytes, shards, .. } = self.memory else {
             return Vec::new();
         };
         let mut warnings = Vec::from_iter(cgroup_bytes.filter(|it| *it < budget).map(|limit| {
@@ -163,11 +155,11 @@ impl ServerConfig {
                 Mebibytes(budget.0),
                 causes.join(", ")
             ));
-        } else if budget.0 < BUDGET_BYTES_MIN {
+        } else if budget.0 < needed.max(BUDGET_BYTES_MIN) {
             warnings.push(format!(
-                "the cgroup's limit is below {}: under load the kernel may kill the server. Give \
+                "the memory budget is below {}: under load the kernel may kill the server. Give \
                  it more memory",
-                Mebibytes(BUDGET_BYTES_MIN)
+                Mebibytes(needed.max(BUDGET_BYTES_MIN))
             ));
         }
         warnings
@@ -182,24 +174,33 @@ impl ServerConfig {
     /// The memory that all buffers take when they are full, and the settings above their shares.
     fn memory_needed(&self) -> (u64, Vec<String>) {
         let memory = &self.memory;
-        let share = |user| memory.share(user).unwrap_or(0);
-        let replication = self.cluster.as_ref().map(|_| MemoryUse::Replication);
-        let others = OTHER_BUFFERS.into_iter().chain(replication);
-        let others: u64 = others.map(|it| memory.bytes_of(it, share(it))).sum();
-        let (mut needed, mut causes) = (memory.fixed_bytes() + others, Vec::new());
-        for (name, user) in BUFFER_SETTINGS {
-            let is_unused = (user == MemoryUse::Rest && self.rest.address.is_none())
-                || (user == MemoryUse::Remote && self.remote().is_none())
-                || (user == MemoryUse::Cleaner && !self.cleaner.is_enabled);
-            let value = self.value(name).and_then(|it| it.parse().ok());
-            let value = if is_unused { 0 } else { value.unwrap_or(WRITE_CACHE_BYTES_DEFAULT) };
+        let mut needed = memory.fixed_bytes();
+        let mut causes = Vec::new();
+        for user in self.buffers() {
+            let share = memory.share(user).unwrap_or(0);
+            let Some((name, _)) = BUFFER_SETTINGS.iter().find(|(_, sized)| *sized == user) else {
+                needed = needed.saturating_add(memory.bytes_of(user, share));
+                continue;
+            };
+            let value = self.value(name).and_then(|text| text.parse().ok());
+            let value = value.unwrap_or(WRITE_CACHE_BYTES_DEFAULT);
             let bytes = memory.bytes_of(user, value);
             needed = needed.saturating_add(bytes);
-            if share(user) < value {
+            if share < value {
                 causes.push(format!("{} ({})", self.raised_by(name), Mebibytes(bytes)));
             }
         }
         (needed, causes)
+    }
+
+    /// The buffers that this server has.
+    fn buffers(&self) -> Vec<MemoryUse> {
+        let mut buffers = MemoryUse::COMMON_BUFFERS.to_vec();
+        buffers.extend(self.cleaner.is_enabled.then_some(MemoryUse::Cleaner));
+        buffers.extend(self.rest.address.is_some().then_some(MemoryUse::Rest));
+        buffers.extend(self.remote().is_some().then_some(MemoryUse::Remote));
+        buffers.extend(self.cluster.is_some().then_some(MemoryUse::Replication));
+        buffers
     }
 
     /// The given setting that has raised this one above its share; usually that is itself.
@@ -291,4 +292,46 @@ impl Deriving<'_> {
 fn default_of(name: &str) -> u64 {
     let default = table::server(name).and_then(|it| it.default);
     default.expect("the setting has a default").parse().unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Sources;
+
+    const FEATURES: [&[&str]; 3] = [
+        &["uringlog.rest=127.0.0.1:8082"],
+        &["uringlog.remote=s3://logs"],
+        &["process.roles=broker", "controller.quorum.bootstrap.servers=127.0.0.1:9093"],
+    ];
+
+    fn with_features(chosen: usize) -> ServerConfig {
+        let features = FEATURES.iter().enumerate().filter(|(bit, _)| chosen >> bit & 1 == 1);
+        let set = features.flat_map(|(_, set)| set.iter().copied().map(str::to_owned)).collect();
+        ServerConfig::load(&Sources { set, ..Sources::default() }).expect("valid")
+    }
+
+    #[test]
+    fn the_buffers_fit_the_budget_or_the_start_warns() {
+        for chosen in 0..1 << FEATURES.len() {
+            let mut config = with_features(chosen);
+            assert_eq!(config.buffers().len(), 13 + usize_of(chosen.count_ones().into()));
+            for mebibytes in [32, 48, 64, 100, 128, 200, 256, 512, 1000, 1024, 4096, 65_536] {
+                for shards in [1, 2, 3, 8, 16, 64] {
+                    let budget = mebibytes * MIB;
+                    config.fit_memory(Some(ByteCount(budget)), shards);
+                    let (needed, _) = config.memory_needed();
+                    let case = format!("{chosen:b}, {mebibytes} MiB, {shards} shards: {needed}");
+                    assert_eq!(config.memory_warnings().is_empty(), needed <= budget, "{case}");
+                    let is_default = shards <= config.memory.shards_max();
+                    if is_default && 64 <= mebibytes {
+                        assert!(needed <= budget, "{case}");
+                    }
+                    if is_default && 128 <= mebibytes {
+                        assert!(needed <= budget / 4 * 3, "{case}");
+                    }
+                }
+            }
+        }
+    }
 }

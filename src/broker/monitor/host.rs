@@ -7,6 +7,7 @@ use std::time::Duration;
 use rustix::process::{Resource, getrlimit};
 use rustix::time::{ClockId, clock_gettime};
 
+use crate::broker::process_memory::Resident;
 use crate::units::u64_of;
 
 /// `None` for what the system doesn't tell: a sandbox may lack `/proc`.
@@ -28,7 +29,7 @@ pub struct Host {
 impl Host {
     pub fn read(directory: &Path) -> Host {
         let disk = crate::internals::fs::statvfs(directory).ok().filter(|it| it.f_blocks != 0);
-        let (resident_bytes, file_bytes) = resident_and_file_bytes().unzip();
+        let resident = Resident::read();
         Host {
             disk_bytes: disk.as_ref().map(|it| it.f_blocks.saturating_mul(it.f_frsize)),
             disk_free_bytes: disk.as_ref().map(|it| it.f_bavail.saturating_mul(it.f_frsize)),
@@ -36,10 +37,8 @@ impl Host {
                 .as_ref()
                 .map(|it| it.f_blocks.saturating_sub(it.f_bfree).saturating_mul(it.f_frsize)),
             cpu: clock_gettime(ClockId::ProcessCPUTime).try_into().ok(),
-            resident_bytes,
-            anonymous_bytes: resident_bytes
-                .zip(file_bytes)
-                .map(|(all, file)| all.saturating_sub(file)),
+            resident_bytes: resident.map(|resident| resident.bytes),
+            anonymous_bytes: resident.map(|resident| resident.anonymous_bytes),
             descriptors: descriptors(),
             descriptors_max: getrlimit(Resource::Nofile).current,
         }
@@ -50,12 +49,6 @@ impl Host {
         let (used, free) = (u128::from(self.disk_used_bytes?), u128::from(self.disk_free_bytes?));
         u64::try_from((100 * used).div_ceil((used + free).max(1))).ok()
     }
-}
-
-fn resident_and_file_bytes() -> Option<(u64, u64)> {
-    let (text, page) = (fs::read_to_string("/proc/self/statm").ok()?, rustix::param::page_size());
-    let mut sizes = text.split(' ').map(|it| Some(it.parse::<u64>().ok()? * u64_of(page)));
-    Some((sizes.nth(1)??, sizes.next()??))
 }
 
 fn descriptors() -> Option<u64> {

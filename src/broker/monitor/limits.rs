@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use crate::broker::coordinators::Kind;
 use crate::broker::metadata::acls::{ACLS_MAX, ACLS_TEXT_BYTES_MAX};
+use crate::broker::metadata::memory;
 use crate::broker::metadata::settings::{CREDENTIALS_MAX, QUOTAS_MAX, RESOURCES_MAX};
 use crate::broker::state::BrokerShard;
 use crate::config::MemoryUse;
@@ -122,6 +123,35 @@ const CONFIGS: Limit = Limit {
     remedy: "Delete the configs of unused groups",
 };
 
+const SHARD_SEGMENTS: Limit = Limit {
+    name: "shard_segments",
+    things: "segments in its partitions",
+    remedy: "Raise segment.ms or segment.bytes, or give the server more memory",
+};
+const METADATA_BYTES: Limit = Limit {
+    name: "metadata_bytes",
+    things: "bytes of memory for configs, ACLs, quotas and credentials",
+    remedy: "Delete unused ones, or give the server more memory",
+};
+const GROUP_BYTES: Limit = Limit {
+    name: "group_bytes",
+    things: "bytes of memory for groups, members and offsets",
+    remedy: Kind::Groups.memory_remedy(),
+};
+const TRANSACTION_BYTES: Limit = Limit {
+    name: "transaction_bytes",
+    things: "bytes of memory for transactional ids",
+    remedy: Kind::Transactions.memory_remedy(),
+};
+const PROCESS_BYTES: Limit = Limit {
+    name: "process_bytes",
+    things: "bytes of memory in use for buffers and for groups, ids, topics and ACLs",
+    remedy: "Give the server more memory",
+};
+
+/// The coordinators log these at once, without waiting for a survey.
+const LOGGED_BY_COORDINATORS: [Limit; 2] = [GROUP_BYTES, TRANSACTION_BYTES];
+
 /// What a limit holds for.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Place {
@@ -207,6 +237,8 @@ impl Usages {
         }
         all.add_share_groups(survey);
         all.add_shard_producers(survey);
+        all.add_shard_segments(survey);
+        all.add_memory(survey);
         all.add_metadata(survey);
         all.add_connections(survey);
         all.add_descriptors(survey);
@@ -252,12 +284,41 @@ impl Usages {
         }
     }
 
-    /// In a cluster the controllers decide what the metadata may hold.
+    fn add_shard_segments(&mut self, survey: &Survey) {
+        let Some(max) = survey.shared.config.memory.share(MemoryUse::Segments) else { return };
+        for (shard, _, census) in survey.censuses() {
+            let logs =
+                census.partitions.iter().filter_map(|(.., figures)| figures.segments.as_ref());
+            let used = logs.map(|segments| u64_of(segments.local_count())).sum();
+            self.add(SHARD_SEGMENTS, used, max, || Place::Named(format!("shard {shard}")));
+        }
+    }
+
+    fn add_memory(&mut self, survey: &Survey) {
+        let pools = &survey.shared.coordinator_memory;
+        for (limit, pool) in
+            [(GROUP_BYTES, &pools.groups), (TRANSACTION_BYTES, &pools.transactions)]
+        {
+            self.count(limit, pool.used_bytes(), pool.bytes_max().unwrap_or(0), || Place::Broker);
+        }
+        let max = survey.shared.config.memory.growth_ends_at_bytes();
+        if let Some((used, max)) = survey.host.anonymous_bytes.zip(max) {
+            self.add(PROCESS_BYTES, used, max, || Place::Broker);
+        }
+    }
+
     fn add_metadata(&mut self, survey: &Survey) {
-        let images = survey.censuses().map(|(.., it)| &it.image).filter(|it| !it.is_of_cluster());
-        let Some(image) = images.max_by_key(|it| it.version) else { return };
-        let max = survey.shared.config.partitions_max.into();
-        self.add(PARTITIONS, image.partition_count(), max, || Place::Broker);
+        let Some(image) = survey.newest().map(|census| &census.image) else { return };
+        let config = &survey.shared.config;
+        let replicas = image.replica_count(survey.shared.node);
+        self.add(PARTITIONS, replicas, config.partitions_max.into(), || Place::Broker);
+        if let Some(max) = config.memory.share(MemoryUse::Metadata) {
+            self.add(METADATA_BYTES, u64_of(memory::used_bytes(image)), max, || Place::Broker);
+        }
+        // In a cluster the controllers decide how many entries the metadata may hold.
+        if image.is_of_cluster() {
+            return;
+        }
         let (acls, settings) = (image.acls(), image.settings());
         for (limit, used, max) in [
             (ACLS, acls.count(), ACLS_MAX),
@@ -341,7 +402,7 @@ impl Warned {
         }
         for usage in new.into_iter().filter(|it| it.reaches(WARN_PERCENT)) {
             let places = self.0.entry(usage.limit).or_default();
-            if places.len() < WARNED_MAX {
+            if places.len() < WARNED_MAX && !LOGGED_BY_COORDINATORS.contains(&usage.limit) {
                 places.insert(usage.place.clone());
                 logger::warn!(target: LOGGER, "{usage}");
             }

@@ -74,7 +74,8 @@ impl Shortages {
                 Mebibytes(budget)
             )
         });
-        [requests, fetches, rest, process].into_iter().flatten().collect()
+        let unloaded = survey.shared.coordinator_memory.shortages();
+        unloaded.chain([requests, fetches, rest, process].into_iter().flatten()).collect()
     }
 }
 

@@ -62,6 +62,11 @@ impl Segments {
         let is_compacted = config.cleanup_policy.compact;
         Segments { all, runs: runs.map(Run::of).collect(), local_base, outlook, is_compacted }
     }
+
+    /// The number of segments on the disk.
+    pub fn local_count(&self) -> usize {
+        self.runs.iter().filter(|run| self.local_base <= run.base).map(|run| run.segments).sum()
+    }
 }
 
 impl Outlook {

@@ -8,7 +8,7 @@ use crate::broker::control::controller::ControllerError;
 use crate::broker::files::directory::DirectoryError;
 use crate::broker::metadata::placement::SHARDS_MAX;
 use crate::bucket::BucketError;
-use crate::config::ConfigFault;
+use crate::config::{ConfigFault, Mebibytes};
 use crate::log::JournalError;
 
 /// Why the broker doesn't start.
@@ -23,6 +23,23 @@ pub enum StartError {
     /// The data directory can't be used.
     #[error(transparent)]
     Directory(#[from] DirectoryError),
+    /// The data directory would not fit the cgroup's memory.
+    #[error(
+        "the data directory has {partitions} partitions, {segments} segments and {} of metadata, \
+         and needs a memory budget of {}. Nothing is lost. Give the server that much memory",
+        Mebibytes(*.metadata_bytes),
+        Mebibytes(*.needed_bytes)
+    )]
+    Memory {
+        /// The number of partitions' directories.
+        partitions: u64,
+        /// The number of their segments.
+        segments: u64,
+        /// The size of a standalone server's snapshot of its metadata.
+        metadata_bytes: u64,
+        /// The budget in which the server can work with them.
+        needed_bytes: u64,
+    },
     /// The first start on restored data would let in more clients than the backed-up server did.
     #[error(
         "the data was restored from a backup of a server with more security: {}. Start with that \

@@ -16,6 +16,7 @@ use crate::broker::clients::copies::Copies;
 use crate::broker::cluster::fault::ClusterFault;
 use crate::broker::cluster::handover;
 use crate::broker::cluster::member::{Attachment, Departure, GivesUp, Joining, Member};
+use crate::broker::coordinators::CoordinatorMemory;
 use crate::broker::files::capacity;
 use crate::broker::files::directory::DataDirectory;
 use crate::broker::files::log_dir::LogDir;
@@ -43,7 +44,7 @@ use crate::server::ports::{Listen, Ports};
 use crate::server::ready_lines::{durability_line, ready_lines, remote_line};
 use crate::server::restored::Recorded;
 use crate::server::shards::{Shards, Starting};
-use crate::server::{memory, write_cache};
+use crate::server::{directory_size, memory, write_cache};
 use crate::shard::journals::{self, Journals, retire_journals};
 use crate::shard::runtime::RuntimeKind;
 use crate::shard::{EngineKind, Watchdog, now};
@@ -138,6 +139,7 @@ impl Server {
         check(&options)?;
         let chosen = choose(options.engine, &mut options.config)?;
         options.config.fit_memory(memory::cgroup_limit(), options.shards);
+        directory_size::check(&options.directory, &options.config)?;
         let recorded = Recorded::read(&options.directory);
         recorded.check_access(&options.config)?;
         recorded.keep_retention(&mut options.config);
@@ -425,6 +427,7 @@ fn share(
         node: options.config.node_id,
         watchdogs: (0..options.shards).map(|_| Watchdog::default()).collect(),
         copies: Copies::new(options.config.memory.share(MemoryUse::Copies)),
+        coordinator_memory: CoordinatorMemory::new(options.config.memory),
         lent_files_max: capacity::lent_files_max(options.shards),
         tier,
         started: Instant::now(),

@@ -12,6 +12,8 @@ pub mod cores;
 
 pub mod memory;
 
+mod directory_size;
+
 pub mod mounts;
 
 mod write_cache;

@@ -296,6 +296,7 @@ fn state_limits(memory: &MemoryBudget) -> Option<StateLimits> {
     Some(StateLimits {
         active_index_bytes_max: ByteCount(memory.share(MemoryUse::ActiveIndexes)?),
         producers_max: usize_of(memory.share(MemoryUse::Producers)?),
+        segments_max: usize_of(memory.share(MemoryUse::Segments)?),
     })
 }
 

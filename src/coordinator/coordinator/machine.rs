@@ -1,5 +1,6 @@
 //! The face that every coordinator shows to its driver.
 
+use crate::coordinator::Room;
 use crate::format::batch::HEADER_BYTES;
 use crate::format::record::{self, NewRecord};
 use crate::log::producers::Marker;
@@ -60,6 +61,17 @@ pub enum Write {
     },
     /// The end of a producer's transaction. The driver replays it when the log has taken it.
     Marker(Marker),
+}
+
+impl Write {
+    /// The bytes of the keys and values.
+    pub fn record_bytes(&self) -> usize {
+        let (Write::Records(records) | Write::Transactional { records, .. }) = self else {
+            return 0;
+        };
+        let bytes = |record: &Record| record.key.len() + record.value.as_ref().map_or(0, Vec::len);
+        records.iter().map(bytes).sum()
+    }
 }
 
 /// What an event leads to.
@@ -162,6 +174,13 @@ pub trait Coordinator: Sized + 'static {
 
     /// A batch may have so many bytes from now on: what the partition takes, which may change.
     fn limit_batches(&mut self, _bytes_max: ByteCount) {}
+
+    /// The state may grow by so much in the next event.
+    fn limit_growth(&mut self, room: Room);
+
+    /// An estimate of the memory that the state takes, with the copies that monitoring makes. A
+    /// state that is loaded from the log counts for no more than the state that wrote the log.
+    fn memory_bytes(&mut self) -> usize;
 
     /// Takes one record of the log: while the partition is loaded, and later those of
     /// [`Write::Transactional`].

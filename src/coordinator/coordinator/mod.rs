@@ -10,6 +10,7 @@
 
 mod hash;
 mod machine;
+mod room;
 mod timers;
 
 pub mod group;
@@ -25,4 +26,5 @@ pub use hash::partition_for;
 pub use machine::{
     BatchSize, Coordinator, Entry, Origin, Output, Record, ReplayError, Ticket, Write,
 };
+pub use room::Room;
 pub use timers::Timers;

@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 use super::damage::Finding;
 use super::{Clocks, PartitionCell};
 use crate::disk::reserve::Loan;
-use crate::format::batch::RecordBatch;
+use crate::format::batch::{BatchHeader, RecordBatch};
 use crate::log::producers::Ended;
 use crate::log::{
     AppendError, AppendOrigin, Appended, OpenError, PartitionLog, ReadLimit, RemoteStart, Summary,
@@ -63,6 +63,7 @@ pub trait PartitionInternals {
     fn evict(&self, limit: Offset) -> usize;
     fn restore_snapshot(&self, base: Offset, bytes: Vec<u8>) -> Result<(), OpenError>;
     fn admit_producer(&self, id: ProducerId) -> Result<(), AppendError>;
+    fn lacks_segment_for(&self, batch: &BatchHeader) -> bool;
     fn restart_after(
         &self,
         remote: RemoteStart,
@@ -219,6 +220,11 @@ impl PartitionInternals for Partition {
     #[inline]
     fn admit_producer(&self, id: ProducerId) -> Result<(), AppendError> {
         Partition::admit_producer(self, id)
+    }
+
+    #[inline]
+    fn lacks_segment_for(&self, batch: &BatchHeader) -> bool {
+        Partition::lacks_segment_for(self, batch)
     }
 
     #[inline]

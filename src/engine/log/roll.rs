@@ -28,6 +28,18 @@ impl PartitionLog {
         }
     }
 
+    /// The number of local segments.
+    pub(crate) fn segment_count(&self) -> usize {
+        self.sealed.len() + 1
+    }
+
+    /// Whether this batch of a producer would seal the active segment for its size or its age.
+    pub(crate) fn would_roll(&self, batch: &BatchHeader, now: Timestamp) -> bool {
+        let is_full = self.config.segment_bytes < self.active.size + batch.size;
+        self.active.size != ByteCount(0)
+            && (is_full || is_old(&self.active, batch, &self.config, now))
+    }
+
     /// The memory that the active segment's indexes take.
     pub fn active_index_bytes(&self) -> ByteCount {
         byte_count(self.active.index.offsets.capacity() + self.active.index.times.capacity())

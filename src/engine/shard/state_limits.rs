@@ -1,5 +1,6 @@
 //! Limits on the memory that a shard's partitions hold together: the indexes of their active
-//! segments, and their producers. Only a server with a memory budget has these limits.
+//! segments, their lists of segments, and their producers. Only a server with a memory budget has
+//! these limits.
 //!
 //! An active segment's indexes are always in memory, while a sealed segment's can be dropped and
 //! read again. So the segments with the largest indexes are rolled early.
@@ -11,6 +12,7 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
+use crate::format::batch::BatchHeader;
 use crate::log::AppendError;
 use crate::shard::engine::{Core, Engine, now};
 use crate::shard::partition::Partition;
@@ -32,6 +34,8 @@ pub struct StateLimits {
     pub active_index_bytes_max: ByteCount,
     /// The producers that all partitions together may remember.
     pub producers_max: usize,
+    /// The local segments of all partitions, from which on producers can add none.
+    pub segments_max: usize,
 }
 
 /// A shard's use of its limits.
@@ -40,6 +44,8 @@ pub(crate) struct StateUsage {
     producers_max: Cell<Option<usize>>,
     /// The count of the last check, and the producers that were admitted since.
     producers: Cell<usize>,
+    /// Whether the last check has found as many segments as the shard may have.
+    is_out_of_segments: Cell<bool>,
     check_now: Notify,
 }
 
@@ -69,6 +75,11 @@ impl Partition {
         Ok(())
     }
 
+    /// Whether a producer's batch needs a new segment while the shard has all that it may have.
+    pub(crate) fn lacks_segment_for(&self, batch: &BatchHeader) -> bool {
+        self.core.state_usage.is_out_of_segments.get() && self.cell.log().would_roll(batch, now())
+    }
+
     /// A run with more memory may have left larger indexes than all partitions together may have.
     pub(super) fn check_opened_indexes(&self) {
         if URGENT_INDEX_BYTES < self.cell.log().active_index_bytes() {
@@ -84,9 +95,10 @@ async fn run(core: Rc<Core>, limits: StateLimits) {
         if core.is_stopped() {
             return;
         }
-        // Neither sum changes while all logs are quiet.
+        // No sum grows while all logs are quiet, but retention may have deleted segments.
+        let is_out_of_segments = &core.state_usage.is_out_of_segments;
         let state = (core.logs.borrow().timer_visits(), core.partitions.borrow().len());
-        if checked.replace(state) == Some(state) && woken.is_err() {
+        if checked.replace(state) == Some(state) && woken.is_err() && !is_out_of_segments.get() {
             continue;
         }
         let producers = || core.cells().iter().map(|it| it.log().producers().len()).sum();
@@ -95,6 +107,8 @@ async fn run(core: Rc<Core>, limits: StateLimits) {
             forget_outdated_producers(&core);
         }
         core.state_usage.producers.set(producers());
+        let segments: usize = core.cells().iter().map(|cell| cell.log().segment_count()).sum();
+        is_out_of_segments.set(limits.segments_max <= segments);
         roll_largest(&core, limits.active_index_bytes_max);
     }
 }

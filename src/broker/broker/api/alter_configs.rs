@@ -18,8 +18,8 @@ use kafka_protocol::messages::alter_configs_response::{
 use crate::broker::api::caller::Caller;
 use crate::broker::api::describe_configs::{authorize, log_levels};
 use crate::broker::api::{incremental_alter_configs, text};
-use crate::broker::cluster::config_validation;
 use crate::broker::cluster::forwarding::{self, Requester};
+use crate::broker::cluster::{capacity, config_validation};
 use crate::broker::metadata::alterations::{self, Alteration, kind};
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::{Image, Overrides};
@@ -112,6 +112,10 @@ pub(super) async fn alter(
                 // Boxed, since the state of a call is large and every request's future has it.
                 let tried = Box::pin(try_settings(broker, &resource, &alteration)).await;
                 tried.map(|()| Some((resource, alteration)))
+            }
+            Ok(Some((resource, alteration))) if broker.shared.cluster.is_some() => {
+                let checked = capacity::check_configs(broker, &resource, &alteration);
+                checked.map(|()| Some((resource, alteration)))
             }
             other => other,
         };

@@ -22,6 +22,7 @@ use crate::broker::api::text;
 use crate::broker::authorization::Resource;
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::Image;
+use crate::broker::metadata::memory;
 use crate::broker::metadata::new_topics::{self, TOPIC_PARTITIONS_MAX};
 use crate::broker::state::commands::Decide;
 use crate::broker::state::{BrokerShard, Shared};
@@ -88,6 +89,7 @@ fn decide(
     let before = topic.partition_count();
     let count = check(wanted, before, &[shared.node.0])?;
     new_topics::check_total(image, u64::from(count - before), &shared.config)?;
+    memory::check_process(&shared.config.memory)?;
     let record = |number| {
         let partition = PartitionId(number);
         let (id, directory) = (shared.node, shared.log_dir().id());

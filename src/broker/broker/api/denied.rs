@@ -28,6 +28,10 @@ fn words(code: i16) -> &'static str {
         Some(ErrorCode::UnknownServerError) => {
             "The request was not forwarded; see the broker's log."
         }
+        Some(ErrorCode::InvalidPartitions) => {
+            "This broker would exceed its limit on partitions (uringlog.partitions.max)."
+        }
+        Some(ErrorCode::PolicyViolation) => "This broker lacks the memory for that; see its log.",
         _ => "Cluster authorization failed.",
     }
 }

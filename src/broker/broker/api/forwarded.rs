@@ -1,5 +1,5 @@
-//! The APIs that a cluster's controller answers. Their requests are checked for size, and neither
-//! decoded nor authorized here: the controller does that, and its answer is relayed as it is.
+//! The APIs that a cluster's controller answers. Their requests are checked for size, and for what
+//! they add to this broker. The controller authorizes them, and its answer is relayed as it is.
 //!
 //! AlterConfigs and IncrementalAlterConfigs are split by their own modules.
 
@@ -12,7 +12,8 @@ use super::denied::Deny;
 use super::forwarded_deletion::ForwardedDeletion;
 use super::throttle;
 use crate::broker::cluster::forwarding::{self, Requester};
-use crate::broker::cluster::tiering_hint;
+use crate::broker::cluster::{capacity, tiering_hint};
+use crate::broker::metadata::errors::Refusal;
 use crate::broker::state::BrokerShard;
 use crate::net::{Answer, ConnectionInfo};
 use crate::security::principal::ANONYMOUS;
@@ -101,6 +102,10 @@ async fn relay(
 ) -> Result<Bytes, WireError> {
     broker.served().await;
     let header = check(&frame)?;
+    if let Err(refusal) = check_capacity(broker, &header, &frame) {
+        broker.mention(|| format!("a request is not forwarded: {}", refusal.message));
+        return refuse(frame, refusal.code.to_wire());
+    }
     let id = header.correlation_id.to_be_bytes();
     let deletion = match header.api_key {
         api::DELETE_TOPICS => Some(ForwardedDeletion::begin(broker, connection, frame.clone())?),
@@ -161,6 +166,19 @@ fn check(frame: &BytesMut) -> Result<RequestHeader, WireError> {
     // It would keep the copy alive.
     header.client_id = None;
     Ok(header)
+}
+
+/// The controller answers a request that can't be decoded here.
+fn check_capacity(
+    broker: &BrokerShard,
+    header: &RequestHeader,
+    frame: &BytesMut,
+) -> Result<(), Refusal> {
+    if !capacity::GROWING_APIS.contains(&header.api_key) {
+        return Ok(());
+    }
+    let request = frame::split(frame.clone()).and_then(|(_, body)| control::decode(header, body));
+    request.map_or(Ok(()), |request| capacity::check(broker, &request))
 }
 
 /// The answer that has this error wherever there is a place for it.

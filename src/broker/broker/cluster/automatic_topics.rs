@@ -6,6 +6,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use super::capacity;
 use super::forwarding::{self, Requester};
 use crate::broker::coordinators::Kind;
 use crate::broker::state::BrokerShard;
@@ -27,6 +28,7 @@ const CONTROLLER_TIMEOUT_MS: i32 = 30_000;
 /// Begins to create ordinary topics, with the rights of the client that has asked for them.
 pub fn create(broker: &Rc<BrokerShard>, requester: Requester, names: Vec<TopicName>) {
     begin(broker, names, async move |broker, names| {
+        capacity::check_default_topics(broker, names.len()).map_err(|refusal| refusal.message)?;
         let settings = config(broker).new_topics;
         let topics = Vec::from_iter(names.iter().map(|name| WantedTopic {
             name: name.to_string(),

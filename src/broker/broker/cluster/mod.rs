@@ -19,6 +19,8 @@ pub(super) mod config_validation;
 
 mod retention_survey;
 
+pub(crate) mod capacity;
+
 pub(crate) mod automatic_topics;
 
 pub mod fault;

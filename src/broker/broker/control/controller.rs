@@ -20,6 +20,7 @@ use crate::broker::listeners::first_user;
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::features::{FEATURES, METADATA_VERSION, SHARE_VERSION, SHARES_SINCE};
 use crate::broker::metadata::image::{Image, Topic};
+use crate::broker::metadata::memory;
 use crate::broker::metadata::new_topics::{self, NewTopic};
 use crate::broker::state::commands::{
     Applied, ControllerCommand, Decide, Phase, ProducerIdBlock, ShardCommand,
@@ -377,6 +378,7 @@ impl Controller {
         let mut image = self.log.image().clone();
         let decide = |decide: Decide| {
             let records = decide(&image)?;
+            memory::check_records(&image, &records, &self.broker.shared.config.memory)?;
             for record in &records {
                 image.apply(record).expect("it was decided on this image");
             }

@@ -10,7 +10,8 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::broker::coordinators::clock::Clock;
 use crate::broker::coordinators::held::{Answered, Held, is_producers_fault, refusal_of};
-use crate::broker::coordinators::load;
+use crate::broker::coordinators::load::{self, LoadError, Loaded};
+use crate::broker::coordinators::memory::Charge;
 use crate::broker::coordinators::service::Service;
 use crate::coordinator::{Coordinator, Entry, Origin, Output, Record, Ticket, Write};
 use crate::format::batch::{Codec, RecordBatch};
@@ -20,9 +21,7 @@ use crate::log::{AppendError, Appended, LogState};
 use crate::logger;
 use crate::replica::coordinators::LeadershipId;
 use crate::shard::{HighWatermarkWait, Partition, now, runtime};
-use crate::units::{
-    ByteCount, Offset, PartitionId, ProducerEpoch, ProducerId, Sequence, Timestamp,
-};
+use crate::units::{Offset, PartitionId, ProducerEpoch, ProducerId, Sequence, Timestamp};
 use crate::wire::error::ErrorCode;
 
 /// Time between two tries to load a partition that can't be loaded.
@@ -69,6 +68,8 @@ pub struct Driver<C: Coordinator> {
     settings: RefCell<Rc<C::Settings>>,
     service: Rc<Service<C>>,
     state: RefCell<State<C>>,
+    /// The memory of the state; `None` unless that is active.
+    charge: RefCell<Option<Charge>>,
     /// Requests whose answers have not come out of the state yet.
     waiting: RefCell<HashMap<Ticket, Answered<C>>>,
     /// What it has to hear of as soon as it is loaded.
@@ -106,6 +107,7 @@ impl<C: Coordinator> Driver<C> {
             settings: RefCell::new(settings),
             service,
             state: RefCell::new(State::Loading),
+            charge: RefCell::default(),
             waiting: RefCell::default(),
             told: RefCell::default(),
             has_failed: Cell::new(false),
@@ -134,6 +136,7 @@ impl<C: Coordinator> Driver<C> {
     /// The leadership is over: whoever waits is told, and [`Driver::run`] ends.
     pub fn end(&self) {
         *self.state.borrow_mut() = State::Ended;
+        self.charge.take();
         self.refuse_waiting(ErrorCode::NotCoordinator);
         self.changed.notify_one();
         self.load_ended.notify_waiters();
@@ -227,7 +230,7 @@ impl<C: Coordinator> Driver<C> {
             }
             let ticket = self.new_ticket();
             self.waiting.borrow_mut().insert(ticket, answer);
-            coordinator.limit_batches(self.batch_bytes_max());
+            self.limit(coordinator);
             let now = self.now(coordinator);
             coordinator.handle(ticket, request, now)
         };
@@ -248,10 +251,21 @@ impl<C: Coordinator> Driver<C> {
         now
     }
 
-    /// The largest batch that the partition takes.
-    fn batch_bytes_max(&self) -> ByteCount {
+    /// Tells the coordinator the largest batch and the memory that its next event may take.
+    fn limit(&self, coordinator: &mut C) {
         let config = self.partition.config();
-        config.batch_bytes_max.min(config.segment_bytes)
+        coordinator.limit_batches(config.batch_bytes_max.min(config.segment_bytes));
+        coordinator.limit_growth(self.service.memory.room());
+    }
+
+    /// Charges the pool with what the state takes after an event.
+    fn recharge(&self) {
+        if let State::Active(coordinator) = &mut *self.state.borrow_mut()
+            && let Some(charge) = &mut *self.charge.borrow_mut()
+        {
+            charge.set(coordinator.memory_bytes());
+            self.service.memory.warn_if_near();
+        }
     }
 
     fn is_serving(&self) -> bool {
@@ -282,14 +296,14 @@ impl<C: Coordinator> Driver<C> {
         let loaded = tokio::select! {
             biased;
             () = self.ended() => return,
-            loaded = load::load::<C>(&self.partition, &settings) => loaded,
+            loaded = load::load::<C>(&self.partition, &settings, &self.service) => loaded,
         };
         if self.leadership().is_none() {
             return self.end();
         }
         self.load_ended.notify_waiters();
         match loaded {
-            Ok((mut coordinator, end)) => {
+            Ok(Loaded { mut coordinator, end, charge }) => {
                 logger::debug!("{} is loaded", self.name);
                 // A new leader's log may end in records that are not committed yet.
                 self.last_write.take();
@@ -298,14 +312,17 @@ impl<C: Coordinator> Driver<C> {
                 }
                 // They may have changed meanwhile.
                 coordinator.configure(&self.settings.borrow());
-                coordinator.limit_batches(self.batch_bytes_max());
+                self.limit(&mut coordinator);
                 let output = coordinator.loaded(self.clock.read().0);
                 *self.state.borrow_mut() = State::Active(coordinator);
+                self.charge.replace(Some(charge));
+                self.service.memory.note_loaded();
                 self.has_failed.set(false);
                 self.carry_out(output);
                 let told = std::mem::take(&mut *self.told.borrow_mut());
                 told.into_iter().for_each(|request| self.tell(request));
             }
+            Err(LoadError::TooLarge { bytes }) => self.await_memory(bytes).await,
             Err(error) => {
                 // Said once: an offline log stays so until the next start.
                 if !self.has_failed.replace(true) {
@@ -313,6 +330,20 @@ impl<C: Coordinator> Driver<C> {
                 }
                 tokio::time::sleep(LOAD_AGAIN_AFTER).await;
             }
+        }
+    }
+
+    /// Waits until a state of this size fits, which it may when other state has been deleted.
+    async fn await_memory(&self, bytes: usize) {
+        self.has_failed.set(true);
+        let memory = &self.service.memory;
+        let _unloaded = memory.unloaded.charge(bytes);
+        loop {
+            tokio::time::sleep(LOAD_AGAIN_AFTER).await;
+            if self.is_ended() || memory.may_load(bytes) {
+                return;
+            }
+            memory.advise();
         }
     }
 
@@ -329,7 +360,7 @@ impl<C: Coordinator> Driver<C> {
         }
         let output = match &mut *self.state.borrow_mut() {
             State::Active(coordinator) => {
-                coordinator.limit_batches(self.batch_bytes_max());
+                self.limit(coordinator);
                 let now = self.now(coordinator);
                 coordinator.expire(now)
             }
@@ -341,12 +372,15 @@ impl<C: Coordinator> Driver<C> {
     fn carry_out(self: &Rc<Self>, output: OutputOf<C>) {
         self.changed.notify_one();
         let Output { writes, answers, effects } = output;
-        let held = Held { answers: self.take_waiting(answers), effects };
+        let unwritten = writes.iter().map(Write::record_bytes).sum();
+        let _unwritten = self.service.memory.unwritten.charge(unwritten);
+        let held = Held { answers: self.take_waiting(answers), effects, _unwritten };
         // Nobody may have been waiting for a write that has failed.
         let earlier = self.last_write.borrow().as_ref().and_then(|(_, it)| it.outcome());
         let written = earlier
             .unwrap_or(Ok(()))
             .and_then(|()| writes.into_iter().try_for_each(|write| self.write(write)));
+        self.recharge();
         if let Err(error) = written {
             return self.write_failed(&error, held);
         }
@@ -480,6 +514,7 @@ impl<C: Coordinator> Driver<C> {
                 return;
             }
             *state = State::Loading;
+            self.charge.take();
             self.reloads.update(|it| it + 1);
         }
         let why = match self.service.cluster {

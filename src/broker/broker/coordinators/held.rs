@@ -3,6 +3,7 @@
 
 use tokio::sync::oneshot;
 
+use crate::broker::coordinators::memory::Charge;
 use crate::coordinator::Coordinator;
 use crate::log::AppendError;
 use crate::wire::error::ErrorCode;
@@ -14,6 +15,8 @@ pub type Answered<C> = oneshot::Sender<Result<<C as Coordinator>::Answer, ErrorC
 pub struct Held<C: Coordinator> {
     pub answers: Vec<(Answered<C>, C::Answer)>,
     pub effects: Vec<C::Effect>,
+    /// Counts the event's records for as long as somebody waits for them.
+    pub _unwritten: Charge,
 }
 
 impl<C: Coordinator> Held<C> {

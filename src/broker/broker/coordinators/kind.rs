@@ -34,6 +34,29 @@ impl Kind {
         }
     }
 
+    /// What the coordinators hold, for people.
+    pub const fn contents(self) -> &'static str {
+        match self {
+            Kind::Groups => "groups, members and offsets",
+            Kind::Transactions => "transactional ids",
+            Kind::ShareState => "states of share groups",
+        }
+    }
+
+    /// What to do when they take too much memory.
+    pub const fn memory_remedy(self) -> &'static str {
+        match self {
+            Kind::Groups => {
+                "Give the server more memory, or give up offsets: delete unused groups, or lower \
+                 offsets.retention.minutes"
+            }
+            Kind::Transactions => {
+                "Give the server more memory, reuse ids, or lower transactional.id.expiration.ms"
+            }
+            Kind::ShareState => "Give the server more memory, or delete unused share groups",
+        }
+    }
+
     /// The name of the internal topic, as a [`TopicName`].
     pub fn name(self) -> TopicName {
         TopicName::new(self.topic_name()).expect("a legal name")

@@ -1,6 +1,10 @@
 //! Reading a partition of an internal topic into its coordinator.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
 use crate::broker::coordinators::lost_markers::LostMarkers;
+use crate::broker::coordinators::memory::{Charge, Pool};
+use crate::broker::coordinators::service::Service;
 use crate::coordinator::{Coordinator, Entry, Origin};
 use crate::format::batch::RecordBatch;
 use crate::format::codec;
@@ -9,7 +13,7 @@ use crate::internals::PartitionInternals;
 use crate::log::LogState;
 use crate::logger;
 use crate::shard::{Partition, ReadError};
-use crate::units::{ByteCount, Offset};
+use crate::units::{ByteCount, Offset, u64_of};
 
 /// How much of the log is read at a time.
 const LOAD_BYTES: ByteCount = ByteCount(1 << 20);
@@ -20,6 +24,18 @@ const DECOMPRESSED_BYTES_MAX: ByteCount = ByteCount(128 << 20);
 /// Records that can't be read and are named one by one; the rest is counted.
 const NAMED_MAX: u64 = 10;
 
+/// The state's memory is counted after so many bytes of records, since that looks at whole groups.
+const UNCOUNTED_BYTES_MAX: usize = 64 << 10;
+
+/// The memory that measuring a state takes.
+const MEASURED_BYTES_MAX: usize = 2 << 20;
+
+/// The classes of keys that are measured; the others are taken to be alike.
+const MEASURED_CLASSES_MAX: usize = 8;
+
+/// More classes would not help: a single record can be too large.
+const CLASSES_MAX: usize = 4096;
+
 /// Why a partition can't be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
@@ -29,27 +45,43 @@ pub enum LoadError {
     /// Nothing waits for a high watermark while the log is read-only.
     #[error("the partition is out of space, and its last records are not replicated")]
     Unreplicated,
+    /// The state does not fit the memory that is left.
+    #[error("its state needs {bytes} bytes of memory")]
+    TooLarge {
+        /// An estimate of the memory that loading takes.
+        bytes: usize,
+    },
     /// The log can't be read.
     #[error("{0}{remedy}", remedy = .0.remedy())]
     Read(#[from] ReadError),
 }
 
-/// The coordinator as the log's stored records make it, and where they end. That may be beyond the
-/// high watermark. Damaged batches are reported and left out.
+/// A coordinator as the log's stored records make it.
+pub struct Loaded<C> {
+    pub coordinator: C,
+    /// Where those records end. That may be beyond the high watermark.
+    pub end: Offset,
+    pub charge: Charge,
+}
+
+/// Loads a coordinator. Damaged batches are reported and left out.
 ///
 /// # Errors
 /// [`LoadError`]; trying again may help.
 pub async fn load<C: Coordinator>(
     partition: &Partition,
     settings: &C::Settings,
-) -> Result<(C, Offset), LoadError> {
+    service: &Service<C>,
+) -> Result<Loaded<C>, LoadError> {
     // What was appended before is over first, however it ends: nothing may become visible behind
     // the reading.
     let _ = partition.wait_until_stored(partition.cursors().next).await;
+    let _loading = service.memory.loading.charge(1);
+    let _permit = service.loads.acquire().await;
     if matches!(partition.state(), LogState::Offline(_)) {
         return Err(LoadError::Offline);
     }
-    let loaded = replay(partition, settings).await?;
+    let loaded = load_within(partition, settings, &service.memory).await?;
     let is_unconfirmed = partition.cell().log().first_unconfirmed(Offset(0)).is_some();
     if !is_unconfirmed || !partition.cell().log().has_corrupt_ranges() {
         return Ok(loaded);
@@ -57,31 +89,113 @@ pub async fn load<C: Coordinator>(
     // The transaction indexes have stood in for markers that the damage may have taken.
     drop(loaded);
     partition.confirm_all().await?;
-    replay(partition, settings).await
+    load_within(partition, settings, &service.memory).await
 }
 
-async fn replay<C: Coordinator>(
+async fn load_within<C: Coordinator>(
     partition: &Partition,
     settings: &C::Settings,
-) -> Result<(C, Offset), LoadError> {
-    let mut loading =
-        Loading { coordinator: C::new(settings), unreadable: 0, markers: LostMarkers::default() };
-    let start = partition.cursors().log_start;
-    partition.replay(start, LOAD_BYTES, |batch| loading.take(partition, &batch)).await?;
+    memory: &Pool,
+) -> Result<Loaded<C>, LoadError> {
+    let mut charge = memory.used.charge(0);
+    let fits = |bytes| {
+        charge.set(0);
+        let fits = bytes == 0 || memory.may_load(bytes);
+        charge.set(if fits { bytes } else { 0 });
+        fits
+    };
+    let Replayed { coordinator, peak_bytes } = replay(partition, settings, Keys::ALL, fits).await?;
+    let Some(coordinator) = coordinator else {
+        let bytes = measure::<C>(partition, settings).await?.max(peak_bytes);
+        return Err(LoadError::TooLarge { bytes });
+    };
     let end = partition.stored_end();
     if partition.cursors().high_watermark < end && partition.state() != LogState::Serving {
         return Err(LoadError::Unreplicated);
     }
-    loading.end_lost(partition, end);
-    if loading.unreadable > NAMED_MAX {
-        let (count, place) = (loading.unreadable, partition.directory().display());
-        logger::error!("{place}: {count} records can't be read; they are passed over");
+    Ok(Loaded { coordinator, end, charge })
+}
+
+/// Estimates the memory that loading takes, without taking it. The keys are divided into classes
+/// that are small enough, and the states of some classes are built one after the other.
+async fn measure<C: Coordinator>(
+    partition: &Partition,
+    settings: &C::Settings,
+) -> Result<usize, LoadError> {
+    let mut classes = 1;
+    'dividing: loop {
+        let measured = classes.min(MEASURED_CLASSES_MAX);
+        let mut sum = 0;
+        for class in 0..measured {
+            let fits = |bytes| bytes <= MEASURED_BYTES_MAX;
+            let replayed = replay::<C>(partition, settings, Keys { class, classes }, fits).await?;
+            if replayed.coordinator.is_none() && classes < CLASSES_MAX {
+                classes *= MEASURED_CLASSES_MAX;
+                continue 'dividing;
+            }
+            sum += replayed.peak_bytes;
+        }
+        return Ok(sum * (classes / measured));
     }
-    Ok((loading.coordinator, end))
+}
+
+/// The keys whose hash has the remainder `class`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Keys {
+    class: usize,
+    classes: usize,
+}
+
+impl Keys {
+    const ALL: Keys = Keys { class: 0, classes: 1 };
+
+    fn has(self, key: &[u8]) -> bool {
+        let hash = || BuildHasherDefault::<DefaultHasher>::new().hash_one(key);
+        self == Keys::ALL || hash() % u64_of(self.classes) == u64_of(self.class)
+    }
+}
+
+struct Replayed<C> {
+    /// `None` if it did not fit.
+    coordinator: Option<C>,
+    /// The most memory that the state has taken.
+    peak_bytes: usize,
+}
+
+/// Replays the records with these keys for as long as `fits` accepts the state's memory.
+async fn replay<C: Coordinator>(
+    partition: &Partition,
+    settings: &C::Settings,
+    keys: Keys,
+    mut fits: impl FnMut(usize) -> bool,
+) -> Result<Replayed<C>, LoadError> {
+    let markers = LostMarkers::default();
+    let mut loading = Some(Loading { coordinator: C::new(settings), keys, unreadable: 0, markers });
+    let mut peak_bytes = 0;
+    let mut is_too_large = |loading: &mut Loading<C>| {
+        let bytes = loading.coordinator.memory_bytes();
+        peak_bytes = peak_bytes.max(bytes);
+        !fits(bytes)
+    };
+    let mut uncounted_bytes = 0;
+    let take = |batch: RecordBatch| {
+        let Some(current) = &mut loading else { return };
+        current.take(partition, &batch);
+        uncounted_bytes += batch.payload().len();
+        if UNCOUNTED_BYTES_MAX < uncounted_bytes {
+            uncounted_bytes = 0;
+            loading.take_if(&mut is_too_large);
+        }
+    };
+    partition.replay(partition.cursors().log_start, LOAD_BYTES, take).await?;
+    loading.take_if(&mut is_too_large);
+    let coordinator = loading.map(|loading| loading.finish(partition));
+    Ok(Replayed { coordinator, peak_bytes })
 }
 
 struct Loading<C> {
     coordinator: C,
+    keys: Keys,
     unreadable: u64,
     markers: LostMarkers,
 }
@@ -90,13 +204,25 @@ impl<C: Coordinator> Loading<C> {
     fn take(&mut self, partition: &Partition, batch: &RecordBatch) {
         self.end_lost(partition, batch.header().base().unwrap_or_default());
         self.markers.take(batch.header());
-        if let Err((offset, error)) = self.replay(batch) {
+        // With only some of its keys, a state may lack what a sound record refers to.
+        if let Err((offset, error)) = self.replay(batch)
+            && self.keys == Keys::ALL
+        {
             self.unreadable += 1;
             if self.unreadable <= NAMED_MAX {
                 let place = partition.directory().display();
                 logger::error!("{place}: offset {offset}: {error}; it is passed over");
             }
         }
+    }
+
+    fn finish(mut self, partition: &Partition) -> C {
+        self.end_lost(partition, partition.stored_end());
+        if self.unreadable > NAMED_MAX {
+            let (count, place) = (self.unreadable, partition.directory().display());
+            logger::error!("{place}: {count} records can't be read; they are passed over");
+        }
+        self.coordinator
     }
 
     /// Ends the transactions whose markers may lie in damage before `base`.
@@ -123,6 +249,9 @@ impl<C: Coordinator> Loading<C> {
                 if let Some(commits) = marker_of(key) {
                     self.coordinator.replay_marker(header.producer_id, commits);
                 }
+                continue;
+            }
+            if !self.keys.has(key) {
                 continue;
             }
             let origin = match header.is_transactional() {

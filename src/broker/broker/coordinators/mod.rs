@@ -14,6 +14,8 @@
 //! thrown away and loaded again from what the log has; who waits gets an error that makes clients
 //! try again.
 //!
+//! Under a memory budget the state is charged to a [`Pool`], which limits its growth and loading.
+//!
 //! In a cluster a coordinator belongs to one leadership of its partition. It is loaded up to the
 //! log's end, and its answers wait for the high watermark, within a time limit.
 
@@ -24,17 +26,22 @@ mod kind;
 mod load;
 mod lost_markers;
 mod marker_rounds;
+mod memory;
 mod service;
 mod store;
 mod topics;
 
 pub use kind::{Kind, protect};
 pub use marker_rounds::MarkerRounds;
+pub use memory::{CoordinatorMemory, Pool};
 pub use store::Store;
 
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
+
+use tokio::sync::Semaphore;
 
 use crate::broker::coordinators::service::{ClusterRules, Service};
 use crate::broker::coordinators::topics::ImageTopics;
@@ -70,6 +77,7 @@ impl Coordinators {
     /// `on_task` those of share groups.
     pub fn new(
         config: &ServerConfig,
+        memory: &CoordinatorMemory,
         on_effect: impl Fn(PartitionId, Effect) + 'static,
         on_task: impl Fn(PartitionId, Arc<StateTask>) + 'static,
         has_min_isr: impl Fn(TopicId, PartitionId) -> bool + 'static,
@@ -85,12 +93,25 @@ impl Coordinators {
             has_min_isr: Some(Box::new(has_min_isr)),
         });
         let (image, share_bytes) = (Arc::default(), Arc::default());
-        let groups = Service { act: Box::new(on_task), cluster: of_groups };
-        let transactions = Service { act: Box::new(on_effect), cluster: of_transactions };
+        let loads_max = config.memory.limit(MemoryUse::Openings, Semaphore::MAX_PERMITS);
+        let loads = Rc::new(Semaphore::new(loads_max.div_ceil(config.memory.shards.max(1))));
+        let groups = Service {
+            act: Box::new(on_task),
+            cluster: of_groups,
+            memory: memory.groups.clone(),
+            loads: loads.clone(),
+        };
+        let transactions = Service {
+            act: Box::new(on_effect),
+            cluster: of_transactions,
+            memory: memory.transactions.clone(),
+            loads: loads.clone(),
+        };
+        let states = state_service(config, memory.share_state.clone(), loads);
         Coordinators {
             groups: Store::new(group_context(config, &image, &share_bytes), groups),
             transactions: Store::new(transaction_settings(config, &image), transactions),
-            shares: Store::new(state_context(config, &image), state_service(config)),
+            shares: Store::new(state_context(config, &image), states),
             marker_rounds: MarkerRounds::default(),
             share_bytes,
         }
@@ -186,11 +207,15 @@ fn state_context(config: &ServerConfig, image: &Arc<Image>) -> StateContext {
     }
 }
 
-fn state_service(config: &ServerConfig) -> Service<ShareCoordinator> {
+fn state_service(
+    config: &ServerConfig,
+    memory: Arc<Pool>,
+    loads: Rc<Semaphore>,
+) -> Service<ShareCoordinator> {
     let write_timeout = Duration::from_millis(config.coordinators.shares.write_timeout_ms);
     let cluster =
         config.cluster.as_ref().map(|_| ClusterRules { write_timeout, has_min_isr: None });
-    Service { act: Box::new(|_, effect| match effect {}), cluster }
+    Service { act: Box::new(|_, effect| match effect {}), cluster, memory, loads }
 }
 
 fn transaction_settings(config: &ServerConfig, image: &Image) -> Settings {

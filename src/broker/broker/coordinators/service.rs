@@ -1,7 +1,12 @@
 //! What the coordinators of one kind get from the rest of the broker.
 
+use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::Semaphore;
+
+use crate::broker::coordinators::memory::Pool;
 use crate::coordinator::Coordinator;
 use crate::units::{PartitionId, TopicId};
 
@@ -14,6 +19,9 @@ pub struct Service<C: Coordinator> {
     pub act: Box<dyn Fn(PartitionId, C::Effect)>,
     /// `None` in standalone mode.
     pub cluster: Option<ClusterRules>,
+    pub memory: Arc<Pool>,
+    /// A permit for each log that the shard may read at a time, whatever its kind.
+    pub loads: Rc<Semaphore>,
 }
 
 /// For records that wait for other brokers.

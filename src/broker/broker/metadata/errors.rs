@@ -75,7 +75,9 @@ pub fn of_transaction(refused: &Refused) -> ErrorCode {
         Refused::Concurrent => ErrorCode::ConcurrentTransactions,
         Refused::State(_) => ErrorCode::InvalidTxnState,
         Refused::NotFound => ErrorCode::TransactionalIdNotFound,
-        Refused::TooManyIds | Refused::TooManyPartitions => ErrorCode::PolicyViolation,
+        Refused::TooManyIds | Refused::TooManyPartitions | Refused::NoMemory => {
+            ErrorCode::PolicyViolation
+        }
     }
 }
 

@@ -11,6 +11,7 @@ use crate::broker::metadata::acls::Acls;
 use crate::broker::metadata::features::{
     KRAFT_VERSION, METADATA_VERSION, NETWORKS_SINCE, SHARE_VERSION,
 };
+use crate::broker::metadata::memory::Replacement;
 use crate::broker::metadata::nodes::Nodes;
 use crate::broker::metadata::registration::{Registration, Role};
 use crate::broker::metadata::settings::Settings;
@@ -23,7 +24,9 @@ use crate::format::kraft::{
 };
 use crate::format::kraft_snapshot::Quorum;
 use crate::format::names::{TOPIC_NAME_BYTES_MAX, TopicName};
-use crate::units::{BrokerId, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, usize_of};
+use crate::units::{
+    BrokerId, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, u64_of, usize_of,
+};
 
 /// Topic configs as they were set: Kafka's names and the values' text.
 pub type Overrides = BTreeMap<String, String>;
@@ -117,6 +120,8 @@ pub struct Image {
     next_producer_id: i64,
     partition_count: u64,
     settings: Arc<Settings>,
+    /// The memory of `settings` and of the topics' configs.
+    settings_bytes: usize,
     acls: Arc<Acls>,
     /// Where the metadata log ended when this image was published.
     pub log_end: Offset,
@@ -234,6 +239,10 @@ impl Image {
         &self.settings
     }
 
+    pub(super) fn settings_bytes(&self) -> usize {
+        self.settings_bytes
+    }
+
     /// The ACLs, whether or not an authorizer goes by them.
     pub fn acls(&self) -> &Acls {
         &self.acls
@@ -244,11 +253,27 @@ impl Image {
         self.partition_count
     }
 
+    /// How many partitions have a replica on `node`. In a cluster this looks at all partitions.
+    pub fn replica_count(&self, node: BrokerId) -> u64 {
+        if !self.is_of_cluster {
+            return self.partition_count;
+        }
+        let partitions = self.ids.values().flat_map(|topic| &topic.registrations);
+        u64_of(partitions.filter(|partition| partition.replicas().contains(&node)).count())
+    }
+
     /// Takes one record of the metadata log.
     ///
     /// # Errors
     /// When the record contradicts those before it; the image is unchanged then.
     pub fn apply(&mut self, record: &MetadataRecord) -> Result<(), ImageError> {
+        let Replacement { old_bytes, new_bytes } = Replacement::of(self, record);
+        self.change(record)?;
+        self.settings_bytes = self.settings_bytes + new_bytes - old_bytes;
+        Ok(())
+    }
+
+    fn change(&mut self, record: &MetadataRecord) -> Result<(), ImageError> {
         match record {
             MetadataRecord::Topic { name, topic_id } => self.add_topic(name, *topic_id),
             MetadataRecord::Partition(partition) => self.add_partition(partition),

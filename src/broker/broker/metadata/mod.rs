@@ -18,6 +18,8 @@ mod network;
 
 pub mod acls;
 
+pub mod memory;
+
 pub mod new_topics;
 
 pub mod alterations;

@@ -8,6 +8,7 @@ use kafka_protocol::messages::create_topics_request::{
 
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::{Image, Overrides};
+use crate::broker::metadata::memory;
 use crate::config::{ServerConfig, TopicConfigs};
 use crate::format::names::TopicName;
 use crate::units::{BrokerId, u64_of};
@@ -101,7 +102,7 @@ pub fn check_at_once(partitions: u64) -> Result<(), Refusal> {
 /// INVALID_REQUEST for the metadata log, which is no topic (`ControllerApis#createTopics`),
 /// TOPIC_ALREADY_EXISTS, INVALID_TOPIC_EXCEPTION for a name that collides, INVALID_PARTITIONS when
 /// there would be more than
-/// `uringlog.partitions.max`.
+/// `uringlog.partitions.max`, POLICY_VIOLATION for lack of memory.
 pub fn admit(new: &NewTopic, image: &Image, config: &ServerConfig) -> Result<(), Refusal> {
     let name = &new.name;
     if *name == TopicName::cluster_metadata() {
@@ -117,7 +118,14 @@ pub fn admit(new: &NewTopic, image: &Image, config: &ServerConfig) -> Result<(),
         let message = format!("Topic '{name}' collides with existing topic: {other}");
         return Err(Refusal::new(ErrorCode::InvalidTopicException, message));
     }
-    check_total(image, u64::from(new.partitions), config)
+    check_total(image, u64::from(new.partitions), config)?;
+    // Coordinators must not lack their topics because others have taken the memory.
+    if name.is_internal() {
+        return Ok(());
+    }
+    let configs = new.overrides.iter().map(|(name, value)| memory::topic_config_bytes(name, value));
+    memory::check_growth(image, configs.sum(), &config.memory)?;
+    memory::check_process(&config.memory)
 }
 
 /// Checks whether so many more partitions fit.

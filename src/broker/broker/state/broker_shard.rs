@@ -143,6 +143,7 @@ impl BrokerShard {
         Rc::new_cyclic(|broker| BrokerShard {
             coordinators: Coordinators::new(
                 &shared.config,
+                &shared.coordinator_memory,
                 bind(broker.clone(), on_effect),
                 bind(broker.clone(), on_task),
                 has_min_isr(broker.clone()),

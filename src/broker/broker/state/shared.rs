@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use crate::broker::clients::copies::Copies;
 use crate::broker::clients::quota::Meters;
+use crate::broker::coordinators::CoordinatorMemory;
 use crate::broker::files::log_dir::LogDir;
 use crate::broker::listeners::Listeners;
 use crate::broker::metadata::log_levels::LogLevels;
@@ -42,6 +43,8 @@ pub struct Shared {
     pub lent_files_max: usize,
     /// What shards have copied for one another instead.
     pub copies: Copies,
+    /// The memory that the coordinators of all shards take.
+    pub coordinator_memory: CoordinatorMemory,
     /// The bucket of the tiered topics, if the settings name one.
     pub tier: Option<Arc<Tier>>,
     /// When the broker started.

@@ -64,6 +64,7 @@ impl GroupCoordinator {
 
     /// Forgets a group without members; the records say so.
     fn remove_consumer_group(&mut self, id: &Arc<str>) -> Vec<Record> {
+        self.sizes.touch(id);
         let group = self.consumers.remove(id);
         group.map(|group| group.tombstones()).unwrap_or_default()
     }

@@ -6,7 +6,7 @@ use crate::coordinator::group::answer::{Answer, FetchedOffset};
 use crate::coordinator::group::classic::State;
 use crate::coordinator::group::error::GroupError;
 use crate::coordinator::group::machine::{GroupCoordinator, GroupOutput};
-use crate::coordinator::group::offsets::Partition;
+use crate::coordinator::group::offsets::{Offsets, Partition};
 use crate::coordinator::group::request::{
     Commit, DeleteOffsets, Fetch, Identity, NewOffset, TransactionalCommit, WantedOffset,
 };
@@ -31,6 +31,10 @@ impl GroupCoordinator {
             Ok(accepted) => accepted,
             Err(error) => return GroupOutput::answer(ticket, Answer::Commit(Err(error))),
         };
+        if self.room.existing_bytes < self.offsets.growth(&group, &accepted.offsets) {
+            let refused = Answer::Commit(Err(GroupError::InvalidCommitOffsetSize));
+            return GroupOutput::answer(ticket, refused);
+        }
         let mut output = GroupOutput::answer(ticket, Answer::Commit(Ok(accepted.outcomes)));
         for (partition, committed) in accepted.offsets {
             self.offsets.commit(&group, partition, committed);
@@ -86,6 +90,9 @@ impl GroupCoordinator {
         now: Timestamp,
         expire_timestamp: Timestamp,
     ) -> Result<Accepted, GroupError> {
+        if self.room.is_backlogged {
+            return Err(GroupError::CoordinatorNotAvailable);
+        }
         let mut accepted = Accepted::default();
         let mut size = BatchSize::default();
         let mut added = 0;
@@ -145,6 +152,10 @@ impl GroupCoordinator {
             Ok(accepted) => accepted,
             Err(error) => return refused(error),
         };
+        // The client asks again, and other transactions end meanwhile.
+        if self.room.existing_bytes < Offsets::pending_growth(&group, &accepted.offsets) {
+            return refused(GroupError::CoordinatorNotAvailable);
+        }
         let mut output = GroupOutput::answer(ticket, Answer::Commit(Ok(accepted.outcomes)));
         let records = accepted.records;
         if !records.is_empty() {

@@ -28,9 +28,14 @@ impl GroupCoordinator {
         let group = self.consumers.get_mut(group)?;
         let (timers, settings, topics) = (&mut self.timers, &self.settings, &*self.topics);
         let records = Vec::new();
-        let mut transition = Transition { group, timers, settings, topics, now, records };
+        let room_bytes = self.room.existing_bytes;
+        let mut transition =
+            Transition { group, timers, settings, topics, now, room_bytes, records };
         let outcome = event(&mut transition);
-        let records = transition.records;
+        let Transition { group, records, .. } = transition;
+        if !records.is_empty() {
+            self.sizes.touch(&group.id);
+        }
         self.write_all(out, records);
         Some(outcome)
     }
@@ -93,6 +98,7 @@ impl GroupCoordinator {
         if leaves(beat) {
             return self.leave_consumer(beat, now, out);
         }
+        self.admit_heartbeat(beat)?;
         let name = beat.group.as_str();
         if !self.consumers.contains_key(name) {
             if beat.epoch != 0 {
@@ -128,9 +134,7 @@ impl GroupCoordinator {
         }
         self.check_kind(name)?;
         let Some(classic) = self.groups.get(name) else {
-            if self.settings.groups_max <= self.count() {
-                return Err(GroupError::CoordinatorNotAvailable);
-            }
+            self.admit_group(name)?;
             let id: Arc<str> = name.into();
             self.consumers.insert(id.clone(), ConsumerGroup::new(id));
             return Ok(());
@@ -230,6 +234,7 @@ impl GroupCoordinator {
         if ids.is_empty() {
             return;
         }
+        self.sizes.touch(group);
         if self.may_become_classic(group, ids) {
             self.downgrade(group, ids, now, out);
         } else {

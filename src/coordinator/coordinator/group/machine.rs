@@ -9,14 +9,17 @@ use crate::coordinator::group::classic::{ClassicGroup, Timer, Transition, group_
 use crate::coordinator::group::consumer;
 use crate::coordinator::group::consumer::{Change, ConsumerGroup, partitions};
 use crate::coordinator::group::error::GroupError;
+use crate::coordinator::group::memory::GroupSizes;
 use crate::coordinator::group::offsets::{Offsets, Partition};
 use crate::coordinator::group::progress::LoadedOffset;
-use crate::coordinator::group::request::{Identity, Join, Request};
+use crate::coordinator::group::request::{Identity, Join, Request, Sync};
 use crate::coordinator::group::settings::{GroupContext, GroupSettings};
 use crate::coordinator::group::share::{ShareGroups, StateTask};
 use crate::coordinator::group::topics::Topics;
 use crate::coordinator::group::unserved::Unserved;
-use crate::coordinator::{Coordinator, Entry, Origin, Output, ReplayError, Ticket, Timers, Write};
+use crate::coordinator::{
+    Coordinator, Entry, Origin, Output, ReplayError, Room, Ticket, Timers, Write,
+};
 use crate::format::group_records::{
     CommittedOffset, CurrentAssignment, GroupMetadata, Key, ModernMember, RecordError,
     RegularExpression, TEXT_BYTES_MAX, TargetEpoch, decode_group, decode_target,
@@ -41,6 +44,8 @@ pub struct GroupCoordinator {
     pub(super) topics: Arc<dyn Topics>,
     pub(super) offsets: Offsets,
     pub(super) timers: Timers<Timer>,
+    pub(super) sizes: GroupSizes,
+    pub(super) room: Room,
     /// The offsets as they were loaded, until monitoring takes them.
     pub(super) loaded: RefCell<Option<Vec<LoadedOffset>>>,
 }
@@ -76,12 +81,10 @@ impl GroupCoordinator {
         now: Timestamp,
     ) -> Result<Arc<str>, GroupError> {
         self.check_kind(name)?;
-        if self.settings.groups_max <= self.count() {
-            return Err(GroupError::CoordinatorNotAvailable);
-        }
         if TEXT_BYTES_MAX < name.len() {
             return Err(GroupError::InvalidGroupId);
         }
+        self.admit_group(name)?;
         let id: Arc<str> = name.into();
         self.groups.insert(id.clone(), ClassicGroup::new(id.clone(), now));
         Ok(id)
@@ -92,6 +95,7 @@ impl GroupCoordinator {
         let mut output = GroupOutput::nothing();
         self.transition(id, Timestamp::NONE, &mut output, |transition| transition.stop_timers());
         self.groups.remove(id);
+        self.sizes.touch(id);
     }
 
     /// Has one event happen to a group, if it is there.
@@ -112,6 +116,7 @@ impl GroupCoordinator {
             let refused = Joined::refused(&join.member, error);
             return GroupOutput::answer(ticket, Answer::Join(refused));
         }
+        self.sizes.touch(&join.group);
         let mut output = GroupOutput::nothing();
         match self.consumers.get(join.group.as_str()) {
             Some(group) if group.is_empty() => {
@@ -138,7 +143,10 @@ impl GroupCoordinator {
         if self.check_kind(&join.group).is_err() {
             return Err(GroupError::InconsistentGroupProtocol);
         }
-        if has_short_texts(join) { Ok(()) } else { Err(GroupError::UnknownServerError) }
+        if !has_short_texts(join) {
+            return Err(GroupError::UnknownServerError);
+        }
+        self.admit_join(join)
     }
 
     fn join_classic(&mut self, ticket: Ticket, join: Join, now: Timestamp) -> GroupOutput {
@@ -175,6 +183,25 @@ impl GroupCoordinator {
         output
     }
 
+    /// SyncGroup in a classic group. The answer may wait for the leader's request.
+    fn sync(&mut self, ticket: Ticket, sync: Sync, now: Timestamp) -> GroupOutput {
+        let mut output = GroupOutput::nothing();
+        let identity = sync.identity.clone();
+        if !sync.assignments.is_empty() {
+            self.sizes.touch(&identity.group);
+        }
+        let done = self.admit_sync(&sync).and_then(|()| {
+            self.of_member(&identity, now, &mut output, |transition| {
+                transition.sync(ticket, sync);
+                Ok(())
+            })
+        });
+        if let Err(error) = done {
+            output.answers.push((ticket, Answer::Sync(Err(error))));
+        }
+        output
+    }
+
     fn of_member<T: From<Refused>>(
         &mut self,
         identity: &Identity,
@@ -203,6 +230,7 @@ impl GroupCoordinator {
                 self.take_offset(group, partition, committed, entry.origin);
             }
             Key::Group(group) => {
+                self.sizes.touch(&group);
                 let group: Arc<str> = group.as_str().into();
                 match entry.value.map(GroupMetadata::decode).transpose()? {
                     Some(record) => {
@@ -222,6 +250,7 @@ impl GroupCoordinator {
             Key::ModernGroup(group) => match value.map(decode_group).transpose()? {
                 Some((epoch, hash)) => (group, Change::Epoch(epoch, hash)),
                 None => {
+                    self.sizes.touch(&group);
                     self.consumers.remove(group.as_str());
                     return Ok(());
                 }
@@ -250,6 +279,7 @@ impl GroupCoordinator {
             // What Kafka has not written since 4.1, and what isn't about these groups.
             Key::PartitionMetadata(_) | Key::Offset { .. } | Key::Group(_) => return Ok(()),
         };
+        self.sizes.touch(&group);
         let id: Arc<str> = group.as_str().into();
         if !self.consumers.contains_key(&id) {
             if value.is_none() {
@@ -274,6 +304,7 @@ impl GroupCoordinator {
         if !self.groups.contains_key(&group) && !self.consumers.contains_key(&group) {
             let made = ClassicGroup::new(group.clone(), committed.commit_timestamp);
             self.groups.insert(group.clone(), made);
+            self.sizes.touch(&group);
         }
         match origin {
             Origin::Own => self.offsets.commit(&group, partition, committed),
@@ -319,6 +350,8 @@ impl Coordinator for GroupCoordinator {
             topics: context.topics.clone(),
             offsets: Offsets::default(),
             timers: Timers::default(),
+            sizes: GroupSizes::default(),
+            room: Room::UNLIMITED,
             loaded: RefCell::default(),
         }
     }
@@ -335,6 +368,14 @@ impl Coordinator for GroupCoordinator {
         self.settings.write_bytes_max = usize_of(bytes_max.0);
     }
 
+    fn limit_growth(&mut self, room: Room) {
+        self.room = room;
+    }
+
+    fn memory_bytes(&mut self) -> usize {
+        self.count_groups() + self.offsets.memory_bytes()
+    }
+
     fn replay(&mut self, entry: Entry<'_>) -> Result<(), ReplayError> {
         self.take_record(entry).map_err(|error| ReplayError(error.to_string()))
     }
@@ -346,6 +387,7 @@ impl Coordinator for GroupCoordinator {
     fn loaded(&mut self, now: Timestamp) -> GroupOutput {
         // The offsets of a streams group have made a classic one, whose expiry would delete both.
         self.groups.retain(|id, _| !self.unserved.has(id));
+        self.unserved.iter().for_each(|id| self.sizes.touch(id));
         self.keep_loaded();
         let mut output = GroupOutput::nothing();
         self.shares_loaded(now, &mut output);
@@ -402,22 +444,14 @@ impl Coordinator for GroupCoordinator {
                 Answer::Leave(self.leave_consumers(&leave, now, &mut output))
             }
             Request::Join(join) => return self.join(ticket, join, now),
-            Request::Sync(sync) => {
-                let identity = sync.identity.clone();
-                let done: Result<(), GroupError> =
-                    self.of_member(&identity, now, &mut output, |transition| {
-                        transition.sync(ticket, sync);
-                        Ok(())
-                    });
-                let Err(error) = done else { return output };
-                Answer::Sync(Err(error))
-            }
+            Request::Sync(sync) => return self.sync(ticket, sync, now),
             Request::Heartbeat(identity) => {
                 Answer::Heartbeat(self.of_member(&identity, now, &mut output, |transition| {
                     transition.heartbeat(&identity)
                 }))
             }
             Request::Leave(leave) => {
+                self.sizes.touch(&leave.group);
                 let left = self.transition(&leave.group, now, &mut output, |transition| {
                     transition.leave(&leave.members)
                 });
@@ -475,16 +509,19 @@ impl Coordinator for GroupCoordinator {
                     self.member_is_late(&group, &member, now, &mut output);
                 }
                 Timer::Session(group, member) => {
+                    self.sizes.touch(&group);
                     self.transition(&group, now, &mut output, |transition| {
                         transition.session_over(&member)
                     });
                 }
                 Timer::Join(group) => {
+                    self.sizes.touch(&group);
                     self.transition(&group, now, &mut output, |transition| {
                         transition.join_time_over()
                     });
                 }
                 Timer::Sync(group) => {
+                    self.sizes.touch(&group);
                     self.transition(&group, now, &mut output, |transition| {
                         transition.sync_time_over()
                     });

@@ -8,6 +8,7 @@
 //! - `commit`, `admin`: the requests about offsets and about groups as a whole.
 //! - [`progress`]: how far groups have read, for monitoring; [`beyond_end`]: further than the log.
 //! - [`share`]: share groups, whose progress the share coordinator keeps.
+//! - `memory`: what groups and members take, and whether a request fits.
 //! - `unserved`: streams groups, of which only the ids are kept.
 //! - `machine`: all of it as a [`Coordinator`](crate::coordinator::Coordinator).
 
@@ -28,6 +29,7 @@ mod consumer;
 mod consumers;
 mod convert;
 mod machine;
+mod memory;
 mod offsets;
 mod unserved;
 

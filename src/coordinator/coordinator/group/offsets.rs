@@ -9,6 +9,22 @@ use crate::units::{ProducerId, TopicId};
 /// A partition as a group knows it.
 pub type Partition = (Arc<str>, i32);
 
+/// An offset's slot in a half-full node of its map, its copy of the topic's name, and its copies in
+/// monitoring.
+const OFFSET_BYTES: usize = 416;
+
+/// The first node of a group's map of offsets.
+const FIRST_NODE_BYTES: usize = 1280;
+
+/// What monitoring keeps for a topic that a group has offsets of.
+const TOPIC_BYTES: usize = 512;
+
+/// An open transaction's offset also has an entry in [`Offsets::open`], with a set of its own.
+const PENDING_BYTES: usize = 256;
+
+/// The first nodes of the maps that an open transaction has for a group.
+const PENDING_GROUP_BYTES: usize = 2560;
+
 /// An offset with its place among all that were committed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Entry {
@@ -29,13 +45,63 @@ pub struct Offsets {
     /// The producers with a pending offset, by group and partition.
     open: BTreeMap<Arc<str>, BTreeMap<Partition, BTreeSet<ProducerId>>>,
     commits: u64,
+    /// The memory of all offsets, and of the maps in `pending`.
+    bytes: usize,
+}
+
+/// The memory of an offset. The group's name counts, since the offset's tombstone repeats it and
+/// all tombstones of a deletion are made at once.
+fn offset_bytes(group: &str, partition: &Partition, committed: &CommittedOffset) -> usize {
+    let (topic, number) = partition;
+    // The first partition stands for its topic.
+    let of_topic = if *number == 0 { TOPIC_BYTES } else { 0 };
+    OFFSET_BYTES + of_topic + group.len() + topic.len() + committed.metadata.len()
+}
+
+fn pending_bytes(group: &str, partition: &Partition, committed: &CommittedOffset) -> usize {
+    PENDING_BYTES + offset_bytes(group, partition, committed)
 }
 
 impl Offsets {
     /// A group has committed an offset.
     pub fn commit(&mut self, group: &Arc<str>, partition: Partition, committed: CommittedOffset) {
         let entry = self.entry(committed);
-        self.groups.entry(group.clone()).or_default().insert(partition, entry);
+        self.insert(group, partition, entry);
+    }
+
+    /// Keeps an offset, unless the group has a later one.
+    fn insert(&mut self, group: &Arc<str>, partition: Partition, entry: Entry) {
+        let of_group = self.groups.entry(group.clone()).or_default();
+        if let Some(old) = of_group.get(&partition) {
+            if entry.order < old.order {
+                return;
+            }
+            self.bytes -= offset_bytes(group, &partition, &old.committed);
+        }
+        self.bytes += offset_bytes(group, &partition, &entry.committed);
+        of_group.insert(partition, entry);
+    }
+
+    /// The memory that all offsets take.
+    pub fn memory_bytes(&self) -> usize {
+        self.bytes + FIRST_NODE_BYTES * self.groups.len()
+    }
+
+    /// The memory that these offsets would add if the group committed them.
+    pub fn growth(&self, group: &str, offsets: &[(Partition, CommittedOffset)]) -> usize {
+        let growth = |(partition, new): &(Partition, CommittedOffset)| {
+            let old = self.get(group, partition);
+            let old_bytes = old.map_or(0, |old| offset_bytes(group, partition, old));
+            offset_bytes(group, partition, new).saturating_sub(old_bytes)
+        };
+        let first = if self.groups.contains_key(group) { 0 } else { FIRST_NODE_BYTES };
+        first + offsets.iter().map(growth).sum::<usize>()
+    }
+
+    /// The memory that these offsets would add at most while their transaction is open.
+    pub fn pending_growth(group: &str, offsets: &[(Partition, CommittedOffset)]) -> usize {
+        let bytes = offsets.iter().map(|(partition, new)| pending_bytes(group, partition, new));
+        PENDING_GROUP_BYTES + bytes.sum::<usize>()
     }
 
     /// A producer has committed an offset for a group as part of its transaction.
@@ -48,7 +114,12 @@ impl Offsets {
     ) {
         let entry = self.entry(committed);
         let of_producer = self.pending.entry(producer_id).or_default();
-        of_producer.entry(group.clone()).or_default().insert(partition.clone(), entry);
+        if !of_producer.contains_key(group) {
+            self.bytes += PENDING_GROUP_BYTES;
+        }
+        self.bytes += pending_bytes(group, &partition, &entry.committed);
+        let old = of_producer.entry(group.clone()).or_default().insert(partition.clone(), entry);
+        self.bytes -= old.map_or(0, |old| pending_bytes(group, &partition, &old.committed));
         let open = self.open.entry(group.clone()).or_default();
         open.entry(partition).or_default().insert(producer_id);
     }
@@ -62,18 +133,12 @@ impl Offsets {
     /// the group has committed the partition since.
     pub fn complete(&mut self, producer_id: ProducerId, commits: bool) {
         for (group, offsets) in self.pending.remove(&producer_id).unwrap_or_default() {
-            for partition in offsets.keys() {
-                self.close(&group, partition, producer_id);
-            }
-            // Their topic may have been deleted meanwhile.
-            if !commits || offsets.is_empty() {
-                continue;
-            }
-            let of_group = self.groups.entry(group).or_default();
+            self.bytes -= PENDING_GROUP_BYTES;
             for (partition, entry) in offsets {
-                let is_newer = |old: &Entry| old.order < entry.order;
-                if of_group.get(&partition).is_none_or(is_newer) {
-                    of_group.insert(partition, entry);
+                self.close(&group, &partition, producer_id);
+                self.bytes -= pending_bytes(&group, &partition, &entry.committed);
+                if commits {
+                    self.insert(&group, partition, entry);
                 }
             }
         }
@@ -95,7 +160,8 @@ impl Offsets {
     /// Forgets an offset, and what open transactions wanted to make of it.
     pub fn remove(&mut self, group: &Arc<str>, partition: &Partition) {
         if let Some(of_group) = self.groups.get_mut(group) {
-            of_group.remove(partition);
+            let old = of_group.remove(partition);
+            self.bytes -= old.map_or(0, |old| offset_bytes(group, partition, &old.committed));
             if of_group.is_empty() {
                 self.groups.remove(group);
             }
@@ -105,7 +171,8 @@ impl Offsets {
             self.close(group, partition, producer_id);
             let of_producer = self.pending.get_mut(&producer_id);
             if let Some(offsets) = of_producer.and_then(|it| it.get_mut(group)) {
-                offsets.remove(partition);
+                let old = offsets.remove(partition);
+                self.bytes -= old.map_or(0, |old| pending_bytes(group, partition, &old.committed));
             }
         }
     }
@@ -186,6 +253,17 @@ impl Offsets {
             }
         }
         assert_eq!(self.open, open);
+        let mut bytes = 0;
+        for (group, partition, committed) in self.all() {
+            bytes += offset_bytes(group, partition, committed);
+        }
+        for (group, offsets) in self.pending.values().flatten() {
+            bytes += PENDING_GROUP_BYTES;
+            for (partition, entry) in offsets {
+                bytes += pending_bytes(group, partition, &entry.committed);
+            }
+        }
+        assert_eq!(self.bytes, bytes);
         assert!(self.groups.values().all(|offsets| !offsets.is_empty()));
     }
 }

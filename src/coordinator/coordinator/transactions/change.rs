@@ -82,20 +82,14 @@ impl Transactions {
     /// # Panics
     /// When the change isn't the one that is under way.
     pub fn written(&mut self, change: &Change, now: Timestamp) -> Option<MarkersDue> {
-        let entry = self.pending(change);
-        entry.pending = None;
+        let entry = self.entries.get(&change.id).expect("an id with a change stays");
+        assert_eq!(entry.pending, Some(change.to.state), "one change at a time");
         if change.to.state == State::Dead {
-            self.entries.remove(&change.id);
+            self.remove(&change.id);
             return None;
         }
-        entry.now = change.to.clone();
-        entry.now.state.is_prepared().then(|| self.markers_of(&change.id, now))
-    }
-
-    fn pending(&mut self, change: &Change) -> &mut Entry {
-        let entry = self.entries.get_mut(&change.id).expect("an id with a change stays");
-        assert_eq!(entry.pending, Some(change.to.state), "one change at a time");
-        entry
+        self.insert(change.id.clone(), change.to.clone());
+        change.to.state.is_prepared().then(|| self.markers_of(&change.id, now))
     }
 
     /// Whether this is the change that a decided transaction still waits for. After the state was

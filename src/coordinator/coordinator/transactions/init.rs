@@ -5,7 +5,7 @@
 //! still open is aborted first, and the client asks again.
 
 use crate::coordinator::transactions::{
-    Entry, Outcome, Producer, Refused, TransactionalId, Transactions,
+    Entry, Outcome, Producer, Refused, TransactionalId, Transactions, memory,
 };
 use crate::format::transaction_state::{State, Transaction, is_exhausted, raised};
 use crate::units::{ProducerEpoch, ProducerId, Timestamp};
@@ -49,9 +49,12 @@ impl Transactions {
             if is_full {
                 return Err(Refused::TooManyIds);
             }
+            if self.room.new_bytes < memory::of_id(&request.id) {
+                return Err(Refused::NoMemory);
+            }
             let Some(id) = fresh.take() else { return Ok(Outcome::NeedsProducerId) };
             let new = Transaction::new(id, timeout_ms, now);
-            self.entries.insert(request.id.clone(), Entry::new(new));
+            self.insert(request.id.clone(), new);
         }
         let version = self.settings.version;
         let entry = self.entry(&request.id)?;

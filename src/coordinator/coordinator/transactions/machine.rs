@@ -6,7 +6,7 @@ use crate::coordinator::transactions::{
     Added, Change, End, Ended, Filter, Init, Listed, MarkersDue, Outcome, Producer, Refused,
     Settings, TransactionalId, Transactions,
 };
-use crate::coordinator::{self, Coordinator, Entry, Output, ReplayError, Ticket, Write};
+use crate::coordinator::{self, Coordinator, Entry, Output, ReplayError, Room, Ticket, Write};
 use crate::format::transaction_records::Record;
 use crate::format::transaction_state::{TopicPartition, Transaction, TransactionVersion};
 use crate::units::{ProducerId, Sequence, Timestamp};
@@ -124,6 +124,14 @@ impl Coordinator for Transactions {
 
     fn configure(&mut self, settings: &Settings) {
         self.settings = *settings;
+    }
+
+    fn limit_growth(&mut self, room: Room) {
+        self.room = room;
+    }
+
+    fn memory_bytes(&mut self) -> usize {
+        self.bytes
     }
 
     fn replay(&mut self, entry: Entry<'_>) -> Result<(), ReplayError> {

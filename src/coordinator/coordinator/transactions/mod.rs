@@ -24,6 +24,8 @@
 //! `TransactionStateManager`. With transaction version 2 (KIP-890) every end of a transaction
 //! raises the producer's epoch, so that nothing of an ended transaction can be taken for the next.
 
+mod memory;
+
 mod change;
 
 mod init;
@@ -53,6 +55,7 @@ pub use machine::{Answer, Effect, Request};
 pub use partitions::Added;
 pub use view::{Described, Filter, Listed};
 
+use crate::coordinator::Room;
 use crate::coordinator::transactions::machine::Timers;
 pub use crate::format::transaction_records::{LoadError, Record};
 pub use crate::format::transaction_state::{
@@ -142,6 +145,9 @@ pub enum Refused {
          into {TRANSACTION_BYTES_MAX} bytes"
     )]
     TooManyPartitions,
+    /// POLICY_VIOLATION (44).
+    #[error("transactional ids have used up their part of the memory budget")]
+    NoMemory,
 }
 
 /// What becomes of an event that isn't refused.
@@ -162,12 +168,8 @@ struct Entry {
     now: Transaction,
     /// The state that a change under way leads to.
     pending: Option<State>,
-}
-
-impl Entry {
-    fn new(now: Transaction) -> Entry {
-        Entry { now, pending: None }
-    }
+    /// The memory that it has counted for since its last record.
+    bytes: usize,
 }
 
 /// The transactional ids of one partition of `__transaction_state`.
@@ -177,23 +179,28 @@ pub struct Transactions {
     timers: Timers,
     // Ordered, so that the same history always gives the same state.
     entries: BTreeMap<TransactionalId, Entry>,
+    /// The sum of the entries' bytes.
+    bytes: usize,
+    room: Room,
 }
 
 impl Transactions {
     /// A coordinator that knows no id yet.
     pub fn new(settings: Settings) -> Transactions {
-        Transactions { settings, timers: Timers::default(), entries: BTreeMap::new() }
+        Transactions {
+            settings,
+            timers: Timers::default(),
+            entries: BTreeMap::new(),
+            bytes: 0,
+            room: Room::UNLIMITED,
+        }
     }
 
     /// Takes over a record of the partition, in their order: the start of a coordinator.
     pub fn load(&mut self, record: Record) {
         match record.transaction {
-            Some(transaction) => {
-                self.entries.insert(record.id, Entry::new(transaction));
-            }
-            None => {
-                self.entries.remove(&record.id);
-            }
+            Some(transaction) => self.insert(record.id, transaction),
+            None => self.remove(&record.id),
         }
     }
 
@@ -213,6 +220,18 @@ impl Transactions {
     /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
+    }
+
+    /// Adds or replaces an id's entry, with no change under way.
+    fn insert(&mut self, id: TransactionalId, now: Transaction) {
+        let bytes = memory::of_transaction(&id, &now);
+        let replaced = self.entries.insert(id, Entry { now, pending: None, bytes });
+        self.bytes += bytes;
+        self.bytes -= replaced.map_or(0, |entry| entry.bytes);
+    }
+
+    fn remove(&mut self, id: &str) {
+        self.bytes -= self.entries.remove(id).map_or(0, |entry| entry.bytes);
     }
 
     fn entry(&mut self, id: &str) -> Result<&mut Entry, Refused> {

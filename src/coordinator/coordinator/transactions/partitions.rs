@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use crate::coordinator::transactions::{
     Outcome, Producer, Refused, TRANSACTION_BYTES_MAX, TRANSACTION_PARTITIONS_MAX, TransactionalId,
-    Transactions,
+    Transactions, memory,
 };
 use crate::format::transaction_records;
 use crate::format::transaction_state::{State, TopicPartition, TransactionVersion};
@@ -28,6 +28,7 @@ impl Transactions {
         version: TransactionVersion,
         now: Timestamp,
     ) -> Result<Outcome<Added>, Refused> {
+        let room_bytes = self.room.existing_bytes;
         let entry = self.entry(id)?;
         if entry.pending.is_some() {
             return Err(Refused::Concurrent);
@@ -44,6 +45,10 @@ impl Transactions {
                 && TRANSACTION_BYTES_MAX < transaction_records::encode_value(&to).len()
         {
             return Err(Refused::TooManyPartitions);
+        }
+        // The client asks again, and other transactions end meanwhile.
+        if room_bytes < memory::of_transaction(id, &to).saturating_sub(entry.bytes) {
+            return Err(Refused::Concurrent);
         }
         if !is_ongoing {
             to.started = now;

@@ -103,7 +103,7 @@ fn http_bodies_are_stored_or_refused() {
     let refused = rest::post(port, "/topics/topic", "text/plain", body(150));
     assert_eq!(refused.status, 413, "{}", refused.text());
     assert!(refused.text().contains("uringlog.rest.body.bytes.max"), "{}", refused.text());
-    let body = body(30);
+    let body = body(20);
     let post = || {
         let status = rest::post(port, "/topics/topic", "text/plain", &body).status;
         assert!([200, 503].contains(&status), "{status}");
@@ -114,7 +114,7 @@ fn http_bodies_are_stored_or_refused() {
         writers.into_iter().map(|it| i64::from(it.join().expect("it ends"))).sum::<i64>()
     });
     wait::until("a body is stored when the others are done", post);
-    assert!(30 * (stored + 1) <= broker.connect().end("topic", 0));
+    assert!(20 * (stored + 1) <= broker.connect().end("topic", 0));
     assert!(0 < broker.count("rest_memory_refusals"));
     assert!(problems(&broker).contains("for lack of memory"));
 }
@@ -128,7 +128,7 @@ fn small_requests_that_would_take_all_memory_are_refused() {
     let zeros = vec![0; 100 * MIB];
     let refused = client.produce("topic", 0, packed(Codec::Zstd, &[&zeros]));
     assert_eq!(refused.error_code, MESSAGE_TOO_LARGE, "{refused:?}");
-    assert_eq!(client.accepted("topic", 0, packed(Codec::Zstd, &[&zeros[..7 * MIB]])), 0);
+    assert_eq!(client.accepted("topic", 0, packed(Codec::Zstd, &[&zeros[..4_000_000]])), 0);
 
     let name = |number| Some(TopicName(text(&format!("{number}"))));
     let topics = (0..300_000).map(|it| MetadataRequestTopic::default().with_name(name(it)));
@@ -185,7 +185,7 @@ fn consumers_of_many_partitions_poll_when_there_is_no_memory_to_wait() {
     *wanted = (0..PARTITIONS).map(|index| wanted[0].clone().with_partition(index)).collect();
     let mut consumers = Vec::from_iter((0..250).map(|_| broker.connect()));
     consumers.iter_mut().for_each(|it| it.post(&request, FETCH).expect("it is sent"));
-    wait::until("all but six poll", || broker.count("memory_polls") == 244);
+    wait::until("all but three poll", || broker.count("memory_polls") == 247);
     assert!(problems(&broker).contains("Consumers get new records late"));
     client.accepted("topic", PARTITIONS - 1, batch::of(&["value"]));
     let mut has_record = |consumer: &mut Client| {
@@ -193,7 +193,7 @@ fn consumers_of_many_partitions_poll_when_there_is_no_memory_to_wait() {
         let last = answer.responses.remove(0).partitions.pop().expect("it has partitions");
         last.records.is_some_and(|it| batch::records(&it) == [(0, b"value".to_vec())])
     };
-    assert!(6 <= consumers.iter_mut().map(&mut has_record).filter(|it| *it).count());
+    assert!(3 <= consumers.iter_mut().map(&mut has_record).filter(|it| *it).count());
     let last = consumers.last_mut().expect("there are consumers");
     last.post(&request, FETCH).expect("it is sent");
     assert!(has_record(last));

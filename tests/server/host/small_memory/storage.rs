@@ -4,10 +4,11 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 
 use kafka_protocol::messages::ProduceRequest;
-use uringlog::format::batch::Codec;
+use uringlog::format::batch::{Codec, HEADER_BYTES};
 use uringlog::format::record::{BatchBuilder, NewRecord};
+use uringlog::units::Timestamp;
 
-use super::MIB;
+use super::{MIB, problems};
 use crate::support::batch::{self, consume, keyed, large, now};
 use crate::support::cgroup::Cgroup;
 use crate::support::client::{Client, PRODUCE, produce_request};
@@ -26,7 +27,7 @@ fn old_batch<K: AsRef<[u8]>>(codec: Codec, keys: impl Iterator<Item = K>, value:
     batch.build().as_bytes().to_vec()
 }
 
-/// The map of each of two shards holds 58,982 keys.
+/// The map of each of two shards holds 39,321 keys.
 #[test]
 fn a_segment_with_more_keys_than_the_map_holds_is_cleaned_in_several_rounds() {
     const KEYS: u32 = 130_000;
@@ -44,7 +45,7 @@ fn a_segment_with_more_keys_than_the_map_holds_is_cleaned_in_several_rounds() {
     wait::until("all is cleaned", || {
         broker.count("cleaner_records_dropped") == u64::from(REPEATED)
     });
-    assert_eq!(broker.count("cleaner_rounds"), 3);
+    assert_eq!(broker.count("cleaner_rounds"), 4);
     let offsets = consume(&mut client, "topic", 0, 0).into_iter().map(|(offset, _)| offset);
     assert!(offsets.eq(i64::from(REPEATED)..=i64::from(KEYS + REPEATED)));
 }
@@ -80,12 +81,12 @@ fn append_to_all(client: &mut Client, batch: &[u8], partitions: i32, times: i64)
     }
 }
 
-/// An eighth of 32 MiB, divided by sixteen shards, is 256 KiB for the indexes of each.
+/// In 128 MiB, each of sixteen shards has 256 KiB for its indexes.
 #[test]
 fn segments_roll_early_when_their_indexes_exceed_the_share() {
     const BATCHES: i64 = 33_000;
     let launch = Launch::new("auto").shards(16).journal(false);
-    let broker = launch.set("uringlog.memory.bytes.max=33554432").start();
+    let broker = launch.set("uringlog.memory.bytes.max=134217728").start();
     let mut client = broker.connect();
     client.create("topic", 1, &[("index.interval.bytes", "0"), ("flush.messages", "1000000")]);
     let mut request = produce_request("topic", 0, batch::of(&["value"]).into(), 1);
@@ -166,4 +167,56 @@ fn a_conflict_keeps_the_entries_of_all_parts() {
     broker.kill();
     fs::write(&path, own).expect("it is ours");
     assert_eq!(launch.start().connect().end("topic", 7), REQUESTS);
+}
+
+/// A quarter of 32 MiB, divided by sixteen shards, holds 1,024 segments for each.
+#[test]
+fn a_shard_takes_no_batch_that_needs_a_segment_beyond_its_share() {
+    const KAFKA_STORAGE_ERROR: i16 = 56;
+    let launch = Launch::new("auto").shards(16).set("uringlog.memory.bytes.max=33554432");
+    let broker = launch.start();
+    let mut client = broker.connect();
+    client.create("topic", 1, &[("segment.ms", "1"), ("flush.messages", "1000000")]);
+    let first = batch::now().0 - 1_000_000;
+    let at = |number: i64| batch::at(Timestamp(first + 2 * number), &["value"]);
+    for number in 0..1024 {
+        client.accepted("topic", 0, at(number));
+    }
+    assert!(problems(&broker).contains("1024 of 1024 segments"), "{}", problems(&broker));
+    let mut last = 1023;
+    wait::until("a new segment is refused", || {
+        last += 1;
+        client.produce("topic", 0, at(last)).error_code == KAFKA_STORAGE_ERROR
+    });
+    assert_eq!(client.accepted("topic", 0, at(last - 1)), last, "the last segment takes more");
+}
+
+#[test]
+fn the_highest_zstd_level_takes_little_memory() {
+    let Some(cgroup) = Cgroup::limited(64) else { return };
+    let broker = cgroup.around(Launch::new("auto")).start();
+    let mut client = broker.connect();
+    client.create("topic", 1, &[("compression.type", "zstd"), ("compression.zstd.level", "22")]);
+    client.accepted("topic", 0, batch::of(&["hello"]));
+    // With these records a window and tables of their size would not fit either.
+    let zeros = vec![0; 4_000_000];
+    assert_eq!(client.accepted("topic", 0, batch::packed(Codec::Lz4, &[&zeros])), 1);
+    let stored = client.fetch("topic", 0, 1, 1).records.expect("it has records");
+    let records = zstd::decode_all(&stored[HEADER_BYTES..]).expect("it is zstd");
+    assert!(records == batch::of(&[&zeros])[HEADER_BYTES..]);
+}
+
+/// A producer that streams at level 22 announces a window of 128 MiB.
+#[test]
+fn a_small_zstd_batch_with_the_largest_window_is_stored() {
+    const WINDOW_AT: usize = HEADER_BYTES + 5;
+    let Some(cgroup) = Cgroup::limited(64) else { return };
+    let broker = cgroup.around(Launch::new("auto")).start();
+    let mut client = broker.connect();
+    client.create("topic", 1, &[]);
+    let sent = batch::packed(Codec::Zstd, &["hello"]);
+    let window = |log: u8| [(log - 10) << 3];
+    assert_eq!(sent[WINDOW_AT..=WINDOW_AT], window(21));
+    let sent = batch::sealed(batch::patched(&sent, WINDOW_AT, &window(27)));
+    assert_eq!(client.accepted("topic", 0, sent), 0);
 }

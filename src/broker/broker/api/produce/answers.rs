@@ -52,3 +52,13 @@ pub fn with_log_start(partition: &Partition, answer: PartitionAnswer) -> Partiti
     }
     PartitionAnswer { log_start: partition.cursors().log_start.to_wire(), ..answer }
 }
+
+/// Producers retry after this error, and retention may make room meanwhile.
+pub fn out_of_segments(index: i32) -> PartitionAnswer {
+    let message = "the batch needs a new segment, and the memory budget allows no more; raise \
+                   segment.ms or segment.bytes, or give the server more memory";
+    PartitionAnswer {
+        message: Some(message.to_owned()),
+        ..PartitionAnswer::refused(index, ErrorCode::KafkaStorageError)
+    }
+}

@@ -1,7 +1,7 @@
 //! The append of one batch, on the shard of its partition.
 
 use super::acks::{self, Acks};
-use super::answers::{accepted, failed, timed_out, with_log_start};
+use super::answers::{accepted, failed, out_of_segments, timed_out, with_log_start};
 use super::gaps;
 use super::pending::{Due, Pending};
 use crate::broker::api::transactions::VerificationGuard;
@@ -60,6 +60,9 @@ impl PartitionAppend {
         let is_unknown = |it: &RecordBatch| gaps::may_begin_anywhere(&partition, it.header());
         if (follows_gap || follows_own_gap) && batch.as_ref().is_ok_and(is_unknown) {
             return timed_out(index).into();
+        }
+        if batch.as_ref().is_ok_and(|batch| partition.lacks_segment_for(batch.header())) {
+            return with_log_start(&partition, out_of_segments(index)).into();
         }
         let appended = batch.and_then(|batch| {
             let state = || partition.producer_state(batch.header().producer_id);

@@ -158,6 +158,11 @@ impl ConsumerGroup {
         self.targets.get(member)
     }
 
+    /// The number of partitions in all targets.
+    pub fn targeted_partitions(&self) -> usize {
+        self.targets.values().flat_map(BTreeMap::values).map(BTreeSet::len).sum()
+    }
+
     pub fn regexes(&self) -> &BTreeMap<String, RegularExpression> {
         &self.regexes
     }

@@ -2,8 +2,10 @@
 
 use crate::coordinator::group::assignor::{self, Subscriber, Subscribers};
 use crate::coordinator::group::consumer::{Change, Transition};
+use crate::coordinator::group::memory::ASSIGNED_PARTITION_BYTES;
 use crate::coordinator::group::settings::OWN_ASSIGNMENT_INTERVAL;
 use crate::format::group_records::TargetEpoch;
+use crate::units::usize_of;
 
 impl Transition<'_> {
     /// The group's epoch grows when `must` says so, or when the topics that it looks at are not
@@ -25,6 +27,7 @@ impl Transition<'_> {
     }
 
     /// Computes the target of the group's epoch, unless the last one is that, or is too young.
+    /// Without the memory for further partitions the last target stays, until a later heartbeat.
     pub(super) fn retarget(&mut self) {
         let last = self.group.target_epoch();
         if last.epoch >= self.group.epoch() || self.is_too_young(last) {
@@ -33,6 +36,9 @@ impl Transition<'_> {
         let epoch = self.group.epoch();
         let targets = {
             let subscribers = self.subscribers();
+            if !self.has_room_for(&subscribers) {
+                return;
+            }
             let assignors = &self.settings.consumer.assignors;
             let preferred = self.group.preferred_assignor();
             let known = preferred.and_then(|name| assignors.iter().find(|it| it.name() == name));
@@ -44,6 +50,12 @@ impl Transition<'_> {
             }
         }
         self.write(Change::TargetEpoch(TargetEpoch { epoch, timestamp: self.now }));
+    }
+
+    fn has_room_for(&self, subscribers: &Subscribers<'_>) -> bool {
+        let wanted: u64 = subscribers.partitions.values().copied().map(u64::from).sum();
+        let added = usize_of(wanted).saturating_sub(self.group.targeted_partitions());
+        added * ASSIGNED_PARTITION_BYTES <= self.room_bytes
     }
 
     fn is_too_young(&self, last: TargetEpoch) -> bool {

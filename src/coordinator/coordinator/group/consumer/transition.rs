@@ -21,6 +21,8 @@ pub struct Transition<'a> {
     pub settings: &'a GroupSettings,
     pub topics: &'a dyn Topics,
     pub now: Timestamp,
+    /// The memory by which the group may grow.
+    pub room_bytes: usize,
     /// What has changed, for the log.
     pub records: Vec<Record>,
 }

@@ -69,6 +69,7 @@ impl GroupCoordinator {
 
     pub(crate) fn replay_share(&mut self, entry: Entry<'_>) -> Result<(), RecordError> {
         let (id, record) = ShareGroupRecord::decode(entry.key, entry.value)?;
+        self.sizes.touch(id);
         if entry.value.is_some() {
             // The id was free at this point, but replaying deleted offsets leaves an empty group.
             if self.groups.get(id).is_some_and(|it| it.len() == 0 && !self.offsets.has_any(&it.id))
@@ -177,9 +178,7 @@ impl GroupCoordinator {
         if TEXT_BYTES_MAX < id.len() {
             return Err(GroupError::InvalidRequest("the group id is longer than 32,767 bytes"));
         }
-        if self.settings.groups_max <= self.count() {
-            return Err(GroupError::CoordinatorNotAvailable);
-        }
+        self.admit_group(id)?;
         self.shares.create(id, self.shares.deleted.get(id).unwrap_or(FIRST_EPOCH));
         Ok(())
     }
@@ -212,6 +211,7 @@ impl GroupCoordinator {
                 self.shares.deleted.insert(id, group.epoch);
             }
             self.shares.by_id.remove(id);
+            self.sizes.touch(id);
         } else if !records.is_empty() {
             limits.charge(group);
         }

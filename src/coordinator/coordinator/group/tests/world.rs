@@ -201,6 +201,7 @@ impl World {
             };
             self.log.extend(logged);
         }
+        self.machine.check_sizes();
         for task in output.effects {
             assert_eq!(self.task.replace(task), None, "one task is in flight");
         }

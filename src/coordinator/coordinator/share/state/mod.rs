@@ -17,7 +17,7 @@ use std::sync::Arc;
 pub use self::deliveries::merge;
 use self::key_state::KeyState;
 use crate::coordinator::group::Topics;
-use crate::coordinator::{Coordinator, Entry, Output, Record, ReplayError, Ticket};
+use crate::coordinator::{Coordinator, Entry, Output, Record, ReplayError, Room, Ticket};
 use crate::format::group_records::TEXT_BYTES_MAX;
 use crate::format::share_records::ShareRecord;
 use crate::format::share_state::{
@@ -36,6 +36,10 @@ const RANGES_MIN: usize = 4096;
 
 /// The further ranges that a coordinator has room for, for each share-partition that it allows.
 pub const RANGES_PER_STATE: usize = 8;
+
+/// The memory of a state without its ranges, and that of a range.
+const STATE_BYTES: usize = 512;
+const RANGE_BYTES: usize = 32;
 
 /// The settings of a share coordinator, and the topics that exist.
 #[derive(Clone, Debug)]
@@ -85,6 +89,7 @@ pub struct ShareCoordinator {
     weight: usize,
     /// The number of ranges in all states.
     ranges: usize,
+    room: Room,
 }
 
 type StateOutput = Output<Result<StoredState, StateError>, Infallible>;
@@ -175,7 +180,8 @@ impl ShareCoordinator {
         if TEXT_BYTES_MAX < key.group.len() {
             return Err(StateError::Invalid);
         }
-        if self.context.states_max < self.weight + weight(key) {
+        let has_memory = STATE_BYTES * weight(key) <= self.room.existing_bytes;
+        if !has_memory || self.context.states_max < self.weight + weight(key) {
             return Err(StateError::TooManyStates);
         }
         Ok(KeyState::default().initialization(wanted, now))
@@ -246,11 +252,25 @@ impl Coordinator for ShareCoordinator {
     type Effect = Infallible;
 
     fn new(context: &StateContext) -> ShareCoordinator {
-        ShareCoordinator { context: context.clone(), states: BTreeMap::new(), weight: 0, ranges: 0 }
+        ShareCoordinator {
+            context: context.clone(),
+            states: BTreeMap::new(),
+            weight: 0,
+            ranges: 0,
+            room: Room::UNLIMITED,
+        }
     }
 
     fn configure(&mut self, context: &StateContext) {
         self.context = context.clone();
+    }
+
+    fn limit_growth(&mut self, room: Room) {
+        self.room = room;
+    }
+
+    fn memory_bytes(&mut self) -> usize {
+        STATE_BYTES * self.weight + RANGE_BYTES * self.ranges
     }
 
     fn replay(&mut self, entry: Entry<'_>) -> Result<(), ReplayError> {

@@ -1,0 +1,230 @@
+//! The share of the memory budget that all coordinators of one kind have together.
+//!
+//! One pool serves all shards, because an equal part for each coordinator would be too small for
+//! one large group. State grows up to the share, and is loaded up to twice the share. So a
+//! directory opens within the budget that it was written in, although a log that is not compacted
+//! yet replays state that was deleted later.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+
+use crate::broker::coordinators::Kind;
+use crate::broker::process_memory;
+use crate::config::{Mebibytes, MemoryBudget, MemoryUse};
+use crate::coordinator::Room;
+use crate::logger;
+use crate::units::{u64_of, usize_of};
+
+/// The limit of loading, as a multiple of the share.
+const LOADED_SHARES_MAX: usize = 2;
+
+/// New groups and ids leave this fraction of the share to the existing ones.
+const RESERVED_FRACTION: usize = 8;
+
+/// The log warns when the pool has filled to the first, and again after it fell to the second.
+const WARN_PERCENT: usize = 80;
+const REARM_PERCENT: usize = 75;
+
+/// An advised budget is a multiple of this.
+const ADVICE_STEP_BYTES: u64 = 16 << 20;
+
+/// The pools of all kinds.
+#[derive(Debug)]
+pub struct CoordinatorMemory {
+    /// Groups, their members and their offsets.
+    pub groups: Arc<Pool>,
+    /// Transactional ids and their partitions.
+    pub transactions: Arc<Pool>,
+    /// The stored state of share groups.
+    pub share_state: Arc<Pool>,
+}
+
+/// The memory of the coordinators of one kind.
+#[derive(Debug)]
+pub struct Pool {
+    kind: Kind,
+    budget: MemoryBudget,
+    /// `None` without a budget.
+    share: Option<usize>,
+    /// The state of the coordinators that are loaded or being loaded.
+    pub(super) used: Counter,
+    /// The records that wait for the disk or for followers.
+    pub(super) unwritten: Counter,
+    /// The state of the coordinators that did not fit.
+    pub(super) unloaded: Counter,
+    /// The number of coordinators that are being loaded.
+    pub(super) loading: Counter,
+    /// Whether more than the share was loaded, which a larger budget has left.
+    is_overfull: AtomicBool,
+    has_warned: AtomicBool,
+    /// The largest budget that the log has advised.
+    advised_bytes: AtomicU64,
+}
+
+/// The sum of some charges.
+#[derive(Default, Debug)]
+pub(super) struct Counter(Arc<AtomicUsize>);
+
+/// An amount that counts until it is dropped.
+#[derive(Debug)]
+pub(super) struct Charge {
+    sum: Arc<AtomicUsize>,
+    amount: usize,
+}
+
+impl CoordinatorMemory {
+    /// Empty pools.
+    pub fn new(budget: MemoryBudget) -> CoordinatorMemory {
+        let pool = |kind| Arc::new(Pool::new(kind, budget));
+        CoordinatorMemory {
+            groups: pool(Kind::Groups),
+            transactions: pool(Kind::Transactions),
+            share_state: pool(Kind::ShareState),
+        }
+    }
+
+    /// A sentence for each kind whose coordinators are not all loaded for lack of memory.
+    pub fn shortages(&self) -> impl Iterator<Item = String> {
+        let pools = [&self.groups, &self.transactions, &self.share_state].into_iter();
+        pools.filter(|pool| pool.unloaded.get() != 0).map(|pool| pool.shortage())
+    }
+}
+
+impl Pool {
+    fn new(kind: Kind, budget: MemoryBudget) -> Pool {
+        Pool {
+            kind,
+            budget,
+            share: budget.share(MemoryUse::CoordinatorState).map(usize_of),
+            used: Counter::default(),
+            unwritten: Counter::default(),
+            unloaded: Counter::default(),
+            loading: Counter::default(),
+            is_overfull: AtomicBool::new(false),
+            has_warned: AtomicBool::new(false),
+            advised_bytes: AtomicU64::new(0),
+        }
+    }
+
+    /// The memory that the state takes.
+    pub fn used_bytes(&self) -> usize {
+        self.used.get()
+    }
+
+    /// The memory from which on new groups or ids are refused; `None` without a budget.
+    pub fn bytes_max(&self) -> Option<usize> {
+        self.share.map(|share| share - share / RESERVED_FRACTION)
+    }
+
+    /// The memory that the next event of a coordinator may take.
+    pub(super) fn room(&self) -> Room {
+        let Some((share, new_max)) = self.share.zip(self.bytes_max()) else {
+            return Room::UNLIMITED;
+        };
+        let writes_max = self.budget.limit(MemoryUse::CoordinatorWrites, usize::MAX);
+        let is_backlogged = writes_max < self.unwritten.get();
+        if process_memory::is_full(&self.budget) {
+            return Room { new_bytes: 0, existing_bytes: 0, is_backlogged };
+        }
+        // The members of loaded groups must be able to join, also in a budget that was lowered.
+        let is_overfull = self.is_overfull.load(Ordering::Relaxed);
+        let existing_max = if is_overfull { share + new_max } else { share };
+        Room {
+            new_bytes: new_max.saturating_sub(self.used.get()),
+            existing_bytes: existing_max.saturating_sub(self.used.get()),
+            is_backlogged,
+        }
+    }
+
+    /// Whether loading may take so many more bytes.
+    pub(super) fn may_load(&self, bytes: usize) -> bool {
+        let Some(share) = self.share else { return true };
+        let total = self.used.get().saturating_add(bytes);
+        total <= share
+            || (total <= LOADED_SHARES_MAX * share && !process_memory::is_full(&self.budget))
+    }
+
+    /// Notes that a coordinator has been loaded.
+    pub(super) fn note_loaded(&self) {
+        let is_overfull = self.share.is_some_and(|share| share < self.used.get());
+        self.is_overfull.store(is_overfull, Ordering::Relaxed);
+    }
+
+    /// Warns once when the pool is nearly full. Clients can fill it between two surveys of
+    /// monitoring, which warns of the other limits.
+    pub(super) fn warn_if_near(&self) {
+        let Some(max) = self.bytes_max() else { return };
+        let percent = self.used.get() / max.div_ceil(100);
+        let has_warned = self.has_warned.load(Ordering::Relaxed);
+        if has_warned && percent < REARM_PERCENT {
+            self.has_warned.store(false, Ordering::Relaxed);
+        }
+        if !has_warned && WARN_PERCENT <= percent && !self.has_warned.swap(true, Ordering::Relaxed)
+        {
+            logger::warn!(
+                "At {percent}% of a limit: {} have used {} of their {} of memory, and further ones \
+                 are refused at the limit. {}",
+                self.kind.contents(),
+                Mebibytes(u64_of(self.used.get())),
+                Mebibytes(u64_of(max)),
+                self.kind.memory_remedy()
+            );
+        }
+    }
+
+    /// Logs the budget that the coordinators need, once all have been loaded or measured.
+    pub(super) fn advise(&self) {
+        let needed = self.needed_budget();
+        if self.loading.get() == 0
+            && self.advised_bytes.fetch_max(needed, Ordering::Relaxed) < needed
+        {
+            logger::error!("{}", self.shortage());
+        }
+    }
+
+    fn shortage(&self) -> String {
+        format!(
+            "The stored {} need a memory budget of {}, so some partitions of {} are not loaded \
+             and their clients wait. Nothing is lost. Give the server that much memory.",
+            self.kind.contents(),
+            Mebibytes(self.needed_budget()),
+            self.kind.topic_name()
+        )
+    }
+
+    /// The budget that loads everything, with a margin for what was only estimated.
+    fn needed_budget(&self) -> u64 {
+        let budget = self.budget.bytes.map_or(0, |bytes| bytes.0);
+        let loaded_max = u64_of(LOADED_SHARES_MAX * self.share.unwrap_or(0)).max(1);
+        let state = u64_of(self.used.get() + self.unloaded.get());
+        let needed = state.saturating_mul(budget / loaded_max).max(budget);
+        (needed + needed / 8).next_multiple_of(ADVICE_STEP_BYTES)
+    }
+}
+
+impl Counter {
+    pub fn charge(&self, amount: usize) -> Charge {
+        let mut charge = Charge { sum: self.0.clone(), amount: 0 };
+        charge.set(amount);
+        charge
+    }
+
+    fn get(&self) -> usize {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+impl Charge {
+    pub fn set(&mut self, amount: usize) {
+        if amount != self.amount {
+            self.sum.fetch_add(amount.wrapping_sub(self.amount), Ordering::Relaxed);
+            self.amount = amount;
+        }
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}

@@ -1,0 +1,19 @@
+//! How much a coordinator's state may grow.
+
+/// The memory that the next event may take. An event that takes none is never refused.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Room {
+    /// The bytes for a new group or transactional id.
+    pub new_bytes: usize,
+    /// The bytes for a group or an id that exists. They are more, so that a flood of new ones does
+    /// not stop the clients that already run.
+    pub existing_bytes: usize,
+    /// Whether so many records wait for the disk or for followers that commits have to be repeated.
+    pub is_backlogged: bool,
+}
+
+impl Room {
+    /// The room of a server without a memory budget.
+    pub const UNLIMITED: Room =
+        Room { new_bytes: usize::MAX, existing_bytes: usize::MAX, is_backlogged: false };
+}

@@ -302,7 +302,11 @@ mod tests {
     const FEATURES: [&[&str]; 3] = [
         &["uringlog.rest=127.0.0.1:8082"],
         &["uringlog.remote=s3://logs"],
-        &["process.roles=broker", "controller.quorum.bootstrap.servers=127.0.0.1:9093"],
+        &[
+            "node.id=1",
+            "process.roles=broker",
+            "controller.quorum.bootstrap.servers=127.0.0.1:9093",
+        ],
     ];
 
     fn with_features(chosen: usize) -> ServerConfig {

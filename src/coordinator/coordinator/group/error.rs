@@ -4,7 +4,7 @@
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, thiserror::Error)]
 pub enum GroupError {
     /// No more groups fit this partition, or memory is short.
-    #[error("the coordinator is full; see uringlog.groups.max and uringlog.memory.bytes.max")]
+    #[error("the partition has as many groups as it may have, or the memory budget is used up")]
     CoordinatorNotAvailable,
     /// A group's state would be larger than a record may be.
     #[error("the group's records would be larger than a batch may be")]

@@ -150,6 +150,7 @@ impl GroupCoordinator {
     fn serve_share_group(&mut self, group: ShareGroup, now: Timestamp, out: &mut GroupOutput) {
         let id = group.id.clone();
         self.shares.by_id.insert(id.clone(), group);
+        self.sizes.touch(&id);
         self.share_transition(&id, now, out, |it| {
             it.limits.charge(it.group);
             for member in Vec::from_iter(it.group.members.keys().cloned()) {

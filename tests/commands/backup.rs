@@ -1,6 +1,8 @@
 //! `uringlog backup` of a server that runs, was stopped or was killed. Each copy is verified, and
 //! restored.
 
+mod access;
+mod kinds;
 mod refusals;
 mod restore;
 mod settings;
@@ -179,7 +181,8 @@ fn a_running_server_is_restored_with_its_groups_configs_and_users() {
     assert_eq!((&summary["source"], number(&summary, "partitions")), (&"running".into(), 5));
     assert_eq!(summary["warnings"], serde_json::json!([]));
     assert_eq!(place.path("copy").metadata().expect("it is there").mode() & 0o777, 0o750);
-    assert!(place.say("recover copy").fine().starts_with("clean"));
+    place.say("restore copy new").fine();
+    assert!(place.say("recover new").fine().starts_with("clean"));
 
     let restored = place.serve("copy");
     assert_eq!(restored.fine("consume t"), format!("{}last\n", &lines("a", 30)[5000..]));

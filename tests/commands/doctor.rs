@@ -75,7 +75,7 @@ fn where_io_uring_is_refused_plain_files_are_taken() {
 #[test]
 fn a_directory_that_cannot_be_written_is_still_reported() {
     let (status, report) = doctor(Command::new(BINARY), Path::new("/proc/self"));
-    assert_eq!(status, Some(0), "{report}");
+    assert_eq!(status, Some(1), "{report}");
     let (_, of_file) = doctor(Command::new(BINARY), Path::new("/proc/version/data"));
     assert!(of_file.contains("\nwarning: /proc/version is not a directory\n"), "{of_file}");
     assert!(report.starts_with("verdict: uringlog cannot store data"), "{report}");

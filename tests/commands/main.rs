@@ -23,6 +23,7 @@ mod health;
 mod ingest;
 mod logins;
 mod manual;
+mod mistakes;
 mod producing;
 mod profiles;
 mod provider;

@@ -1,6 +1,7 @@
 """Runs a command on a terminal: terminal.py COLUMNS COMMAND...
 
-Each line of standard input is typed at a prompt "> ", then Ctrl-D. Prints all that was shown.
+Each line of standard input is typed at a prompt "> " or "[y/N] ", then Ctrl-D. Prints all that was
+shown.
 """
 
 import contextlib
@@ -22,7 +23,7 @@ shown = b""
 with contextlib.suppress(OSError):
     while piece := os.read(ours, 65536):
         shown += piece
-        if shown.endswith(b"\n> "):
+        if shown.endswith((b"\n> ", b"[y/N] ")):
             os.write(ours, sys.stdin.buffer.readline() or b"\x04")
 sys.stdout.buffer.write(shown.replace(b"\r\n", b"\n"))
 sys.exit(child.wait())

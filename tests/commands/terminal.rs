@@ -2,13 +2,17 @@
 
 use std::process::Command;
 
-use crate::serving::{PROGRAM, Serving, said};
+use crate::serving::{PROGRAM, Said, Serving, said};
 
 pub fn shown(server: &Serving, line: &str, typed: &[u8]) -> String {
+    typed_at(server, line, typed).fine()
+}
+
+pub fn typed_at(server: &Serving, line: &str, typed: &[u8]) -> Said {
     let mut command = Command::new("python3");
     command.args(["-c", include_str!("terminal.py"), "80", PROGRAM]).args(line.split_whitespace());
     command.env("URINGLOG_BOOTSTRAP", &server.address).env("NO_COLOR", "1");
-    said(command, typed).fine()
+    said(command, typed)
 }
 
 /// No line is too long, and each word is one of the output in full, or marked as shortened.

@@ -137,6 +137,18 @@ pub fn is_dynamic(name: &str) -> bool {
             .contains(&name)
 }
 
+/// For a setting that is fixed at the start, the `NAME=VALUE` that has its effect at run time.
+pub fn dynamic_equivalent(name: &str, value: &str) -> Option<String> {
+    TOPIC.iter().find_map(|setting| {
+        let (dynamic, others) = setting.synonyms.split_first()?;
+        let factor = others.iter().find(|synonym| synonym.name == name)?.factor;
+        let number = value.trim().parse::<i64>().ok()?;
+        // A negative number means no limit, in every unit.
+        let converted = if number < 0 { -1 } else { number.saturating_mul(factor) };
+        Some(format!("{}={converted}", dynamic.name))
+    })
+}
+
 /// Checks all that is to be set at run time for one broker, or for all.
 ///
 /// # Errors

@@ -78,8 +78,8 @@ pub use describe::{
 };
 pub use descriptors::DescriptorShares;
 pub use dynamic::{
-    DynamicError, is_dynamic, server_list_default, server_name_of, topic_list_default,
-    validate_dynamic,
+    DynamicError, dynamic_equivalent, is_dynamic, server_list_default, server_name_of,
+    topic_list_default, validate_dynamic,
 };
 pub use file::{read_client_properties, read_password, read_properties, read_toml};
 pub use groups::{GroupConfigError, describe_group, group_number, validate_group};

@@ -21,15 +21,16 @@ use super::error::{BackupError, failed};
 use super::job::{SCRATCH_NAME, STAGE_NAME};
 use super::manifest::{self, Manifest};
 use super::source::ROOT_NAMES;
-use super::{files, served};
+use super::{files, permissions, served};
 use crate::disk::lock::{DirectoryLock, LockError};
 use crate::format::checksums::COPY_NAME;
 use crate::format::names::{DirectoryState, PartitionDirectory, SegmentFile};
 use crate::format::properties::{self, MetaProperties};
 use crate::format::{clean_shutdown, partition_metadata, root_files};
+use crate::inspect::access::reachable_mode;
 use crate::units::BrokerId;
 
-const WORK_SUFFIX: &str = ".uringlog-partial";
+pub const WORK_SUFFIX: &str = ".uringlog-partial";
 
 const ASIDE_NAME: &str = "previous";
 
@@ -166,6 +167,7 @@ impl Destination {
     pub fn switch(&self, source: &Path) -> Result<(), BackupError> {
         let (stage, original) = (self.stage(), source.metadata().map_err(failed("read", source))?);
         give_away(&stage, &original)?;
+        permissions::follow_source(&stage, source)?;
         let before = self.path.metadata().ok();
         if before.is_some() {
             for name in self.operators_files()? {
@@ -173,7 +175,8 @@ impl Destination {
             }
         }
         let folder = File::open(&stage).map_err(failed("read", &stage))?;
-        let mode = original.mode() & before.map_or(0o777, |it| it.mode());
+        let mode = reachable_mode(source).map_err(failed("read", source))?;
+        let mode = mode & before.map_or(0o777, |it| it.mode());
         files::set_access(&folder, &original, mode | 0o700);
         folder.sync_all().map_err(failed("sync", &stage))?;
         // An empty directory is replaced, and one that has been filled meanwhile is not.

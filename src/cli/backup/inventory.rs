@@ -14,7 +14,6 @@ use super::{Job, THREADS, files};
 use crate::broker::files::directory::topic_id_in;
 use crate::broker::files::member;
 use crate::broker::metadata::image::Image;
-use crate::config::is_secret;
 use crate::format::id;
 use crate::format::loss_report::Loss;
 use crate::format::names::{DirectoryState, PartitionDirectory};
@@ -86,14 +85,6 @@ pub fn regressions(
         ));
     }
     Ok(comparison.regressions())
-}
-
-/// The names of the passwords and keys that were set at run time, and so are in the metadata log.
-pub fn secrets_in(root: &Path) -> BTreeSet<String> {
-    let Some(image) = image_in(root) else { return BTreeSet::new() };
-    let settings = image.settings();
-    let names = settings.resources().filter_map(|it| settings.configs(it)).flat_map(|it| it.keys());
-    names.filter(|it| is_secret(it)).cloned().collect()
 }
 
 /// The image of a backup's metadata log; `None` if that is absent or can't be read.

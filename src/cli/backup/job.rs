@@ -9,13 +9,13 @@ use std::time::Duration;
 use indicatif::DecimalBytes;
 
 use super::error::{BackupError, failed};
-use super::inventory::{self, Staged};
+use super::inventory::Staged;
 use super::manifest::{Lineage, Manifest};
 use super::meter::Meter;
 use super::reuse::{Known, Plan};
 use super::source::{self, Source, SourceState};
 use super::tiered::{self, Dependency};
-use super::{BackupOptions, Summary, files, folder, live, stopped};
+use super::{BackupOptions, Summary, files, folder, live, secrets, stopped};
 use crate::broker::files::directory::DataDirectory;
 use crate::broker::files::settings_record::{self, SettingsRecord};
 use crate::broker::files::{member, remote_guard};
@@ -174,10 +174,11 @@ impl Job<'_> {
 
     /// The metadata log is copied batch for batch, and a restored server needs these values.
     pub fn warn_of_secrets(&self) {
-        for name in inventory::secrets_in(&self.stage()) {
+        for name in secrets::names_in(&self.stage()) {
             self.warn(format!(
                 "{name} was set at run time, so the backup's metadata log has its value in clear \
-                 text; protect the backup as you do the server's configuration"
+                 text, even if it was changed or unset since; protect the backup as you do the \
+                 server's configuration"
             ));
         }
     }

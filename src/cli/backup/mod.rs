@@ -49,6 +49,10 @@ mod comparison;
 
 mod inventory;
 
+mod secrets;
+
+mod permissions;
+
 mod job;
 
 mod directory;
@@ -62,9 +66,11 @@ use std::num::{NonZeroU64, NonZeroUsize};
 use std::path::{Path, PathBuf};
 
 pub use comparison::Regression;
+pub(crate) use destination::WORK_SUFFIX;
 pub use error::BackupError;
 use error::failed;
 use job::Job;
+pub(crate) use served::has_been_served;
 pub use source::SourceState;
 pub use tiered::Dependency;
 

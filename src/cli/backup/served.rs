@@ -19,6 +19,11 @@ const SERVERS_NAMES: [&str; 4] = [
     journal_count::KAFKA_GUARD_NAME,
 ];
 
+/// Whether a server has run on a directory that has a backup's manifest.
+pub fn has_been_served(root: &Path) -> bool {
+    sign(root, Manifest::read(root).ok().flatten().as_ref()).is_some()
+}
+
 /// The first thing in a backup that only a server leaves, as a phrase. Files that are missing or
 /// too short are damage, and no such sign.
 pub fn sign(root: &Path, manifest: Option<&Manifest>) -> Option<String> {

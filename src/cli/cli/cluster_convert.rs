@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::args::convert::Convert;
 use super::command::CommandError;
-use super::output;
+use super::{directory, output};
 use crate::inspect::convert::{
     Accepted, ConvertError, FoundOptions, Founded, LeaveOptions, Left, Seeded, accept, found,
     leave, seed,
@@ -20,6 +20,8 @@ const DRY_RUN: &str = "dry run, nothing was changed. A real one would say:";
 /// # Errors
 /// [`CommandError::Usage`] when it is refused, or a file can't be written.
 pub fn run(action: &Convert, out: &mut impl Write) -> Result<(), CommandError> {
+    directory::enter_for_conversion(action)
+        .map_err(|wrong| CommandError::Usage(wrong.to_string()))?;
     let lines = convert(action).map_err(|it| CommandError::Usage(it.to_string()))?;
     if let Convert::Found { dry_run: true, .. }
     | Convert::Leave { dry_run: true, .. }

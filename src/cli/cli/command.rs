@@ -12,6 +12,7 @@ use signal_hook::flag;
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 
+use super::denial;
 use crate::client::ClientError;
 use crate::format::names::TopicName;
 use crate::wire::error::ErrorCode;
@@ -59,18 +60,13 @@ impl CommandError {
 /// What to do about an error, in words for the person who typed the command; `None` when the error
 /// says all there is.
 pub fn advice(error: &CommandError) -> Option<String> {
-    const DENIED: &str = "the broker's log names the missing right; grant it: uringlog acl add";
     const KNOWN: &[(i16, &str)] = &[
         (3, "list topics with: uringlog topic list"),
         (15, "in a cluster, too few brokers may be up; see: uringlog cluster"),
         (23, "its members share out partitions in another way; choose theirs with --assignor"),
         (25, "the group has members; stop them first: uringlog group members GROUP"),
-        (29, DENIED),
-        (30, DENIED),
-        (31, DENIED),
         (36, "use --if-not-exists where that is fine"),
         (40, "see the names and values with: uringlog config describe topic/NAME --all"),
-        (53, DENIED),
         (54, "set authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
         (56, "the broker cannot use its disk or bucket; its log and status page name the remedy"),
         (58, "see security.protocol, sasl.mechanism, user and password in --command-config"),
@@ -122,7 +118,8 @@ pub fn advice(error: &CommandError) -> Option<String> {
         error => {
             let code = error.wire_code()?;
             let found = KNOWN.iter().find(|(known, _)| *known == code);
-            found.map(|(_, text)| (*text).to_owned())
+            let found = found.map(|(_, text)| (*text).to_owned());
+            found.or_else(|| denial::advice(error, denial::ANY_OPERATION))
         }
     }
 }

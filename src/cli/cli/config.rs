@@ -10,7 +10,7 @@ use super::command::{self, CommandError};
 use super::output::{Cell, Table, Tone, left};
 use super::{args, misspelt};
 use crate::client::{Alteration, Client, ClientError, Resource, Setting};
-use crate::config::{is_secret, read_properties, without_unit};
+use crate::config::{dynamic_equivalent, is_secret, read_properties, without_unit};
 use crate::format::names::TopicName;
 use crate::wire::error::ErrorCode;
 
@@ -132,7 +132,34 @@ pub(super) async fn alter(
     };
     let advice = format!("see the names and values with: uringlog config describe {target} --all");
     let altered = advised(client, resource, altered).await;
-    altered.map_err(|error| command::advise(error, ErrorCode::InvalidConfig, advice))
+    altered.map_err(|error| match advice_for_fixed(&error, resource, alterations) {
+        Some(advice) => command::advise(error, ErrorCode::InvalidRequest, advice),
+        None => command::advise(error, ErrorCode::InvalidConfig, advice),
+    })
+}
+
+/// The advice if a broker has refused a setting that it reads only at its start.
+fn advice_for_fixed(
+    error: &CommandError,
+    resource: &Resource,
+    alterations: &[Alteration],
+) -> Option<String> {
+    let Resource::Broker(id) = resource else { return None };
+    // Kafka has no error code for this, and its brokers use the same words.
+    if !error.to_string().contains("Cannot update these configs dynamically") {
+        return None;
+    }
+    let equivalent = alterations.iter().find_map(|alteration| match alteration {
+        Alteration::Set(name, value) => dynamic_equivalent(name, value),
+        _ => None,
+    });
+    let target = id.map_or("brokers".to_owned(), |id| format!("broker/{id}"));
+    Some(match equivalent {
+        Some(setting) => {
+            format!("at run time, use milliseconds: uringlog config set {target} {setting}")
+        }
+        None => "set it in the broker's configuration file, and restart the broker".to_owned(),
+    })
 }
 
 async fn advised<T>(

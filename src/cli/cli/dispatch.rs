@@ -10,14 +10,15 @@ use super::command::{self, CommandError};
 use super::consume::share::ShareOptions;
 use super::consume::{Start, Style};
 use super::{
-    Version, acl, bench, cluster, cluster_image, config, config_check, consume, doctor, group,
-    health, logging, manual, offsets, output, produce, profile, recover, serve, top, topic,
-    transaction, user, wire_number,
+    Version, acl, bench, cluster, cluster_image, config, config_check, consume, denial, directory,
+    doctor, group, health, logging, manual, offsets, output, produce, profile, recover, serve, top,
+    topic, transaction, user, wire_number,
 };
 use crate::broker::metadata::log_levels::LogLevels;
 use crate::client::member::Protocol;
 use crate::client::member::assign::Assignor;
 use crate::inspect::{dump, explain, flat, repair, verify};
+use crate::wire::error::ErrorCode;
 
 /// What a failed command exits with; clap's own errors exit with 2.
 const FAILURE: u8 = 1;
@@ -35,6 +36,11 @@ pub(super) fn run(mut line: CommandLine, version: Version, log_levels: LogLevels
     };
     if let Some(server) = line.command.connection() {
         super::suggestion::remember(server, line.origins);
+    }
+    if let Err(wrong) = directory::enter(&line.command) {
+        output::say(&format!("uringlog: {wrong}"));
+        let is_repair = matches!(line.command, Command::Repair(_));
+        return ExitCode::from(if is_repair { repair::NOT_REPAIRED } else { FAILURE });
     }
     let status = run_command(line.command, version, log_levels);
     if let Some(note) = note.filter(|_| status == ExitCode::from(FAILURE)) {
@@ -60,8 +66,11 @@ fn run_command(command: Command, version: Version, log_levels: LogLevels) -> Exi
         Command::Topic(own) => run_client(topic::run(&own, &mut out())),
         Command::Group(own) => run_client(group::run(&own, &mut out())),
         Command::Transaction(own) => run_client(transaction::run(&own, &mut out())),
-        Command::Produce(own) => run_client(produce::run(&own)),
-        Command::Consume(own) => run_client(consume(own)),
+        Command::Produce(own) => run_client(produce(&own)),
+        Command::Consume(own) => run_client(async {
+            let codes = [ErrorCode::TopicAuthorizationFailed, ErrorCode::GroupAuthorizationFailed];
+            consume(own).await.map_err(|error| denial::advise(error, &codes, "--operation Read"))
+        }),
         Command::Offsets(own) => run_client(offsets::run(&own, &mut out())),
         Command::Config(Config::Check(own)) => exit_advised(config_check::run(&own, &mut out())),
         Command::Config(Config::Live(own)) => run_client(config::run(&own, &mut out())),
@@ -216,6 +225,11 @@ fn run_repair(repair: &args::Repair) -> ExitCode {
             ExitCode::from(repair::NOT_REPAIRED)
         }
     }
+}
+
+async fn produce(produce: &args::Produce) -> Result<(), CommandError> {
+    let codes = [ErrorCode::TopicAuthorizationFailed];
+    produce::run(produce).await.map_err(|error| denial::advise(error, &codes, "--producer"))
 }
 
 async fn consume(consume: args::Consume) -> Result<(), CommandError> {

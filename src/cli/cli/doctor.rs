@@ -9,7 +9,7 @@ mod verdict;
 
 use std::fmt::Write as _;
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -33,6 +33,8 @@ pub use remote::Remote;
 pub const EXIT_RING: u8 = 0;
 /// Exit status when the bucket of `--remote` is not usable.
 pub const EXIT_BUCKET: u8 = 1;
+/// Exit status when no server could store data in the directory.
+pub const EXIT_DIRECTORY: u8 = 1;
 /// Exit status when `auto` would fall back to plain files.
 pub const EXIT_FALLBACK: u8 = 3;
 
@@ -144,6 +146,9 @@ pub fn run(
     let findings = RingFindings::of(&probe(), writes);
     let remote = bucket.map(|it| remote::examine(config, it)).unwrap_or_default();
     out.write_all(report(&examine_host(config), &storage, &findings, &remote).as_bytes())?;
+    if verdict::obstacle(&storage).is_some() {
+        return Ok(EXIT_DIRECTORY);
+    }
     Ok(if remote.failure.is_some() { EXIT_BUCKET } else { auto_engine(&findings).exit_status() })
 }
 
@@ -398,7 +403,12 @@ fn has_ipc_lock() -> bool {
 /// The directory itself, or the nearest one above that exists; links followed, as mounts need.
 fn nearest_directory(asked: &Path) -> PathBuf {
     let absolute = std::path::absolute(asked).unwrap_or_else(|_| asked.to_owned());
-    let found = absolute.ancestors().find(|path| path.is_dir()).unwrap_or(Path::new("/"));
+    // A server can't create a directory in the place of a broken link or of an unreadable name.
+    let is_taken = |path: &&Path| match path.symlink_metadata() {
+        Ok(_) => path.is_dir() || !path.exists(),
+        Err(error) => !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory),
+    };
+    let found = absolute.ancestors().find(is_taken).unwrap_or(Path::new("/"));
     fs::canonicalize(found).unwrap_or_else(|_| found.to_owned())
 }
 

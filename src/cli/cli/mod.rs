@@ -24,6 +24,14 @@ mod profile;
 
 mod dispatch;
 
+pub mod directory;
+
+mod confirmation;
+
+mod internal_topics;
+
+mod denial;
+
 pub mod output;
 
 pub mod logging;

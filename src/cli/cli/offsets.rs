@@ -11,6 +11,7 @@ use super::output::{Cell, Table, left, right};
 use super::{time, topic};
 use crate::client::{Asker, Client, ClientError, TopicPartition, timestamp};
 use crate::sorting::DynSort;
+use crate::wire::error::ErrorCode;
 
 /// What one partition has.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -34,9 +35,22 @@ pub async fn run(options: &args::Offsets, out: &mut impl Write) -> Result<(), Co
     let now = time::now_ms();
     options.at.iter().for_each(|when| super::output::hint(when.unit_hint()));
     let times: Vec<i64> = options.at.iter().map(|when| when.ms(now)).collect();
-    let ends = look(&client, &wanted, &times).await?;
-    let rows: Vec<_> = wanted.into_iter().zip(ends).collect();
-    output.show(out, &table(&rows, &times), &json(&rows, &times))
+    let mut offline = offline(&client, &wanted).await;
+    let online = Vec::from_iter(wanted.into_iter().filter(|at| !offline.contains_key(at)));
+    let ends = look(&client, &online, &times).await?;
+    let rows: Vec<_> = online.into_iter().zip(ends).collect();
+    output.show(out, &table(&rows, &times), &json(&rows, &times))?;
+    offline.pop_first().map_or(Ok(()), |(_, error)| Err(error.into()))
+}
+
+/// The partitions whose leaders can't use their files. Waiting for those would hide the others.
+async fn offline(
+    client: &Client,
+    wanted: &[TopicPartition],
+) -> BTreeMap<TopicPartition, ClientError> {
+    let found = client.try_lookup_offsets(wanted, timestamp::EARLIEST, Asker::Consumer).await;
+    let failed = found.into_iter().flatten().filter_map(|(at, found)| Some((at, found.err()?)));
+    failed.filter(|(_, error)| error.code() == Some(ErrorCode::KafkaStorageError)).collect()
 }
 
 async fn wanted(

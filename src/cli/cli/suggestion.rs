@@ -30,6 +30,8 @@ const OFFLINE: [&str; 6] = ["accept", "check", "found", "image", "leave", "seed"
 struct Connection {
     /// The typed options, each with a space before it. A pasted command inherits the variables.
     options: String,
+    /// The broker's address alone, for a command that needs another user's login.
+    address: String,
     profile_file: Option<PathBuf>,
 }
 
@@ -48,7 +50,10 @@ pub(super) fn remember(server: &Bootstrap, origins: Origins) {
         }
     }
     let profile_file = server.loaded.as_ref().filter(|_| file.is_none()).map(|it| it.path.clone());
-    CONNECTION.get_or_init(|| Connection { options, profile_file });
+    let is_typed = [origins.bootstrap, origins.profile].contains(&Some(ValueSource::CommandLine));
+    let address =
+        if is_typed { format!(" -b {}", shell_word(&server.bootstrap)) } else { String::new() };
+    CONNECTION.get_or_init(|| Connection { options, address, profile_file });
 }
 
 /// The file of the profile that supplies the running command's TLS and SASL settings.
@@ -59,14 +64,16 @@ pub(super) fn profile_file() -> Option<&'static Path> {
 /// Adds the typed connection options to each client command that the line suggests.
 pub(super) fn with_connection(line: &str) -> String {
     match CONNECTION.get().filter(|_| line.contains("uringlog ")) {
-        Some(connection) => with_options(line, &connection.options),
+        Some(connection) => with_options(line, &connection.options, &connection.address),
         None => line.to_owned(),
     }
 }
 
-fn with_options(line: &str, options: &str) -> String {
+fn with_options(line: &str, options: &str, address: &str) -> String {
     let add = |it: &Captures<'_>| match Vec::from_iter(it[2].split(' '))[..] {
         [_, "cluster" | "config", name, ..] if OFFLINE.contains(&name) => it[0].to_owned(),
+        // Only a denial suggests this, and a denied user can't grant the right.
+        [_, "acl", "add", ..] => format!("{}{}{address}{}", &it[1], &it[2], &it[3]),
         _ => format!("{}{}{options}{}", &it[1], &it[2], &it[3]),
     };
     COMMAND.replace_all(line, add).into_owned()
@@ -86,7 +93,7 @@ mod tests {
             r"run: uringlog group reset 'a -- `;'\''b' --execute@",
             "run `uringlog cluster accept` or: uringlog profile list",
         ] {
-            assert_eq!(with_options(&line.replace('@', ""), "@"), line);
+            assert_eq!(with_options(&line.replace('@', ""), "@", ""), line);
         }
     }
 }

@@ -12,12 +12,13 @@ use super::consume::From;
 use super::output::{self, Cell, Output, Table, Tone, left, right};
 use super::transaction::coordinated;
 use super::transaction::partitions::{self, Oldest, Stability};
-use super::{args, misspelt};
+use super::{args, internal_topics, misspelt};
 use crate::client::{
-    Alteration, Asker, Client, ClientError, ClientOptions, NewTopic, Resource, Setting, Topic,
-    TopicPartition, timestamp,
+    Alteration, Asker, Client, ClientError, ClientOptions, Lookup, NewTopic, Resource, Setting,
+    Topic, TopicPartition, timestamp,
 };
 use crate::format::names::TopicName;
+use crate::query::bounds::in_range;
 use crate::query::time;
 use crate::sorting::DynSort;
 use crate::wire::error::ErrorCode;
@@ -40,7 +41,8 @@ pub async fn run(action: &args::Topic, out: &mut impl Write) -> Result<(), Comma
         }
         Action::List { internal, .. } => list(&client, *internal, &output, out).await,
         Action::Describe { names, .. } => describe(&client, names, &output, out).await,
-        Action::Delete { names, if_exists, deletion, .. } => {
+        Action::Delete { names, if_exists, yes, deletion, .. } => {
+            internal_topics::warn_and_confirm(names, *deletion, *yes)?;
             for name in names {
                 delete_one(&client, name.as_str(), *if_exists, *deletion, &output, out).await?;
             }
@@ -57,7 +59,8 @@ pub async fn run(action: &args::Topic, out: &mut impl Write) -> Result<(), Comma
             let line = format!("altered topic {name}");
             output.line(out, &line, &json!({"topic": name.as_str(), "altered": true}))
         }
-        Action::Trim { name, partition, before, deletion, .. } => {
+        Action::Trim { name, partition, before, yes, deletion, .. } => {
+            internal_topics::warn_and_confirm(std::slice::from_ref(name), *deletion, *yes)?;
             let partition = partition.map(super::wire_number);
             trim(&client, name.as_str(), partition, *before, *deletion, &output, out).await
         }
@@ -236,6 +239,9 @@ async fn describe<W: Write>(
         let head = heading(topic, settings);
         let table = partitions_table(topic, ends).render(output.colour, output.width);
         output::print(out, &format!("{head}{table}"))?;
+        if ends.iter().any(|ends| ends.error == Some(ErrorCode::KafkaStorageError)) {
+            output::say("hint: the broker's log and status page say why a partition is offline");
+        }
     }
     Ok(())
 }
@@ -244,6 +250,8 @@ async fn describe<W: Write>(
 #[derive(Default)]
 struct Ends {
     log_start: Option<i64>,
+    /// Why its leader tells none.
+    error: Option<ErrorCode>,
     stability: Option<Stability>,
     transaction: Option<Oldest>,
     /// This and the next are asked only of a tiered topic.
@@ -264,7 +272,7 @@ impl Ends {
 /// One for each partition.
 async fn ends(client: &Client, topic: &Topic) -> Result<Vec<Ends>, CommandError> {
     let wanted = partitions::led(std::slice::from_ref(topic));
-    let starts = client.lookup_offsets(&wanted, timestamp::EARLIEST, Asker::Consumer).await?;
+    let starts = log_starts(client, &wanted).await?;
     let stability = partitions::stability(client, &wanted).await?;
     let held = stability.iter().filter(|(_, it)| it.is_held()).map(|(at, _)| at.clone());
     let mut oldest = partitions::oldest(client, &Vec::from_iter(held)).await;
@@ -273,12 +281,41 @@ async fn ends(client: &Client, topic: &Topic) -> Result<Vec<Ends>, CommandError>
         let start = starts.iter().find(|(it, _)| it.partition == one.index);
         Ends {
             log_start: start.and_then(|(_, found)| found.as_ref().ok()).map(|it| it.offset),
+            error: start.and_then(|(_, found)| found.as_ref().err()?.code()),
             stability: stability.get(&at).copied(),
             transaction: oldest.remove(&at),
             ..Ends::default()
         }
     });
     Ok(each.collect())
+}
+
+/// Waits briefly for a leader that is changing, and not at all for a partition that is offline.
+async fn log_starts(
+    client: &Client,
+    wanted: &[TopicPartition],
+) -> Result<Vec<Lookup>, ClientError> {
+    const TRIES: u32 = 20;
+    const PAUSE: Duration = Duration::from_millis(100);
+    let ask =
+        async || client.try_lookup_offsets(wanted, timestamp::EARLIEST, Asker::Consumer).await;
+    let may_pass = |error: &ClientError| {
+        error.is_retriable() && error.code() != Some(ErrorCode::KafkaStorageError)
+    };
+    for _ in 1..TRIES {
+        let found = ask().await;
+        let is_waiting = match &found {
+            Ok(all) => all.iter().any(|(_, start)| start.as_ref().is_err_and(may_pass)),
+            Err(error) => may_pass(error),
+        };
+        if !is_waiting {
+            return found;
+        }
+        // The answer replaces the leaders that the client remembers.
+        client.metadata(Some(&Vec::from_iter(wanted.first().map(|at| &*at.topic)))).await?;
+        tokio::time::sleep(PAUSE).await;
+    }
+    ask().await
 }
 
 fn enables_tiering(setting: &Setting) -> bool {
@@ -335,6 +372,10 @@ fn partitions_table(topic: &Topic, ends: &[Ends]) -> Table {
     if ends.iter().any(|it| it.local_start.is_some()) {
         columns.extend([right("LOCAL-START"), right("LAST-TIERED")]);
     }
+    let without_state = columns.len();
+    if ends.iter().any(|ends| ends.error.is_some()) {
+        columns.push(left("STATE"));
+    }
     let mut table = Table::new(&columns);
     for (one, ends) in topic.partitions.iter().zip(ends) {
         let has_leader = one.leader >= 0;
@@ -361,7 +402,13 @@ fn partitions_table(topic: &Topic, ends: &[Ends]) -> Table {
             },
         ];
         let tiered = [ends.local_start, ends.last_tiered].map(Cell::known);
-        table.row(cells.into_iter().take(common).chain(tiered).take(columns.len()));
+        let state = match ends.error {
+            Some(ErrorCode::KafkaStorageError) => Cell::from("offline").toned(Tone::Bad),
+            Some(code) => Cell::from(code.name()).toned(Tone::Bad),
+            None => Cell::known(None),
+        };
+        let cells = cells.into_iter().take(common).chain(tiered).take(without_state);
+        table.row(cells.chain([state]).take(columns.len()));
     }
     table
 }
@@ -385,6 +432,7 @@ fn detail(topic: &Topic, settings: &[Setting], ends: &[Ends]) -> Value {
             "leader_epoch": one.leader_epoch,
             "replicas": one.replicas,
             "in_sync": one.in_sync,
+            "error": ends.error.map(ErrorCode::name),
             "log_start_offset": ends.log_start,
             "local_start_offset": ends.local_start,
             "last_tiered_offset": ends.last_tiered,
@@ -404,6 +452,15 @@ fn detail(topic: &Topic, settings: &[Setting], ends: &[Ends]) -> Value {
     })
 }
 
+/// Where a partition is to be trimmed, and the offsets that it has.
+struct Cut {
+    at: TopicPartition,
+    /// The first offset that stays; -1 means the high watermark.
+    offset: i64,
+    first: i64,
+    end: i64,
+}
+
 async fn trim<W: Write>(
     client: &Client,
     name: &str,
@@ -419,6 +476,8 @@ async fn trim<W: Write>(
     }
     let mut table = Table::new(&[left("TOPIC"), right("PARTITION"), right("LOG-START")]);
     let (mut json, mut total) = (Vec::new(), 0);
+    let mut cuts = Vec::new();
+    // No partition is trimmed unless the offset suits all of them.
     for one in partitions_of(&topic, partition)? {
         let find = async |target| client.list_offsets(name, one.partition, target).await;
         let first = find(timestamp::EARLIEST).await?.offset;
@@ -429,8 +488,16 @@ async fn trim<W: Write>(
             // No record is that young: all of them go.
             From::Time(when) => find(when.ms(time::now_ms())).await?.offset,
         };
+        let end = find(timestamp::LATEST).await?.offset;
+        if first < offset {
+            in_range(offset, one.partition, first, end).map_err(CommandError::Usage)?;
+        }
+        cuts.push(Cut { at: one, offset, first, end });
+    }
+    for Cut { at: one, offset, first, end } in cuts {
         let start = match deletion.dry_run {
-            true => start_after(offset, first, find(timestamp::LATEST).await?.offset)?,
+            true if offset == -1 => end,
+            true => offset.max(first),
             false => client.delete_records(&one, offset).await?,
         };
         total += start - first;
@@ -446,15 +513,6 @@ async fn trim<W: Write>(
         output::say(&format!("{} the records at {count}", deletion.verb()));
     }
     Ok(())
-}
-
-/// The log start offset that a broker would answer with; -1 means the high watermark.
-fn start_after(wanted: i64, log_start: i64, high_watermark: i64) -> Result<i64, CommandError> {
-    if wanted > high_watermark {
-        let text = format!("offset {wanted} is out of range: a partition ends at {high_watermark}");
-        return Err(CommandError::Usage(text));
-    }
-    Ok(if wanted == -1 { high_watermark } else { wanted.max(log_start) })
 }
 
 /// All partitions of a topic, or the one that is asked for.

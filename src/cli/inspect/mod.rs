@@ -5,6 +5,10 @@
 
 pub(crate) mod words;
 
+pub(crate) mod access;
+
+pub(crate) mod restored;
+
 mod object;
 
 mod holder;

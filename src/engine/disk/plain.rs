@@ -469,6 +469,12 @@ pub fn create_directories(path: &Path) -> std::io::Result<()> {
     if let Some(error) = missing.iter().find_map(|it| broken_link(it)) {
         return Err(error);
     }
+    // On a file system that has failed, `mkdir` says only that the name exists.
+    if let Err(error) = fs::metadata(&path)
+        && error.kind() != std::io::ErrorKind::NotFound
+    {
+        return Err(error);
+    }
     fs::create_dir_all(&path)?;
     Ok(missing.iter().filter_map(|it| it.parent()).try_for_each(sync_directory)?)
 }

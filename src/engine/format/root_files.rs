@@ -42,6 +42,10 @@ pub const SCRUB_POSITION: &str = "scrub-position";
 pub const RESERVE: &str = "uringlog-reserve";
 /// The manifest that makes a directory a backup.
 pub const BACKUP_MANIFEST: &str = "uringlog-backup.json";
+/// The marker of a data directory that was made from a backup, and has its manifest.
+pub const BACKUP_RESTORED: &str = "uringlog-backup.restored";
+/// The marker of a backup on which a server has run.
+pub const BACKUP_SERVED: &str = "uringlog-backup.served";
 /// The bucket and prefix of the tiered topics.
 pub const REMOTE_LOCATION: &str = "uringlog-remote.json";
 /// The proof that this very directory owns that prefix.
@@ -67,6 +71,8 @@ const OWN: &[&str] = &[
     SCRUB_POSITION,
     RESERVE,
     BACKUP_MANIFEST,
+    BACKUP_RESTORED,
+    BACKUP_SERVED,
     REMOTE_LOCATION,
     REMOTE_OWNER,
     REMOTE_DELETIONS,

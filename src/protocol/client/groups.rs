@@ -138,6 +138,19 @@ impl Client {
         self.retried(what, move || self.try_coordinator(group)).await
     }
 
+    /// Asks once for a group's coordinator. Returns the broker's reason if there is none and the
+    /// broker gives one.
+    #[doc(hidden)]
+    pub async fn why_no_coordinator(&self, group: &str) -> Option<String> {
+        const UNAVAILABLE: i16 = ErrorCode::CoordinatorNotAvailable.to_wire();
+        match self.try_coordinator(group).await {
+            Err(ClientError::Refused { code: UNAVAILABLE, message, .. }) if !message.is_empty() => {
+                Some(message)
+            }
+            _ => None,
+        }
+    }
+
     pub(super) async fn try_coordinator(&self, group: &str) -> Result<Connection, ClientError> {
         self.try_coordinator_of(CoordinatorKind::Group, group).await
     }

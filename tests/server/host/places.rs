@@ -57,6 +57,25 @@ fn a_directory_without_permission_is_named_with_the_remedy() {
 }
 
 #[test]
+fn a_file_system_that_has_shut_down_is_named_as_failed() {
+    const SHUT_DOWN: &str = "import fcntl, os, sys\n\
+                             fcntl.ioctl(os.open(sys.argv[1], os.O_RDONLY), 0x8004587D, bytes(4))";
+    let mount = Mount::xfs(320);
+    fs::create_dir(mount.outside("data")).expect("it is ours");
+    let mut python = std::process::Command::new("python3");
+    assert!(python.args(["-c", SHUT_DOWN]).arg(mount.outside("")).status().expect("run").success());
+    let data = mount.path().join("data");
+    let launch = Launch::at("auto", &data).wrapped(mount.wrapper());
+    assert_says(&launch.refusal(), &["Input/output error", "dmesg"]);
+    for tool in [&["recover"][..], &["doctor", "--dir"]] {
+        let output = launch.command(tool).arg(&data).output().expect("it is built");
+        assert_eq!(output.status.code(), Some(1));
+        let said = [output.stdout, output.stderr].concat();
+        assert_says(&String::from_utf8_lossy(&said), &["Input/output error"]);
+    }
+}
+
+#[test]
 fn a_directory_on_a_read_only_file_system_is_named_with_the_remedy() {
     let mount = Mount::tmpfs("ro");
     for path in [mount.path().to_owned(), mount.path().join("data")] {

@@ -261,6 +261,8 @@ def more_replicas_than_brokers_are_refused_and_the_remedy_is_said_once(cluster):
         lib.wait_until(lambda: find(node, 0) and find(node, 1) == 0, "the other coordinator")
         assert find(node, 0) == COORDINATOR_NOT_AVAILABLE
         assert node.said().count(remedy) == 1
+        found = ask(node.address, "FindCoordinator", 6, CoordinatorKeys=["any"], KeyType=0)
+        assert "needs 9 brokers" in found.Coordinators[0].ErrorMessage
     finally:
         delete_internal_topics(cluster)
         cluster.place_internal_topics()

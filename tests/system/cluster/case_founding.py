@@ -289,6 +289,9 @@ def the_backup_of_a_running_broker_has_what_is_committed_there(cluster):
     assert not (copy / f"{elsewhere}-0").exists()
     assert "of broker 1" in refusal(cluster, "backup", follower.data, copy)
     cluster.command("verify", copy)
+    assert "uringlog restore" in refusal(cluster, "cluster", "leave", copy, "--accept-loss")
+    backup, copy = copy, cluster.work / f"restored-{here}"
+    cluster.command("restore", "--quiet", backup, copy)
     assert "--accept-loss" in refusal(cluster, "cluster", "leave", copy)
     assert f"left out: {elsewhere}" in cluster.command("cluster", "leave", copy, "--accept-loss")
     restored = make_standalone(cluster.uringlog_broker(1))

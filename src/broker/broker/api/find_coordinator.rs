@@ -109,18 +109,20 @@ async fn coordinator(
         return nobody(key, &Refusal::new(code, ""));
     }
     let found = match kind(key_type) {
-        Ok(kind) if is_member => Ok(leader(broker, caller, kind, &key)),
-        Ok(kind) => endpoint(broker, caller, kind).await.map(Some),
+        Ok(kind) if is_member => match leader(broker, caller, kind, &key) {
+            Ok(leader) => Ok(leader),
+            Err(unavailable) => return nobody(key, &unavailable),
+        },
+        Ok(kind) => endpoint(broker, caller, kind).await,
         Err(refusal) => Err(refusal),
     };
     match found {
-        Ok(Some(NodeEndpoint { id, host, port, .. })) => Coordinator::default()
+        Ok(NodeEndpoint { id, host, port, .. }) => Coordinator::default()
             .with_key(key)
             .with_node_id(broker_id(id))
             .with_host(text(&host))
             .with_port(i32::from(port))
             .with_error_message(Some(text(""))),
-        Ok(None) => nobody(key, &Refusal::new(ErrorCode::CoordinatorNotAvailable, "")),
         Err(refused) => {
             broker.complain(|| format!("FindCoordinator for {:?}: {refused}", key.as_str()));
             nobody(key, &refused)
@@ -142,15 +144,22 @@ fn leader(
     caller: Caller<'_>,
     kind: Kind,
     key: &str,
-) -> Option<NodeEndpoint> {
+) -> Result<NodeEndpoint, Refusal> {
+    let unavailable = |why: String| Refusal::new(ErrorCode::CoordinatorNotAvailable, why);
     let image = broker.image_for_clients();
     let Some(found) = image.topic(kind.topic_name()).filter(|it| 0 < it.partition_count()) else {
         automatic_topics::create_internal(broker, kind);
-        return None;
+        return Err(unavailable(
+            automatic_topics::lack_of_brokers(broker, kind).unwrap_or_default(),
+        ));
     };
-    let leader = found.registration(partition_for(key, found.partition_count()))?.leader;
+    let partition = partition_for(key, found.partition_count());
     let topology = Topology::of(&broker.shared, &image, caller.connection.policy().number);
-    topology.alive(leader)
+    let leader = found.registration(partition).and_then(|state| topology.alive(state.leader));
+    leader.ok_or_else(|| {
+        let name = kind.topic_name();
+        unavailable(format!("{name}-{partition} has no leader; start the brokers that have it"))
+    })
 }
 
 fn nobody(key: StrBytes, refused: &Refusal) -> Coordinator {

@@ -52,6 +52,19 @@ pub fn create_internal(broker: &Rc<BrokerShard>, kind: Kind) {
     begin(broker, vec![kind.name()], async move |broker, _| create_for(broker, kind).await);
 }
 
+/// Says why an internal topic can't be created, if the cluster has too few brokers for it.
+pub fn lack_of_brokers(broker: &BrokerShard, kind: Kind) -> Option<String> {
+    let (topic, setting) = configured(broker, kind);
+    let factor = usize::try_from(topic.replication_factor).ok()?;
+    let count = broker.image().brokers().count();
+    (count < factor).then(|| {
+        format!(
+            "{} needs {factor} brokers, and the cluster has {count}; start more, or lower {setting}",
+            topic.name
+        )
+    })
+}
+
 /// Runs `create` in the background for those of the names that are not under way.
 fn begin(
     broker: &Rc<BrokerShard>,

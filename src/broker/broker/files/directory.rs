@@ -11,6 +11,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
 
+use rustix::io::Errno;
+
 use crate::broker::files::checkpoints::WrittenReports;
 pub use crate::broker::files::checkpoints::{Checkpoints, PartitionKey, PartitionReport};
 use crate::broker::files::checksums::{Known, Replacement};
@@ -127,6 +129,9 @@ fn remedy(error: &io::Error) -> &'static str {
         }
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
             "; free some space or choose another directory with --dir"
+        }
+        _ if error.raw_os_error() == Some(Errno::IO.raw_os_error()) => {
+            "; the disk or its file system has failed: see dmesg, and mount it again"
         }
         _ => "",
     }

@@ -41,12 +41,14 @@ pub use remote::{Listed, backups};
 use target::Target;
 
 /// Files at the root that are not copied as they are.
-const NOT_COPIED: [&str; 8] = [
+const NOT_COPIED: [&str; 10] = [
     LOCK_FILE,
     properties::FILE_NAME,
     settings_record::FILE_NAME,
     journal_count::SETTINGS_MARKER_NAME,
     root_files::RESERVE,
+    root_files::BACKUP_RESTORED,
+    root_files::BACKUP_SERVED,
     root_files::REMOTE_GUARD,
     root_files::REMOTE_OWNER,
     root_files::REMOTE_DELETIONS,

@@ -20,6 +20,7 @@ use crate::disk::lock::{DirectoryLock, LOCK_FILE, LockError};
 use crate::format::names::PartitionDirectory;
 use crate::format::properties::{self, UNFINISHED_RESTORE};
 use crate::format::root_files::{self, LOST_AND_FOUND};
+use crate::inspect::restored;
 
 /// The folder in the directory into which a backup is downloaded.
 pub const WORK_NAME: &str = "uringlog-restore.tmp";
@@ -37,6 +38,8 @@ pub struct Unfinished<'a> {
     target: Target<'a>,
     /// The owner and mode that new files follow.
     access: Metadata,
+    /// The directory as it was, if somebody has prepared it for a user other than root.
+    prepared: Option<Metadata>,
     was_absent: bool,
     is_finished: bool,
     _lock: DirectoryLock,
@@ -63,6 +66,7 @@ impl<'a> Target<'a> {
         let model =
             self.backup.or_else(|| path.ancestors().find(|it| it.exists())).unwrap_or(&path);
         let access = model.metadata().map_err(failed("read", model))?;
+        let prepared = path.metadata().ok().filter(|folder| folder.uid() != 0);
         files::make_folders(&path, &access).map_err(failed("make", &path))?;
         let _lock = DirectoryLock::acquire(&path).map_err(|error| match error {
             LockError::Held { directory, .. } => RestoreError::Busy(directory),
@@ -70,7 +74,8 @@ impl<'a> Target<'a> {
         })?;
         // A server may have come and gone since the first look.
         self.remove_leftovers()?;
-        let unfinished = Unfinished { target: self, access, was_absent, is_finished: false, _lock };
+        let unfinished =
+            Unfinished { target: self, access, prepared, was_absent, is_finished: false, _lock };
         let placeholder = path.join(properties::FILE_NAME);
         let written = File::create(&placeholder).and_then(|mut file| {
             file.write_all(UNFINISHED_RESTORE.as_bytes()).and_then(|()| file.sync_all())
@@ -78,7 +83,8 @@ impl<'a> Target<'a> {
         written.map_err(failed("write", &placeholder))?;
         let folder = File::open(&path).map_err(failed("read", &path))?;
         let mode = folder.metadata().map_err(failed("read", &path))?.mode();
-        files::set_access(&folder, &unfinished.access, (mode & mode_max) | 0o700);
+        let owner = unfinished.prepared.as_ref().unwrap_or(&unfinished.access);
+        files::set_access(&folder, owner, (mode & mode_max) | 0o700);
         folder.sync_all().map_err(failed("sync", &path))?;
         Ok(unfinished)
     }
@@ -151,12 +157,28 @@ impl Unfinished<'_> {
         // This syncs the directory, and with it the names of all that was copied.
         settings.write(&path)?;
         settings_record::NAMES.iter().for_each(|it| files::share(&path.join(it), &self.access));
+        restored::mark(&path)?;
+        files::share(&path.join(root_files::BACKUP_RESTORED), &self.access);
         files::give(&path.join(LOCK_FILE), &self.access);
+        // The backup may belong to another user than the one who is to serve the directory.
+        self.prepared.iter().try_for_each(|owner| give_all(&path, owner))?;
         fs::rename(&temporary, path.join(name)).map_err(failed("write to", &path))?;
         self.is_finished = true;
         sync_directory(&path)?;
         Ok(path.parent().filter(|_| self.was_absent).map_or(Ok(()), sync_directory)?)
     }
+}
+
+/// Gives the restored files and folders the owner of `owner`.
+fn give_all(folder: &Path, owner: &Metadata) -> Result<(), BackupError> {
+    for name in files::names(folder)?.iter().filter(|name| *name != LOST_AND_FOUND) {
+        let path = folder.join(name);
+        if path.symlink_metadata().is_ok_and(|found| found.is_dir()) {
+            give_all(&path, owner)?;
+        }
+        files::give(&path, owner);
+    }
+    Ok(())
 }
 
 impl Drop for Unfinished<'_> {

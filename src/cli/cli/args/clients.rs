@@ -96,6 +96,9 @@ pub enum Topic {
         /// Don't fail for a topic that doesn't exist.
         #[arg(long)]
         if_exists: bool,
+        /// Don't ask before deleting an internal topic; without a terminal nothing is asked anyway.
+        #[arg(long, short)]
+        yes: bool,
         /// Whether to do it.
         #[command(flatten)]
         deletion: Deletion,
@@ -146,6 +149,9 @@ pub enum Topic {
         /// First offset that stays: earliest, latest, an offset, or a time.
         #[arg(long, value_name = "WHERE", value_parser = parse_from)]
         before: From,
+        /// Don't ask before trimming an internal topic; without a terminal nothing is asked anyway.
+        #[arg(long, short)]
+        yes: bool,
         /// Whether to do it.
         #[command(flatten)]
         deletion: Deletion,

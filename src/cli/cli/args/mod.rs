@@ -105,8 +105,12 @@ impl CommandLine {
         let words = words.into_iter().map(Into::into).collect();
         let words = spellings::translated(spellings::commands_first(&definition, words));
         let first = words.get(1).cloned().unwrap_or_default();
+        let has_short_from = first == "consume" && words.iter().any(|word| word == "-f");
         let matches = definition.try_get_matches_from(words);
-        let matches = matches.map_err(|error| spellings::with_tip(error, &first))?;
+        let matches = matches.map_err(|error| match has_short_from {
+            true => spellings::with_tip_for_short_from(spellings::with_tip(error, &first)),
+            false => spellings::with_tip(error, &first),
+        })?;
         let mut line = CommandLine::from_arg_matches(&matches)?;
         if line.command.connection().is_some() {
             line.origins = Origins::of(&matches);
@@ -210,8 +214,8 @@ pub enum Command {
     /// Check whether this host and its file system suit a server.
     ///
     /// The exit status is 0 if the io_uring engine can run, and 3 if a server would fall back to
-    /// the plain-file engine. It is 1 if the bucket of --remote is not usable. Warnings do not
-    /// change the exit status.
+    /// the plain-file engine. It is 1 if the directory or the bucket of --remote is not usable.
+    /// Other warnings do not change the exit status.
     Doctor(Doctor),
     /// Print segment and index files, as kafka-dump-log does.
     Dump(Dump),

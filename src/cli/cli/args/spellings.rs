@@ -207,6 +207,16 @@ pub(super) fn with_tip(mut error: clap::Error, first: &OsStr) -> clap::Error {
     error
 }
 
+/// kcat's `-f` is a format and tail's is follow, but that of `consume` is `--from`.
+pub(super) fn with_tip_for_short_from(mut error: clap::Error) -> clap::Error {
+    let option = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
+    if option.starts_with("--from ") {
+        let tip = "-f is --from; use --format for kcat's -f, and -F or --follow to wait for more";
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    }
+    error
+}
+
 /// Names our equivalent of another program's command.
 fn command_tip(command: &str, is_first: bool) -> Option<&'static str> {
     Some(match command {

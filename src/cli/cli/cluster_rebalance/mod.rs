@@ -9,12 +9,13 @@ pub mod planner;
 
 mod report;
 
-use std::io::{self, IsTerminal, Write};
+use std::io::Write;
 
 use super::args::maintenance::Rebalance;
 use super::cluster_reassign::layout::Layout;
 use super::cluster_reassign::moves;
 use super::command::CommandError;
+use super::confirmation::confirm;
 use super::output::{self, plural};
 use planner::Role;
 use report::Report;
@@ -58,18 +59,4 @@ fn check_exclusions(survey: &Survey) -> Result<(), CommandError> {
         }
     }
     Ok(())
-}
-
-/// Asks only a person at a terminal.
-fn confirm() -> Result<(), CommandError> {
-    if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
-        return Ok(());
-    }
-    let (mut answer, name) = (String::new(), "standard input".to_owned());
-    let _ = io::stderr().write_all(b"Go on? [y/N] ");
-    io::stdin().read_line(&mut answer).map_err(|source| CommandError::Input { name, source })?;
-    match answer.trim().to_ascii_lowercase().as_str() {
-        "y" | "yes" => Ok(()),
-        _ => Err(CommandError::Usage("nothing was changed".to_owned())),
-    }
 }

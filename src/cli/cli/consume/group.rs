@@ -75,6 +75,7 @@ pub(super) async fn run<W: Write + Send + 'static>(
     for topic in &own.options.topics {
         topic::find(&own.client, topic).await?;
     }
+    super::hints::say_if_no_coordinator(&own.client, &own.group.id).await;
     if Term::stderr().is_term() {
         announce(&own.client, &own.group.id).await;
     }

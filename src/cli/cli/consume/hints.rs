@@ -54,3 +54,10 @@ pub(super) async fn of_nothing(
         utc(*times.iter().max()?)
     ))
 }
+
+/// A member waits for its coordinator, since the missing brokers may be starting.
+pub(super) async fn say_if_no_coordinator(client: &Client, group: &str) {
+    if let Some(why) = client.why_no_coordinator(group).await {
+        crate::cli::output::say(&format!("waiting for the coordinator of group {group}: {why}"));
+    }
+}

@@ -1,5 +1,9 @@
 //! The opening of the report: whether a server can run, and each warning with its remedy.
 
+use std::io;
+
+use rustix::io::Errno;
+
 use super::{AutoEngine, Host, PIPE_BYTES_WANTED, Remote, Storage, size};
 use crate::inspect::words::plural;
 use crate::server::mounts::Mount;
@@ -34,7 +38,7 @@ fn warning(problem: &str, remedy: &str) -> String {
 }
 
 /// The warning about a directory in which no server could start.
-fn obstacle(storage: &Storage) -> Option<String> {
+pub(super) fn obstacle(storage: &Storage) -> Option<String> {
     if let Some(file) = &storage.file_in_path {
         let problem = format!("{} is not a directory", file.display());
         return Some(warning(&problem, "choose another --dir"));
@@ -43,6 +47,7 @@ fn obstacle(storage: &Storage) -> Option<String> {
     let remedy = match (&storage.mount, storage.free) {
         (Some(mount), _) if mount.is_read_only() => "mount the file system read-write",
         (_, Some((0, 1..))) => "free some space",
+        _ if *why == io::Error::from(Errno::IO).to_string() => "see dmesg and mount the disk again",
         _ => "run uringlog as a user who may write to the directory",
     };
     let problem = format!("a test write in {} failed: {why}", storage.directory.display());

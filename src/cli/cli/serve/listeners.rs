@@ -22,6 +22,13 @@ pub fn summary(config: &ServerConfig) -> String {
     Vec::from_iter(config.listeners.iter().map(entry)).join(", ")
 }
 
+/// Names the further ports that `--shards` opens. A check of the settings does not see that option.
+pub fn shard_ports(config: &ServerConfig) -> Option<String> {
+    let [only] = &config.listeners[..] else { return None };
+    let first = only.address.port.checked_add(1).filter(|port| 1 < *port)?;
+    Some(format!("`serve --shards N` also listens on N-1 further ports, from {first} on"))
+}
+
 /// `bound` has the addresses behind the numbers of their listeners.
 pub fn announce(config: &ServerConfig, bound: &[(usize, SocketAddr)]) {
     for (number, listener) in config.listeners.iter().enumerate() {

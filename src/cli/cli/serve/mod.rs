@@ -16,6 +16,7 @@ use std::sync::atomic::Ordering;
 use self::http_port::HttpPort;
 use self::signals::Orders;
 use self::stop::stop;
+use super::directory::{Served, WrongDirectory};
 use super::logging::{self, say};
 use super::{Version, args};
 use crate::broker::cluster::fault::ClusterFault;
@@ -37,6 +38,9 @@ pub enum ServeError {
     /// A setting.
     #[error(transparent)]
     Config(#[from] ConfigError),
+    /// No server may run on the directory.
+    #[error(transparent)]
+    Directory(#[from] WrongDirectory),
     /// The broker doesn't start.
     #[error(transparent)]
     Start(#[from] StartError),
@@ -94,6 +98,7 @@ pub fn run(
     let is_new = matches!(directory.join(properties::FILE_NAME).try_exists(), Ok(false));
     let place = format!("{}{}", directory.display(), if is_new { " (new)" } else { "" });
     say(&format!("uringlog {version}, data in {place}"));
+    let served = Served::check(&directory, config.cluster.is_some())?;
     notes.summary().inspect(|line| say(line));
     config.memory_summary().inspect(|text| say(&format!("memory budget: {text}")));
     notes.warnings.iter().chain(&config.memory_warnings()).for_each(|it| logger::warn!("{it}"));
@@ -122,6 +127,7 @@ pub fn run(
         }
         begun => begun?,
     };
+    served.note_start();
     server.on_fault(orders.fault());
     let rest = rest.map(|bound| rest_port::start(bound, &server)).transpose()?;
     orders.expect();

@@ -20,8 +20,8 @@ use crate::broker::files::member::{self, BACKUP_MANIFEST_NAME};
 use crate::broker::metadata::image::Image;
 use crate::format::acl::Permission;
 use crate::format::kraft::MetadataRecord;
-use crate::format::loss_report;
 use crate::format::properties::{self, MetaProperties};
+use crate::format::{loss_report, root_files};
 use crate::inspect::image;
 use crate::replica::admission::DirectoryKind;
 use crate::shard::now;
@@ -147,6 +147,8 @@ fn finish(root: &Root, founding: &Founding) -> Result<Option<PathBuf>, ConvertEr
     // Apache Kafka may have left an epoch, which the new controllers could take for theirs.
     root.withdraw_epoch()?;
     root.remove(BACKUP_MANIFEST_NAME)?;
+    root.remove(root_files::BACKUP_RESTORED)?;
+    root.remove(root_files::BACKUP_SERVED)?;
     let mut topic = None;
     for record in &founding.records {
         match (record, topic) {

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, chown};
+use std::os::unix::fs::{OpenOptionsExt, chown};
 use std::path::{Path, PathBuf};
 
 use super::error::{ConvertError, failed, refused};
@@ -13,6 +13,7 @@ use crate::broker::files::member::Candidate;
 use crate::format::clean_shutdown::{self, EPOCH_NONE};
 use crate::format::names::{DirectoryState, TopicName};
 use crate::format::properties::{self, DirectoryId, MetaProperties};
+use crate::inspect::access::Access;
 use crate::replica::admission::DirectoryKind;
 use crate::shard::journals::are_journals_retired;
 use crate::units::PartitionId;
@@ -121,8 +122,8 @@ pub fn give_to_owner(path: &Path) -> io::Result<()> {
     if !rustix::process::geteuid().is_root() {
         return Ok(());
     }
-    let folder = fs::metadata(parent(path))?;
-    chown(path, Some(folder.uid()), Some(folder.gid()))
+    let owner = Access::of(parent(path))?;
+    chown(path, Some(owner.user), Some(owner.group))
 }
 
 fn parent(path: &Path) -> &Path {

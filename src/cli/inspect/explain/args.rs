@@ -7,7 +7,7 @@ use clap::Args;
 use super::ExplainOptions;
 use crate::config::without_unit;
 use crate::inspect::words::parse_pair;
-use crate::query::time;
+use crate::query::time::{self, When};
 
 /// `uringlog explain`.
 #[derive(Clone, PartialEq, Debug, Args)]
@@ -18,27 +18,36 @@ pub struct Explain {
     /// Show how this offset is looked up.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(0..))]
     pub offset: Option<i64>,
-    /// Show how the first record at or after this time is looked up, in ms since 1970.
-    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(i64).range(0..))]
-    pub timestamp: Option<i64>,
+    /// Show how the first record at or after this time is looked up: a date such as
+    /// 2026-11-30T14:00, an age such as 15m, or ms since 1970.
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    pub timestamp: Option<When>,
     /// A topic config that overrides the directory's metadata. May be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_config)]
     pub config: Vec<(String, String)>,
-    /// Explain as if it were this time, in ms since 1970 [default: now].
-    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(i64).range(0..))]
-    pub now: Option<i64>,
+    /// Explain as if it were this time, in the forms of --timestamp [default: now].
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    pub now: Option<When>,
 }
 
 impl Explain {
     /// What is to be done.
     pub fn options(&self) -> ExplainOptions {
+        let now = self.now.unwrap_or(When::Ago(0)).ms(time::now_ms());
         ExplainOptions {
             path: self.path.clone(),
             offset: self.offset,
-            timestamp: self.timestamp,
+            timestamp: self.timestamp.map(|when| when.ms(now)),
             configs: self.config.iter().cloned().collect(),
-            now: self.now.unwrap_or(time::now_ms()),
+            now,
         }
+    }
+}
+
+fn parse_time(text: &str) -> Result<When, String> {
+    match text.parse() {
+        Ok(ms @ 0..) => Ok(When::At(ms)),
+        _ => text.parse(),
     }
 }
 

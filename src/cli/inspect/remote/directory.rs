@@ -15,30 +15,19 @@ use crate::broker::metadata::image::Image;
 use crate::bucket::Bucket;
 use crate::disk::lock::DirectoryLock;
 use crate::disk::log_file::read_whole;
-use crate::format::checkpoint::{EPOCHS_NAME, FIRST_DIRTY, LOG_STARTS, RECOVERY_POINTS};
-use crate::format::checksums::{CHECKSUMS_NAME, COPY_NAME, OffsetCopy};
+use crate::format::checkpoint::EPOCHS_NAME;
+use crate::format::checksums::{COPY_NAME, OffsetCopy};
 use crate::format::journal::PartitionName;
 use crate::format::names::{CLUSTER_METADATA, DirectoryState, PartitionDirectory, TopicName};
+use crate::format::properties;
 use crate::format::remote::{CATALOG_NAME, RemotePartition};
-use crate::format::{durable_points, properties, root_files};
 use crate::inspect::convert::ConvertError;
-use crate::inspect::convert::root::{self, PUBLIC, give_to_owner};
+use crate::inspect::convert::root::{self, PUBLIC};
 use crate::inspect::image;
 use crate::log::epochs::LeaderEpochs;
 use crate::shard::now;
 use crate::tiered::owner::{self, Owner};
 use crate::units::{ByteCount, Offset, TopicId};
-
-/// The files at the root that the server's own code writes for these commands.
-const ROOT_FILES: [&str; 7] = [
-    root_files::LOCK,
-    root_files::LOG_STARTS_MARKER,
-    durable_points::FILE_NAME,
-    CHECKSUMS_NAME,
-    LOG_STARTS,
-    RECOVERY_POINTS,
-    FIRST_DIRTY,
-];
 
 /// The directory, which is locked until this is dropped.
 pub(super) struct Stopped {
@@ -64,7 +53,6 @@ impl Stopped {
             return Err(RemoteError::Refused(reason));
         };
         let lock = DirectoryLock::acquire(path).map_err(DirectoryError::from)?;
-        keep_owners(path)?;
         let root = DataDirectory::open_locked(path, lock, identity.node_id, None, now())?;
         let (is_member, folder) = (member::is_member(path), metadata_folder(path));
         let image = match (!is_member).then(|| image::read_standalone(&folder)) {
@@ -144,7 +132,7 @@ impl Stopped {
         if self.lines(folder).log_start.unwrap_or_default() != log_start {
             self.root.set_log_start(&folder.key, log_start)?;
         }
-        keep_owners(self.root.path())
+        Ok(())
     }
 
     /// A durable point has a checksum of the sealed segments. A replica with other segments than
@@ -156,7 +144,7 @@ impl Stopped {
         for name in partitions.iter().map(name).filter(|it| points.has(*it)) {
             points.void(name).map_err(|error| RemoteError::Refused(error.to_string()))?;
         }
-        keep_owners(self.root.path())
+        Ok(())
     }
 }
 
@@ -188,10 +176,4 @@ pub(super) fn remove(path: &Path) -> Result<(), RemoteError> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
         removed => removed.map_err(failed(path)),
     }
-}
-
-fn keep_owners(root: &Path) -> Result<(), RemoteError> {
-    let paths = ROOT_FILES.iter().map(|name| root.join(name));
-    let mut files = paths.filter(|it| it.symlink_metadata().is_ok_and(|it| it.is_file()));
-    files.try_for_each(|path| give_to_owner(&path).map_err(failed(&path)))
 }

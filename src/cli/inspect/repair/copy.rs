@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use super::RepairError;
@@ -55,7 +56,8 @@ fn below(from: &Path, to: &Path, above: &mut Vec<PathBuf>) -> Result<(), RepairE
         return Err(failed("copy", from)(error));
     }
     above.push(real);
-    fs::create_dir_all(to).map_err(failed("create", to))?;
+    let mode = from.metadata().map_err(failed("read", from))?.mode() | 0o700;
+    fs::DirBuilder::new().recursive(true).mode(mode).create(to).map_err(failed("create", to))?;
     for entry in fs::read_dir(from).map_err(failed("read", from))? {
         let source = entry.map_err(failed("read", from))?.path();
         let target = to.join(source.file_name().unwrap_or_default());
@@ -85,7 +87,8 @@ fn is_passed_over(path: &Path) -> bool {
 /// Copies a file: only where something was written, so that a sparse index stays one.
 pub fn file(from: &Path, to: &Path) -> io::Result<()> {
     let (mut source, length) = open_regular(from)?;
-    let target = fs::File::create_new(to)?;
+    let mode = (source.metadata()?.mode() & 0o666) | 0o600;
+    let target = fs::File::options().write(true).create_new(true).mode(mode).open(to)?;
     target.set_len(length)?;
     let mut at = 0;
     while let Some((start, end)) = written(&source, at, length)? {
@@ -102,8 +105,6 @@ pub fn file(from: &Path, to: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::MetadataExt;
-
     use super::*;
 
     #[test]

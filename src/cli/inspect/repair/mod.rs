@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use checkpoints::Repaired;
 
+use crate::broker::files::directory::DirectoryError;
 use crate::broker::files::{catalog, member, metadata_segments, tiered};
 use crate::config::{ServerConfig, TopicConfigs};
 use crate::disk::lock::{DirectoryLock, LockError};
@@ -32,6 +33,7 @@ use crate::inspect::holder;
 use crate::inspect::lost_catalog;
 use crate::inspect::places::{backup_of, named, parent, partition_of, root_of};
 use crate::inspect::reached::{Reached, topic_id_of};
+use crate::inspect::restored;
 use crate::internals::coordinator_log;
 use crate::internals::losses::LossReport;
 use crate::internals::writeback_errors;
@@ -92,6 +94,9 @@ pub enum RepairError {
     /// A server runs on the directory.
     #[error(transparent)]
     Lock(#[from] LockError),
+    /// A file at the root can't be written.
+    #[error(transparent)]
+    Directory(#[from] DirectoryError),
     /// The commit journals can't be replayed.
     #[error(transparent)]
     Journal(#[from] JournalError),
@@ -137,7 +142,7 @@ impl Outcome {
 /// [`RepairError`].
 pub fn run(options: &RepairOptions, out: &mut dyn Write) -> Result<Outcome, RepairError> {
     let source = &options.directory;
-    let is_single = partition_of(source).is_some() && has_log(source);
+    let is_single = is_one_partition(source)?;
     let root = if is_single { root_of(source) } else { source.clone() };
     // Before the copy: a server may be running, and what this promises must be there.
     let reached = Reached::read(&root);
@@ -204,6 +209,15 @@ pub fn run(options: &RepairOptions, out: &mut dyn Write) -> Result<Outcome, Repa
     Ok(Outcome { lossy: outcome.lossy + usize::from(replayed.is_lossy()), ..outcome })
 }
 
+/// Refuses a directory without logs, before it is locked or copied.
+fn is_one_partition(source: &Path) -> Result<bool, RepairError> {
+    let is_single = partition_of(source).is_some() && has_log(source);
+    if !is_single && partitions(source).is_ok_and(|folders| folders.is_empty()) {
+        return Err(RepairError::NoLogs(source.to_owned()));
+    }
+    Ok(is_single)
+}
+
 /// A replica has to equal its leader's log, and a repair leaves gaps and markers of its own. So
 /// only a copy is repaired, and that can't join. `lock` is held for a repair in place.
 fn keep_out_of_cluster(
@@ -241,6 +255,9 @@ fn copied(source: &Path, to: &Path, is_single: bool) -> Result<PathBuf, RepairEr
         // Nothing was there before; half a copy would be in the way of the next try.
         let _ = std::fs::remove_dir_all(to);
     })?;
+    if target.join(root_files::BACKUP_MANIFEST).exists() {
+        restored::mark(&target)?;
+    }
     Ok(target)
 }
 

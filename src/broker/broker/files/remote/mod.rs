@@ -15,7 +15,6 @@ mod claim;
 pub(crate) mod deletions;
 
 use std::io::ErrorKind;
-use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
@@ -110,10 +109,6 @@ impl Root<'_> {
             if !(lacks_space && loan.as_mut().is_some_and(|it| it.extend())) {
                 return Err(error.to_string());
             }
-        }
-        // The server's user has to read the files of a command that root has run.
-        if let (None, Ok(root)) = (self.reserve, fs::metadata(self.path)) {
-            let _ = lchown(&path, Some(root.uid()), Some(root.gid()));
         }
         Ok(())
     }

@@ -88,6 +88,7 @@ async fn join(
     for name in &options.topics {
         partitions.extend(topic::partitions_of(&topic::find(client, name).await?, None)?);
     }
+    super::hints::say_if_no_coordinator(client, &share.group).await;
     client.check_share_support(&share.group).await?;
     start::check_options(client, options, share).await?;
     member.join().await?;

@@ -1,0 +1,146 @@
+//! Finds out what a directory is, from the names in it. Nothing is changed or locked.
+
+use std::ffi::OsStr;
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use crate::backup;
+use crate::format::names::{CLUSTER_METADATA, PartitionDirectory, SegmentFile};
+use crate::format::{checkpoint, checksums, clean_shutdown, properties, root_files};
+use crate::inspect::places::named;
+
+/// What a directory is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Kind {
+    /// It is missing, or has nothing in it.
+    Empty,
+    /// It has files, but no `meta.properties`.
+    Foreign,
+    /// The folder of one partition.
+    Partition,
+    /// Apache Kafka has formatted it or run a broker on it, and uringlog has not served it.
+    Kafka,
+    /// An Apache Kafka controller has run on it, and no broker.
+    Controller,
+    /// A standalone server's.
+    Standalone,
+    /// A cluster's broker has run on it.
+    Member,
+    /// A backup on which no server has run.
+    Backup,
+    /// A backup on which a server has run.
+    ServedBackup,
+    /// The work folder of a backup, or a folder in it.
+    UnfinishedBackup,
+    /// A standalone server's, restored from a backup.
+    Restored,
+    /// A restored backup of a cluster's broker, which has not left that cluster yet.
+    RestoredMember,
+    /// A restore is filling it, or was interrupted.
+    UnfinishedRestore,
+}
+
+impl Kind {
+    pub fn of(directory: &Path) -> io::Result<Kind> {
+        if is_work_folder(directory) {
+            return Ok(Kind::UnfinishedBackup);
+        }
+        let names = names_in(directory)?;
+        let has = |name: &str| names.iter().any(|found| found == name);
+        if has(root_files::BACKUP_MANIFEST) || has(properties::FILE_NAME) {
+            let identity = fs::read(directory.join(properties::FILE_NAME));
+            if identity.is_ok_and(|bytes| bytes == properties::UNFINISHED_RESTORE.as_bytes()) {
+                return Ok(Kind::UnfinishedRestore);
+            }
+            return Ok(Kind::of_node(directory, &names));
+        }
+        let is_unused =
+            |name: &String| [root_files::LOCK, root_files::LOST_AND_FOUND].contains(&name.as_str());
+        Ok(if names.iter().all(is_unused) {
+            Kind::Empty
+        } else if names.iter().any(|name| SegmentFile::parse(name).is_some()) {
+            Kind::Partition
+        } else {
+            Kind::Foreign
+        })
+    }
+
+    fn of_node(directory: &Path, names: &[String]) -> Kind {
+        let has = |name: &str| names.iter().any(|found| found == name);
+        let is_member = has(root_files::CLUSTER_MEMBER);
+        if has(root_files::BACKUP_MANIFEST) {
+            if has(root_files::BACKUP_RESTORED) {
+                return if is_member { Kind::RestoredMember } else { Kind::Restored };
+            }
+            if !backup::has_been_served(directory) {
+                return Kind::Backup;
+            }
+            if has(root_files::BACKUP_SERVED) {
+                return Kind::ServedBackup;
+            }
+            // Release 0.4.0 and earlier mark no restored directory. It is one in use.
+        }
+        if is_member {
+            return Kind::Member;
+        }
+        if has(checksums::CHECKSUMS_NAME) || has(root_files::BOOT_ID) {
+            return Kind::Standalone;
+        }
+        let is_of_broker = |name: &String| {
+            [checkpoint::RECOVERY_POINTS, clean_shutdown::FILE_NAME].contains(&name.as_str())
+                || PartitionDirectory::parse(name)
+                    .is_ok_and(|folder| folder.topic.as_str() != CLUSTER_METADATA)
+        };
+        let has_voted = directory.join(format!("{CLUSTER_METADATA}-0/quorum-state")).exists();
+        if has_voted && !names.iter().any(is_of_broker) { Kind::Controller } else { Kind::Kafka }
+    }
+
+    /// The words that follow "is" in a message.
+    pub fn description(self) -> &'static str {
+        match self {
+            Kind::Empty | Kind::Foreign => "no data directory: it has no meta.properties",
+            Kind::Partition => "the folder of one partition",
+            Kind::Kafka => "a directory of Apache Kafka",
+            Kind::Controller => "the directory of an Apache Kafka controller",
+            Kind::Standalone => "the data directory of a standalone server",
+            Kind::Member => "the data directory of a cluster's broker",
+            Kind::Backup => "a backup",
+            Kind::ServedBackup => "a backup on which a server has run",
+            Kind::UnfinishedBackup => "part of an unfinished backup",
+            Kind::Restored => "a data directory that was restored from a backup",
+            Kind::RestoredMember => "the restored backup of a cluster's broker",
+            Kind::UnfinishedRestore => "an unfinished restore",
+        }
+    }
+}
+
+/// The data directory or backup in which a new directory would lie, also by way of a partition's
+/// folder.
+pub fn enclosing(new: &Path) -> Option<PathBuf> {
+    let path = named(new);
+    let nearest = path.ancestors().skip(1).find_map(|above| above.canonicalize().ok())?;
+    let is_partition = Kind::of(&nearest).is_ok_and(|kind| kind == Kind::Partition);
+    let root = if is_partition { nearest.parent()? } else { &nearest };
+    root.join(properties::FILE_NAME).exists().then(|| root.to_owned())
+}
+
+/// A data directory or backup directly below a directory that is none.
+pub fn enclosed(directory: &Path) -> Option<PathBuf> {
+    let paths = names_in(directory).ok()?.into_iter().map(|name| directory.join(name));
+    paths.filter(|path| path.join(properties::FILE_NAME).exists()).min()
+}
+
+fn is_work_folder(directory: &Path) -> bool {
+    let path = directory.canonicalize().unwrap_or_else(|_| named(directory));
+    path.iter().filter_map(OsStr::to_str).any(|name| name.ends_with(backup::WORK_SUFFIX))
+}
+
+fn names_in(directory: &Path) -> io::Result<Vec<String>> {
+    match fs::read_dir(directory) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        entries => {
+            entries?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+        }
+    }
+}

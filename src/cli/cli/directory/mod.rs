@@ -1,0 +1,225 @@
+//! The step before every command that writes to a directory: it refuses the wrong kind of
+//! directory, and makes the command's new files fit the directory's owner.
+
+mod kind;
+
+mod purpose;
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use super::args::convert::Convert;
+use super::args::remote::Remote;
+use super::args::{Command, Repair};
+use crate::broker::files::directory::replace;
+use crate::broker::files::member::is_member;
+use crate::bucket::Location;
+use crate::coordinator::group::beyond_end::shell_word;
+use crate::format::root_files::BACKUP_SERVED;
+use crate::inspect::access::Access;
+use crate::inspect::places::{partition_of, root_of};
+use crate::logger;
+use kind::Kind;
+use purpose::Purpose;
+
+/// Why a command does not begin. Nothing was changed.
+#[derive(Debug, thiserror::Error)]
+pub enum WrongDirectory {
+    /// The directory is of a kind that the command must not write to.
+    #[error("{} is {description}; {remedy}", .path.display())]
+    Kind {
+        /// The directory.
+        path: PathBuf,
+        /// What it is.
+        description: &'static str,
+        /// What to do instead.
+        remedy: String,
+    },
+    /// A new directory would lie in a data directory or a backup.
+    #[error(
+        "{} lies inside {}, which is {description}; name a place apart from it",
+        .path.display(), .outer.display()
+    )]
+    Inside {
+        /// The new directory.
+        path: PathBuf,
+        /// The directory that would hold it.
+        outer: PathBuf,
+        /// What that one is.
+        description: &'static str,
+    },
+    /// The directory can't be listed.
+    #[error("cannot read {}: {error}", .path.display())]
+    Unreadable {
+        /// The directory.
+        path: PathBuf,
+        /// As the system says.
+        error: io::Error,
+    },
+    /// Root may not take the owner's id, as in a container without that capability.
+    #[error(
+        "cannot create files for user {user}, who owns {}: {error}; run the command as that user",
+        .path.display()
+    )]
+    Owner {
+        /// The directory.
+        path: PathBuf,
+        /// Its owner.
+        user: u32,
+        /// As the system says.
+        error: io::Error,
+    },
+}
+
+/// Prepares an offline tool. This has to precede the tool's threads.
+pub(super) fn enter(command: &Command) -> Result<(), WrongDirectory> {
+    match command {
+        Command::Recover(recover) => enter_as_owner(Purpose::Recover, &recover.dir),
+        Command::Repair(repair) => enter_for_repair(repair),
+        Command::Remote(
+            Remote::Claim(target) | Remote::Download { target, .. } | Remote::Repair { target, .. },
+        ) => enter_as_owner(Purpose::Remote, &target.dir),
+        // These two give each copy the owner of its original.
+        Command::Backup(backup) => {
+            if is_local(&backup.dir) {
+                check(Purpose::CopyFrom, &backup.dir)?;
+            }
+            enter_for_copy(Purpose::BackUpTo, &backup.dir, &backup.dest)
+        }
+        Command::Restore(restore) => match &restore.dir {
+            Some(target) => enter_for_copy(Purpose::CopyTo, &restore.backup, target),
+            None => Ok(()),
+        },
+        Command::Man(man) => check(Purpose::ManPages, &man.dir).map(drop),
+        _ => Ok(()),
+    }
+}
+
+/// Prepares `cluster found`, `seed`, `leave` or `accept`. One run may write to the directories of
+/// several users, so these commands give each file away themselves.
+pub(super) fn enter_for_conversion(action: &Convert) -> Result<(), WrongDirectory> {
+    let (purpose, directory) = match action {
+        Convert::Found { dir, controller, .. } => {
+            controller.iter().try_for_each(|path| check(Purpose::Seed, path).map(drop))?;
+            (Purpose::Found, dir)
+        }
+        Convert::Seed { dir, .. } => (Purpose::Seed, dir),
+        Convert::Leave { dir, .. } => (Purpose::Leave, dir),
+        Convert::Accept { dir, .. } => (Purpose::Accept, dir),
+    };
+    check(purpose, directory)?;
+    Access::of(directory).into_iter().for_each(Access::set_umask);
+    Ok(())
+}
+
+/// The directory of a server that is about to start.
+pub(super) struct Served {
+    path: PathBuf,
+    is_backup: bool,
+}
+
+impl Served {
+    /// Refuses a directory that no server may run on, and warns of a backup.
+    pub fn check(path: &Path, joins: bool) -> Result<Served, WrongDirectory> {
+        let kind = match check(if joins { Purpose::Join } else { Purpose::Serve }, path) {
+            // The start meets the same error, and knows the remedies.
+            Err(WrongDirectory::Unreadable { .. }) => Kind::Foreign,
+            checked => checked?,
+        };
+        let is_backup = |kind| matches!(kind, Kind::Backup | Kind::ServedBackup);
+        if kind == Kind::Empty
+            && let Some(outer) = kind::enclosing(path)
+            && Kind::of(&outer).is_ok_and(is_backup)
+        {
+            return Err(inside(path, outer));
+        }
+        let is_backup = is_backup(kind) && !joins;
+        if is_backup {
+            logger::warn!(
+                "{} is a backup, and this server changes it: retention deletes its records, and \
+                 `uringlog backup` refuses to update it. To keep it, stop the server, run \
+                 `uringlog restore {} NEW_DIR` and serve NEW_DIR. To use it as the data directory \
+                 without this warning, remove its file {BACKUP_SERVED}",
+                path.display(),
+                shell_word(&path.to_string_lossy())
+            );
+        }
+        Ok(Served { path: path.to_owned(), is_backup })
+    }
+
+    /// Lets the next start know a backup, which by now looks like any data directory.
+    pub fn note_start(self) {
+        const TEXT: &str = "A server has run on this backup, and warns while this file exists.\n";
+        if self.is_backup
+            && let Err(error) = replace(&self.path.join(BACKUP_SERVED), TEXT.as_bytes())
+        {
+            logger::warn!("the next start will not warn that it serves a backup: {error}");
+        }
+    }
+}
+
+fn check(purpose: Purpose, path: &Path) -> Result<Kind, WrongDirectory> {
+    let unreadable = |error| WrongDirectory::Unreadable { path: path.to_owned(), error };
+    let kind = Kind::of(path).map_err(unreadable)?;
+    match purpose::remedy(purpose, kind, path) {
+        Some(remedy) => {
+            let description = kind.description();
+            Err(WrongDirectory::Kind { path: path.to_owned(), description, remedy })
+        }
+        None => Ok(kind),
+    }
+}
+
+fn enter_as_owner(purpose: Purpose, path: &Path) -> Result<(), WrongDirectory> {
+    check(purpose, path)?;
+    // The command itself reports a directory that is missing.
+    let Ok(access) = Access::of(path) else { return Ok(()) };
+    access.set_umask();
+    let refused = |error| WrongDirectory::Owner { path: path.to_owned(), user: access.user, error };
+    access.create_as_owner().map_err(refused)
+}
+
+fn enter_for_repair(repair: &Repair) -> Result<(), WrongDirectory> {
+    let source = &repair.directory;
+    let is_partition = partition_of(source).is_some()
+        && Kind::of(source).is_ok_and(|kind| kind == Kind::Partition);
+    let root = if is_partition { root_of(source) } else { source.clone() };
+    let Some(copy) = &repair.to else { return enter_as_owner(Purpose::RepairInPlace, &root) };
+    check_destination(Purpose::CopyTo, source, copy)?;
+    enter_as_owner(Purpose::CopyFrom, &root)
+}
+
+fn enter_for_copy(purpose: Purpose, from: &Path, to: &Path) -> Result<(), WrongDirectory> {
+    if is_local(to) {
+        check_destination(purpose, from, to)?;
+    }
+    // The files from a bucket follow the directory that they are restored into.
+    let model = if is_local(from) { Some(from) } else { to.ancestors().find(|path| path.exists()) };
+    Access::of(model.unwrap_or(Path::new("."))).into_iter().for_each(Access::set_umask);
+    Ok(())
+}
+
+fn check_destination(purpose: Purpose, from: &Path, to: &Path) -> Result<(), WrongDirectory> {
+    match check(purpose, to) {
+        Ok(Kind::Empty) => {}
+        // The command says what it could not do with such a path.
+        Ok(_) | Err(WrongDirectory::Unreadable { .. }) => return Ok(()),
+        Err(wrong) => return Err(wrong),
+    }
+    match kind::enclosing(to) {
+        // Each command has its own words for a copy inside its source.
+        Some(outer) if from.canonicalize().is_ok_and(|source| source == outer) => Ok(()),
+        Some(outer) => Err(inside(to, outer)),
+        None => Ok(()),
+    }
+}
+
+fn inside(path: &Path, outer: PathBuf) -> WrongDirectory {
+    let description = Kind::of(&outer).map_or("a data directory", Kind::description);
+    WrongDirectory::Inside { path: path.to_owned(), outer, description }
+}
+
+/// A malformed URL is no path either. It may hold keys, so no message here repeats it.
+fn is_local(path: &Path) -> bool {
+    matches!(Location::of(path), Ok(None))
+}

@@ -1,0 +1,90 @@
+//! Which command may write to which kind of directory, and what to do instead.
+//!
+//! A kind that passes here may still fail the command's own checks, such as a cluster id's.
+
+use std::path::Path;
+
+use super::kind::{self, Kind};
+use crate::coordinator::group::beyond_end::shell_word;
+
+/// What a command is about to do with a directory.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Purpose {
+    Serve,
+    Join,
+    Recover,
+    RepairInPlace,
+    /// `remote claim`, `download` and `repair`.
+    Remote,
+    Found,
+    Seed,
+    Leave,
+    Accept,
+    /// `backup` and `repair --to` read it.
+    CopyFrom,
+    BackUpTo,
+    /// `restore` and `repair --to` fill it, and refuse one that is not empty.
+    CopyTo,
+    ManPages,
+}
+
+/// The remedy, if the kind is the wrong one for the purpose.
+pub fn remedy(purpose: Purpose, kind: Kind, directory: &Path) -> Option<String> {
+    use Purpose::{
+        Accept, BackUpTo, CopyFrom, CopyTo, Found, Join, Leave, ManPages, Recover, Remote,
+        RepairInPlace, Seed, Serve,
+    };
+    let path = shell_word(&directory.to_string_lossy());
+    Some(match (kind, purpose) {
+        (Kind::UnfinishedBackup, _) => "`uringlog backup` removes that folder; run the backup \
+                                        again, and then `uringlog restore` from its destination"
+            .to_owned(),
+        (_, CopyTo) | (Kind::Empty | Kind::Foreign, ManPages | Seed) => return None,
+        (Kind::UnfinishedRestore, _) => {
+            "`uringlog restore` has not finished this directory; wait for it, or run it again"
+                .to_owned()
+        }
+        (_, ManPages) => "name a directory for man pages".to_owned(),
+        (Kind::Empty | Kind::Foreign, Recover | Remote | Found | Leave | Accept) => {
+            match kind::enclosed(directory) {
+                Some(inner) => format!("did you mean {}?", inner.display()),
+                None => "name the --dir of `uringlog serve`".to_owned(),
+            }
+        }
+        (Kind::Partition, Serve | Join | Recover | Remote | Found | Leave | Accept) => {
+            "name the data directory that has it; only `uringlog repair` takes one partition"
+                .to_owned()
+        }
+        (Kind::Controller, Serve | Join | Recover | RepairInPlace | Remote)
+        | (Kind::Controller, Found | Leave | Accept) => format!(
+            "only kafka-server-start.sh runs on it, and `uringlog cluster image {path}` reads it; \
+             name a broker's own directory"
+        ),
+        (Kind::Backup, Recover | RepairInPlace | Remote | Found | Leave | Accept) => format!(
+            "this command would change it. Run `uringlog restore {path} NEW_DIR`, and use NEW_DIR"
+        ),
+        (Kind::Backup, Serve) if super::is_member(directory) => format!(
+            "it has the replicas of a cluster's broker. Run `uringlog restore {path} NEW_DIR` and \
+             `uringlog cluster leave NEW_DIR`, and serve NEW_DIR"
+        ),
+        // Without its clean marker the copy could neither leave its cluster nor join it.
+        (Kind::RestoredMember, Serve | Recover | RepairInPlace | Accept) => format!(
+            "run `uringlog cluster leave {path}` first, which makes it a standalone server's"
+        ),
+        (Kind::Standalone | Kind::Restored | Kind::ServedBackup, Accept) => {
+            "only a cluster's broker has marks to accept; `uringlog repair` handles damaged records"
+                .to_owned()
+        }
+        (Kind::Standalone | Kind::Member | Kind::Restored | Kind::RestoredMember, Seed)
+        | (Kind::Backup | Kind::ServedBackup | Kind::Partition, Seed) => {
+            "name a controller's directory, fresh from `kafka-storage.sh format`".to_owned()
+        }
+        (Kind::Restored | Kind::RestoredMember, BackUpTo) => {
+            "it is no backup, and `uringlog backup DIR DEST` would replace it; name a new or empty \
+             destination"
+                .to_owned()
+        }
+        (_, Serve | Join | Recover | RepairInPlace | Remote | Found | Seed | Leave | Accept)
+        | (_, CopyFrom | BackUpTo) => return None,
+    })
+}

@@ -59,7 +59,8 @@ pub fn lack_of_brokers(broker: &BrokerShard, kind: Kind) -> Option<String> {
     let count = broker.image().brokers().count();
     (count < factor).then(|| {
         format!(
-            "{} needs {factor} brokers, and the cluster has {count}; start more, or lower {setting}",
+            "{} needs {factor} brokers, and the cluster has {count}; start more, or lower \
+             {setting}",
             topic.name
         )
     })

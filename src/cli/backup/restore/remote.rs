@@ -29,6 +29,7 @@ use crate::config::ServerConfig;
 use crate::format::id;
 use crate::format::names::{FileKind, PartitionDirectory};
 use crate::format::remote::CATALOG_NAME;
+use crate::inspect::access::Access;
 use crate::internals::parallel;
 use crate::units::{Offset, Timestamp, TopicId};
 
@@ -96,6 +97,8 @@ pub fn run(options: &RestoreOptions, location: &Location) -> Result<Restored, Re
     let damage = damage.into_inner().unwrap_or_else(PoisonError::into_inner);
     meter.say("building the indexes");
     set_attributes(&list, &stage, &access)?;
+    // The indexes and checkpoints get the permissions that the backed-up server's files had.
+    Access::of(&stage).map_err(failed("read", &stage))?.set_umask();
     let repairs =
         match close_logs(&list, &work, &damage, options.allows_damage || list.allows_damage) {
             Err(BackupError::Damaged(text)) => return Err(RestoreError::DamagedObject(text)),

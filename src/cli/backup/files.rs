@@ -53,13 +53,6 @@ pub fn give(path: &Path, original: &Metadata) {
     let _ = lchown(path, Some(original.uid()), Some(original.gid()));
 }
 
-/// Lets those read a new file who may read the folder `original`, whatever the umask.
-pub fn share(path: &Path, original: &Metadata) {
-    if let Ok(file) = File::open(path) {
-        set_access(&file, original, (original.mode() & 0o644) | 0o600);
-    }
-}
-
 /// Makes a folder and its missing parents. They get the owner of `original`, who could otherwise
 /// not enter what root makes with a strict umask.
 pub fn make_folders(path: &Path, original: &Metadata) -> io::Result<()> {

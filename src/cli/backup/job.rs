@@ -168,7 +168,7 @@ impl Job<'_> {
         let (root, stage) = (&self.options.directory, self.stage());
         let access = root.metadata().map_err(failed("read", root))?;
         settings.write(&stage)?;
-        settings_record::NAMES.iter().for_each(|it| files::share(&stage.join(it), &access));
+        settings_record::NAMES.iter().for_each(|it| files::give(&stage.join(it), &access));
         Ok(())
     }
 

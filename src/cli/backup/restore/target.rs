@@ -139,7 +139,7 @@ impl Unfinished<'_> {
     ) -> Result<(), BackupError> {
         manifest.settings_crc = Some(settings.checksum());
         manifest.write(self.path())?;
-        files::share(&self.path().join(manifest::FILE_NAME), &self.access);
+        files::give(&self.path().join(manifest::FILE_NAME), &self.access);
         Ok(())
     }
 
@@ -156,9 +156,9 @@ impl Unfinished<'_> {
         }
         // This syncs the directory, and with it the names of all that was copied.
         settings.write(&path)?;
-        settings_record::NAMES.iter().for_each(|it| files::share(&path.join(it), &self.access));
+        settings_record::NAMES.iter().for_each(|it| files::give(&path.join(it), &self.access));
         restored::mark(&path)?;
-        files::share(&path.join(root_files::BACKUP_RESTORED), &self.access);
+        files::give(&path.join(root_files::BACKUP_RESTORED), &self.access);
         files::give(&path.join(LOCK_FILE), &self.access);
         // The backup may belong to another user than the one who is to serve the directory.
         self.prepared.iter().try_for_each(|owner| give_all(&path, owner))?;

@@ -26,6 +26,7 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio_uring::buf::BoundedBuf;
 
+use crate::disk::errors::without_restart_code;
 use crate::ring::{SharedDescriptor, set_receive_low_water, undelivered_bytes};
 
 // The names of release 0.1.0, which stay usable.
@@ -325,7 +326,7 @@ impl Socket {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(count) => drop(bytes.split_to(count)),
                 Err(error) if is_would_block(&error) => self.writable().await?,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) if is_interrupted(&error) => {}
                 Err(error) => return Err(error),
             }
         }
@@ -397,7 +398,7 @@ impl Socket {
             let (result, slice) = by_ring(stream.read(buffer.slice(filled..))).await;
             buffer = slice.into_inner();
             match result {
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) if is_interrupted(&error) => {}
                 Err(error) if is_would_block(&error) => {
                     if let Err(error) = self.wait(Interest::READABLE, PollFlags::IN).await {
                         return (Err(error), buffer);
@@ -419,6 +420,10 @@ impl Socket {
 )]
 pub fn watch<T: AsRawFd>(descriptor: T) -> io::Result<AsyncFd<T>> {
     AsyncFd::with_interest(descriptor, Interest::READABLE | Interest::WRITABLE)
+}
+
+fn is_interrupted(error: &io::Error) -> bool {
+    error.raw_os_error().map(without_restart_code) == Some(libc::EINTR)
 }
 
 fn is_would_block(error: &io::Error) -> bool {

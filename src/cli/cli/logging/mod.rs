@@ -20,6 +20,7 @@ use super::output;
 use crate::broker::authorization::audit;
 use crate::broker::metadata::log_levels::LogLevels;
 use crate::monitor::dropped_lines;
+use crate::shard::RETENTION_TARGET;
 
 /// `--log-format`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -37,7 +38,8 @@ static STYLE: OnceLock<Style> = OnceLock::new();
 /// Only a server has one. Any other command may as well wait for its reader.
 static WRITER: OnceLock<Writer> = OnceLock::new();
 
-/// Logs from this level on; without one as `RUST_LOG` says, or else warnings and the audit log.
+/// Logs from this level on; without one as `RUST_LOG` says, or else warnings, the audit log
+/// and the deletions by retention.
 pub(super) fn start(level: Option<&str>, format: LogFormat) -> LogLevels {
     STYLE.get_or_init(|| Style {
         is_json: format == LogFormat::Json,
@@ -45,13 +47,8 @@ pub(super) fn start(level: Option<&str>, format: LogFormat) -> LogLevels {
         has_colour: io::stderr().is_terminal() && console::colors_enabled_stderr(),
     });
     let filter = level.map(EnvFilter::new).or_else(|| EnvFilter::try_from_default_env().ok());
-    let filter = filter.unwrap_or_else(|| {
-        EnvFilter::new(format!(
-            "warn,{}=info,{}=info",
-            audit::TARGET,
-            crate::shard::RETENTION_TARGET
-        ))
-    });
+    let default = format!("warn,{}=info,{RETENTION_TARGET}=info", audit::TARGET);
+    let filter = filter.unwrap_or_else(|| EnvFilter::new(default));
     let base = filter.to_string();
     let (filter, handle) = reload::Layer::new(filter);
     tracing_subscriber::registry().with(Lines).with(filter).init();

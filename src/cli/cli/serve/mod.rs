@@ -153,7 +153,7 @@ fn announce(server: &Server, config: &ServerConfig, is_new: bool) {
     if logging::is_json() {
         server.ready_lines().iter().for_each(|line| say(line));
     }
-    logging::print(&server.ready_lines());
+    logging::print(server.ready_lines());
     systemd::notify(&format!("READY=1\nSTATUS=serving on {address}"));
     if is_new && config.cluster.is_none() && listeners::is_simple(config) {
         logging::advise(&first_steps(address));

@@ -149,12 +149,12 @@ pub fn parse(bytes: &[u8]) -> Option<Checksums> {
     without_crc(bytes)?.lines().map(line).collect()
 }
 
-fn with_crc(lines: &str) -> String {
+pub(super) fn with_crc(lines: &str) -> String {
     let text = format!("{VERSION}\n{lines}");
     format!("{text}{:08x}\n", crc32c::crc32c(text.as_bytes()))
 }
 
-fn without_crc(bytes: &[u8]) -> Option<&str> {
+pub(super) fn without_crc(bytes: &[u8]) -> Option<&str> {
     let text = str::from_utf8(&bytes[..bytes.len().checked_sub(CRC_LINE_BYTES)?]).ok()?;
     let (_, lines) = text.split_once('\n')?;
     (with_crc(lines).as_bytes() == bytes).then_some(lines)

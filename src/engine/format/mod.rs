@@ -40,4 +40,5 @@ pub mod producer_snapshot;
 pub mod properties;
 pub mod remote;
 pub mod root_files;
+pub mod store;
 pub(crate) mod text;

@@ -6,7 +6,7 @@
 
 use crate::format::{
     checkpoint, checksums, clean_shutdown, durable_points, journal, journal_count, loss_report,
-    properties,
+    properties, store,
 };
 
 /// The file that a program locks while it uses the directory.
@@ -88,6 +88,7 @@ const OWN: &[&str] = &[
     journal_count::KAFKA_GUARD_NAME,
     loss_report::FILE_NAME,
     properties::FILE_NAME,
+    store::MARKER_NAME,
 ];
 
 /// Whether a server or a tool gives this name to something at the root. Journals and temporary

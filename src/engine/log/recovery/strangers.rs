@@ -10,6 +10,7 @@ use crate::format::checkpoint::EPOCHS_NAME;
 use crate::format::checksums::COPY_NAME;
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::format::remote::{CATALOG_NAME, OLD_CATALOG_PREFIX};
+use crate::format::store::CONFIG_NAME;
 use crate::format::{loss_report, metadata_log, partition_metadata};
 use crate::log::housekeeping::TEMPORARY_SUFFIX;
 use crate::units::{Offset, Position};
@@ -130,7 +131,7 @@ pub(super) fn is_temporary(name: &str) -> bool {
     };
     name.strip_suffix(TEMPORARY_SUFFIX).is_some_and(|it| {
         SMALL_FILES.contains(&it)
-            || ["room", COPY_NAME].contains(&it)
+            || ["room", COPY_NAME, CONFIG_NAME].contains(&it)
             || SegmentFile::parse(it).is_some_and(is_index)
     })
 }
@@ -143,5 +144,5 @@ fn is_known(name: &str) -> bool {
         || name.ends_with(metadata_log::PART_SUFFIX)
         || name.starts_with(OLD_CATALOG_PREFIX)
         || name == loss_report::REMOTE_FILE_NAME
-        || ["quorum-state", COPY_NAME, loss_report::FILE_NAME].contains(&name)
+        || ["quorum-state", COPY_NAME, CONFIG_NAME, loss_report::FILE_NAME].contains(&name)
 }

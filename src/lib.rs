@@ -104,6 +104,10 @@ pub use shard::{
 };
 #[doc(inline)]
 pub use units::{ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId};
+#[doc(inline)]
+pub use uringlog_engine::{
+    Error, Log, LogOptions, Pending, Record, Store, StoreOptions, StoredRecord, Tail,
+};
 
 // The names of release 0.1.0, which stay usable.
 #[doc(no_inline)]

@@ -22,6 +22,8 @@ pub mod ring;
 
 pub mod shard;
 
+mod store;
+
 #[doc(hidden)]
 pub mod internals;
 
@@ -40,5 +42,6 @@ pub use shard::{
     Engine, EngineError, EngineKind, EngineOptions, Follow, HighWatermarkWait, Partition,
     PartitionSpec, ReadError, WriteBehind, now,
 };
+pub use store::{Error, Log, LogOptions, Pending, Record, Store, StoreOptions, StoredRecord, Tail};
 #[doc(inline)]
 pub use units::{ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId};

@@ -25,6 +25,7 @@ const LAYERS: &[&str] = &[
     "log",
     "ring",
     "shard",
+    "store",
     "internals",
     "wire",
     "security",

@@ -99,3 +99,21 @@ pub fn is_dir(path: impl AsRef<Path>) -> bool {
 pub fn is_symlink(path: impl AsRef<Path>) -> bool {
     symlink_metadata(path).is_ok_and(|it| it.is_symlink())
 }
+
+/// Replaces a file durably, by way of a temporary file whose name ends in `suffix`.
+pub fn replace(path: &Path, suffix: &str, bytes: &[u8]) -> Result<()> {
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(suffix);
+    // What a copy has left under that name may be read-only, or a link.
+    let _ = remove_file(&temporary);
+    let mut file = create(&temporary)?;
+    std::io::Write::write_all(&mut file, bytes)?;
+    file.sync_all()?;
+    rename(&temporary, path)?;
+    sync_directory(path.parent().expect("a file has its directory"))
+}
+
+/// Makes the names in a directory durable.
+pub fn sync_directory(path: &Path) -> Result<()> {
+    open(path)?.sync_all()
+}

@@ -34,6 +34,7 @@ pub mod errors;
 
 pub mod faults;
 
+pub(crate) mod thread_group;
 pub mod workers;
 
 pub(crate) mod parallel;

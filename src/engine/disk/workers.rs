@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use rustix::thread::{sched_getaffinity, sched_setaffinity};
 
+use crate::disk::thread_group;
+
 const IDLE_MAX: Duration = Duration::from_secs(5);
 
 /// Threads of a modest pool beyond so many run at a lower priority. They are there to wait for the
@@ -66,12 +68,13 @@ impl Workers {
     fn run_boxed(&self, job: Job) {
         let mut state = self.pool.lock();
         if state.idle <= state.jobs.len() && state.threads < self.threads_max {
-            let (pool, thread) = (self.pool.clone(), std::thread::Builder::new());
+            let pool = self.pool.clone();
+            let thread = std::thread::Builder::new().name(self.name.to_owned());
             let scheduling = match self.scheduling {
                 Scheduling::LowPriority if state.threads < EQUALS_MAX => Scheduling::Free,
                 scheduling => scheduling,
             };
-            let spawned = thread.name(self.name.to_owned()).spawn(move || pool.work(scheduling));
+            let spawned = thread_group::spawn(thread, move || pool.work(scheduling));
             state.threads += usize::from(spawned.is_ok());
         }
         if state.threads == 0 {

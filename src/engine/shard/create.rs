@@ -44,6 +44,7 @@ impl Engine {
         }
         let (log, plan) = create(spec, now());
         let cell = self.core.add(number, log, directory);
+        cell.is_being_created.set(true);
         let (core, making) = (self.core.clone(), cell.clone());
         let (outcome, made) = oneshot::channel();
         runtime::spawn(async move {
@@ -51,6 +52,8 @@ impl Engine {
             if made.is_err() {
                 core.forget(&making);
             }
+            making.is_being_created.set(false);
+            making.loaded.notify_waiters();
             // Whoever waited may have given up.
             let _ = outcome.send(made);
         });

@@ -41,7 +41,11 @@ impl Engine {
         main: impl AsyncFnOnce(&Engine) -> Result<T, Box<dyn Error>>,
     ) -> Result<T, Box<dyn Error>> {
         if tokio::runtime::Handle::try_current().is_ok() {
-            return Err("an engine has a runtime of its own: run it in std::thread::spawn".into());
+            return Err(
+                "an engine has a runtime of its own: in tokio use Store, which has its own \
+                        threads, or call this in std::thread::spawn and handle the error there"
+                    .into(),
+            );
         }
         // The edge is for sockets, and there are none; the files have their own ring.
         runtime::run(RuntimeKind::Tokio, async {

@@ -145,6 +145,8 @@ pub struct Core {
     pub(super) storage: RefCell<Reopening<Storage>>,
     /// By the number of their log; a number is never given twice.
     pub(super) partitions: RefCell<FxHashMap<u32, Rc<PartitionCell>>>,
+    /// The numbers of the partitions, by their directories.
+    by_directory: RefCell<FxHashMap<Arc<Path>, u32>>,
     /// The replicas that wait to be healed, so that no timer has to search for them.
     pub(super) damaged: RefCell<FxHashSet<u32>>,
     numbers: Cell<u32>,
@@ -216,6 +218,7 @@ impl Engine {
             options,
             storage: RefCell::new(storage),
             partitions: RefCell::default(),
+            by_directory: RefCell::default(),
             damaged: RefCell::default(),
             numbers: Cell::new(0),
             logs: Rc::default(),
@@ -309,10 +312,10 @@ impl Engine {
         Ok((Partition::new(self.core.clone(), cell), report))
     }
 
-    /// Opens the partition that lies in its place, or makes it: what most users of the library
-    /// want. The topic id that an existing partition carries stays. Its files are checked from the
-    /// first segment on, which takes a while for a large log, since nothing says how they were
-    /// left.
+    /// Opens the partition that lies in its place, or makes it. A partition that is open already is
+    /// returned as it is. The topic id that an existing partition carries stays. Its files are
+    /// checked from the first segment on, which takes a while for a large log, since nothing says
+    /// how they were left.
     ///
     /// # Errors
     /// [`EngineError::Directory`], [`EngineError::Metadata`], and those of [`Engine::create`] and
@@ -320,6 +323,12 @@ impl Engine {
     pub async fn open_or_create(&self, spec: PartitionSpec) -> Result<Partition, EngineError> {
         let name = format!("{}-{}", spec.topic, spec.partition);
         let directory = self.core.options.directory.join(name);
+        while let Some(cell) = self.core.cell_at(&directory) {
+            if !cell.is_being_created.get() {
+                return Ok(Partition::new(self.core.clone(), cell));
+            }
+            cell.loaded.notified().await;
+        }
         if !fs::is_dir(&directory) {
             return self.create(spec).await;
         }
@@ -523,6 +532,7 @@ impl Core {
         directory: Arc<Path>,
     ) -> Rc<PartitionCell> {
         self.in_turn(|logs| logs.insert(log));
+        self.by_directory.borrow_mut().insert(directory.clone(), number);
         let cell = Rc::new(PartitionCell::new(number, self.logs.clone(), directory));
         cell.trust.borrow_mut().begin_at(cell.log().written_end());
         self.partitions.borrow_mut().insert(number, cell.clone());
@@ -531,6 +541,9 @@ impl Core {
 
     /// Takes a partition out: nothing reaches it through the engine any more.
     pub(crate) fn forget(&self, cell: &PartitionCell) {
+        if self.cell_at(&cell.directory).is_some_and(|it| it.number == cell.number) {
+            self.by_directory.borrow_mut().remove(&cell.directory);
+        }
         self.partitions.borrow_mut().remove(&cell.number);
         self.damaged.borrow_mut().remove(&cell.number);
         self.sealed.borrow_mut().forget(cell.number);
@@ -552,6 +565,10 @@ impl Core {
     /// One partition, by the number of its log.
     pub fn cell(&self, number: u32) -> Option<Rc<PartitionCell>> {
         self.partitions.borrow().get(&number).cloned()
+    }
+
+    fn cell_at(&self, directory: &Path) -> Option<Rc<PartitionCell>> {
+        self.cell(*self.by_directory.borrow().get(directory)?)
     }
 
     /// Whether a clean stop is in flight.

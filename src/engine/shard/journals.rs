@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use crate::disk::fs;
 use crate::disk::plain::{PlainDisk, file_system_type};
 use crate::disk::plan::{Parts, Steps};
 use crate::disk::reopening::Reopening;
@@ -14,6 +13,7 @@ use crate::disk::writeback::WritebackPriority;
 use crate::disk::{
     Aligned, BLOCK_BYTES, Disk, DiskError, FileId, Lane, Place, Plan, PlanTag, Step,
 };
+use crate::disk::{fs, thread_group};
 use crate::format::journal::{Superblock, file_name};
 use crate::format::properties::{self, DirectoryId};
 use crate::log::journal::{
@@ -229,7 +229,7 @@ fn with_progress<T>(replay: impl FnOnce() -> T) -> T {
     const SAY_EVERY: Duration = Duration::from_secs(2);
     let (_under_way, over) = mpsc::channel::<()>();
     // Without a thread it is silent.
-    let _ = std::thread::Builder::new().spawn(move || {
+    let _ = thread_group::spawn(std::thread::Builder::new(), move || {
         while over.recv_timeout(SAY_EVERY) == Err(mpsc::RecvTimeoutError::Timeout) {
             logger::warn!("recovering: the commit journals are being replayed");
         }
@@ -311,24 +311,36 @@ fn choose(
     Err(NoJournal::Slower(best))
 }
 
-/// [`start`] for a directory that one engine works on; `None` where it does without a journal.
+/// [`start`] for a directory that a program of its own works on, which cannot settle a conflict.
 ///
 /// # Errors
 /// [`EngineError::Journal`]: what was left can't be put in place; [`EngineError::Directory`] and
 /// [`EngineError::Properties`]: whose journals they are can't be read.
-pub fn of_directory(
+pub(crate) fn for_shards(
     root: &Path,
+    shards: u32,
     options: JournalOptions,
-) -> Result<Option<JournalFile>, EngineError> {
-    let mut journals = start(root, directory_id(root)?, 1, options, REPLAY_PART_BYTES_MIN)?;
-    let mut conflicts = journals.replayed.conflicts.into_iter();
+) -> Result<Journals, EngineError> {
+    let mut journals = start(root, directory_id(root)?, shards, options, REPLAY_PART_BYTES_MIN)?;
+    let mut conflicts = std::mem::take(&mut journals.replayed.conflicts).into_iter();
     if let Some(error) = conflicts.find_map(|Conflict { file: path, folder, offset, .. }| {
         Some(JournalError::Foreign { path, partition: folder?, offset })
     }) {
         return Err(error.into());
     }
     logger::debug!("{}", journals.line);
-    Ok(journals.files.pop())
+    Ok(journals)
+}
+
+/// Makes the journal ready for a directory that one engine works on; `None` where it does without.
+///
+/// # Errors
+/// [`EngineError::Journal`], [`EngineError::Directory`], [`EngineError::Properties`].
+pub fn of_directory(
+    root: &Path,
+    options: JournalOptions,
+) -> Result<Option<JournalFile>, EngineError> {
+    Ok(for_shards(root, 1, options)?.files.pop())
 }
 
 /// All zeros where there is no `meta.properties`: only a server makes one.

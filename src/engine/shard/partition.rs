@@ -69,6 +69,8 @@ pub struct PartitionCell {
     opened_end: Offset,
     /// While it is read-only: when it may be tried again whether there is space.
     pub(crate) resume_not_before: Cell<Option<Instant>>,
+    /// Whether the plan that makes its files is in flight. `loaded` is told when that is over.
+    pub(super) is_being_created: Cell<bool>,
     /// Whether a coordinator appends to it.
     pub(crate) is_coordinators: Cell<bool>,
     /// The segment whose blocks are allocated in advance, and up to where.
@@ -109,6 +111,7 @@ impl PartitionCell {
             staged_at: Cell::new(None),
             submitted: Cell::new(None),
             resume_not_before: Cell::new(None),
+            is_being_created: Cell::new(false),
             is_coordinators: Cell::new(false),
             headroom: Cell::new(None),
             is_uncleanable: Cell::new(false),

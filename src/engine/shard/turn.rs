@@ -47,8 +47,8 @@ pub async fn reaper(core: Rc<Core>, descriptor: AsyncFd<OwnedFd>) {
             // Readiness is cleared before draining, so that a later completion signals again.
             Ok(mut ready) => ready.clear_ready(),
             Err(error) => {
-                logger::error!(%error, "the storage ring can't be waited for");
-                std::process::abort();
+                // tokio fails here only while its runtime shuts down, which ends all other tasks.
+                return logger::error!(%error, "the storage ring can't be waited for");
             }
         }
         core.enter_and_reap();

@@ -4,12 +4,12 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::broker::files::recovery_checkpoints::is_kept;
+use crate::broker::files::startup_state::keeps_points;
 use crate::broker::state::BrokerShard;
 use crate::format::durable_points::Frame;
 use crate::internals::EngineInternals;
 use crate::log::Logs;
-use crate::shard::{now, runtime};
+use crate::shard::runtime;
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
@@ -25,14 +25,12 @@ pub async fn run(broker: Rc<BrokerShard>) {
         // A short recovery has the cores and the device to itself.
         let (opened, all) = broker.shared.progress.counts();
         if opened == all || policy.interval_ms <= uptime_ms {
-            core.in_turn(|logs| logs.schedule_syncs(policy, uptime_ms, now()));
+            core.schedule_syncs(policy, uptime_ms);
         }
         let (tail, held) = core.in_turn(|logs| (logs.tail_bytes(), logs.plans_held()));
         core.stats.recovery_tail_bytes.set(tail.0);
         let unsynced_ms = core.in_turn(|logs| logs.unsynced_ms(uptime_ms));
-        core.set_writeback_priority(
-            core.in_turn(|logs| logs.writeback_priority(policy, uptime_ms)),
-        );
+        core.prioritize_syncs(policy, uptime_ms);
         core.stats.unsynced_age_seconds.set(Duration::from_millis(unsynced_ms).as_secs());
         core.stats.plans_held.add(held - std::mem::replace(&mut counted, held));
         tokio::time::sleep(LOOK_EVERY).await;
@@ -52,7 +50,7 @@ async fn record(broker: Rc<BrokerShard>) {
 pub async fn write_checkpoints(broker: &BrokerShard, mut frames: Vec<Frame>) {
     let _turn = broker.checkpoint_writes.lock().await;
     let (shared, image) = (broker.shared.clone(), broker.image());
-    frames.retain(|(name, _)| is_kept(&image, *name));
+    frames.retain(|(name, _)| keeps_points(&image, *name));
     if !frames.is_empty() {
         broker
             .engine

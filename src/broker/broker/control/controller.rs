@@ -120,7 +120,7 @@ impl Controller {
                     found.checkpoints.distrust_recreated(root);
                 }
                 leftovers::reconcile(shared, image);
-                found.points.follow(image);
+                found.forget_other_points(image);
             })
             .await;
         controller.publish().await.ok_or(ControllerError::ShardStopped)?;
@@ -368,8 +368,10 @@ impl Controller {
                 }
             }
         }
-        self.spawn_blocking(|shared, image| shared.log_dir().startup_state().points.follow(image))
-            .await;
+        self.spawn_blocking(|shared, image| {
+            shared.log_dir().startup_state().forget_other_points(image)
+        })
+        .await;
         wanted.iter().map(|id| if gone.contains(id) { Ok(()) } else { Err(unknown()) }).collect()
     }
 

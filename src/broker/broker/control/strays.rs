@@ -40,7 +40,7 @@ pub(super) fn begin(shared: &Shared, image: &Image) {
         if !state.was_clean {
             state.checkpoints.distrust_recreated(&log_dir.root);
         }
-        state.points.follow(image);
+        state.forget_other_points(image);
         for key in state.names.iter().filter(|key| key.0 != TopicName::cluster_metadata()) {
             let topic = image.topic(key.0.as_str());
             let wanted = topic.filter(|it| image.role(it, key.1, shared.node) != Role::None);

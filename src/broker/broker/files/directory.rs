@@ -6,7 +6,7 @@
 //! but our reserve, and partition directories that were renamed to `-delete`, after their delay.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
@@ -674,26 +674,15 @@ pub fn subdirectories(path: &Path) -> Result<Vec<String>, DirectoryError> {
 
 /// Replaces a file as a whole: after a crash there is the old one or the new one.
 pub fn replace(path: &Path, bytes: &[u8]) -> Result<(), DirectoryError> {
-    let mut temporary = path.as_os_str().to_owned();
     // The usual name is the marker that tells whether somebody else has written the log starts.
-    temporary.push(if path.ends_with(LOG_STARTS) { ".new" } else { ".tmp" });
-    let temporary = PathBuf::from(temporary);
-    let write = || {
-        // What a copy has left under that name may be read-only, or a link.
-        let _ = fs::remove_file(&temporary);
-        let mut file = fs::create(&temporary)?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        fs::rename(&temporary, path)
-    };
-    write().map_err(|error| DirectoryError::File { path: path.to_owned(), error })?;
-    sync_directory(path.parent().expect("a file has its directory"))
+    let suffix = if path.ends_with(LOG_STARTS) { ".new" } else { ".tmp" };
+    let replaced = fs::replace(path, suffix, bytes);
+    replaced.map_err(|error| DirectoryError::File { path: path.to_owned(), error })
 }
 
 /// Makes the names in a directory durable.
 pub fn sync_directory(path: &Path) -> Result<(), DirectoryError> {
-    let synced = fs::open(path).and_then(|directory| directory.sync_all());
-    synced.map_err(|error| DirectoryError::File { path: path.to_owned(), error })
+    fs::sync_directory(path).map_err(|error| DirectoryError::File { path: path.to_owned(), error })
 }
 
 #[cfg(test)]

@@ -40,8 +40,6 @@ pub mod log_files;
 
 pub mod metadata_segments;
 
-pub mod recovery_checkpoints;
-
 pub mod unclean_shutdown;
 
 pub mod startup_state;

@@ -8,10 +8,12 @@ use std::sync::OnceLock;
 use crate::broker::files::checkpoints::PartitionKey;
 use crate::broker::files::directory::{DataDirectory, DirectoryError, FoundPartitions, look_into};
 use crate::broker::files::member;
-use crate::broker::files::recovery_checkpoints::RecoveryCheckpoints;
 use crate::broker::files::stale::StartupCheckpoints;
 use crate::broker::files::unclean_shutdown::UncleanShutdown;
+use crate::broker::metadata::image::Image;
+use crate::format::id::CLUSTER_METADATA_ID;
 use crate::format::journal::PartitionName;
+use crate::internals::RecoveryCheckpoints;
 use crate::internals::fs;
 use crate::log::journal::Conflict;
 use crate::shard::journals::Journals;
@@ -67,4 +69,14 @@ impl StartupState {
         };
         self.found.get_or_init(|| self.names.iter().filter_map(look).collect())
     }
+
+    /// Forgets the recovery checkpoints of topics that the image lacks.
+    pub(crate) fn forget_other_points(&self, image: &Image) {
+        self.points.retain(|name| keeps_points(image, *name));
+    }
+}
+
+/// The metadata log is opened without a point, but only its point says how far it had come.
+pub(crate) fn keeps_points(image: &Image, name: PartitionName) -> bool {
+    name.topic == CLUSTER_METADATA_ID || image.topic_by_id(name.topic).is_some()
 }

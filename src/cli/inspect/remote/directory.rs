@@ -9,7 +9,6 @@ use crate::broker::files::directory::{
     DataDirectory, DirectoryError, read_identity, subdirectories, sync_directory,
 };
 use crate::broker::files::foreign_start::noted_start;
-use crate::broker::files::recovery_checkpoints::RecoveryCheckpoints;
 use crate::broker::files::{member, offset_copies, remote};
 use crate::broker::metadata::image::Image;
 use crate::bucket::Bucket;
@@ -24,6 +23,7 @@ use crate::format::remote::{CATALOG_NAME, RemotePartition};
 use crate::inspect::convert::ConvertError;
 use crate::inspect::convert::root::{self, PUBLIC};
 use crate::inspect::image;
+use crate::internals::RecoveryCheckpoints;
 use crate::log::epochs::LeaderEpochs;
 use crate::shard::now;
 use crate::tiered::owner::{self, Owner};

@@ -56,6 +56,15 @@ pub struct SyncPolicy {
 }
 
 impl SyncPolicy {
+    /// The policy of a server with default settings, and of a store.
+    pub const DEFAULT: SyncPolicy = SyncPolicy {
+        interval_ms: 2_000,
+        journaled_interval_ms: SyncPolicy::JOURNALED_INTERVAL_MS,
+        bytes: ByteCount(64 << 20),
+        unsynced_max: Some(ByteCount(1 << 30)),
+        syncs_per_second: 200,
+        crowded_from: SyncPolicy::CROWDED_FROM,
+    };
     /// With fewer logs the files show every entry at once, as Kafka's do, and it costs little.
     pub const CROWDED_FROM: usize = 512;
     /// This is shorter than the time for which a server leaves bytes unwritten, so that one chain

@@ -90,7 +90,7 @@ impl Partition {
     }
 
     /// What the files have now is checked before it is served again.
-    pub(in crate::shard) fn distrust(&self) {
+    pub(crate) fn distrust(&self) {
         self.cell.trust.borrow_mut().begin_at(self.cell.log().written_end());
     }
 
@@ -204,7 +204,7 @@ impl Partition {
 
 impl ReadError {
     /// Whether a file is not as it was written.
-    pub(in crate::shard) fn shows_damage(self) -> bool {
+    pub(crate) fn shows_damage(self) -> bool {
         matches!(self, ReadError::Corrupt { .. } | ReadError::Disk(DiskError::UnexpectedEnd))
     }
 }

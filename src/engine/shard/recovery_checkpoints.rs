@@ -5,10 +5,8 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::broker::metadata::image::Image;
 use crate::disk::plain::PlainDisk;
 use crate::format::durable_points::{FILE_NAME, Frame};
-use crate::format::id::CLUSTER_METADATA_ID;
 use crate::format::journal::PartitionName;
 use crate::log::OpenError;
 use crate::log::checkpoints::{CheckpointFile, KeptCheckpoints};
@@ -75,13 +73,13 @@ impl RecoveryCheckpoints {
         lock(&self.file).write(&mut disk(), vec![(name, None)])
     }
 
-    /// Forgets the points of topics that the image lacks.
-    pub fn follow(&self, image: &Image) {
-        lock(&self.file).retain(|name| is_kept(image, *name));
+    /// Forgets the points of all other partitions.
+    pub fn retain(&self, stays: impl Fn(&PartitionName) -> bool) {
+        lock(&self.file).retain(stays);
     }
 
     /// Appends checkpoints to the file. Blocks.
-    pub(crate) fn add(&self, frames: Vec<Frame>) {
+    pub fn add(&self, frames: Vec<Frame>) {
         let written = lock(&self.file).write(&mut disk(), frames);
         if let (false, Err(error)) =
             (self.is_failing.swap(written.is_err(), Ordering::Relaxed), written)
@@ -89,11 +87,6 @@ impl RecoveryCheckpoints {
             logger::warn!("{FILE_NAME}: {error}; until it can be written a start reads more");
         }
     }
-}
-
-/// The metadata log is opened without a point, but only its point says how far it had come.
-pub(crate) fn is_kept(image: &Image, name: PartitionName) -> bool {
-    name.topic == CLUSTER_METADATA_ID || image.topic_by_id(name.topic).is_some()
 }
 
 fn disk() -> PlainDisk {

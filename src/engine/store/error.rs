@@ -1,0 +1,152 @@
+//! The one error of the embedded API, and how the engine's errors map to it.
+
+use std::fmt::Display;
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use crate::disk::DiskError;
+use crate::disk::lock::LockError;
+use crate::log::{self, AppendError, JournalError, OpenError};
+use crate::shard::{EngineError, ReadError};
+
+/// Why a call to a [`Store`](crate::Store) or a [`Log`](crate::Log) has failed.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The store was closed, or its last [`Store`](crate::Store) handle was dropped.
+    #[error("the store is closed; its logs work only while a Store handle exists")]
+    Closed,
+    /// This or another process has the directory open.
+    #[error("{} is in use by process {pid}", .directory.display())]
+    Locked {
+        /// The store's directory.
+        directory: PathBuf,
+        /// The process, or 0 if it runs in another container or on another machine.
+        pid: u32,
+    },
+    /// The directory belongs to a server or to a newer release. Nothing in it was changed.
+    #[error("{} cannot be opened as a store: {reason}", .directory.display())]
+    NotAStore {
+        /// The directory.
+        directory: PathBuf,
+        /// What was found there, and what to do.
+        reason: String,
+    },
+    /// No log can have this name.
+    #[error(
+        "{0:?} is no name for a log: use 1 to 249 of a-z, A-Z, 0-9, '.', '_' and '-', but not \
+         '.', '..' or the name of one of Kafka's internal topics"
+    )]
+    InvalidName(String),
+    /// The log with this name does not exist, or was deleted.
+    #[error("there is no log {0:?}")]
+    NotFound(String),
+    /// A log with this name exists.
+    #[error("the log {0:?} exists already")]
+    AlreadyExists(String),
+    /// An option is out of its range.
+    #[error("invalid option: {0}")]
+    InvalidOption(String),
+    /// The append breaks a rule of its log. Nothing of it was stored.
+    #[error("invalid record: {0}")]
+    InvalidRecord(String),
+    /// The append exceeds the log's limit. Nothing of it was stored.
+    #[error(
+        "the append has at least {bytes} bytes, and the log allows {limit}; append less at a time, \
+         or raise max_batch_bytes and segment_bytes in its LogOptions"
+    )]
+    TooLarge {
+        /// The size of the append.
+        bytes: u64,
+        /// The log's limit.
+        limit: u64,
+    },
+    /// The file system is full. Reads go on, and appends work again once there is space.
+    #[error("the disk is full: {0}")]
+    DiskFull(String),
+    /// Retention or [`Log::delete_before`](crate::Log::delete_before) has deleted the offset.
+    #[error("offset {offset} is deleted: the log starts at {start}")]
+    Overtaken {
+        /// The offset that was asked for.
+        offset: u64,
+        /// The first offset that can be read.
+        start: u64,
+    },
+    /// The log has not reached the offset.
+    #[error("offset {offset} is beyond the end of the log, which is {end}")]
+    BeyondEnd {
+        /// The offset that was asked for.
+        offset: u64,
+        /// The offset that the next record gets.
+        end: u64,
+    },
+    /// These records are damaged on disk. The records from `offsets.end` on can be read.
+    #[error(
+        "the records {offsets:?} are damaged on disk; reading can go on at {}", .offsets.end
+    )]
+    Damaged {
+        /// The offsets that cannot be read.
+        offsets: Range<u64>,
+    },
+    /// A file cannot be read, written or understood. An append that fails so may be stored or not,
+    /// and its log may refuse further calls until the store is opened again.
+    #[error("{0}")]
+    Io(String),
+}
+
+impl Error {
+    pub(super) fn of_file(path: &Path, error: &io::Error) -> Error {
+        let message = format!("{}: {error}", path.display());
+        match error.kind() {
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Error::DiskFull(message),
+            _ => Error::Io(message),
+        }
+    }
+
+    pub(super) fn of_thread(error: impl Display) -> Error {
+        Error::Io(format!("a thread of the store cannot run: {error}"))
+    }
+
+    pub(super) fn of_append(error: AppendError) -> Error {
+        match error {
+            AppendError::MessageTooLarge { size, limit }
+            | AppendError::DecompressedTooLarge { size, limit }
+            | AppendError::RecordListTooLarge { size, limit } => {
+                Error::TooLarge { bytes: size.0, limit: limit.0 }
+            }
+            AppendError::NoSpace { reason } => Error::DiskFull(reason),
+            AppendError::Offline { reason } => {
+                Error::Io(format!("the log is offline until the store is opened again: {reason}"))
+            }
+            other => Error::InvalidRecord(other.to_string()),
+        }
+    }
+
+    pub(super) fn of_read(error: ReadError) -> Error {
+        let ReadError::Log(log::ReadError::OffsetOutOfRange { offset, log_start, log_end }) = error
+        else {
+            return Error::Io(error.to_string());
+        };
+        match offset < log_start {
+            true => Error::Overtaken { offset: offset.0, start: log_start.0 },
+            false => Error::BeyondEnd { offset: offset.0, end: log_end.0 },
+        }
+    }
+
+    pub(super) fn of_engine(error: EngineError) -> Error {
+        match error {
+            EngineError::Stopped => Error::Closed,
+            EngineError::Lock(LockError::Held { directory, pid }) => {
+                Error::Locked { directory, pid }
+            }
+            EngineError::Directory { path, error } => Error::of_file(&path, &error),
+            EngineError::Disk { error: DiskError::NoSpace, .. }
+            | EngineError::Open(OpenError::Disk { error: DiskError::NoSpace, .. })
+            | EngineError::Journal(JournalError::Disk { error: DiskError::NoSpace, .. }) => {
+                Error::DiskFull(error.to_string())
+            }
+            other => Error::Io(other.to_string()),
+        }
+    }
+}

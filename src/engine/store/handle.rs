@@ -1,0 +1,165 @@
+//! The handle to a store, whose last clone closes it.
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::thread::{self, JoinHandle};
+
+use super::catalog::Catalog;
+use super::control::{Control, Jobs};
+use super::pending::{Reply, answer};
+use super::{Error, Log, LogOptions, Pending, StoreOptions};
+use crate::disk::thread_group::ThreadGroup;
+
+/// A directory of logs, and the threads that work on it.
+///
+/// Clones are cheap, and all refer to the same store. Dropping the last one closes the store like
+/// [`Store::close`], and blocks until that is done.
+#[derive(Clone)]
+pub struct Store(Arc<Shared>);
+
+struct Shared {
+    directory: PathBuf,
+    control: Control,
+    control_thread: Mutex<Option<JoinHandle<()>>>,
+    threads: ThreadGroup,
+}
+
+impl Store {
+    /// Opens the store in a directory, and creates both if needed. After a crash it recovers every
+    /// acknowledged record.
+    ///
+    /// # Errors
+    /// [`Error::Locked`], [`Error::NotAStore`], [`Error::DiskFull`], [`Error::Io`]. A log that
+    /// cannot be opened fails alone, in [`Store::log`].
+    pub fn open(directory: impl AsRef<Path>) -> Pending<Store> {
+        Store::open_with(directory, StoreOptions::new())
+    }
+
+    /// Opens a store like [`Store::open`], with other options.
+    ///
+    /// # Errors
+    /// Also [`Error::InvalidOption`].
+    pub fn open_with(directory: impl AsRef<Path>, options: StoreOptions) -> Pending<Store> {
+        let (control, jobs) = Control::new();
+        let store = Store(Arc::new(Shared {
+            directory: directory.as_ref().to_owned(),
+            control,
+            control_thread: Mutex::default(),
+            threads: ThreadGroup::default(),
+        }));
+        let (reply, pending) = Pending::new();
+        let opening = Opening {
+            directory: store.0.directory.clone(),
+            options,
+            control: store.0.control.clone(),
+            threads: store.0.threads.clone(),
+            store: Arc::downgrade(&store.0),
+        };
+        let builder = thread::Builder::new().name("uringlog-store".to_owned());
+        match builder.spawn(move || opening.run(reply, jobs)) {
+            Ok(thread) => {
+                *store.0.control_thread.lock().unwrap_or_else(PoisonError::into_inner) =
+                    Some(thread);
+                pending.with_guard(store)
+            }
+            Err(error) => Pending::failed(Error::of_thread(error)),
+        }
+    }
+
+    /// Returns the names of all logs, sorted.
+    pub fn list(&self) -> Pending<Vec<String>> {
+        self.0.control.run(|catalog| Ok(catalog.names()))
+    }
+
+    /// Returns a log that exists.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`], or the reason why its files could not be opened.
+    pub fn log(&self, name: impl AsRef<str>) -> Pending<Log> {
+        let name = name.as_ref().to_owned();
+        self.0.control.run(move |catalog| catalog.log(&name))
+    }
+
+    /// Creates a log, durably. Its name follows the rules for Kafka's topics.
+    ///
+    /// # Errors
+    /// [`Error::AlreadyExists`], [`Error::InvalidName`], [`Error::InvalidOption`].
+    pub fn create(&self, name: impl AsRef<str>, options: LogOptions) -> Pending<Log> {
+        let name = name.as_ref().to_owned();
+        self.0.control.run(move |catalog| catalog.create(&name, options))
+    }
+
+    /// Returns a log, and creates it first if needed. A log that exists keeps its stored options;
+    /// [`Log::configure`] changes them.
+    ///
+    /// # Errors
+    /// [`Error::InvalidName`], [`Error::InvalidOption`], and those of [`Store::log`].
+    pub fn open_or_create(&self, name: impl AsRef<str>, options: LogOptions) -> Pending<Log> {
+        let name = name.as_ref().to_owned();
+        self.0.control.run(move |catalog| catalog.open_or_create(&name, options))
+    }
+
+    /// Deletes a log and its files, durably. Its handles fail with [`Error::NotFound`] from then
+    /// on, even if a new log takes the name.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`].
+    pub fn delete(&self, name: impl AsRef<str>) -> Pending<()> {
+        let name = name.as_ref().to_owned();
+        self.0.control.run(move |catalog| catalog.delete(&name))
+    }
+
+    /// Finishes the appends in flight, completes the files and frees the directory. Later calls on
+    /// any handle fail with [`Error::Closed`].
+    ///
+    /// # Errors
+    /// [`Error::Io`] if a file could not be completed. The next opening then recovers the store.
+    pub fn close(&self) -> Pending<()> {
+        self.0.control.close().with_guard(self.clone())
+    }
+}
+
+impl fmt::Debug for Store {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Store").field(&self.0.directory).finish()
+    }
+}
+
+impl Drop for Shared {
+    fn drop(&mut self) {
+        drop(self.control.close());
+        let thread = self.control_thread.get_mut().unwrap_or_else(PoisonError::into_inner).take();
+        // A waker can drop the last handle on a thread of the store, which cannot wait for itself.
+        if let Some(thread) = thread.filter(|_| !self.threads.is_current()) {
+            // A panic was reported when it happened.
+            let _ = thread.join();
+        }
+    }
+}
+
+/// What the control thread starts with.
+struct Opening {
+    directory: PathBuf,
+    options: StoreOptions,
+    control: Control,
+    threads: ThreadGroup,
+    /// A strong reference would keep a caller who gives up from closing the store.
+    store: Weak<Shared>,
+}
+
+impl Opening {
+    fn run(self, reply: Reply<Store>, jobs: Jobs) {
+        self.threads.enter();
+        match Catalog::open(&self.directory, &self.options, self.control, &self.threads) {
+            Ok(catalog) => {
+                answer(reply, self.store.upgrade().map(Store).ok_or(Error::Closed));
+                jobs.serve(catalog, &self.threads);
+            }
+            Err(error) => {
+                self.threads.join();
+                answer(reply, Err(error));
+            }
+        }
+    }
+}

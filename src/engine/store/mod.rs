@@ -1,0 +1,36 @@
+//! The embedded API: a [`Store`] of named [`Log`]s, with the engine's threads inside.
+//!
+//! ```text
+//! Store --- jobs --------> control thread: the lock, the catalog of logs, their config files
+//!                             | calls
+//! Log ----- appends, calls -> queue -> shard thread: an Engine and its Partitions
+//! ```
+//!
+//! Every call hands its work over at once and returns a [`Pending`] result, so the order of the
+//! calls is the order of the work, whoever polls what.
+
+mod append;
+mod catalog;
+mod control;
+mod directory;
+mod error;
+mod handle;
+mod log_handle;
+mod log_options;
+mod opening;
+mod options;
+mod pending;
+mod queue;
+mod read;
+mod record;
+mod shard;
+mod tail;
+
+pub use error::Error;
+pub use handle::Store;
+pub use log_handle::Log;
+pub use log_options::LogOptions;
+pub use options::StoreOptions;
+pub use pending::Pending;
+pub use record::{Record, StoredRecord};
+pub use tail::Tail;

@@ -1,0 +1,80 @@
+//! Opening or creating the partition of one log, without blocking its shard.
+
+use std::sync::Arc;
+
+use super::{Error, Log, Pending};
+use crate::disk::plain::PlainDisk;
+use crate::format::journal::PartitionName;
+use crate::format::store::StoredConfig;
+use crate::log::recovery::Evidence;
+use crate::log::{Durability, LogSpec, OpenOptions, Opening, PartitionLog};
+use crate::logger;
+use crate::shard::losses::LossReport;
+use crate::shard::recovery_checkpoints::RecoveryCheckpoints;
+use crate::shard::{EngineError, PartitionSpec, now, writeback_errors};
+use crate::units::{LeaderEpoch, Offset, PartitionId};
+
+/// How a log's files were left.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum History {
+    New,
+    Closed,
+    Crashed,
+}
+
+/// Has the log's shard open it.
+pub(super) fn start(log: &Log, config: &StoredConfig, history: History) -> Pending<()> {
+    let spec = PartitionSpec {
+        topic: log.topic().clone(),
+        partition: PartitionId(0),
+        topic_id: log.id(),
+        config: log.options().to_log_config(),
+        leader_epoch: LeaderEpoch(0),
+    };
+    let (handle, log_start, was_compacted) = (log.clone(), config.log_start, config.was_compacted);
+    log.queue().call(move |shard| async move {
+        let engine = &shard.engine;
+        let partition = if history == History::New {
+            engine.create(spec).await
+        } else {
+            let recovery = Recovery { checkpoints: shard.checkpoints.clone(), history, log_start };
+            let work = move |disk: &mut PlainDisk, spec| Ok((recovery.run(disk, spec)?, ()));
+            engine.bring(spec, &engine.core.workers, work).await.map(|(partition, ())| partition)
+        };
+        shard.add(handle, partition.map_err(Error::of_engine)?, was_compacted);
+        Ok(())
+    })
+}
+
+struct Recovery {
+    checkpoints: Arc<RecoveryCheckpoints>,
+    history: History,
+    log_start: Offset,
+}
+
+impl Recovery {
+    /// Checks the log from its newest recovery checkpoint on, and reports what is lost.
+    fn run(self, disk: &mut PlainDisk, spec: LogSpec) -> Result<PartitionLog, EngineError> {
+        let name = PartitionName { topic: spec.topic_id, partition: PartitionId(0) };
+        let (points, reached) = (self.checkpoints.found(name), self.checkpoints.reached(name));
+        let clean = self.history == History::Closed;
+        if !clean {
+            writeback_errors::collect(&spec.directory, None);
+        }
+        let log_start = Some(self.log_start).filter(|it| Offset(0) < *it);
+        let opening = Opening { clean, log_start, ..Opening::UNKNOWN };
+        let tears_unacknowledged = !clean && spec.config.durability() == Durability::Device;
+        let (mut log, report) =
+            PartitionLog::open(disk, spec, OpenOptions::at(opening, &points), now())?;
+        if report.is_lossy() {
+            logger::error!(partition = %log.directory().display(), "{report}");
+        }
+        let last_epoch = log.epoch_of(report.log_end).unwrap_or(LeaderEpoch::NONE);
+        let epoch = log.leader_epoch().max(last_epoch);
+        let evidence = Evidence { tears_unacknowledged, point: reached, checkpoint: None };
+        let losses = LossReport::after_recovery(&mut log, &report, evidence, Some(epoch));
+        log.become_leader(losses.epoch().map_or(epoch, |it| it.max(epoch)), now());
+        self.checkpoints.opened(name, Some(log.cursors().log_end) < reached)?;
+        Ok(log)
+    }
+}

@@ -1,0 +1,123 @@
+//! The options of a store, and each thread's share of its memory and disk.
+
+use std::path::Path;
+
+use super::Error;
+use crate::disk::faults::FaultHook;
+use crate::ring::affinity::allowed_cores;
+use crate::ring::limits;
+use crate::shard::runtime::RuntimeKind;
+use crate::shard::{
+    CleanerOptions, EngineKind, EngineOptions, JournalOptions, ThreadOptions, WriteBehind,
+};
+use crate::units::{ByteCount, u64_of};
+
+const THREADS_MAX: usize = 256;
+/// The size of all commit journals together, unless that leaves a thread less than 1 MiB.
+const JOURNALS_MIB: u64 = 16;
+const WRITE_CACHE_BYTES: u64 = 64 << 20;
+const RETENTION_CHECK_MS: u64 = 1_000;
+/// The program keeps most of its descriptors: a store takes one in so many.
+const DESCRIPTOR_SHARE: usize = 4;
+const FILES_PER_THREAD_MIN: usize = 32;
+
+/// How a store runs. Nothing of this is stored, so each opening may choose anew.
+#[derive(Clone)]
+#[must_use]
+pub struct StoreOptions {
+    pub(super) threads: usize,
+    cores: Vec<usize>,
+    kind: Option<EngineKind>,
+    faults: Option<FaultHook>,
+}
+
+impl Default for StoreOptions {
+    fn default() -> StoreOptions {
+        StoreOptions { threads: 1, cores: Vec::new(), kind: None, faults: None }
+    }
+}
+
+impl StoreOptions {
+    /// One thread that is not pinned, with io_uring if the kernel allows it.
+    pub fn new() -> StoreOptions {
+        StoreOptions::default()
+    }
+
+    /// Spreads the logs over so many threads, from 1 to 256. Each has its own ring and journal.
+    pub fn threads(self, threads: usize) -> StoreOptions {
+        StoreOptions { threads, ..self }
+    }
+
+    /// Pins the threads to these cores, in turn.
+    pub fn pin_to(self, cores: impl IntoIterator<Item = usize>) -> StoreOptions {
+        StoreOptions { cores: cores.into_iter().collect(), ..self }
+    }
+
+    /// Insists on io_uring, or on plain system calls.
+    pub fn engine(self, kind: EngineKind) -> StoreOptions {
+        StoreOptions { kind: Some(kind), ..self }
+    }
+
+    /// Lets a test fail or hold the disk's operations.
+    #[doc(hidden)]
+    pub fn faults(self, faults: FaultHook) -> StoreOptions {
+        StoreOptions { faults: Some(faults), ..self }
+    }
+
+    pub(super) fn check(&self) -> Result<(), Error> {
+        if !(1..=THREADS_MAX).contains(&self.threads) {
+            let message = format!("threads is {}, and must be 1 to {THREADS_MAX}", self.threads);
+            return Err(Error::InvalidOption(message));
+        }
+        let allowed = allowed_cores();
+        match self.cores.iter().find(|it| !allowed.contains(it)) {
+            Some(core) => Err(Error::InvalidOption(format!(
+                "pin_to names core {core}, and this thread may use {allowed:?}"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn journals(&self) -> JournalOptions {
+        let mib = (JOURNALS_MIB / u64_of(self.threads)).max(1);
+        JournalOptions { bytes: ByteCount(mib << 20), ..JournalOptions::default() }
+    }
+
+    /// The disk space that a replay may need. Logs are synced in turn, so their files lack at most
+    /// about half of what a journal holds.
+    pub(super) fn unwritten_bytes_max(&self) -> ByteCount {
+        ByteCount(self.journals().bytes.0 / 2 * u64_of(self.threads))
+    }
+
+    pub(super) fn of_thread(&self, shard: usize) -> ThreadOptions {
+        let core = self.cores.iter().cycle().nth(shard).copied();
+        // The ring for files is the engine's own, and there are no sockets.
+        ThreadOptions { name: format!("uringlog-{shard}"), core, runtime: RuntimeKind::Tokio }
+    }
+
+    /// The options of each thread's engine, without its journal.
+    pub(super) fn of_engine(&self, directory: &Path) -> EngineOptions {
+        let kind = self.kind.unwrap_or_else(EngineKind::fastest);
+        let descriptors = limits::read().descriptors_for_files() / DESCRIPTOR_SHARE;
+        let cache_bytes = ByteCount(WRITE_CACHE_BYTES / u64_of(self.threads));
+        EngineOptions {
+            retention_check_ms: RETENTION_CHECK_MS,
+            first_retention_ms: RETENTION_CHECK_MS,
+            files_max: (descriptors / self.threads).max(FILES_PER_THREAD_MIN),
+            cleaner: CleanerOptions::default().share(self.threads),
+            write_behind: Some(WriteBehind::new(cache_bytes)),
+            faults: self.faults.clone(),
+            ..EngineOptions::new(directory, kind)
+        }
+    }
+}
+
+impl std::fmt::Debug for StoreOptions {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("StoreOptions")
+            .field("threads", &self.threads)
+            .field("cores", &self.cores)
+            .field("engine", &self.kind)
+            .finish_non_exhaustive()
+    }
+}

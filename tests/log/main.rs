@@ -28,6 +28,7 @@ mod runtime;
 mod simulation;
 #[path = "../data/size.rs"]
 mod size;
+mod store;
 mod support;
 mod tiering;
 #[cfg(feature = "server")]

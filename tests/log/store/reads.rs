@@ -1,0 +1,123 @@
+//! Reads and followers: from offsets and times, behind deletions, and at damage.
+
+use std::os::unix::fs::FileExt;
+use std::time::{Duration, UNIX_EPOCH};
+
+use uringlog::{Codec, Error};
+
+use super::*;
+
+#[test]
+fn records_come_back_whole_from_the_middle_of_a_batch_with_every_codec() {
+    let directory = directory();
+    let store = open(directory.path());
+    let time = |second| UNIX_EPOCH + Duration::from_secs(second);
+    for codec in [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
+        let log = create(&store, &format!("{codec:?}"), LogOptions::new().compression(codec));
+        let batch = [
+            Record::new("first").with_time(time(10)),
+            Record::new("").with_key("k").with_header("h", "1").with_time(time(20)),
+            Record::tombstone("k").with_time(time(30)),
+        ];
+        assert_eq!(log.append_batch(batch).wait(), Ok(0));
+        let read = log.read(1, 5).wait().expect("readable");
+        assert_eq!(offsets(&read), [1, 2]);
+        assert_eq!((read[0].key.as_deref(), read[0].time), (Some(&b"k"[..]), time(20)));
+        assert_eq!(read[0].headers, [("h".to_owned(), "1".into())]);
+        assert_eq!((read[0].value.as_deref(), &read[1].value), (Some(&b""[..]), &None));
+        assert_eq!(log.read(0, 1).wait().map(|it| offsets(&it)), Ok(vec![0]));
+        let found = [0, 11, 30, 31].map(|second| log.offset_at(time(second)).wait());
+        assert_eq!(found, [Ok(Some(0)), Ok(Some(1)), Ok(Some(2)), Ok(None)]);
+        assert_eq!(log.read(3, 1).wait(), Ok(Vec::new()));
+        for offset in [4, u64::MAX] {
+            assert_eq!(log.read(offset, 1).wait(), Err(Error::BeyondEnd { offset, end: 3 }));
+        }
+    }
+}
+
+#[test]
+fn a_follower_gets_old_and_new_records_and_ends_with_the_store() {
+    let directory = directory();
+    let store = open(directory.path());
+    let log = create(&store, "log", LogOptions::new());
+    append_numbers(&log, 0..5);
+    let mut follower = log.follow(3).blocking().map(|it| it.map(|it| it.offset));
+    assert_eq!([follower.next(), follower.next()], [Some(Ok(3)), Some(Ok(4))]);
+    std::thread::scope(|scope| {
+        scope.spawn(|| append_numbers(&log, 5..100));
+        assert!(follower.by_ref().take(95).eq((5..100).map(Ok)));
+    });
+    drop(store);
+    assert_eq!(follower.next(), None);
+    assert_eq!(Vec::from_iter(log.follow(99).blocking()), [Err(Error::Closed)]);
+}
+
+#[test]
+fn a_follower_learns_that_its_log_was_deleted() {
+    let directory = directory();
+    let store = open(directory.path());
+    let follower = create(&store, "log", LogOptions::new()).follow(0);
+    store.delete("log").wait().expect("deleted");
+    assert_eq!(Vec::from_iter(follower.blocking()), [Err(Error::NotFound("log".to_owned()))]);
+}
+
+#[test]
+fn a_reader_that_retention_has_overtaken_is_told_where_the_log_starts() {
+    let directory = directory();
+    let store = open(directory.path());
+    let log = create(&store, "log", LogOptions::new().segment_bytes(MIB));
+    for _ in 0..6 {
+        log.append(Record::new(vec![0; 600_000])).wait().expect("stored");
+    }
+    let follower = log.follow(0);
+    log.configure(log.options().retention_bytes(MIB)).wait().expect("configured");
+    eventually("retention", || log.start() == 4);
+    assert_eq!(log.read(1, 1).wait(), Err(Error::Overtaken { offset: 1, start: 4 }));
+    let last = follower.blocking().last();
+    assert!(matches!(last, Some(Err(Error::Overtaken { start: 4, .. }))), "{last:?}");
+    eventually("the removal of files", || segment_count(&directory.path().join("log-0")) == 2);
+}
+
+#[test]
+fn a_damaged_batch_is_named_and_costs_no_other_record() {
+    for is_compacted in [false, true] {
+        let directory = directory();
+        let store = open(directory.path());
+        let log = create(&store, "log", LogOptions::new());
+        append_numbers(&log, 0..5);
+        log.configure(log.options().compact(is_compacted)).wait().expect("configured");
+        drop(store);
+        let segment = directory.path().join("log-0/00000000000000000000.log");
+        let bytes = std::fs::read(&segment).expect("a segment");
+        let at = bytes.windows(8).position(|it| it == b"number 2").expect("the record");
+        let file = std::fs::File::options().write(true).open(segment).expect("a segment");
+        file.write_all_at(b"damage", u64::try_from(at).expect("small")).expect("written");
+
+        for _reopening in 0..2 {
+            let store = open(directory.path());
+            let log = store.log("log").wait().expect("the log opens");
+            let damaged = Error::Damaged { offsets: 2..3 };
+            assert_eq!(offsets(&read_all(&log)), [0, 1]);
+            assert_eq!(log.read(2, 10).wait(), Err(damaged.clone()));
+            let followed = log.follow(1).blocking().take(4).map(|it| it.map(|it| it.offset));
+            assert_eq!(Vec::from_iter(followed), [Ok(1), Err(damaged), Ok(3), Ok(4)]);
+        }
+    }
+}
+
+#[test]
+fn the_gaps_of_compaction_are_no_damage_even_after_it_is_turned_off() {
+    let directory = directory();
+    let store = open(directory.path());
+    let log = create(&store, "log", LogOptions::new().segment_bytes(MIB));
+    for _ in 0..4 {
+        log.append(Record::new(vec![0; 600_000]).with_key("key")).wait().expect("stored");
+    }
+    log.configure(log.options().compact(true)).wait().expect("configured");
+    eventually("compaction", || offsets(&read_all(&log)) == [2, 3]);
+    log.configure(log.options().compact(false)).wait().expect("configured");
+    drop(store);
+    let store = open(directory.path());
+    let log = store.log("log").wait().expect("the log opens");
+    assert_eq!(log.read(0, 10).wait().map(|it| offsets(&it)), Ok(vec![2, 3]));
+}

@@ -1,34 +1,28 @@
 //! uringlog: Apache Kafka's partition log and wire protocol on io_uring, for Linux.
 //!
-//! The library is the log without the network. One thread runs an [`Engine`] on a data directory
-//! that has Kafka's layout. A [`Partition`] appends record batches and acknowledges each one once
-//! it meets the partition's [`Durability`]. Readers fetch stored batches or wait for new ones:
+//! The library is the log without the network. A [`Store`] is a directory of named [`Log`]s in
+//! Kafka's format. Their handles work on any thread, and each call can be awaited or waited for:
 //!
 //! ```
-//! use uringlog::{Durability, Engine, PartitionSpec, RecordsIter, TopicName};
+//! use uringlog::{LogOptions, Record, Store};
 //!
 //! fn main() -> Result<(), Box<dyn std::error::Error>> {
 //!     let directory = std::env::temp_dir().join(format!("flights-{}", std::process::id()));
-//!     // The engine uses io_uring if the kernel allows it, and plain system calls otherwise.
-//!     Engine::run(&directory, async |engine| {
-//!         let spec = PartitionSpec::new(TopicName::new("flights")?, Durability::Device);
-//!         let partition = engine.open_or_create(spec).await?;
+//!     let store = Store::open(&directory).wait()?;
+//!     let flights = store.open_or_create("flights", LogOptions::new()).wait()?;
 //!
-//!         // Returns when the record is on the device.
-//!         let offset = partition.append_record(Some(b"LH123"), b"departed").await?;
+//!     // The result comes when the record is on the device.
+//!     let offset = flights.append(Record::new("departed").with_key("LH123")).wait()?;
 //!
-//!         let batch = partition.follow(offset).next().await?;
-//!         for record in RecordsIter::new(batch.header(), batch.payload()) {
-//!             assert_eq!(record?.value, Some(&b"departed"[..]));
-//!         }
-//!         Ok(())
-//!     })?;
+//!     let records = flights.read(offset, 100).wait()?;
+//!     assert_eq!(records[0].value.as_deref(), Some(&b"departed"[..]));
+//!     store.close().wait()?;
 //!     Ok(std::fs::remove_dir_all(directory)?)
 //! }
 //! ```
 //!
-//! `examples/embed.rs` does the same with many batches in flight. The server is built on this API
-//! and adds the protocol.
+//! `docs/library.md` has the manual, with a tokio service. [`Engine`] and [`Partition`] are the
+//! low-level API on which the store and the server are built; `examples/embed.rs` uses them.
 //!
 //! # What is stable
 //!
@@ -114,3 +108,8 @@ pub use uringlog_engine::{
 pub use {
     AppendOrigin as Guard, HighWatermarkWait as Reached, RuntimeKind as EdgeKind, runtime as edge,
 };
+
+/// The examples of the manual's page run as tests.
+#[cfg(doctest)]
+#[doc = include_str!("../docs/library.md")]
+struct Manual;

@@ -285,6 +285,7 @@ impl Partition {
     ///
     /// # Errors
     /// As [`Partition::append`].
+    #[doc(hidden)]
     pub fn append_guarded(
         &self,
         batch: RecordBatch,
@@ -326,6 +327,7 @@ impl Partition {
     /// # Errors
     /// [`AppendError::InvalidProducerEpoch`], [`AppendError::CoordinatorFenced`], and those of a
     /// log that doesn't serve.
+    #[doc(hidden)]
     pub fn append_marker(&self, marker: &Marker) -> Result<Appended, AppendError> {
         self.append_with(control::MARKER_BATCH_BYTES, Instant::now(), |logs, number| {
             logs.change(number, |log| log.append_marker(marker, now()))
@@ -386,6 +388,7 @@ impl Partition {
     }
 
     /// Waits until the last stable offset is beyond `offset`, or the partition stops serving.
+    #[doc(hidden)]
     pub async fn changed_stable(&self, beyond: Offset) {
         // It only ever moves with the high watermark: a marker counts when that has passed it.
         self.wait_as_reader(ReadLimit::HighWatermark, |log| {
@@ -414,31 +417,37 @@ impl Partition {
     }
 
     /// The earlier name of [`Partition::wait_for_high_watermark`].
+    #[doc(hidden)]
     pub fn reached(&self, due: Offset) -> HighWatermarkWait {
         self.wait_for_high_watermark(due)
     }
 
     /// The earlier name of [`Partition::producer_state`].
+    #[doc(hidden)]
     pub fn standing(&self, producer_id: ProducerId) -> Option<ProducerState> {
         self.producer_state(producer_id)
     }
 
     /// Where a producer stands; `None` when the partition doesn't know it.
+    #[doc(hidden)]
     pub fn producer_state(&self, producer_id: ProducerId) -> Option<ProducerState> {
         self.cell.log().producers().producer_state(producer_id)
     }
 
     /// The producers that the partition knows, as a snapshot would list them.
+    #[doc(hidden)]
     pub fn producers(&self) -> Vec<ProducerEntry> {
         self.cell.log().producers().entries()
     }
 
     /// Where readers of committed records stop.
+    #[doc(hidden)]
     pub fn last_stable(&self) -> Offset {
         self.cell.log().last_stable()
     }
 
     /// Where the log ended when it was opened.
+    #[doc(hidden)]
     pub fn opened_end(&self) -> Offset {
         self.cell.opened_end
     }
@@ -475,6 +484,7 @@ impl Partition {
     }
 
     /// The epoch that batches are stamped with.
+    #[doc(hidden)]
     pub fn leader_epoch(&self) -> LeaderEpoch {
         self.cell.log().leader_epoch()
     }
@@ -485,11 +495,13 @@ impl Partition {
     }
 
     /// First offset that no cleaning has gone over, if one has gone over any.
+    #[doc(hidden)]
     pub fn first_dirty(&self) -> Option<Offset> {
         self.cell.log().first_dirty()
     }
 
     /// Takes what `cleaner-offset-checkpoint` says.
+    #[doc(hidden)]
     pub fn set_first_dirty(&self, first_dirty: Option<Offset>) {
         self.cell.log_mut().set_first_dirty(first_dirty);
         self.core.check_first_dirty(&self.cell, now());
@@ -502,21 +514,25 @@ impl Partition {
     }
 
     /// The partition gets its leader: batches carry `epoch` from now on.
+    #[doc(hidden)]
     pub fn become_leader(&self, epoch: LeaderEpoch) {
         self.cell.log_mut().become_leader(epoch, now());
     }
 
     /// Kafka's answer to OffsetForLeaderEpoch: the epoch found, and where it ends.
+    #[doc(hidden)]
     pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Option<Offset>) {
         self.cell.log().end_offset_for_epoch(epoch)
     }
 
     /// The leader epoch that `offset` was written in.
+    #[doc(hidden)]
     pub fn epoch_of(&self, offset: Offset) -> LeaderEpoch {
         self.cell.log().epoch_of(offset).unwrap_or(LeaderEpoch::NONE)
     }
 
     /// Whether the log start has to be kept in the checkpoint file.
+    #[doc(hidden)]
     pub fn needs_log_start_checkpoint(&self) -> bool {
         self.cell.log().needs_log_start_checkpoint()
     }

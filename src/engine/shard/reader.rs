@@ -80,6 +80,7 @@ impl Partition {
     ///
     /// # Errors
     /// [`ReadError::Log`] below the log start and beyond the log end; [`ReadError::Disk`].
+    #[doc(hidden)]
     pub async fn locate(
         &self,
         offset: Offset,
@@ -131,6 +132,7 @@ impl Partition {
 
     /// The aborted transactions that a reader of committed records has to leave out of what it
     /// reads from `offset` on in `slice`.
+    #[doc(hidden)]
     pub fn aborted_in(&self, offset: Offset, slice: &ReadSlice) -> Vec<Ended> {
         let (log, pin) = (self.cell.log(), slice.pin().expect("a slice of this partition"));
         let end = log.offset_bound(pin.segment, pin.file, slice.at + slice.length);
@@ -159,10 +161,12 @@ impl Partition {
         Ok(Some(ReadSlice::new(FilePin::new(self, slice.segment, slice.file), start, length)))
     }
 
-    /// The bytes that [`Partition::locate`] names; empty when there are none yet.
+    /// Whole batches of one segment, from the one that holds `offset` on: at most `bytes_max`
+    /// bytes, but at least one batch. Empty when there are none yet. Damaged batches are reported
+    /// in `lost.jsonl` and left out.
     ///
     /// # Errors
-    /// As [`Partition::locate`].
+    /// [`ReadError::Log`] below the log start and beyond the log end; [`ReadError::Disk`].
     pub async fn read(&self, offset: Offset, bytes_max: ByteCount) -> Result<Bytes, ReadError> {
         match self.locate(offset, bytes_max, true).await? {
             Some(slice) => slice.bytes().await,

@@ -30,6 +30,7 @@ impl Partition {
     ///
     /// # Errors
     /// As [`Partition::locate`].
+    #[doc(hidden)]
     pub async fn locate_stable(
         &self,
         offsets: (Offset, Offset),

@@ -99,6 +99,7 @@ pub(super) async fn run(core: Rc<Core>) {
 impl Engine {
     /// Bounds the disk space that a start after a crash needs for the records that only the commit
     /// journal has. Beyond it, acknowledgements wait until more is written to the files.
+    #[doc(hidden)]
     pub fn limit_unwritten(&self, bytes_max: ByteCount) {
         self.core.logs.borrow_mut().limit_unwritten(bytes_max);
     }

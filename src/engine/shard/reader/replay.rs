@@ -18,6 +18,7 @@ impl Partition {
     /// # Errors
     /// As [`Partition::read`]; [`ReadError::Corrupt`] for a batch that is none although its
     /// checksum is right.
+    #[doc(hidden)]
     pub async fn replay(
         &self,
         mut offset: Offset,

@@ -46,7 +46,7 @@ pub(super) async fn run(
                 broker.shard,
                 disk_timeout.as_millis()
             );
-            tokio::join!(core.drop_staged(STOP_GRACE), answering);
+            tokio::join!(core.drop_staged(IN_FLIGHT_MAX), answering);
             return Closed { has_dropped_batches: true, ..Closed::default() };
         }
         answering.await;

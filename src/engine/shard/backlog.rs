@@ -19,21 +19,12 @@ impl Core {
         self.cells().iter().map(|cell| cell.log().unstored_offsets()).sum()
     }
 
-    /// Drops the staged batches. The appends in flight are waited for, unless none completes for
-    /// `patience`.
+    /// Drops the staged batches. The appends in flight are waited for, for at most `patience`.
     pub async fn drop_staged(&self, patience: Duration) {
         self.in_turn(Logs::stop_planning_appends);
-        let mut fewest = usize::MAX;
-        let mut last_completion = Instant::now();
-        while last_completion.elapsed() < patience {
-            let in_flight = self.cells().iter().filter(|cell| cell.log().is_planned()).count();
-            if in_flight == 0 {
-                break;
-            }
-            if in_flight < fewest {
-                fewest = in_flight;
-                last_completion = Instant::now();
-            }
+        let deadline = Instant::now() + patience;
+        let is_writing = || self.cells().iter().any(|cell| cell.log().is_planned());
+        while is_writing() && Instant::now() < deadline {
             tokio::time::sleep(LOOK_EVERY).await;
         }
         for cell in self.cells() {

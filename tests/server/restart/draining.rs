@@ -146,6 +146,8 @@ fn producers_are_answered_after_the_time_that_clients_get() {
 
 #[test]
 fn batches_that_a_slow_disk_has_not_begun_are_dropped_and_an_idempotent_retry_stores_them() {
+    // The write in flight takes longer than the time that clients get to take their responses.
+    const STALL: Duration = Duration::from_millis(5_500);
     let Some(mut disk) = FaultyDisk::mount() else { return };
     let launch = disk.launch("uring", "data").journal(false).set("uringlog.disk.timeout.ms=300");
     let mut broker = launch.start();
@@ -153,7 +155,9 @@ fn batches_that_a_slow_disk_has_not_begun_are_dropped_and_an_idempotent_retry_st
     producer.create("topic", PARTITIONS, &[]);
     let id = producer.producer_id();
     let numbered = |sequence: i32| batch::sequenced(id, sequence, &[sequence.to_string()]);
-    let request = |sequence| produce_request("topic", 0, numbered(sequence).into(), -1);
+    let request = |sequence| {
+        produce_request("topic", 0, numbered(sequence).into(), -1).with_timeout_ms(60_000)
+    };
     producer.accepted("topic", 0, numbered(0));
     let mut fault = disk.fail(r"stall sync topic-0/.*\.log 0");
     producer.post(&request(1), PRODUCE).expect("the server reads");
@@ -163,6 +167,8 @@ fn batches_that_a_slow_disk_has_not_begun_are_dropped_and_an_idempotent_retry_st
     wait::until("the others are staged", || before + 3 == broker.count("requests"));
     begin_stop(&mut broker);
     wait::until("the stop gives up", || broker.output().contains("4 records are not stored"));
+    let began = Instant::now();
+    wait::until("the stall is over", || STALL <= began.elapsed());
     drop(fault);
     let errors = [(); 4].map(|()| {
         only(producer.collect::<ProduceRequest>(PRODUCE).expect("it is answered")).error_code

@@ -21,6 +21,8 @@ pub struct WriteAges {
     pub oldest: u32,
     /// The age of the oldest plan that producers may be waiting for.
     pub oldest_awaited: u32,
+    /// The beats since a plan last completed. They also count while none is in flight.
+    pub beats_without_completion: u32,
     /// How many syncs and journal records have completed. The page cache can't answer those.
     pub syncs: u64,
 }
@@ -43,7 +45,11 @@ impl PendingWrites {
     /// Ages all plans by one beat.
     pub fn beat(&mut self) -> WriteAges {
         self.beats_without_completion = self.beats_without_completion.saturating_add(1);
-        let mut report = WriteAges { syncs: self.syncs, ..WriteAges::default() };
+        let mut report = WriteAges {
+            beats_without_completion: self.beats_without_completion,
+            syncs: self.syncs,
+            ..WriteAges::default()
+        };
         for (tag, age) in &mut self.ages {
             *age = age.saturating_add(1);
             let awaited = match tag.lane {

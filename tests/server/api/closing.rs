@@ -4,6 +4,8 @@ use std::io::{Read, Write};
 use std::net::Shutdown;
 use std::time::{Duration, Instant};
 
+use kafka_protocol::messages::ProduceRequest;
+
 use crate::support::client::{PRODUCE, acknowledgement, encode, frame, only, produce_request};
 use crate::support::faulty_disk::FaultyDisk;
 use crate::support::process::Launch;
@@ -122,4 +124,27 @@ fn a_stalled_disk_ends_a_request_after_its_own_timeout() {
     let began = Instant::now();
     assert_eq!(only(client.call(&request, PRODUCE)).error_code, TIMED_OUT);
     assert!(Duration::from_millis(500) <= began.elapsed());
+}
+
+#[test]
+fn a_slow_write_is_waited_for_while_other_writes_complete() {
+    const SLOW: Duration = Duration::from_secs(3);
+    let Some(mut disk) = FaultyDisk::mount() else { return };
+    let launch = disk.launch("uring", "data").journal(false).shards(1);
+    let broker = launch.set("uringlog.disk.timeout.ms=2000").start();
+    let mut client = broker.connect();
+    client.create("topic", 2, &[]);
+    client.accepted("topic", 0, batch::of(&["first"]));
+    let mut fault = disk.fail(r"stall sync topic-0/.*\.log 0");
+    let request = produce_request("topic", 0, batch::of(&["slow"]).into(), 1).with_timeout_ms(0);
+    let mut producer = broker.connect();
+    producer.post(&request, PRODUCE).expect("the server reads");
+    wait::until("it waits for the disk", || 0 < fault.strikes());
+    let began = Instant::now();
+    while began.elapsed() < SLOW {
+        client.accepted("topic", 1, batch::of(&["fast"]));
+    }
+    drop(fault);
+    let answer = only(producer.collect::<ProduceRequest>(PRODUCE).expect("it is answered"));
+    assert_eq!(answer.error_code, 0);
 }

@@ -99,12 +99,12 @@ async fn wait_after_timeout(broker: &BrokerShard, pendings: &mut [Pending], pati
     }
 }
 
-/// Returns from `limit` on, as soon as the shard's writes are not completing.
+/// Returns from `limit` on, as soon as no write of the shard has completed for the disk's timeout.
 async fn stalled(broker: &BrokerShard, limit: Instant) {
     sleep_until(limit).await;
     loop {
-        let oldest_write = Watchdog::EVERY * broker.shared.watchdogs[broker.shard].writes().oldest;
-        if oldest_write.is_zero() || broker.shared.config.disk_timeout <= oldest_write {
+        let beats = broker.shared.watchdogs[broker.shard].writes().beats_without_completion;
+        if broker.shared.config.disk_timeout <= Watchdog::EVERY * beats {
             return;
         }
         sleep(Watchdog::EVERY).await;

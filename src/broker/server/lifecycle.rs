@@ -318,6 +318,12 @@ impl Server {
         InProcess::new(self.shared.clone(), self.dispatcher.clone(), self.monitor.clone())
     }
 
+    /// Starts the clock of the stop, for a caller that has to stop other ports first. Returns the
+    /// time of the first call.
+    pub fn begin_stop(&self) -> Instant {
+        *self.shared.stop_began.get_or_init(Instant::now)
+    }
+
     /// Stops in order: a node of a cluster hands its leaderships over and leaves the ISRs, the
     /// requests that were taken are answered, every partition is closed, checkpoints and the clean
     /// marker are written.
@@ -325,9 +331,10 @@ impl Server {
     /// # Errors
     /// What could not be closed; the next start then recovers.
     pub fn stop(mut self) -> Result<(), StopError> {
+        let storing_ends = self.begin_stop() + self.shared.config.disk_timeout;
         // After a fault the node has begun to leave already.
         if self.member.as_ref().is_some_and(|it| !it.has_failed()) {
-            handover::prepare(&self.shards.mailboxes, self.shared.config.disk_timeout);
+            handover::prepare(&self.shards.mailboxes, storing_ends);
         }
         let Some(mut departure) = self.member.take().map(Member::leave) else {
             return self.close(None);
@@ -439,6 +446,7 @@ fn share(
         cluster,
         progress: Progress::default(),
         is_stopping: AtomicBool::new(false),
+        stop_began: OnceLock::new(),
         producer_ids: Mutex::default(),
         log_levels: options.log_levels,
         security_warning: OnceLock::new(),

@@ -2,11 +2,11 @@
 //! partitions.
 //!
 //! Producers stay connected until their batches are stored, since they would send them again
-//! otherwise. Supervisors kill a server that takes long, so the batches that are still staged after
-//! `uringlog.disk.timeout.ms` are refused and dropped.
+//! otherwise. Supervisors kill a server that takes long, so the batches that are still staged
+//! `uringlog.disk.timeout.ms` after the order to stop are refused and dropped.
 
 use std::pin::pin;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::sync::Barrier;
 use tokio::time::timeout;
@@ -35,8 +35,10 @@ pub(super) async fn run(
     }
     let core = broker.engine.core();
     let disk_timeout = broker.shared.config.disk_timeout;
-    let mut answering = pin!(answer(broker, serving, deserted));
-    if timeout(disk_timeout, &mut answering).await.is_err() {
+    let began = *broker.shared.stop_began.get_or_init(Instant::now);
+    let storing = storing_time(disk_timeout, began.elapsed());
+    let mut answering = pin!(answer(broker, serving, deserted, storing + IN_FLIGHT_MAX));
+    if timeout(storing, &mut answering).await.is_err() {
         let records = core.unstored_offsets();
         if 0 < records {
             logger::warn!(
@@ -44,7 +46,7 @@ pub(super) async fn run(
                  (uringlog.disk.timeout.ms). Those that are not being written are refused, so \
                  their producers send them again",
                 broker.shard,
-                disk_timeout.as_millis()
+                began.elapsed().as_millis()
             );
             tokio::join!(core.drop_staged(IN_FLIGHT_MAX), answering);
             return Closed { has_dropped_batches: true, ..Closed::default() };
@@ -56,9 +58,20 @@ pub(super) async fn run(
     apply::close(broker).await
 }
 
+/// The part of `disk_timeout` that the earlier stages of the stop have left. They may have spent
+/// all of it on something other than the disk, so a sound disk still gets time for a clean stop.
+fn storing_time(disk_timeout: Duration, spent: Duration) -> Duration {
+    let at_least = disk_timeout.min(STOP_GRACE);
+    disk_timeout.saturating_sub(spent).max(at_least)
+}
+
 /// Returns when the connections of all shards have ended.
-async fn answer(broker: &BrokerShard, serving: Serving<BrokerShard>, deserted: &Barrier) {
-    let storing_max = broker.shared.config.disk_timeout + IN_FLIGHT_MAX;
+async fn answer(
+    broker: &BrokerShard,
+    serving: Serving<BrokerShard>,
+    deserted: &Barrier,
+    storing_max: Duration,
+) {
     serving.stop_after_storing(STOP_GRACE, storing_max).await;
     // What any connection has handed over is appended before a log closes.
     broker.peers.caught_up(0..broker.shared.shards).await;

@@ -16,8 +16,8 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(3);
 const LOOK_EVERY: Duration = Duration::from_millis(2);
 
 /// Pauses the clients on all shards, and blocks until all that they have written is committed.
-/// A disk that makes progress has `disk_timeout` to store it.
-pub fn prepare(shards: &[Mailbox<ShardCommand>], disk_timeout: Duration) {
+/// A disk that makes progress has until `storing_ends` to store it.
+pub fn prepare(shards: &[Mailbox<ShardCommand>], storing_ends: Instant) {
     // Any shard may append to any partition, so all have to pause before one can be sure.
     let is_paused = on_all(shards, Instant::now() + CATCH_UP_MAX, |broker| async move {
         broker.pause_clients();
@@ -26,7 +26,7 @@ pub fn prepare(shards: &[Mailbox<ShardCommand>], disk_timeout: Duration) {
         }
     });
     if is_paused {
-        on_all(shards, Instant::now() + disk_timeout, store);
+        on_all(shards, storing_ends, store);
     }
     let deadline = Instant::now() + CATCH_UP_MAX;
     let catch_up = |broker: Rc<BrokerShard>| async move {

@@ -1,7 +1,7 @@
 //! The part of the broker's state that all shards share.
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use crate::broker::clients::copies::Copies;
@@ -62,6 +62,8 @@ pub struct Shared {
     pub progress: Progress,
     /// Whether the broker is being stopped.
     pub is_stopping: AtomicBool,
+    /// When the stop was ordered. Its stages share one `disk_timeout`, which counts from here.
+    pub stop_began: OnceLock<Instant>,
     /// One block for all shards, so that each has ids while the controller's shard hangs.
     pub producer_ids: std::sync::Mutex<ProducerIdBlock>,
     /// Levels of what this process logs, where they can be changed.

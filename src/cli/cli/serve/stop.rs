@@ -18,6 +18,7 @@ pub fn stop(
     rest: Option<RestPort>,
     order: Order,
 ) -> Result<(), ServeError> {
+    server.begin_stop();
     systemd::notify("STOPPING=1\nSTATUS=closing partitions");
     match order {
         Order::Signal(signal) => logger::info!(target: LOGGER, signal, "stopping"),

@@ -68,6 +68,14 @@ pub enum MemoryUse {
     Remote,
     /// Records that a shard has read into memory in order to send them.
     Responses,
+    /// A shard's responses that were built in memory, and that their clients have not read.
+    UnreadResponses,
+    /// The TLS records that a shard is receiving.
+    TlsRecords,
+    /// The number of large TLS handshakes on a listener.
+    Handshakes,
+    /// A shard's large requests of clients that have not logged in.
+    Logins,
     /// Records that shards have copied for one another's responses.
     Copies,
     /// A shard's socket buffers.
@@ -102,7 +110,7 @@ pub enum MemoryUse {
     Segments,
     /// The state of all coordinators of one kind: groups, transactions or share state.
     CoordinatorState,
-    /// The records of all coordinators of one kind that wait for the disk or for followers.
+    /// The records of all group coordinators that wait for the disk or for followers.
     CoordinatorWrites,
     /// Configs, ACLs, quotas and SCRAM credentials.
     Metadata,
@@ -136,12 +144,17 @@ struct Share {
 
 impl MemoryUse {
     /// The buffers that every server has.
-    pub(super) const COMMON_BUFFERS: [MemoryUse; 12] = [
+    pub(super) const COMMON_BUFFERS: [MemoryUse; 17] = [
         MemoryUse::WriteCache,
         MemoryUse::Requests,
         MemoryUse::LargestRequest,
         MemoryUse::Decompression,
         MemoryUse::Responses,
+        MemoryUse::UnreadResponses,
+        MemoryUse::TlsRecords,
+        MemoryUse::Handshakes,
+        MemoryUse::Logins,
+        MemoryUse::CoordinatorWrites,
         MemoryUse::Copies,
         MemoryUse::Sockets,
         MemoryUse::Splices,
@@ -172,7 +185,12 @@ impl MemoryUse {
             MemoryUse::Remote => {
                 Share { units_min: remote_settings::MEMORY_BYTES_MIN.unsigned_abs(), ..whole(6) }
             }
-            MemoryUse::Responses | MemoryUse::SealedIndexes => per_shard(2),
+            MemoryUse::Responses
+            | MemoryUse::UnreadResponses
+            | MemoryUse::TlsRecords
+            | MemoryUse::SealedIndexes => per_shard(2),
+            MemoryUse::Handshakes => Share { unit_bytes: 128 << 10, ..whole(1) },
+            MemoryUse::Logins => per_shard(1),
             MemoryUse::Copies => whole(1),
             MemoryUse::Sockets | MemoryUse::Replication => per_shard(4),
             MemoryUse::Splices => per_shard(3),
@@ -196,7 +214,7 @@ impl MemoryUse {
             }
             MemoryUse::CoordinatorState => whole(STATE_PARTS),
             // The decoded requests that wait with the records take about as much again.
-            MemoryUse::CoordinatorWrites => Share { units_min: 2 * MIB, ..whole(2) },
+            MemoryUse::CoordinatorWrites => Share { unit_bytes: 2, units_min: 2 * MIB, ..whole(4) },
             MemoryUse::Metadata => whole(8),
             MemoryUse::ShareMembers => Share { unit_bytes: 2 << 10, ..per_shard(16) },
             MemoryUse::Groups => Share { unit_bytes: 2 << 10, ..whole(16) },

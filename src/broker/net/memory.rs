@@ -49,6 +49,12 @@ const UNSENT_FRACTION: u64 = 8;
 pub struct NetworkMemory {
     /// For records that were read in order to be sent.
     pub responses: ByteCount,
+    /// For responses that were built in memory, and have not left.
+    pub unread: ByteCount,
+    /// For TLS records on their way in.
+    pub tls_records: ByteCount,
+    /// For large frames of clients that have not logged in.
+    pub logins: ByteCount,
     /// For pages of the page cache that sockets refer to.
     pub splices: ByteCount,
     /// For the kernel's socket buffers.
@@ -102,7 +108,7 @@ impl ResponseMemory {
     }
 
     fn has_room(&self) -> bool {
-        self.unread.get() < self.shares.responses.0
+        self.unread.get() < self.shares.unread.0
     }
 }
 

@@ -206,7 +206,7 @@ impl<S: Service> Server<S> {
         options: NetworkOptions,
     ) -> Rc<Server<S>> {
         let budget = if options.memory.is_some() { Budget::reserving } else { Budget::new };
-        let login_share = options.memory.map_or(ByteCount(u64::MAX), |it| it.responses);
+        let login_share = options.memory.map_or(ByteCount(u64::MAX), |shares| shares.logins);
         Rc::new(Server {
             engine,
             shard,
@@ -217,7 +217,7 @@ impl<S: Service> Server<S> {
             login_budget: budget(LOGIN_FRAMES_BYTES_MAX.min(login_share)),
             read_buffers: LargeBuffers::default(),
             response_memory: options.memory.map(ResponseMemory::new),
-            tls_memory: options.memory.map(|shares| Rc::new(TlsMemory::new(shares.responses))),
+            tls_memory: options.memory.map(|shares| Rc::new(TlsMemory::new(shares.tls_records))),
             socket_buffers: Cell::new(None),
             connections: RefCell::default(),
             socket_guards: RefCell::default(),

@@ -304,6 +304,9 @@ fn network_memory(memory: &MemoryBudget) -> Option<NetworkMemory> {
     let share = |user| memory.share(user).map(ByteCount);
     Some(NetworkMemory {
         responses: share(MemoryUse::Responses)?,
+        unread: share(MemoryUse::UnreadResponses)?,
+        tls_records: share(MemoryUse::TlsRecords)?,
+        logins: share(MemoryUse::Logins)?,
         splices: share(MemoryUse::Splices)?,
         sockets: share(MemoryUse::Sockets)?,
     })

@@ -19,16 +19,13 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 
 use crate::broker::metadata::settings::Settings;
-use crate::config::{ConfigFault, ListenerConfig, ServerConfig};
+use crate::config::{ConfigFault, ListenerConfig, MemoryUse, ServerConfig};
 use crate::format::kraft_users::ScramRecord;
 use crate::logger;
 use crate::net::{ConnectionLimits, ListenerPolicy};
 use crate::security::tls::ServerTls;
 use crate::units::{ByteCount, usize_of};
 use mechanisms::{Enabled, Verifier};
-
-/// A large TLS handshake takes up to 128 KiB, so a listener's take 1/64 of the memory budget.
-const BUDGET_BYTES_PER_LARGE_HANDSHAKE: u64 = 8 << 20;
 
 /// Listeners on one port, each with its address.
 pub type Bound = Vec<(std::net::SocketAddr, std::net::TcpListener)>;
@@ -227,15 +224,14 @@ impl Listener {
         let tls = protocol.has_tls.then(|| ServerTls::load(settings.tls(protocol.has_sasl)));
         let login_bytes_max = ByteCount(settings.number("sasl.server.max.receive.size"));
         let span = |name| Duration::from_millis(settings.number(name));
+        let handshakes_max = config.memory.share(MemoryUse::Handshakes);
         let policy = ListenerPolicy {
             number,
             tls: tls.transpose().map_err(|it| settings.fault(it))?.map(Arc::new),
             login_bytes_max: protocol.has_sasl.then_some(login_bytes_max),
             timeout: span("uringlog.login.timeout.ms"),
             refusal_delay: span("connection.failed.authentication.delay.ms"),
-            large_handshakes: config.memory.bytes.map(|budget| {
-                Semaphore::new(usize_of(budget.0 / BUDGET_BYTES_PER_LARGE_HANDSHAKE).max(1))
-            }),
+            large_handshakes: handshakes_max.map(usize_of).map(Semaphore::new),
             ..ListenerPolicy::default()
         };
         let mechanisms = if protocol.has_sasl { mechanisms::load(settings)? } else { Vec::new() };

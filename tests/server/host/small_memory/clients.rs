@@ -185,7 +185,7 @@ fn consumers_of_many_partitions_poll_when_there_is_no_memory_to_wait() {
     *wanted = (0..PARTITIONS).map(|index| wanted[0].clone().with_partition(index)).collect();
     let mut consumers = Vec::from_iter((0..250).map(|_| broker.connect()));
     consumers.iter_mut().for_each(|it| it.post(&request, FETCH).expect("it is sent"));
-    wait::until("all but three poll", || broker.count("memory_polls") == 247);
+    wait::until("all but two poll", || broker.count("memory_polls") == 248);
     assert!(problems(&broker).contains("Consumers get new records late"));
     client.accepted("topic", PARTITIONS - 1, batch::of(&["value"]));
     let mut has_record = |consumer: &mut Client| {
@@ -193,7 +193,7 @@ fn consumers_of_many_partitions_poll_when_there_is_no_memory_to_wait() {
         let last = answer.responses.remove(0).partitions.pop().expect("it has partitions");
         last.records.is_some_and(|it| batch::records(&it) == [(0, b"value".to_vec())])
     };
-    assert!(3 <= consumers.iter_mut().map(&mut has_record).filter(|it| *it).count());
+    assert!(2 <= consumers.iter_mut().map(&mut has_record).filter(|it| *it).count());
     let last = consumers.last_mut().expect("there are consumers");
     last.post(&request, FETCH).expect("it is sent");
     assert!(has_record(last));

@@ -37,7 +37,7 @@ fn the_limits_follow_the_cgroup_and_are_shown_and_obeyed() {
     let Some(cgroup) = Cgroup::limited(128) else { return };
     let launch = cgroup.around(Launch::new("auto"));
     let broker = launch.start();
-    let said = "128 MiB (the cgroup's limit); the largest request is 6 MiB";
+    let said = "128 MiB (the cgroup's limit); the largest request is 5 MiB";
     assert!(broker.output().contains(said), "{}", broker.output());
     assert!(!broker.output().contains("may kill"), "{}", broker.output());
     let place = launch.place().to_str().expect("it is text");
@@ -47,10 +47,10 @@ fn the_limits_follow_the_cgroup_and_are_shown_and_obeyed() {
     let checked: Value = serde_json::from_str(&checked).expect(&checked);
     for (name, value) in [
         (BUDGET, 128 * MIB),
-        (REQUEST, 6 * MIB),
-        (CLEANER, 9 * MIB),
-        ("uringlog.write.cache.bytes.max", 12 * MIB),
-        ("uringlog.rest.body.bytes.max", 9 * MIB / 2),
+        (REQUEST, 5 * MIB),
+        (CLEANER, 15 * MIB / 2),
+        ("uringlog.write.cache.bytes.max", 10 * MIB),
+        ("uringlog.rest.body.bytes.max", 15 * MIB / 4),
         ("max.connections", 2048),
     ] {
         assert_eq!(described(&broker, name), value, "{name}");
@@ -60,8 +60,8 @@ fn the_limits_follow_the_cgroup_and_are_shown_and_obeyed() {
 
     let mut client = broker.connect();
     client.create("topic", 1, &[("max.message.bytes", "20000000")]);
-    client.accepted("topic", 0, large(1, 6_000_000));
-    let request = produce_request("topic", 0, large(1, 6 * MIB).into(), -1);
+    client.accepted("topic", 0, large(1, 5_000_000));
+    let request = produce_request("topic", 0, large(1, 5 * MIB).into(), -1);
     assert_eq!(client.outcome(&encode(&request, PRODUCE, 1)), Outcome::Closed);
 }
 
@@ -71,7 +71,7 @@ fn one_setting_stands_in_for_the_cgroup_or_turns_the_budget_off() {
     let broker = launch(256 * MIB).start();
     assert_eq!(
         (described(&broker, REQUEST), described(&broker, CLEANER)),
-        (51 * MIB / 8, 153 * MIB / 8)
+        (43 * MIB / 8, 129 * MIB / 8)
     );
     assert!(launch(256).refusal().contains("write a number of bytes"));
 
@@ -93,10 +93,10 @@ fn given_settings_are_obeyed_and_named_if_they_exceed_the_limit() {
 
     // Kafka's own server.properties has this line.
     let broker = launch.set(&format!("{REQUEST}=104857600")).start();
-    let warning = "add up to 189.4 MiB of memory, more than the limit of 128 MiB";
+    let warning = "add up to 189.7 MiB of memory, more than the limit of 128 MiB";
     assert!(broker.output().contains(warning), "{}", broker.output());
     assert!(broker.output().contains("these: socket.request.max.bytes (100 MiB)"));
-    assert_eq!(described(&broker, "uringlog.frames.bytes.max"), 6 * MIB);
+    assert_eq!(described(&broker, "uringlog.frames.bytes.max"), 5 * MIB);
     let mut client = broker.connect();
     client.create("topic", 1, &[("max.message.bytes", "30000000")]);
     assert_eq!(client.accepted("topic", 0, large(1, 20 * MIB)), 0);
@@ -105,7 +105,7 @@ fn given_settings_are_obeyed_and_named_if_they_exceed_the_limit() {
 #[test]
 fn a_topic_whose_batches_may_exceed_the_largest_request_is_named() {
     let broker = Launch::new("auto").set(&format!("{BUDGET}={}", 128 * MIB)).start();
-    broker.connect().create("fitting", 1, &[("max.message.bytes", "6000000")]);
+    broker.connect().create("fitting", 1, &[("max.message.bytes", "5000000")]);
     broker.connect().create("videos", 1, &[("max.message.bytes", "20000000")]);
     let said = "max.message.bytes of topic videos and of 0 more is above the largest request";
     wait::until("the topic is named", || broker.output().contains(said));

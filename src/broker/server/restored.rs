@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use crate::broker::files::directory::DirectoryError;
 use crate::broker::files::member::BACKUP_MANIFEST_NAME;
-use crate::broker::files::settings_record::{Provenance, SettingsRecord, Unreadable};
+use crate::broker::files::settings_record::{FILE_NAME, Provenance, SettingsRecord, Unreadable};
 use crate::broker::files::{retention_survey, unclean_shutdown};
 use crate::broker::state::Shared;
 use crate::config::{Access, Retention, ServerConfig};
@@ -35,6 +35,8 @@ struct Downgrade {
     missing: Vec<String>,
     /// The earlier settings that show these differences. Each adds a phrase, so they are few.
     earlier: Vec<Access>,
+    /// Whether earlier settings were lost with an unreadable file, so that no start can match them.
+    lost_access: bool,
 }
 
 impl Recorded {
@@ -114,6 +116,7 @@ impl Recorded {
             retention: Some(config.retention()),
             access: Some(access(config)),
             unaccepted: if config.allows_less_security() { Vec::new() } else { downgrade.earlier },
+            lost_access: downgrade.lost_access && !config.allows_less_security(),
         };
         if self.confirmed() != Some(&record)
             && let Err(error) = record.write(root)
@@ -165,9 +168,14 @@ impl Recorded {
             );
             return;
         }
+        let remedy = if downgrade.lost_access {
+            "Check its configuration, and restart it once with --allow-less-security to accept it."
+        } else {
+            "Restart it with the earlier configuration, or once with --allow-less-security to \
+             accept this one."
+        };
         let warning = format!(
-            "SECURITY WARNING: this server has less security than before: {missing}. Restart it \
-             with the earlier configuration, or once with --allow-less-security to accept this one."
+            "SECURITY WARNING: this server has less security than before: {missing}. {remedy}"
         );
         logger::warn!(target: LOGGER, "{warning}");
         shared.security_warning.set(warning).expect("a server starts once");
@@ -177,6 +185,7 @@ impl Recorded {
         let mut downgrade = Downgrade::default();
         if let Err(unreadable) = &self.file {
             downgrade.missing.push(format!("{unreadable}, so its security is not known"));
+            downgrade.lost_access = true;
         }
         // An unconfirmed file in a backup may be another server's, and must cause no refusal.
         let record = match &self.unconfirmed {
@@ -184,6 +193,12 @@ impl Recorded {
             _ => self.confirmed(),
         };
         let Some(record) = record else { return downgrade };
+        if record.lost_access {
+            downgrade.missing.push(format!(
+                "an earlier start could not read {FILE_NAME}, so its security is not known"
+            ));
+            downgrade.lost_access = true;
+        }
         let current = access(config);
         for earlier in record.unaccepted.iter().chain(&record.access) {
             let mut missing = current.weaker_than(earlier);

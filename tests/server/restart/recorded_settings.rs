@@ -96,3 +96,16 @@ fn the_status_page_names_missing_security() {
     assert!(shown.contains("the HTTP port had a token"), "{shown}");
     assert_eq!(warnings(&plain.with(&["--allow-less-security"]).start()), "");
 }
+
+#[test]
+fn every_start_after_a_damaged_record_warns_until_that_is_accepted() {
+    let plain = Launch::new("auto");
+    let warns = |launch: &Launch| warnings(&launch.start()).contains("its security is not known");
+    assert!(!warns(&plain));
+    fs::write(plain.place().join(FILE), "{").expect("it is ours");
+    for start in 0..3 {
+        assert!(warns(&plain), "start {start}");
+    }
+    assert!(!warns(&plain.clone().with(&["--allow-less-security"])));
+    assert!(!warns(&plain));
+}

@@ -7,7 +7,8 @@
 //! ```
 //!
 //! `crc` is the CRC-32C of `settings`, written without blanks and with its keys sorted.
-//! `settings` also has the list `unaccepted`, unless that is empty.
+//! `settings` also has the list `unaccepted`, unless that is empty, and `lost_access`, unless that
+//! is false.
 //!
 //! The file outlasts a program that ignores it, so it is current only beside its *marker*,
 //! [`SETTINGS_MARKER_NAME`]. An earlier release removes the marker when it starts. Kafka leaves it,
@@ -63,6 +64,9 @@ pub struct SettingsRecord {
     /// accepts the difference.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unaccepted: Vec<Access>,
+    /// Whether an earlier start could not read the file, until the operator accepts that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lost_access: bool,
 }
 
 /// Why a file that is there, or should be, says nothing.
@@ -138,7 +142,13 @@ impl SettingsRecord {
     }
 
     fn empty(data: Provenance) -> SettingsRecord {
-        SettingsRecord { data, retention: None, access: None, unaccepted: Vec::new() }
+        SettingsRecord {
+            data,
+            retention: None,
+            access: None,
+            unaccepted: Vec::new(),
+            lost_access: false,
+        }
     }
 
     /// Returns the `crc` too.

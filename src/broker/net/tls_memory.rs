@@ -47,6 +47,11 @@ impl TlsMemory {
         self.records.clone().acquire_owned().await.expect("the semaphore is never closed")
     }
 
+    /// The permit to hold a large record, if one is free. None is while other connections wait.
+    pub fn free_record(&self) -> Option<OwnedSemaphorePermit> {
+        self.records.clone().try_acquire_owned().ok()
+    }
+
     /// The permit for a buffer of [`STREAMING_BYTES`], if one is free. It only saves system calls.
     pub fn stream(&self) -> Option<OwnedSemaphorePermit> {
         self.streams.clone().try_acquire_owned().ok()

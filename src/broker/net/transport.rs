@@ -186,8 +186,11 @@ impl Transport {
         if let Some(memory) = &self.tls_memory
             && !self.tls().has_record_permit()
         {
-            // The future is large, and would otherwise be part of every connection's task.
-            let permit = Box::pin(memory.record()).await;
+            let permit = match memory.free_record() {
+                Some(permit) => permit,
+                // The future is large, and would otherwise be part of every connection's task.
+                None => Box::pin(memory.record()).await,
+            };
             self.tls().permit_records(permit);
         }
     }

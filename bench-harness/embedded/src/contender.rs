@@ -1,0 +1,34 @@
+//! What the comparison needs from a log library.
+
+use std::path::Path;
+use std::time::Duration;
+
+use crate::load::{Load, Until};
+
+/// Any failure ends the run, so nobody tells failures apart.
+pub type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+/// What an instance is opened for. A peer's best settings depend on it.
+#[derive(Clone, Copy)]
+pub enum Purpose {
+    /// The instance appends for this long, and may discard its records.
+    Append(Duration),
+    /// The instance keeps every record.
+    Keep,
+}
+
+/// One instance of a library, with all logs of a load.
+pub trait Contender: Sized {
+    const NAME: &'static str;
+
+    /// Creates or reopens the instance. Every log accepts appends on return.
+    fn open(directory: &Path, load: Load, purpose: Purpose) -> Result<Self, Failure>;
+
+    /// Runs the load's writers, and returns the number of acknowledged records.
+    fn append(&self, until: Until) -> Result<u64, Failure>;
+
+    /// Reads every record, and returns the bytes of all values together.
+    fn read_all(&mut self) -> Result<usize, Failure>;
+
+    fn close(self) -> Result<(), Failure>;
+}

@@ -1,0 +1,27 @@
+//! Runs writers whose appends block, each on its own thread.
+
+use std::thread;
+
+use crate::contender::Failure;
+use crate::load::Until;
+
+/// Calls `append` with each writer's number, and returns the number of all calls.
+pub fn run_writers(
+    writers: usize,
+    until: Until,
+    append: impl Fn(usize) -> Result<(), Failure> + Sync,
+) -> Result<u64, Failure> {
+    let write = &|writer| -> Result<u64, Failure> {
+        let mut appended = 0;
+        while !until.is_reached(appended) {
+            append(writer)?;
+            appended += 1;
+        }
+        Ok(appended)
+    };
+    thread::scope(|scope| {
+        let spawn = |writer| scope.spawn(move || write(writer));
+        let threads: Vec<_> = (0..writers).map(spawn).collect();
+        threads.into_iter().map(|thread| thread.join().expect("writers do not panic")).sum()
+    })
+}

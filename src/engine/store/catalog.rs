@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
+use rustc_hash::FxHashMap;
+
 use super::control::Control;
 use super::directory::Directory;
 use super::opening::{self, History};
@@ -89,12 +91,22 @@ impl Catalog {
     }
 
     fn open_logs(&mut self, history: History) -> Result<(), Error> {
-        let mut openings = Vec::new();
+        let mut entries = Vec::new();
+        let mut copies = FxHashMap::<TopicId, usize>::default();
         for name in self.directory.find_logs()? {
             let entry = self.read_entry(&name);
-            let opening = entry.map(|it| (opening::start(&it.log, &it.config, history), it));
-            openings.push((name, opening));
+            if let Ok(entry) = &entry {
+                *copies.entry(entry.config.topic).or_default() += 1;
+            }
+            entries.push((name, entry));
         }
+        let start = |entry: Entry| match copies[&entry.config.topic] {
+            1 => Ok((opening::start(&entry.log, &entry.config, history), entry)),
+            _ => Err(self.directory.copied_folder(entry.log.topic())),
+        };
+        let openings = entries.into_iter().map(|(name, entry)| (name, entry.and_then(start)));
+        // All openings start before the first is awaited.
+        let openings = Vec::from_iter(openings);
         for (name, opening) in openings {
             let entry = opening.and_then(|(opened, entry)| opened.wait().map(|()| entry));
             if let Err(error) = &entry {
@@ -102,9 +114,7 @@ impl Catalog {
             }
             self.logs.insert(name, entry);
         }
-        let mut ids = Vec::from_iter(self.logs.values().flatten().map(|it| it.config.topic));
-        ids.sort_unstable();
-        self.checkpoints.retain(|name| ids.binary_search(&name.topic).is_ok());
+        self.checkpoints.retain(|name| copies.contains_key(&name.topic));
         Ok(())
     }
 

@@ -114,6 +114,14 @@ impl Directory {
         ))
     }
 
+    /// The journals and the shards know a log by its id, and would mix two logs that share one.
+    pub fn copied_folder(&self, name: &TopicName) -> Error {
+        Error::Io(format!(
+            "{} has the same id as another log, so one is a copy; move the copy out of the store",
+            self.folder(name).display()
+        ))
+    }
+
     pub fn write_config(&self, name: &TopicName, config: &StoredConfig) -> Result<(), Error> {
         self.replace(&self.folder(name).join(CONFIG_NAME), &config.print())
     }

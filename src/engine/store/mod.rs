@@ -6,8 +6,8 @@
 //! Log ----- appends, calls -> queue -> shard thread: an Engine and its Partitions
 //! ```
 //!
-//! Every call hands its work over at once and returns a [`Pending`] result, so the order of the
-//! calls is the order of the work, whoever polls what.
+//! Every call hands its work over at once and returns a [`Pending`] result, so appends are stored
+//! in the order of their calls, whoever polls what.
 
 mod append;
 mod catalog;

@@ -141,6 +141,21 @@ fn a_damaged_config_stops_its_log_alone_and_the_advice_loses_no_record() {
 }
 
 #[test]
+fn a_copied_folder_is_not_mixed_up_with_its_original() {
+    let directory = directory();
+    append_numbers(&create(&open(directory.path()), "log", LogOptions::new()), 0..2);
+    let (original, copy) = (directory.path().join("log-0"), directory.path().join("copy-0"));
+    std::fs::create_dir(&copy).expect("created");
+    for entry in std::fs::read_dir(original).expect("a folder").flatten() {
+        std::fs::copy(entry.path(), copy.join(entry.file_name())).expect("copied");
+    }
+    let refused = open(directory.path()).log("copy").wait();
+    assert!(matches!(refused, Err(Error::Io(message)) if message.contains("move the copy")));
+    std::fs::remove_dir_all(copy).expect("removed");
+    assert_eq!(open(directory.path()).log("log").wait().map(|it| it.end()), Ok(2));
+}
+
+#[test]
 fn an_engine_opens_a_partition_once_and_a_store_takes_it_over() {
     let directory = directory();
     let written = Engine::run(directory.path(), async |engine| {

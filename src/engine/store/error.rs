@@ -63,6 +63,9 @@ pub enum Error {
         limit: u64,
     },
     /// The file system is full. Reads go on, and appends work again once there is space.
+    ///
+    /// The append is not stored. But if the program crashes before the log has room again, an
+    /// append that was being written when the disk filled up may be found afterwards, whole.
     #[error("the disk is full: {0}")]
     DiskFull(String),
     /// Retention or [`Log::delete_before`](crate::Log::delete_before) has deleted the offset.

@@ -60,7 +60,8 @@ impl Log {
     /// during that wait is not stored.
     ///
     /// # Errors
-    /// [`Error::TooLarge`], [`Error::InvalidRecord`] and [`Error::DiskFull`] store nothing.
+    /// [`Error::TooLarge`] and [`Error::InvalidRecord`] store nothing. Neither does
+    /// [`Error::DiskFull`], unless a crash follows before the log has room again.
     pub fn append(&self, record: Record) -> Pending<u64> {
         self.append_batch([record])
     }

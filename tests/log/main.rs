@@ -10,6 +10,7 @@ mod batches;
 mod checklist;
 mod compaction;
 mod disks;
+mod embedded;
 mod engine;
 mod following;
 mod format_golden;

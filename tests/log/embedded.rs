@@ -1,0 +1,28 @@
+//! A `Store` in a child process: killed, on a full disk, and watched as a guest.
+//!
+//! `tests/system/power_cuts/store.py` runs the same children on a disk that loses power.
+
+mod appends;
+mod check;
+mod child;
+mod full_disk;
+mod guest;
+mod history;
+mod kills;
+#[expect(dead_code, reason = "the server's tests use the other file systems")]
+#[path = "../server/support/mount.rs"]
+mod mount;
+#[expect(dead_code, reason = "the journal's tests use the other methods")]
+#[path = "../journal/random.rs"]
+mod random;
+mod subject;
+mod workload;
+
+/// What `mount` takes from the server's tests.
+mod process {
+    pub type SharedDirectory = tempfile::TempDir;
+
+    pub fn directory() -> SharedDirectory {
+        tempfile::tempdir().expect("a temporary directory")
+    }
+}

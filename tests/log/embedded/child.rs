@@ -1,0 +1,132 @@
+//! Starts this test program again as a child, which carries out one task.
+
+use std::ffi::OsString;
+use std::os::unix::process::ExitStatusExt;
+use std::path::{Path, PathBuf};
+use std::process::{self, Command, Output};
+use std::time::{Duration, Instant};
+use std::{env, panic, thread};
+
+use rustix::process::{Signal, getpid, kill_process};
+use serde::{Deserialize, Serialize};
+use uringlog::{Durability, EngineKind};
+
+use super::subject::Subject;
+use super::{full_disk, guest, workload};
+
+const TASK_VARIABLE: &str = "STORE_TASK";
+/// A child that hangs fails after this time.
+const PATIENCE: Duration = Duration::from_secs(300);
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum Role {
+    Work,
+    Check,
+    FillDisk,
+    FreeDisk,
+    Guest,
+}
+
+/// `tests/system/power_cuts/store.py` writes these fields too.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Task {
+    pub role: Role,
+    pub directory: PathBuf,
+    pub history: PathBuf,
+    pub seed: u64,
+    /// Each opening of a store that writes has a number of its own.
+    pub run: u64,
+    pub threads: usize,
+    pub has_io_uring: bool,
+    /// Without syncs, a power cut must break the promises.
+    pub syncs: bool,
+    /// The time of a power cut. Later events of the history do not count.
+    pub moment_ns: Option<i64>,
+}
+
+impl Task {
+    /// The store and its history are in `folder`.
+    pub fn new(role: Role, folder: &Path, has_io_uring: bool) -> Task {
+        Task {
+            role,
+            directory: folder.join("store"),
+            history: folder.join("history"),
+            seed: env::var("PROPTEST_RNG_SEED").map_or(1, |seed| seed.parse().expect("a number")),
+            run: 0,
+            threads: 1,
+            has_io_uring,
+            syncs: true,
+            moment_ns: None,
+        }
+    }
+
+    pub fn durability(&self) -> Durability {
+        if self.syncs { Durability::Device } else { Durability::PageCache }
+    }
+
+    /// Call this after the first opening, so that the store is the one that probes the kernel.
+    pub fn check_engine(&self) {
+        assert_eq!(EngineKind::fastest() == EngineKind::Ring, self.has_io_uring);
+    }
+
+    /// Runs the child through the command `wrapper`, and panics unless it ends as its role does.
+    pub fn run(&self, wrapper: &[OsString]) -> Output {
+        let mut words = wrapper.to_vec();
+        if !self.has_io_uring {
+            let top = env!("CARGO_MANIFEST_DIR");
+            let filter = format!("{top}/tests/server/support/without_io_uring.py");
+            words.extend(["python3", "-S", &filter].map(OsString::from));
+        }
+        words.push(env::current_exe().expect("this program").into());
+        let output = Command::new(&words[0])
+            .args(&words[1..])
+            .args(["embedded::child::main", "--exact", "--ignored", "--nocapture"])
+            .env(TASK_VARIABLE, serde_json::to_string(self).expect("plain data"))
+            .output()
+            .expect("the child starts");
+        let is_expected = match self.role {
+            Role::Work | Role::FillDisk => output.status.signal() == Some(libc::SIGKILL),
+            Role::Check | Role::FreeDisk | Role::Guest => output.status.success(),
+        };
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(is_expected, "{self:?} ends with {}:\n{said}", output.status);
+        output
+    }
+}
+
+pub fn kill_self() {
+    // A kill must not hide a failure whose message is being written.
+    let _stderr = std::io::stderr().lock();
+    kill_process(getpid(), Signal::KILL).expect("a process may kill itself");
+}
+
+pub fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
+    let began = Instant::now();
+    while !is_done() {
+        assert!(began.elapsed() < PATIENCE / 3, "waited in vain for {what}");
+        thread::sleep(Duration::from_millis(1));
+    }
+}
+
+#[test]
+#[ignore = "the other tests run this as their child"]
+fn main() {
+    let Ok(task) = env::var(TASK_VARIABLE) else { return };
+    let task: Task = serde_json::from_str(&task).expect("a task");
+    panic::set_hook(Box::new(|panic| {
+        let _stderr = std::io::stderr().lock();
+        eprintln!("{panic}");
+        process::exit(1);
+    }));
+    thread::spawn(|| {
+        thread::sleep(PATIENCE);
+        panic!("the child hangs");
+    });
+    match task.role {
+        Role::Work => workload::run(&task),
+        Role::Check => Subject::open(&task).store.close().wait().expect("the store closes"),
+        Role::FillDisk => full_disk::fill(&task),
+        Role::FreeDisk => full_disk::free(&task),
+        Role::Guest => guest::visit(&task),
+    }
+}

@@ -1,0 +1,143 @@
+"""Power cuts below an embedded store. The program that writes and the one that judges are the
+children of tests/log/embedded.rs; this module records the disk and makes the images."""
+
+import argparse
+import json
+import os
+import random
+import signal
+import subprocess
+import sys
+from collections import namedtuple
+from pathlib import Path
+
+from system.power_cuts import cuts, images, xfs
+from system.power_cuts.main import can_mount, leave, on_signals, scratch
+from system.support import lib
+
+Plan = namedtuple("Plan", "seed file_system has_io_uring syncs")
+
+CHILD = ["embedded::child::main", "--exact", "--ignored", "--nocapture"]
+WITHOUT_IO_URING = ["python3", "-S", lib.ROOT / "tests/server/support/without_io_uring.py"]
+LOSS = "has lost an acknowledged append"
+CONTROL_IMAGES = 40
+
+
+class Broken(Exception):
+    pass
+
+
+class Trial:
+    def __init__(self, plan, program, work):
+        self.plan = plan
+        self.program = program
+        self.work = work
+        self.rng = random.Random(plan.seed)
+
+    def child(self, role, top, **fields):
+        task = {
+            "role": role,
+            "directory": str(top / "store"),
+            "history": str(self.work / "history"),
+            "seed": self.plan.seed,
+            "run": 0,
+            "threads": self.rng.choice([1, 2]),
+            "has_io_uring": self.plan.has_io_uring,
+            "syncs": self.plan.syncs,
+        }
+        wrapper = [] if self.plan.has_io_uring else WITHOUT_IO_URING
+        environment = os.environ | {"STORE_TASK": json.dumps(task | fields)}
+        command = [*wrapper, self.program, *CHILD]
+        return subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+
+    def record(self, runs):
+        """Each run but the first begins with the recovery from a kill, or from a close."""
+        work = self.work
+        images.make(work / "flushed", self.plan.file_system)
+        images.copy(work / "flushed", work / "live")
+        with (
+            images.recorded(work / "live", work / "trace", work / "fuse") as disk,
+            images.mounted(disk, self.plan.file_system, work / "mount") as top,
+        ):
+            for run in range(runs):
+                done = self.child("Work", top, run=run)
+                if done.returncode != -signal.SIGKILL:
+                    raise Broken(f"run {run} ends with {done.returncode}: {done.stderr}")
+        return cuts.intervals((work / "trace").read_bytes())
+
+    def failures(self, intervals, count):
+        """Yields a message for each image that breaks a promise."""
+        flushed = self.work / "flushed"
+        image = self.work / "image"
+        applied = 0
+        for cut in cuts.choose(intervals, count, self.rng):
+            images.apply(flushed, cuts.flatten(intervals[applied : cut.interval]))
+            applied = cut.interval
+            writes, moment = intervals[cut.interval]
+            images.copy(flushed, image, cut.survivors)
+            if self.plan.file_system == "xfs":
+                # XFS may refuse a torn metadata block; the server's trials cover those.
+                images.apply(image, xfs.torn_blocks(writes, cut.survivors))
+            with images.mounted(image, self.plan.file_system, self.work / "mount") as top:
+                done = self.child("Check", top, moment_ns=int(moment * 1e9))
+            if done.returncode:
+                yield f"flush {cut.interval}, {cut.kind}: {done.stderr.strip()}"
+
+
+def play(plan, options):
+    """Returns the outcome in words, or raises `Broken`."""
+    with scratch() as work:
+        trial = Trial(plan, options.program, work)
+        intervals = trial.record(options.runs if plan.syncs else 1)
+        if plan.syncs:
+            for failure in trial.failures(intervals, options.images):
+                raise Broken(failure)
+            return f"{min(options.images, len(intervals))} images of {len(intervals)} flushes"
+        for failure in trial.failures(intervals, CONTROL_IMAGES):
+            if LOSS in failure:
+                return f"the control is noticed: {failure.splitlines()[1]}"
+        raise Broken("without syncs, no image has lost an acknowledged append")
+
+
+def plans(seed, file_systems):
+    """Each file system gets the other engine from the next seed."""
+    for number, file_system in enumerate(file_systems, seed):
+        yield Plan(number, file_system, has_io_uring=number % 2 == 1, syncs=True)
+    if file_systems:
+        yield Plan(seed, file_systems[0], has_io_uring=True, syncs=False)
+
+
+def arguments():
+    parser = argparse.ArgumentParser(prog="scripts/test store-cuts", description=__doc__)
+    add = parser.add_argument
+    add("--program", type=Path, required=True, help="the test program `log`")
+    add("--sample", action="store_true", help="skip what this machine cannot mount")
+    add("--images", type=int, default=12, help="for each recording (default: %(default)s)")
+    add("--runs", type=int, default=3, help="kills in a recording (default: %(default)s)")
+    add("--seed", type=int, default=1, help="the first (default: %(default)s)")
+    add("--seeds", type=int, default=1, help="how many (default: %(default)s)")
+    return parser.parse_args()
+
+
+def main():
+    options = arguments()
+    on_signals(leave)
+    file_systems = [it for it in images.MKFS if can_mount(it)]
+    if file_systems != list(images.MKFS) and not options.sample:
+        return 3
+    passed = 0
+    failed = 0
+    for seed in range(options.seed, options.seed + options.seeds):
+        for plan in plans(seed, file_systems):
+            try:
+                print(f"{plan}: {play(plan, options)}", flush=True)
+                passed += 1
+            except (Broken, images.ToolFailed) as error:
+                print(f"{plan}: FAILED {error}", flush=True)
+                failed += 1
+    print(f"{passed} passed, {failed} failed")
+    return 1 if failed else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -11,9 +11,11 @@ use rustix::process::{Signal, getpid, kill_process};
 use serde::{Deserialize, Serialize};
 use uringlog::{Durability, EngineKind};
 
+use super::history::{Event, History, State};
 use super::subject::Subject;
 use super::{full_disk, guest, workload};
 
+const ENTRY: &str = "embedded::child::a_child_reports_a_broken_promise";
 const TASK_VARIABLE: &str = "STORE_TASK";
 /// A child that hangs fails after this time.
 const PATIENCE: Duration = Duration::from_secs(300);
@@ -71,19 +73,7 @@ impl Task {
 
     /// Runs the child through the command `wrapper`, and panics unless it ends as its role does.
     pub fn run(&self, wrapper: &[OsString]) -> Output {
-        let mut words = wrapper.to_vec();
-        if !self.has_io_uring {
-            let top = env!("CARGO_MANIFEST_DIR");
-            let filter = format!("{top}/tests/server/support/without_io_uring.py");
-            words.extend(["python3", "-S", &filter].map(OsString::from));
-        }
-        words.push(env::current_exe().expect("this program").into());
-        let output = Command::new(&words[0])
-            .args(&words[1..])
-            .args(["embedded::child::main", "--exact", "--ignored", "--nocapture"])
-            .env(TASK_VARIABLE, serde_json::to_string(self).expect("plain data"))
-            .output()
-            .expect("the child starts");
+        let output = self.output(wrapper);
         let is_expected = match self.role {
             Role::Work | Role::FillDisk => output.status.signal() == Some(libc::SIGKILL),
             Role::Check | Role::FreeDisk | Role::Guest => output.status.success(),
@@ -91,6 +81,22 @@ impl Task {
         let said = String::from_utf8_lossy(&output.stderr);
         assert!(is_expected, "{self:?} ends with {}:\n{said}", output.status);
         output
+    }
+
+    fn output(&self, wrapper: &[OsString]) -> Output {
+        let mut words = wrapper.to_vec();
+        if !self.has_io_uring {
+            let top = env!("CARGO_MANIFEST_DIR");
+            let filter = format!("{top}/tests/server/support/without_io_uring.py");
+            words.extend(["python3", "-S", &filter].map(OsString::from));
+        }
+        words.push(env::current_exe().expect("this program").into());
+        Command::new(&words[0])
+            .args(&words[1..])
+            .args([ENTRY, "--exact", "--nocapture"])
+            .env(TASK_VARIABLE, serde_json::to_string(self).expect("plain data"))
+            .output()
+            .expect("the child starts")
     }
 }
 
@@ -108,11 +114,24 @@ pub fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
     }
 }
 
+/// A test program can only be entered through a test, so every child starts here too.
 #[test]
-#[ignore = "the other tests run this as their child"]
-fn main() {
-    let Ok(task) = env::var(TASK_VARIABLE) else { return };
-    let task: Task = serde_json::from_str(&task).expect("a task");
+fn a_child_reports_a_broken_promise() {
+    if let Ok(task) = env::var(TASK_VARIABLE) {
+        return carry_out(serde_json::from_str(&task).expect("a task"));
+    }
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let task = Task::new(Role::Check, folder.path(), true);
+    let history = History::open(&task.history);
+    history.note(0, Event::Asked(Some(State { incarnation: 0, version: 0, start: 0 })));
+    history.note(0, Event::Changed);
+    let output = task.output(&[]);
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(1), "{said}");
+    assert!(said.contains("first is gone"), "{said}");
+}
+
+fn carry_out(task: Task) {
     panic::set_hook(Box::new(|panic| {
         let _stderr = std::io::stderr().lock();
         eprintln!("{panic}");

@@ -17,7 +17,7 @@ from system.support import lib
 
 Plan = namedtuple("Plan", "seed file_system has_io_uring syncs")
 
-CHILD = ["embedded::child::main", "--exact", "--ignored", "--nocapture"]
+CHILD = ["embedded::child::a_child_reports_a_broken_promise", "--exact", "--nocapture"]
 WITHOUT_IO_URING = ["python3", "-S", lib.ROOT / "tests/server/support/without_io_uring.py"]
 LOSS = "has lost an acknowledged append"
 CONTROL_IMAGES = 40

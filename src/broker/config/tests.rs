@@ -34,6 +34,7 @@ fn defaults_are_the_logs() {
     assert_eq!(server.node_id, BrokerId(1));
     assert_eq!(server.connection_idle_ms_max, Some(600_000));
     assert_eq!(server.directory, None);
+    assert_eq!(server.sync, Some(SyncPolicy::DEFAULT));
 }
 
 #[test]

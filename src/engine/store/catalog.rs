@@ -86,6 +86,7 @@ impl Catalog {
         let history =
             if was_clean && journals.were_empty { History::Closed } else { History::Crashed };
         catalog.open_logs(history)?;
+        catalog.undo_unfinished_creations()?;
         catalog.keep_reserve();
         Ok(catalog)
     }
@@ -116,6 +117,14 @@ impl Catalog {
         }
         self.checkpoints.retain(|name| copies.contains_key(&name.topic));
         Ok(())
+    }
+
+    /// A creation ends with the config file. A log with records stays, whatever it lacks.
+    fn undo_unfinished_creations(&mut self) -> Result<(), Error> {
+        let is_unfinished = |entry: &&Entry| !entry.has_config_file && entry.log.end() == 0;
+        let unfinished = self.logs.values().flatten().filter(is_unfinished);
+        let logs = Vec::from_iter(unfinished.map(|entry| entry.log.clone()));
+        logs.iter().try_for_each(|log| self.delete(log.name()))
     }
 
     fn read_entry(&mut self, name: &TopicName) -> Result<Entry, Error> {
@@ -166,16 +175,10 @@ impl Catalog {
 
     pub fn open_or_create(&mut self, name: &str, options: LogOptions) -> Result<Log, Error> {
         options.check()?;
-        let entry = match self.entry(&parse_name(name)?) {
-            Err(Error::NotFound(_)) => return self.create(name, options),
-            found => found?,
-        };
-        let log = entry.log.clone();
-        // A crash has interrupted the creation. Records must not fall to options meant for none.
-        if !entry.has_config_file && log.end() == 0 {
-            self.configure(&log, options)?;
+        match self.log(name) {
+            Err(Error::NotFound(_)) => self.create(name, options),
+            found => found,
         }
-        Ok(log)
     }
 
     pub fn configure(&mut self, log: &Log, options: LogOptions) -> Result<(), Error> {

@@ -32,12 +32,8 @@ pub fn log(store: &Store, name: &str, promises: &Promises, tier: Durability) -> 
         Err(error) => panic!("{name} cannot be opened: {error}"),
     };
     let options = log.options();
-    let fits = |state: &&State| {
-        // An interrupted creation leaves an empty log with the default options.
-        let is_half_created = log.end() == 0 && options == LogOptions::new();
-        let has_options = options == options_of(state.version, tier);
-        state.start == log.start() && (has_options || is_half_created && states.contains(&None))
-    };
+    let fits =
+        |state: &&State| state.start == log.start() && options == options_of(state.version, tier);
     let Some(&state) = states.iter().flatten().rfind(fits) else {
         panic!("{log:?} with {options:?} is none of {states:?}");
     };

@@ -53,7 +53,7 @@ impl Subject {
         self.slot(log).clone()
     }
 
-    /// Creates the log if it is absent, or finishes a creation that was interrupted.
+    /// Creates the log if it is absent.
     pub fn create(&self, log: usize) -> Result<(), Error> {
         let state = match self.found(log) {
             Some(found) if found.log.options() != LogOptions::new() => return Ok(()),

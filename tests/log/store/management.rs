@@ -141,6 +141,17 @@ fn a_damaged_config_stops_its_log_alone_and_the_advice_loses_no_record() {
 }
 
 #[test]
+fn a_creation_that_a_crash_has_interrupted_leaves_no_log() {
+    let directory = directory();
+    create(&open(directory.path()), "late", LogOptions::new());
+    std::fs::remove_file(directory.path().join("late-0/uringlog-config")).expect("removed");
+    std::fs::create_dir(directory.path().join("early-0")).expect("created");
+    let store = open(directory.path());
+    assert_eq!(store.list().wait(), Ok(Vec::new()));
+    append_numbers(&create(&store, "late", LogOptions::new()), 0..1);
+}
+
+#[test]
 fn a_copied_folder_is_not_mixed_up_with_its_original() {
     let directory = directory();
     append_numbers(&create(&open(directory.path()), "log", LogOptions::new()), 0..2);

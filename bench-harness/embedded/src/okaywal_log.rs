@@ -36,7 +36,7 @@ impl Contender for OkaywalLog {
             // A checkpoint would discard records, and more preallocation would slow the reopening.
             Purpose::Keep => common.checkpoint_after_bytes(u64::MAX),
         };
-        let wal = configuration.clone().open(Recovery::Skip)?;
+        let wal = configuration.clone().open(Recovery::default())?;
         if let Purpose::Append(_) = purpose {
             // This checkpoint creates the second file before the clock starts.
             append_one(&wal, &[0])?;
@@ -54,7 +54,7 @@ impl Contender for OkaywalLog {
     fn read_all(&mut self) -> Result<usize, Failure> {
         self.wal.clone().shutdown()?;
         let bytes = Arc::new(AtomicUsize::new(0));
-        self.wal = self.configuration.clone().open(Recovery::Read { bytes: bytes.clone() })?;
+        self.wal = self.configuration.clone().open(Recovery { bytes: bytes.clone() })?;
         Ok(bytes.load(Ordering::Relaxed))
     }
 
@@ -70,19 +70,17 @@ fn append_one(wal: &WriteAheadLog, value: &[u8]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// What an opening does with the records that it finds.
-#[derive(Debug)]
-enum Recovery {
-    Skip,
-    Read { bytes: Arc<AtomicUsize> },
+/// Reads every record that an opening finds. Skipping is not an option: okaywal 0.3.1 then seeks
+/// past the chunk's checksum twice, and takes the first entry for the end of the log.
+#[derive(Debug, Default)]
+struct Recovery {
+    bytes: Arc<AtomicUsize>,
 }
 
 impl LogManager for Recovery {
     fn recover(&mut self, entry: &mut Entry<'_>) -> io::Result<()> {
-        if let Recovery::Read { bytes } = self {
-            let chunks = entry.read_all_chunks()?.unwrap_or_default();
-            bytes.fetch_add(chunks.iter().map(Vec::len).sum(), Ordering::Relaxed);
-        }
+        let chunks = entry.read_all_chunks()?.unwrap_or_default();
+        self.bytes.fetch_add(chunks.iter().map(Vec::len).sum(), Ordering::Relaxed);
         Ok(())
     }
 

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 
 use crate::broker::cluster::fault::ClusterFault;
 use crate::broker::control::controller::ControllerError;
+use crate::broker::control::takeover::TakeoverError;
 use crate::broker::files::directory::DirectoryError;
 use crate::broker::metadata::placement::SHARDS_MAX;
 use crate::bucket::BucketError;
@@ -23,6 +24,9 @@ pub enum StartError {
     /// The data directory can't be used.
     #[error(transparent)]
     Directory(#[from] DirectoryError),
+    /// The data directory is a store of the library, and can't be taken over.
+    #[error(transparent)]
+    Takeover(#[from] TakeoverError),
     /// The data directory would not fit the cgroup's memory.
     #[error(
         "the data directory has {partitions} partitions, {segments} segments and {} of metadata, \

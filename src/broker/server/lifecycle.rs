@@ -16,12 +16,14 @@ use crate::broker::clients::copies::Copies;
 use crate::broker::cluster::fault::ClusterFault;
 use crate::broker::cluster::handover;
 use crate::broker::cluster::member::{Attachment, Departure, GivesUp, Joining, Member};
+use crate::broker::control::takeover;
 use crate::broker::coordinators::CoordinatorMemory;
 use crate::broker::files::capacity;
 use crate::broker::files::directory::DataDirectory;
 use crate::broker::files::log_dir::LogDir;
 use crate::broker::files::remote_guard;
 use crate::broker::files::startup_state::StartupState;
+use crate::broker::files::store;
 use crate::broker::listeners::Listeners;
 use crate::broker::metadata::log_levels::LogLevels;
 use crate::broker::metadata::placement::SHARDS_MAX;
@@ -404,6 +406,9 @@ fn take_directory(
     gives_up: GivesUp<'_>,
 ) -> Result<(Option<Member>, DataDirectory), StartError> {
     let ServerOptions { config, directory, .. } = options;
+    if store::has_marker(directory) {
+        return Ok((None, takeover::begin(directory, config)?));
+    }
     let Some(cluster) = &config.cluster else {
         let (node, cluster_id) = (config.node_id, config.cluster_id.as_deref());
         return Ok((None, DataDirectory::open(directory, node, cluster_id, now())?));

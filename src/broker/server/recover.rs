@@ -7,7 +7,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use crate::broker::files::directory::{DataDirectory, DirectoryError};
-use crate::broker::files::{capacity, member, remote_guard};
+use crate::broker::files::{capacity, member, remote_guard, store};
 use crate::broker::state::commands::Opened;
 use crate::disk::lock::DirectoryLock;
 use crate::format::properties;
@@ -30,6 +30,13 @@ pub enum RecoverError {
     /// The directory is none that a broker has used.
     #[error("{}: no data directory: it has no {}", .0.display(), properties::FILE_NAME)]
     NoData(PathBuf),
+    /// Recovery would take a store of the library over.
+    #[error(
+        "{}: it is a store of the library, and nothing was changed. A program recovers it by \
+         opening it; `uringlog serve` recovers it too, and takes it over for good",
+        .0.display()
+    )]
+    Store(PathBuf),
     /// Nothing says which partitions there are.
     #[error(
         "{}: it has no __cluster_metadata-0, so no partition in it is known; nothing was changed",
@@ -131,6 +138,9 @@ impl fmt::Display for Recovery {
 /// [`RecoverError`]; recovering again, or a start, begins anew.
 pub fn recover(mut options: ServerOptions) -> Result<Recovery, RecoverError> {
     lifecycle::check(&options)?;
+    if store::has_marker(&options.directory) {
+        return Err(RecoverError::Store(options.directory));
+    }
     if !fs::is_file(options.directory.join(properties::FILE_NAME)) {
         return Err(RecoverError::NoData(options.directory));
     }

@@ -16,6 +16,8 @@ use crate::broker::authorization::audit::{self, Author};
 use crate::broker::background::checkpoint_files;
 use crate::broker::control::leftovers;
 use crate::broker::control::metadata_log::{MetadataError, MetadataLog, formatted_users};
+use crate::broker::control::takeover::{self, TakeoverError};
+use crate::broker::files::store;
 use crate::broker::listeners::first_user;
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::features::{FEATURES, METADATA_VERSION, SHARE_VERSION, SHARES_SINCE};
@@ -62,6 +64,9 @@ pub enum ControllerError {
     /// The metadata log can't be had.
     #[error(transparent)]
     Metadata(#[from] MetadataError),
+    /// The takeover of a store can't be finished.
+    #[error(transparent)]
+    Takeover(#[from] TakeoverError),
     /// A restriction in the metadata log can't be obeyed.
     #[error("{0}")]
     Unprotected(String),
@@ -110,6 +115,9 @@ impl Controller {
             .await
             .map_err(ControllerError::Unprotected)?;
         controller.raise_features().await?;
+        if controller.spawn_blocking(|shared, _| store::has_marker(shared.log_dir().path())).await {
+            controller.take_over_store().await?;
+        }
         if controller.log.has_losses() {
             controller.skip_producer_ids().await?;
         }
@@ -216,6 +224,18 @@ impl Controller {
             return Ok(());
         }
         self.log.write(&[records]).await
+    }
+
+    /// Makes topics of a store's logs, unless a start that was cut short has made them.
+    async fn take_over_store(&mut self) -> Result<(), ControllerError> {
+        let logs = self.spawn_blocking(|shared, _| takeover::logs(shared.log_dir().path())).await?;
+        let image = self.log.image();
+        let missing = logs.iter().filter(|log| image.topic(log.topic.name.as_str()).is_none());
+        let groups = Vec::from_iter(missing.map(|log| self.records_of(&log.topic, log.id)));
+        self.log.write(&groups).await?;
+        self.spawn_blocking(move |shared, _| takeover::finish(shared.log_dir().path(), &logs))
+            .await?;
+        Ok(())
     }
 
     /// Recovery bumped epochs; clients must hear of them, or they would be fenced for ever.

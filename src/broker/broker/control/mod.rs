@@ -26,4 +26,6 @@ pub mod apply;
 
 pub mod metadata_log;
 
+pub mod takeover;
+
 pub mod controller;

@@ -239,6 +239,12 @@ impl DataDirectory {
         sync_directory(&self.path)
     }
 
+    /// Keeps nothing of the directory but its lock.
+    pub fn into_lock(self) -> DirectoryLock {
+        let DataDirectory { _lock: lock, .. } = self;
+        lock
+    }
+
     /// Where it is.
     pub fn path(&self) -> &Path {
         &self.path

@@ -16,6 +16,8 @@ pub mod tiered;
 
 pub mod directory;
 
+pub mod store;
+
 pub mod catalog;
 
 pub mod remote_guard;

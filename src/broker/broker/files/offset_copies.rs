@@ -201,6 +201,20 @@ pub fn confirmed(
     Ok(compare(folder, topic, lines, was_clean)?.0)
 }
 
+/// The copy for a folder that no checkpoint names yet. With `is_cleaned`, the cleaner counts as
+/// having gone over all sealed segments.
+pub fn first_copy(
+    folder: &Path,
+    topic: TopicId,
+    log_start: Offset,
+    is_cleaned: bool,
+) -> Result<OffsetCopy, DirectoryError> {
+    let segments = Segments::list(folder)?;
+    let log_start = Some(log_start).filter(|start| segments.first() < *start);
+    let first_dirty = segments.bases.last().copied().filter(|_| is_cleaned);
+    Ok(OffsetCopy::new(topic, log_start, first_dirty, segments.first(), segments.lengths()))
+}
+
 /// The base offset of the folder's first segment; 0 if it has none.
 pub(super) fn first_segment(folder: &Path) -> Result<Offset, DirectoryError> {
     Ok(Segments::list(folder)?.first())

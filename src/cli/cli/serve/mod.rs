@@ -20,6 +20,7 @@ use super::directory::{Served, WrongDirectory};
 use super::logging::{self, say};
 use super::{Version, args};
 use crate::broker::cluster::fault::ClusterFault;
+use crate::broker::files::store;
 use crate::broker::metadata::log_levels::LogLevels;
 use crate::config::{ADDRESS_DEFAULT, ConfigError, HostPort, ServerConfig};
 use crate::format::properties;
@@ -95,7 +96,8 @@ pub fn run(
     let shards = memory::fit(&mut config);
     memory::tune_allocator(&config);
     let directory = directory(options.dir.as_deref(), &config);
-    let is_new = matches!(directory.join(properties::FILE_NAME).try_exists(), Ok(false));
+    let lacks_identity = matches!(directory.join(properties::FILE_NAME).try_exists(), Ok(false));
+    let is_new = lacks_identity && !store::has_marker(&directory);
     let place = format!("{}{}", directory.display(), if is_new { " (new)" } else { "" });
     say(&format!("uringlog {version}, data in {place}"));
     let served = Served::check(&directory, config.cluster.is_some())?;

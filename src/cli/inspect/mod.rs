@@ -35,4 +35,4 @@ mod lost_catalog;
 
 pub(crate) mod places;
 
-mod reached;
+pub(crate) mod reached;

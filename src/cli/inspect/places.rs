@@ -2,6 +2,7 @@
 
 use std::path::{Component, Path, PathBuf};
 
+use crate::broker::files::store;
 use crate::format::names::PartitionDirectory;
 use crate::format::properties;
 
@@ -31,10 +32,15 @@ pub fn parent(path: &Path) -> PathBuf {
     named(path).parent().map_or_else(|| PathBuf::from("/"), Path::to_owned)
 }
 
+/// Whether a server or the library has made this directory its own.
+pub fn is_root(directory: &Path) -> bool {
+    directory.join(properties::FILE_NAME).exists() || store::has_marker(directory)
+}
+
 /// The log directory of a partition's folder, at either end of a link.
 pub fn root_of(folder: &Path) -> PathBuf {
     let ends = [Some(parent(folder)), folder.canonicalize().ok().map(|it| parent(&it))];
-    let root = ends.into_iter().flatten().find(|it| it.join(properties::FILE_NAME).exists());
+    let root = ends.into_iter().flatten().find(|it| is_root(it));
     root.unwrap_or_else(|| parent(folder))
 }
 

@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 
 use crate::backup;
 use crate::format::names::{CLUSTER_METADATA, PartitionDirectory, SegmentFile};
+use crate::format::store::MARKER_NAME;
 use crate::format::{checkpoint, checksums, clean_shutdown, properties, root_files};
-use crate::inspect::places::named;
+use crate::inspect::places::{is_root, named};
 
 /// What a directory is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -25,6 +26,10 @@ pub enum Kind {
     Controller,
     /// A standalone server's.
     Standalone,
+    /// A store of the library.
+    Store,
+    /// A store that a server has begun to take over.
+    UnfinishedTakeover,
     /// A cluster's broker has run on it.
     Member,
     /// A backup on which no server has run.
@@ -48,7 +53,7 @@ impl Kind {
         }
         let names = names_in(directory)?;
         let has = |name: &str| names.iter().any(|found| found == name);
-        if has(root_files::BACKUP_MANIFEST) || has(properties::FILE_NAME) {
+        if has(root_files::BACKUP_MANIFEST) || has(properties::FILE_NAME) || has(MARKER_NAME) {
             let identity = fs::read(directory.join(properties::FILE_NAME));
             if identity.is_ok_and(|bytes| bytes == properties::UNFINISHED_RESTORE.as_bytes()) {
                 return Ok(Kind::UnfinishedRestore);
@@ -81,6 +86,9 @@ impl Kind {
             }
             // Release 0.4.0 and earlier mark no restored directory. It is one in use.
         }
+        if has(MARKER_NAME) {
+            return if has(properties::FILE_NAME) { Kind::UnfinishedTakeover } else { Kind::Store };
+        }
         if is_member {
             return Kind::Member;
         }
@@ -104,6 +112,8 @@ impl Kind {
             Kind::Kafka => "a directory of Apache Kafka",
             Kind::Controller => "the directory of an Apache Kafka controller",
             Kind::Standalone => "the data directory of a standalone server",
+            Kind::Store => "a store of the library",
+            Kind::UnfinishedTakeover => "a store that a server has begun to take over",
             Kind::Member => "the data directory of a cluster's broker",
             Kind::Backup => "a backup",
             Kind::ServedBackup => "a backup on which a server has run",
@@ -122,13 +132,13 @@ pub fn enclosing(new: &Path) -> Option<PathBuf> {
     let nearest = path.ancestors().skip(1).find_map(|above| above.canonicalize().ok())?;
     let is_partition = Kind::of(&nearest).is_ok_and(|kind| kind == Kind::Partition);
     let root = if is_partition { nearest.parent()? } else { &nearest };
-    root.join(properties::FILE_NAME).exists().then(|| root.to_owned())
+    is_root(root).then(|| root.to_owned())
 }
 
 /// A data directory or backup directly below a directory that is none.
 pub fn enclosed(directory: &Path) -> Option<PathBuf> {
     let paths = names_in(directory).ok()?.into_iter().map(|name| directory.join(name));
-    paths.filter(|path| path.join(properties::FILE_NAME).exists()).min()
+    paths.filter(|path| is_root(path)).min()
 }
 
 fn is_work_folder(directory: &Path) -> bool {

@@ -45,6 +45,14 @@ pub fn remedy(purpose: Purpose, kind: Kind, directory: &Path) -> Option<String> 
                 .to_owned()
         }
         (_, ManPages) => "name a directory for man pages".to_owned(),
+        (Kind::UnfinishedTakeover, Recover | RepairInPlace | Remote | Found | Leave | Accept)
+        | (Kind::UnfinishedTakeover, Join | CopyFrom) => {
+            format!("a standalone `uringlog serve --dir {path}` finishes that")
+        }
+        (Kind::Store, Remote | Found | Leave | Accept) => format!(
+            "this command needs a server's directory. `uringlog serve --dir {path}` makes it one, \
+             which the library no longer opens"
+        ),
         (Kind::Empty | Kind::Foreign, Recover | Remote | Found | Leave | Accept) => {
             match kind::enclosed(directory) {
                 Some(inner) => format!("did you mean {}?", inner.display()),
@@ -76,7 +84,8 @@ pub fn remedy(purpose: Purpose, kind: Kind, directory: &Path) -> Option<String> 
                 .to_owned()
         }
         (Kind::Standalone | Kind::Member | Kind::Restored | Kind::RestoredMember, Seed)
-        | (Kind::Backup | Kind::ServedBackup | Kind::Partition, Seed) => {
+        | (Kind::Backup | Kind::ServedBackup | Kind::Partition, Seed)
+        | (Kind::Store | Kind::UnfinishedTakeover, Seed) => {
             "name a controller's directory, fresh from `kafka-storage.sh format`".to_owned()
         }
         (Kind::Restored | Kind::RestoredMember, BackUpTo) => {

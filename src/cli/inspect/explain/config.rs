@@ -1,9 +1,10 @@
-//! A topic's configs as the cluster's metadata beside the partition has them.
+//! A topic's configs as the cluster's metadata beside the partition has them, or a store's log.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use crate::broker::files::store;
 use crate::disk::log_file::{LogFile, LogFileError};
 use crate::format::compact::Reader;
 use crate::format::kraft_snapshot::Snapshot;
@@ -25,6 +26,9 @@ const TOPIC_RECORD: u32 = 2;
 pub fn of_topic(folder: &Path) -> Option<BTreeMap<String, String>> {
     let folder = std::path::absolute(folder).ok()?;
     let topic = PartitionDirectory::parse(folder.file_name()?.to_str()?).ok()?.topic;
+    if store::is_store(folder.parent()?) {
+        return Some(store::topic_configs(store::config_in(&folder).ok()?.as_ref()));
+    }
     let metadata = folder.parent()?.join(format!("{CLUSTER_METADATA}-0"));
     let mut configs = Configs { topic: topic.as_str().to_owned(), ..Configs::default() };
     for file in files(&metadata)? {

@@ -7,6 +7,7 @@ use super::ExplainError;
 use super::picture::grouped;
 use super::segments::Segment;
 use super::time;
+use crate::broker::files::store;
 use crate::disk::log_file::read_whole;
 use crate::format::checkpoint;
 use crate::format::index::{OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES};
@@ -167,9 +168,12 @@ fn by_size(
     )?)
 }
 
-/// From `log-start-offset-checkpoint` beside the folder.
+/// From `log-start-offset-checkpoint` beside the folder, or from the config of a store's log.
 fn log_start(folder: &Path) -> Option<Offset> {
     let folder = std::path::absolute(folder).ok()?;
+    if store::is_store(folder.parent()?) {
+        return Some(store::config_in(&folder).ok()??.log_start);
+    }
     let of = PartitionDirectory::parse(folder.file_name()?.to_str()?).ok()?;
     let bytes = read_whole(&folder.parent()?.join(checkpoint::LOG_STARTS)).ok()?;
     let lines = checkpoint::parse_offsets(&bytes).ok()?;

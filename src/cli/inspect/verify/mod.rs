@@ -18,6 +18,7 @@ mod partition;
 mod remote;
 mod root;
 mod segment;
+mod store;
 mod transactions;
 
 use std::io::{self, Write};
@@ -30,11 +31,10 @@ use look::Look;
 
 use crate::broker::files::member;
 use crate::bucket::Bucket;
-use crate::format::properties;
 use crate::format::schema::Value;
 use crate::inspect::object::{long, object};
-use crate::inspect::progress;
 use crate::inspect::words::plural;
+use crate::inspect::{places, progress};
 use crate::internals::parallel;
 use crate::sorting::DynSort;
 use crate::units::u64_of;
@@ -193,7 +193,7 @@ fn looks(directory: &Path, findings: &mut Vec<Finding>) -> Result<Vec<Look>, Ver
     folders.dyn_sort();
     let is_partition = |path: &PathBuf| root::partition_of(path).is_some();
     // A `server.log` beside the partitions doesn't make their directory one of them.
-    let is_root = directory.join(properties::FILE_NAME).exists()
+    let is_root = places::is_root(directory)
         || (folders.iter().any(is_partition) && !(has_segments && is_partition(&directory.into())));
     if !is_root && has_segments {
         return Ok(vec![Look::at(directory)]);

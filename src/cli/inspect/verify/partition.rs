@@ -17,6 +17,7 @@ use crate::format::checkpoint::EPOCHS_NAME;
 use crate::format::checksums::{COPY_NAME, OffsetCopy};
 use crate::format::names::{DirectoryState, FileKind, SegmentFile, Suffix};
 use crate::format::remote::{CATALOG_NAME, OLD_CATALOG_PREFIX};
+use crate::format::store::CONFIG_NAME;
 use crate::format::{kraft_snapshot, loss_report, partition_metadata, producer_snapshot};
 use crate::inspect::lost_catalog;
 use crate::log::recovery::{QUARANTINE_SUFFIX, packed_segments};
@@ -24,7 +25,8 @@ use crate::sorting::DynSort;
 use crate::units::u64_of;
 
 /// Files of a partition that belong to no segment; `quorum-state` is KRaft's.
-const KNOWN: &[&str] = &[EPOCHS_NAME, CATALOG_NAME, partition_metadata::FILE_NAME, "quorum-state"];
+const KNOWN: &[&str] =
+    &[EPOCHS_NAME, CATALOG_NAME, partition_metadata::FILE_NAME, CONFIG_NAME, "quorum-state"];
 
 /// What reading a segment gave.
 #[derive(Debug, Default)]

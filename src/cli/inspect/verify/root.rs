@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::finding::{Finding, Limited};
-use super::index;
 use super::partition::Partition;
+use super::{index, store};
 use crate::broker::files::checksums::Known;
+use crate::broker::files::store::is_store;
 use crate::format::checkpoint::{
     self, FIRST_DIRTY, HIGH_WATERMARKS, LOG_STARTS, PartitionOffset, RECOVERY_POINTS,
 };
@@ -17,7 +18,7 @@ use crate::format::names::{CLUSTER_METADATA, DirectoryState, PartitionDirectory}
 use crate::format::root_files::{REMOTE_GUARD, REMOTE_INDEXES};
 use crate::format::{clean_shutdown, journal, properties};
 use crate::inspect::holder;
-use crate::inspect::places::root_of;
+use crate::inspect::places::{is_root, root_of};
 use crate::inspect::reached::Reached;
 use crate::internals::losses::LossReport;
 use crate::units::Offset;
@@ -46,7 +47,7 @@ pub fn stranger(path: &Path) -> Option<Finding> {
 impl Root {
     /// Reads the files; `None` in the folder of a single partition.
     pub fn read(directory: &Path, findings: &mut Vec<Finding>) -> Option<Root> {
-        if partition_of(directory).is_some() && !directory.join(properties::FILE_NAME).exists() {
+        if partition_of(directory).is_some() && !is_root(directory) {
             note_writers(&root_of(directory), findings);
             return None;
         }
@@ -76,12 +77,16 @@ impl Root {
         }
         check_small(directory, findings);
         findings.extend(conflicts(directory));
+        findings.extend(store::findings(directory));
         note_writers(directory, findings);
         Some(Root { path: directory.to_owned(), reached: Reached::read(directory), files })
     }
 
     /// Up to where the cleaner has been.
     pub fn cleaned_up_to(&self, partition: &Partition) -> Option<i64> {
+        if is_store(&self.path) {
+            return store::cleaned_up_to(partition);
+        }
         let of = partition_of(&partition.path)?;
         let lines = self.files.get(FIRST_DIRTY)?;
         lines.iter().find(|it| is_of(it, &of)).map(|it| it.offset.to_wire())
@@ -204,8 +209,12 @@ fn check_small(directory: &Path, findings: &mut Vec<Finding>) {
 /// Why the logs may not be all there is.
 fn note_writers(directory: &Path, findings: &mut Vec<Finding>) {
     if directory.join(crate::format::journal_count::FILE_NAME).exists() {
-        let what = "uringlog's commit journals may hold records that the logs lack: `uringlog \
-                    recover` with the server's --config brings them there";
+        let remedy = match is_store(directory) {
+            true => "a program brings them there when it opens and closes the store",
+            false => "`uringlog recover` with the server's --config brings them there",
+        };
+        let what =
+            format!("uringlog's commit journals may hold records that the logs lack: {remedy}");
         findings.push(Finding::note(directory, what));
     }
     findings.extend(holder::of(directory).map(|it| Finding::note(directory, it)));

@@ -10,9 +10,10 @@ use super::inventory::{self, Previous, Staged};
 use super::job::{Job, Setup};
 use super::pool::Pool;
 use super::source::{Source, SourceState};
-use super::{BackupOptions, Summary, THREADS, accept, copy, folder, overlap, reuse};
-use crate::broker::files::directory::DataDirectory;
+use super::{BackupOptions, Summary, THREADS, accept, copy, folder, overlap, reuse, store};
 use crate::broker::files::member;
+use crate::broker::files::store::is_store;
+use crate::disk::lock::DirectoryLock;
 use crate::format::properties::MetaProperties;
 use crate::internals::parallel;
 
@@ -49,12 +50,15 @@ fn replace(
 fn stage(
     job: &Job<'_>,
     destination: &Destination,
-) -> Result<(Summary, DataDirectory), BackupError> {
+) -> Result<(Summary, DirectoryLock), BackupError> {
     destination.clear()?;
     let pool = Pool::load(destination)?;
-    let Source { state, time, partitions, root_files, metadata, checkpointed } =
-        job.open_source(&pool.known)?;
-    let settings = job.settings();
+    let is_store = is_store(&job.options.directory);
+    let Source { state, time, partitions, root_files, metadata, checkpointed } = match is_store {
+        true => store::open(job, &pool.known)?,
+        false => job.open_source(&pool.known)?,
+    };
+    let settings = (!is_store).then(|| job.settings());
     partitions.iter().try_for_each(|it| destination.refuse_inside(&it.folder))?;
     let device = |path: &Path| path.metadata().ok().map(|it| it.dev());
     if state == SourceState::Running && device(&job.options.directory) == device(&job.stage()) {
@@ -72,8 +76,15 @@ fn stage(
     let closed = parallel::try_map(folders.into_iter(), THREADS, |it| folder::close(job, it))?;
     let partitions = closed.len() + usize::from(metadata.is_some());
     metadata.iter().try_for_each(|(name, bytes)| folder::of_metadata(job, name, bytes))?;
-    job.write_settings(&settings)?;
-    let (locked, staged) = job.finish_root(&root_files, closed, job.manifest(time, &settings))?;
+    let (locked, staged) = match settings {
+        Some(settings) => {
+            job.write_settings(&settings)?;
+            let manifest = job.manifest(time, &settings);
+            let (root, staged) = job.finish_root(&root_files, closed, manifest)?;
+            (root.into_lock(), staged)
+        }
+        None => store::finish_root(job, &root_files, closed, time)?,
+    };
     job.warn_of_secrets();
     if destination.has_backup() {
         let (root, manifest) = (&destination.path, destination.previous.as_ref());

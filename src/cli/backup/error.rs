@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::comparison::Regression;
 use crate::broker::files::directory::DirectoryError;
+use crate::broker::files::store::StoreFileError;
 use crate::bucket::{BucketError, Location};
 use crate::config::ConfigError;
 use crate::log::OpenError;
@@ -45,6 +46,25 @@ pub enum BackupError {
          order; start it first", .0.display()
     )]
     Member(PathBuf),
+    /// A program has the store open.
+    #[error(
+        "{} is a store that a program has open, so its files may lack the newest records; close \
+         the store first", .0.display()
+    )]
+    OpenStore(PathBuf),
+    /// The store was not closed.
+    #[error(
+        "{} is a store that was not closed in order, so its newest records may be only in its \
+         journals; open it with its program, close it, and back it up then. A store does not \
+         close in order while a log is unusable, which `uringlog verify` shows", .0.display()
+    )]
+    KilledStore(PathBuf),
+    /// The store has a format that this release does not read.
+    #[error(transparent)]
+    Store(#[from] StoreFileError),
+    /// A bucket's list of files describes a server's directory.
+    #[error("a store is backed up to a directory, not to a bucket")]
+    StoreToBucket,
     /// Source and backup share files.
     #[error(
         "{} and {} are the same, or one lies inside the other: name a place apart from the data",

@@ -1,6 +1,6 @@
 //! `uringlog backup`: a data directory as of one instant, as a cleanly stopped Kafka directory.
 //!
-//! 1. `live` or `stopped` fixes where each log ends, and opens its segments.
+//! 1. `live`, `stopped` or `store` fixes where each log ends, and opens its segments.
 //! 2. `reuse` finds what the previous backup, or an interrupted run, has of them.
 //! 3. `copy` copies the rest and checks each batch.
 //! 4. `folder` links all of it into a new directory, where recovery makes the indexes.
@@ -55,6 +55,8 @@ mod permissions;
 
 mod job;
 
+mod store;
+
 mod directory;
 
 mod remote;
@@ -75,6 +77,7 @@ pub use source::SourceState;
 pub use tiered::Dependency;
 
 use crate::broker::files::directory::DirectoryError;
+use crate::broker::files::store::is_store;
 use crate::bucket::Location;
 use crate::config::ServerConfig;
 use crate::format::properties::{self, MetaProperties};
@@ -143,6 +146,7 @@ pub fn run(options: &BackupOptions) -> Result<Summary, BackupError> {
     }
     let identity = identity(&options.directory)?;
     match Location::of(&options.destination)? {
+        Some(_) if is_store(&options.directory) => Err(BackupError::StoreToBucket),
         Some(location) => remote::run(options, &identity, &location),
         None if options.keep.is_some() => Err(BackupError::OnlyForBuckets("--keep")),
         None if options.work_parent.is_some() => Err(BackupError::OnlyForBuckets("--work-dir")),
@@ -153,6 +157,9 @@ pub fn run(options: &BackupOptions) -> Result<Summary, BackupError> {
 fn identity(directory: &Path) -> Result<MetaProperties, BackupError> {
     let path = directory.join(properties::FILE_NAME);
     fs::read_dir(directory).map_err(failed("read", directory))?;
+    if is_store(directory) {
+        return Ok(store::identity());
+    }
     if !path.try_exists().map_err(failed("read", &path))? {
         return Err(BackupError::NoData(directory.to_owned()));
     }

@@ -8,12 +8,15 @@ use std::path::Path;
 
 use super::error::{BackupError, failed};
 use super::files;
+use crate::broker::files::store::is_store;
 use crate::disk::lock::LOCK_FILE;
 use crate::format::properties;
+use crate::format::store::MARKER_NAME;
 
 /// Adjusts the files at the root of `stage` and in its folders.
 pub fn follow_source(stage: &Path, source: &Path) -> Result<(), BackupError> {
-    let identity = source.join(properties::FILE_NAME);
+    let name = if is_store(source) { MARKER_NAME } else { properties::FILE_NAME };
+    let identity = source.join(name);
     let identity = identity.metadata().map_err(failed("read", &identity))?;
     for name in files::names(stage)? {
         let copy = stage.join(&name);

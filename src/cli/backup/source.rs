@@ -19,7 +19,7 @@ use crate::broker::files::founding;
 use crate::format::checkpoint::EPOCHS_NAME;
 use crate::format::kraft_snapshot::SnapshotId;
 use crate::format::names::{FileKind, SegmentFile, Suffix};
-use crate::format::{id, loss_report, properties, root_files};
+use crate::format::{id, loss_report, properties, root_files, store};
 use crate::log::recovery::QUARANTINE_SUFFIX;
 use crate::ring::limits;
 use crate::units::{Offset, Timestamp, TopicId, u64_of, usize_of};
@@ -43,6 +43,8 @@ pub enum SourceState {
     Stopped,
     /// It needs a recovery, which only the backup got.
     Killed,
+    /// It is a store of the library, which was closed in order.
+    ClosedStore,
 }
 
 impl SourceState {
@@ -52,6 +54,7 @@ impl SourceState {
             SourceState::Running => "running",
             SourceState::Stopped => "stopped",
             SourceState::Killed => "killed",
+            SourceState::ClosedStore => "closed",
         }
     }
 }
@@ -85,7 +88,7 @@ pub struct Partition {
     pub is_compacted: bool,
     /// Oldest first, and at least one.
     pub segments: Vec<Segment>,
-    /// Loss reports, quarantined bytes and metadata snapshots, which are copied as they are.
+    /// Loss reports, quarantined bytes, metadata snapshots and a store's config, copied as is.
     pub extras: Vec<Pinned>,
     pub epochs: Option<SmallFile>,
     pub remote: Remote,
@@ -180,6 +183,7 @@ impl Partition {
         for name in names {
             let is_extra = [loss_report::FILE_NAME, "quorum-state"].contains(&name.as_str())
                 || name == loss_report::REMOTE_FILE_NAME
+                || name == store::CONFIG_NAME
                 || name.ends_with(QUARANTINE_SUFFIX)
                 || SnapshotId::parse(name).is_some_and(|it| it.end <= end);
             if is_extra {

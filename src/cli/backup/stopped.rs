@@ -53,6 +53,15 @@ const STATE_NAMES: [&str; 9] = [
 type Listing = Vec<(PathBuf, Option<(u64, u64, i64, i64)>)>;
 
 pub fn open(job: &Job<'_>, known: &Known) -> Result<Source, BackupError> {
+    open_with(job, known, read)
+}
+
+/// Opens the files that `read` finds, unless the directory changes meanwhile.
+pub fn open_with(
+    job: &Job<'_>,
+    known: &Known,
+    read: fn(&Job<'_>) -> Result<Source, BackupError>,
+) -> Result<Source, BackupError> {
     let root = &job.options.directory;
     let before = listing(root)?;
     let opened = read(job).and_then(|mut source| {
@@ -138,12 +147,12 @@ fn check_tiered(
     Ok(refused)
 }
 
-fn left_out(name: &str) -> String {
+pub fn left_out(name: &str) -> String {
     format!("{name} belongs to no topic of the server, and is left out")
 }
 
 /// The partitions that have a folder. `other` hears of strays.
-fn keys(root: &Path, other: impl Fn(&str)) -> Result<Vec<PartitionKey>, BackupError> {
+pub fn keys(root: &Path, other: impl Fn(&str)) -> Result<Vec<PartitionKey>, BackupError> {
     let mut keys = Vec::new();
     for name in files::names(root)?.iter().filter(|it| !root.join(it).is_file()) {
         match PartitionDirectory::parse(name) {
@@ -186,7 +195,7 @@ fn is_journal(name: &str) -> bool {
 
 /// A partition of the clean directory `root`, with `earlier` segments from elsewhere. `None` if it
 /// has no segments.
-fn partition(
+pub fn partition(
     job: &Job<'_>,
     key: PartitionKey,
     root: &Path,

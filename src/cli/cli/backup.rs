@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::{args, output};
 use crate::backup::restore::{self, Listed, RestoreError, RestoreOptions, Restored};
-use crate::backup::{self, BackupError, BackupOptions, Dependency, Summary};
+use crate::backup::{self, BackupError, BackupOptions, Dependency, SourceState, Summary};
 use crate::config::{Access, Retention, ServerConfig};
 use crate::coordinator::group::beyond_end::shell_word;
 use crate::inspect::words::plural;
@@ -61,8 +61,9 @@ pub fn run(options: &args::Backup, out: &mut impl Write) -> Result<(), BackupErr
             0 => String::new(),
             count => format!(" ({} as reflinks)", bytes(count)),
         };
+        let source = if summary.state == SourceState::ClosedStore { "store" } else { "server" };
         format!(
-            "{}: backup{number} of a {} server, {}, {}: {} copied{cloned}, {} reused, in \
+            "{}: backup{number} of a {} {source}, {}, {}: {} copied{cloned}, {} reused, in \
              {seconds:.1} s{}{}",
             options.dest.display(),
             summary.state.name(),
@@ -170,6 +171,11 @@ pub(super) fn bytes(count: u64) -> String {
 
 /// The lines that tell the operator how to serve the restored directory.
 fn next_steps(restored: &Restored) -> Vec<String> {
+    if restored.is_store {
+        return vec![
+            "It is a store: a program opens it, or `uringlog serve` takes it over.".into(),
+        ];
+    }
     let mut lines = Vec::new();
     match restored.settings.retention.as_ref().map(Retention::changes) {
         None => lines.push(

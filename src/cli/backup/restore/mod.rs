@@ -25,7 +25,7 @@ use super::meter::Meter;
 use super::{Dependency, THREADS, comparison, destination, files, inventory, served};
 use crate::broker::files::directory::topic_id_in;
 use crate::broker::files::settings_record::{self, SettingsRecord};
-use crate::broker::files::{founding, member};
+use crate::broker::files::{founding, member, store};
 use crate::bucket::Location;
 use crate::config::ServerConfig;
 use crate::disk::lock::LOCK_FILE;
@@ -80,6 +80,8 @@ pub struct Restored {
     pub time: Option<Timestamp>,
     /// Whether the backup is that of a cluster's broker.
     pub is_member: bool,
+    /// Whether the backup is that of a store of the library.
+    pub is_store: bool,
     /// Those of internal topics and the metadata log included.
     pub partitions: usize,
     /// The size of all files together.
@@ -153,7 +155,12 @@ fn from_directory(options: &RestoreOptions) -> Result<Restored, RestoreError> {
     if let Some(manifest) = manifest.filter(|_| sign.is_some() && found.is_ok()) {
         unfinished.renew_manifest(manifest, &settings)?;
     }
-    unfinished.finish(root, &settings)?;
+    let is_store = store::is_store(root);
+    if is_store {
+        unfinished.finish_store()?;
+    } else {
+        unfinished.finish(root, &settings)?;
+    }
     let mut warnings = [damage, listing.left_out].concat();
     warnings.extend(sign.map(|it| {
         format!("a server has run on the backup ({it}); what it has written is restored too")
@@ -162,6 +169,7 @@ fn from_directory(options: &RestoreOptions) -> Result<Restored, RestoreError> {
         number: None,
         time,
         is_member: member::is_member(root),
+        is_store,
         partitions: listing.folders.len(),
         bytes: listing.bytes,
         tiered: Dependency::of_restored(root, has_catalogs),
@@ -181,8 +189,10 @@ fn lock_shared(root: &Path) -> Result<Option<File>, RestoreError> {
     if !root.join(manifest::FILE_NAME).is_file() {
         return Err(RestoreError::NoBackup(root.to_owned()));
     }
-    let identity = root.join(properties::FILE_NAME);
-    identity.metadata().map_err(failed("read", &identity))?;
+    if !store::is_store(root) {
+        let identity = root.join(properties::FILE_NAME);
+        identity.metadata().map_err(failed("read", &identity))?;
+    }
     let file = match File::open(&path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         opened => opened.map_err(failed("read", &path))?,

@@ -113,6 +113,7 @@ pub fn run(options: &RestoreOptions, location: &Location) -> Result<Restored, Re
     Ok(Restored {
         number: Some(number),
         time: Some(Timestamp(list.manifest.time_ms)),
+        is_store: false,
         is_member: list.file(ROOT, member::FILE_NAME).is_some(),
         partitions: list.partitions(),
         bytes,

@@ -144,7 +144,7 @@ impl Unfinished<'_> {
     }
 
     /// Puts the backup's `meta.properties` in the place of the placeholder, durably.
-    pub fn finish(mut self, backup: &Path, settings: &SettingsRecord) -> Result<(), BackupError> {
+    pub fn finish(self, backup: &Path, settings: &SettingsRecord) -> Result<(), BackupError> {
         let (path, name) = (self.target.path.clone(), properties::FILE_NAME);
         let temporary = path.join(format!("{name}.tmp"));
         // The backup may have such a file of its own.
@@ -159,10 +159,27 @@ impl Unfinished<'_> {
         settings_record::NAMES.iter().for_each(|it| files::give(&path.join(it), &self.access));
         restored::mark(&path)?;
         files::give(&path.join(root_files::BACKUP_RESTORED), &self.access);
+        self.hand_over(|placeholder| fs::rename(&temporary, placeholder))
+    }
+
+    /// Removes the placeholder and the manifest durably, which leaves a store like the original.
+    pub fn finish_store(self) -> Result<(), BackupError> {
+        let manifest = self.path().join(manifest::FILE_NAME);
+        fs::remove_file(&manifest).map_err(failed("remove", &manifest))?;
+        sync_directory(self.path())?;
+        self.hand_over(fs::remove_file)
+    }
+
+    /// The directory is whole once `end_placeholder` has run.
+    fn hand_over(
+        mut self,
+        end_placeholder: impl FnOnce(PathBuf) -> std::io::Result<()>,
+    ) -> Result<(), BackupError> {
+        let path = self.target.path.clone();
         files::give(&path.join(LOCK_FILE), &self.access);
         // The backup may belong to another user than the one who is to serve the directory.
         self.prepared.iter().try_for_each(|owner| give_all(&path, owner))?;
-        fs::rename(&temporary, path.join(name)).map_err(failed("write to", &path))?;
+        end_placeholder(path.join(properties::FILE_NAME)).map_err(failed("write to", &path))?;
         self.is_finished = true;
         sync_directory(&path)?;
         Ok(path.parent().filter(|_| self.was_absent).map_or(Ok(()), sync_directory)?)

@@ -36,6 +36,7 @@ mod serving;
 mod size;
 mod slow_output;
 mod starting;
+mod stores;
 mod structured;
 mod terminal;
 mod topics;

@@ -161,6 +161,11 @@ impl Catalog {
         if self.logs.contains_key(&name) {
             return Err(Error::AlreadyExists(name.to_string()));
         }
+        // A server could not take both logs over.
+        if let Some(existing) = self.logs.keys().find(|it| it.collides_with(&name)) {
+            let (name, existing) = (name.to_string(), existing.to_string());
+            return Err(Error::NameCollision { name, existing });
+        }
         let entry = self.new_entry(&name, first_config(TopicId::random(), &options), options);
         let (log, config) = (entry.log.clone(), entry.config.clone());
         opening::start(&log, &config, History::New).wait()?;

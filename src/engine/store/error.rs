@@ -39,6 +39,14 @@ pub enum Error {
          '.', '..' or the name of one of Kafka's internal topics"
     )]
     InvalidName(String),
+    /// Kafka counts two names as one if they differ only by `.` and `_`.
+    #[error("the name {name:?} differs from the log {existing:?} only by '.' and '_'")]
+    NameCollision {
+        /// The name that was asked for.
+        name: String,
+        /// The name of the log that exists.
+        existing: String,
+    },
     /// The log with this name does not exist, or was deleted.
     #[error("there is no log {0:?}")]
     NotFound(String),

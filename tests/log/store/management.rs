@@ -84,7 +84,10 @@ fn bad_names_and_options_are_refused() {
     assert!(matches!(refused, Err(Error::InvalidOption(_))));
     create(&store, &long[1..], LogOptions::new());
     store.delete(&long[1..]).wait().expect("the longest name can be deleted");
-    assert_eq!(store.list().wait(), Ok(Vec::new()));
+    create(&store, "a.b", LogOptions::new());
+    let refused = store.open_or_create("a_b", LogOptions::new()).wait();
+    assert!(matches!(refused, Err(Error::NameCollision { existing, .. }) if existing == "a.b"));
+    assert_eq!(store.list().wait(), Ok(vec!["a.b".to_owned()]));
     for options in [StoreOptions::new().threads(0), StoreOptions::new().pin_to([1 << 20])] {
         let refused = Store::open_with(directory.path().join("other"), options).wait();
         assert!(matches!(refused, Err(Error::InvalidOption(_))));

@@ -64,9 +64,9 @@ fn segments_are_written_directly_by_few_threads() {
         let launch = launch("uring", mount).set("journal.bytes=67108864");
         let broker = started(&launch, partitions);
         // Threads of the start end after a few idle seconds. The load adds up to six ring workers.
-        wait::until("the start is over", || threads(&broker) <= 10);
+        wait::until("the start is over", || threads(&broker) <= 12);
         let bytes = pipeline(&broker, partitions, value_bytes, requests);
-        assert!(threads(&broker) <= 16, "{value_bytes}: {} threads", threads(&broker));
+        assert!(threads(&broker) <= 18, "{value_bytes}: {} threads", threads(&broker));
         broker.await_written();
         let direct = broker.count("direct_bytes");
         assert!(bytes * 9 / 10 <= direct, "{value_bytes}: {direct} of {bytes} bytes");

@@ -235,7 +235,7 @@ fn no_state_grows_in_a_process_that_is_nearly_full() {
     let mut client = prepare(&broker);
     let mut sender = broker.connect();
     sender.send(&50_000_000_i32.to_be_bytes()).expect("it is sent");
-    sender.send(&vec![0; 34_000_000]).expect("the server reads");
+    sender.send(&vec![0; 39_000_000]).expect("the server reads");
     let (members, code) =
         grow_until_refused(|number| join(&mut client, PLAIN.group(number), 15_000));
     assert_eq!(code, NOT_AVAILABLE);

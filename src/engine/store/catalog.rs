@@ -161,6 +161,10 @@ impl Catalog {
         if self.logs.contains_key(&name) {
             return Err(Error::AlreadyExists(name.to_string()));
         }
+        if self.directory.is_foreign(&name) {
+            let folder = self.directory.folder(&name);
+            return Err(Error::Io(format!("{} has other files; move it away", folder.display())));
+        }
         // A server could not take both logs over.
         if let Some(existing) = self.logs.keys().find(|it| it.collides_with(&name)) {
             let (name, existing) = (name.to_string(), existing.to_string());

@@ -10,7 +10,7 @@ use crate::disk::lock::DirectoryLock;
 use crate::disk::plain::{create_directories, list_directory};
 use crate::disk::reserve::{Need, Reserve};
 use crate::disk::{Place, fs};
-use crate::format::names::{DirectoryState, PartitionDirectory, TopicName, Unique};
+use crate::format::names::{DirectoryState, PartitionDirectory, SegmentFile, TopicName, Unique};
 use crate::format::store::{self, CONFIG_NAME, MARKER, MARKER_NAME, StoredConfig};
 use crate::format::{checkpoint, clean_shutdown, partition_metadata, properties};
 use crate::logger;
@@ -86,12 +86,23 @@ impl Directory {
         for entry in listed.iter().filter(|it| !it.is_file) {
             let Ok(folder) = PartitionDirectory::parse(&entry.name) else { continue };
             match (folder.state, folder.partition) {
-                (DirectoryState::Live, PartitionId(0)) => names.push(folder.topic),
+                (DirectoryState::Live, PartitionId(0)) if !self.is_foreign(&folder.topic) => {
+                    names.push(folder.topic);
+                }
                 (DirectoryState::Deleted(_), _) => self.remove_deleted(&entry.name),
                 _ => logger::warn!("{} is no log of the store, and is left alone", entry.name),
             }
         }
         Ok(names)
+    }
+
+    /// Whether the folder with a log's name has files, and none that a log begins with.
+    pub fn is_foreign(&self, name: &TopicName) -> bool {
+        let is_of_log = |name: &str| {
+            name.starts_with(partition_metadata::FILE_NAME) || SegmentFile::parse(name).is_some()
+        };
+        let listed = list_directory(&self.folder(name)).unwrap_or_default();
+        !listed.is_empty() && !listed.iter().any(|entry| is_of_log(&entry.name))
     }
 
     pub fn folder(&self, name: &TopicName) -> PathBuf {

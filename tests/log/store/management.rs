@@ -155,6 +155,19 @@ fn a_creation_that_a_crash_has_interrupted_leaves_no_log() {
 }
 
 #[test]
+fn a_folder_of_other_files_is_no_log_and_stays_as_it_is() {
+    let directory = directory();
+    let folder = directory.path().join("photos-0");
+    std::fs::create_dir(&folder).expect("created");
+    std::fs::write(folder.join("cat.jpg"), "a cat").expect("written");
+    let store = open(directory.path());
+    assert_eq!(store.delete("photos").wait(), Err(Error::NotFound("photos".to_owned())));
+    assert!(matches!(store.create("photos", LogOptions::new()).wait(), Err(Error::Io(_))));
+    let entries = std::fs::read_dir(folder).expect("it is there").flatten();
+    assert_eq!(Vec::from_iter(entries.map(|it| it.file_name())), ["cat.jpg"]);
+}
+
+#[test]
 fn a_copied_folder_is_not_mixed_up_with_its_original() {
     let directory = directory();
     append_numbers(&create(&open(directory.path()), "log", LogOptions::new()), 0..2);

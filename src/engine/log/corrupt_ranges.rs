@@ -1,6 +1,8 @@
 //! Damage that stays in a segment. Reads go around it, as if its offsets were compacted away,
 //! and the log is not cleaned: a round would copy it or stop at it.
 
+use std::ops::Range;
+
 use super::locate::{Notes, Slice};
 use super::partition::{LogState, PartitionLog};
 use super::retention::SegmentInfo;
@@ -56,6 +58,11 @@ impl PartitionLog {
     pub fn has_corrupt_ranges(&self) -> bool {
         let first = self.sealed.front().map_or(self.active.base, |it| it.base);
         self.corrupt_ranges.last().is_some_and(|it| first <= it.segment)
+    }
+
+    /// The offsets of all corrupt ranges.
+    pub(crate) fn corrupt_offsets(&self) -> impl Iterator<Item = Range<Offset>> {
+        self.corrupt_ranges.iter().map(|it| it.from.offset..it.to.offset)
     }
 
     /// Those of one segment, in their order.

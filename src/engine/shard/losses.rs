@@ -90,6 +90,13 @@ impl LossReport {
         report
     }
 
+    /// The offsets whose damaged batches a recovery has moved out of their segments.
+    pub(crate) fn quarantined(&self) -> Vec<std::ops::Range<Offset>> {
+        let losses = self.entries.iter().map(|entry| &entry.loss);
+        let moved = losses.filter(|loss| loss.kind == LossKind::Quarantined);
+        moved.filter_map(|loss| Some(loss.from?..loss.to?)).collect()
+    }
+
     /// Adds what a recovery has lost, as far as it is news.
     pub fn add_recovered(
         &mut self,

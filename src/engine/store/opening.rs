@@ -1,5 +1,6 @@
 //! Opening or creating the partition of one log, without blocking its shard.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::{Error, Log, Pending};
@@ -34,14 +35,15 @@ pub(super) fn start(log: &Log, config: &StoredConfig, history: History) -> Pendi
     let (handle, log_start, was_compacted) = (log.clone(), config.log_start, config.was_compacted);
     log.queue().call(move |shard| async move {
         let engine = &shard.engine;
-        let partition = if history == History::New {
-            engine.create(spec).await
+        let opened = if history == History::New {
+            engine.create(spec).await.map(|partition| (partition, Vec::new()))
         } else {
             let recovery = Recovery { checkpoints: shard.checkpoints.clone(), history, log_start };
-            let work = move |disk: &mut PlainDisk, spec| Ok((recovery.run(disk, spec)?, ()));
-            engine.bring(spec, &engine.core.workers, work).await.map(|(partition, ())| partition)
+            let work = move |disk: &mut PlainDisk, spec| recovery.run(disk, spec);
+            engine.bring(spec, &engine.core.workers, work).await
         };
-        shard.add(handle, partition.map_err(Error::of_engine)?, was_compacted);
+        let (partition, quarantined) = opened.map_err(Error::of_engine)?;
+        shard.add(handle, partition, was_compacted, quarantined);
         Ok(())
     })
 }
@@ -53,8 +55,13 @@ struct Recovery {
 }
 
 impl Recovery {
-    /// Checks the log from its newest recovery checkpoint on, and reports what is lost.
-    fn run(self, disk: &mut PlainDisk, spec: LogSpec) -> Result<PartitionLog, EngineError> {
+    /// Checks the log from its newest recovery checkpoint on, and reports what is lost. Returns the
+    /// log and its quarantined offsets.
+    fn run(
+        self,
+        disk: &mut PlainDisk,
+        spec: LogSpec,
+    ) -> Result<(PartitionLog, Vec<Range<Offset>>), EngineError> {
         let name = PartitionName { topic: spec.topic_id, partition: PartitionId(0) };
         let (points, reached) = (self.checkpoints.found(name), self.checkpoints.reached(name));
         let clean = self.history == History::Closed;
@@ -75,6 +82,6 @@ impl Recovery {
         let losses = LossReport::after_recovery(&mut log, &report, evidence, Some(epoch));
         log.become_leader(losses.epoch().map_or(epoch, |it| it.max(epoch)), now());
         self.checkpoints.opened(name, Some(log.cursors().log_end) < reached)?;
-        Ok(log)
+        Ok((log, losses.quarantined()))
     }
 }

@@ -103,12 +103,8 @@ impl Chunk {
             return Ok(());
         }
         log.check_offset(self.next)?;
-        let lost_until = match log.was_compacted.get() {
-            true => log.partition.cell.log().offset_past_corruption(Offset(self.next)).0,
-            false => offset,
-        };
-        if self.next < lost_until {
-            return Err(Error::Damaged { offsets: self.next..lost_until });
+        if let Some(offsets) = log.lost_in_gap(self.next..offset) {
+            return Err(Error::Damaged { offsets });
         }
         self.next = offset;
         Ok(())

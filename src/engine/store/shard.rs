@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::io;
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -115,9 +116,15 @@ pub(super) struct Shard {
 }
 
 impl Shard {
-    pub fn add(&self, handle: Log, partition: Partition, was_compacted: bool) {
+    pub fn add(
+        &self,
+        handle: Log,
+        partition: Partition,
+        was_compacted: bool,
+        quarantined: Vec<Range<Offset>>,
+    ) {
         let (options, was_compacted) = (RefCell::new(handle.options()), Cell::new(was_compacted));
-        let log = OpenLog { handle, partition, options, was_compacted };
+        let log = OpenLog { handle, partition, options, was_compacted, quarantined };
         log.publish_offsets();
         self.logs.borrow_mut().insert(log.handle.id(), Rc::new(log));
     }
@@ -215,7 +222,9 @@ pub(super) struct OpenLog {
     pub partition: Partition,
     /// The options that the partition has now. Those of the handle change a moment earlier.
     pub options: RefCell<LogOptions>,
-    pub was_compacted: Cell<bool>,
+    was_compacted: Cell<bool>,
+    /// The offsets that recoveries have found damaged, and moved out of the segments.
+    quarantined: Vec<Range<Offset>>,
 }
 
 impl OpenLog {
@@ -232,6 +241,17 @@ impl OpenLog {
             return Err(Error::Overtaken { offset, start });
         }
         if end < offset { Err(Error::BeyondEnd { offset, end }) } else { Ok(end) }
+    }
+
+    /// Returns the first offsets of a gap that are lost. Only compaction leaves other gaps.
+    pub fn lost_in_gap(&self, gap: Range<u64>) -> Option<Range<u64>> {
+        if !self.was_compacted.get() {
+            return Some(gap);
+        }
+        let log = self.partition.cell.log();
+        let known = log.corrupt_offsets().chain(self.quarantined.iter().cloned());
+        let within = known.map(|it| it.start.0.max(gap.start)..it.end.0.min(gap.end));
+        within.filter(|it| !it.is_empty()).min_by_key(|it| it.start)
     }
 
     pub fn configure(&self, options: LogOptions) {

@@ -80,7 +80,8 @@ fn a_reader_that_retention_has_overtaken_is_told_where_the_log_starts() {
 
 #[test]
 fn a_damaged_batch_is_named_and_costs_no_other_record() {
-    for is_compacted in [false, true] {
+    for (is_compacted, is_recovered) in [(false, false), (true, false), (false, true), (true, true)]
+    {
         let directory = directory();
         let store = open(directory.path());
         let log = create(&store, "log", LogOptions::new());
@@ -92,6 +93,12 @@ fn a_damaged_batch_is_named_and_costs_no_other_record() {
         let at = bytes.windows(8).position(|it| it == b"number 2").expect("the record");
         let file = std::fs::File::options().write(true).open(segment).expect("a segment");
         file.write_all_at(b"damage", u64::try_from(at).expect("small")).expect("written");
+        if is_recovered {
+            // Without these files the opening checks every batch, and moves the damaged one away.
+            for name in [".kafka_cleanshutdown", "durable-points"] {
+                std::fs::remove_file(directory.path().join(name)).expect("removed");
+            }
+        }
 
         for _reopening in 0..2 {
             let store = open(directory.path());

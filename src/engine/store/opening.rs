@@ -65,11 +65,15 @@ impl Recovery {
         let name = PartitionName { topic: spec.topic_id, partition: PartitionId(0) };
         let (points, reached) = (self.checkpoints.found(name), self.checkpoints.reached(name));
         let clean = self.history == History::Closed;
+        // A checkpoint does not apply once retention has changed the segments before it. This
+        // offset spares them the check all the same.
+        let synced = points.iter().map(|it| if it.is_indexed { it.next } else { it.segment });
+        let recovery_point = synced.max();
         if !clean {
-            writeback_errors::collect(&spec.directory, None);
+            writeback_errors::collect(&spec.directory, recovery_point);
         }
         let log_start = Some(self.log_start).filter(|it| Offset(0) < *it);
-        let opening = Opening { clean, log_start, ..Opening::UNKNOWN };
+        let opening = Opening { clean, recovery_point, log_start, leader_epoch_bump: false };
         let tears_unacknowledged = !clean && spec.config.durability() == Durability::Device;
         let (mut log, report) =
             PartitionLog::open(disk, spec, OpenOptions::at(opening, &points), now())?;

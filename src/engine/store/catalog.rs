@@ -218,10 +218,9 @@ impl Catalog {
     pub fn delete(&mut self, name: &str) -> Result<(), Error> {
         let name = parse_name(name)?;
         let found = self.logs.remove(&name).ok_or_else(|| Error::NotFound(name.to_string()))?;
-        let deleted = match found {
-            Ok(entry) => self.retire(entry.log),
-            Err(_) => self.directory.delete_folder(&name),
-        };
+        // A log that is not open, or whose shard could not rename it, has only its folder left.
+        let retired = found.and_then(|entry| self.retire(entry.log));
+        let deleted = retired.or_else(|_| self.directory.delete_folder(&name));
         deleted.inspect_err(|error| _ = self.logs.insert(name, Err(error.clone())))
     }
 

@@ -153,10 +153,10 @@ impl Directory {
     /// Deletes the folder of a log that is not open, if there is one.
     pub fn delete_folder(&self, name: &TopicName) -> Result<(), Error> {
         let (folder, deleted) = (self.folder(name), self.deleted_place(name).name);
-        match fs::rename(&folder, self.path.join(&*deleted)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-            renamed => renamed.map_err(|error| Error::of_file(&folder, &error))?,
+        if fs::symlink_metadata(&folder).is_err_and(|it| it.kind() == io::ErrorKind::NotFound) {
+            return Ok(());
         }
+        self.with_reserve(&folder, || fs::rename(&folder, self.path.join(&*deleted)))?;
         fs::sync_directory(&self.path).map_err(|error| Error::of_file(&self.path, &error))?;
         self.remove_deleted(&deleted);
         Ok(())
@@ -169,14 +169,17 @@ impl Directory {
         }
     }
 
-    /// Replaces a file durably. A full disk must not prevent the changes that free it.
     fn replace(&self, path: &Path, text: &str) -> Result<(), Error> {
-        let mut loan = self.reserve.loan(Need::Freeing, "the config of a log");
+        self.with_reserve(path, || fs::replace(path, ".tmp", text.as_bytes()))
+    }
+
+    /// A full disk must not prevent the changes that free it.
+    fn with_reserve(&self, path: &Path, change: impl Fn() -> io::Result<()>) -> Result<(), Error> {
+        let mut loan = self.reserve.loan(Need::Freeing, "a change to a log");
         loop {
-            let written = fs::replace(path, ".tmp", text.as_bytes());
-            match written.map_err(|error| Error::of_file(path, &error)) {
+            match change().map_err(|error| Error::of_file(path, &error)) {
                 Err(Error::DiskFull(_)) if loan.extend() => {}
-                written => return written,
+                changed => return changed,
             }
         }
     }

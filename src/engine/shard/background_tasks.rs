@@ -114,6 +114,8 @@ pub struct BackgroundTasks {
     pub(super) full_looks: Cell<u32>,
     /// Whether logs are being opened: the cleaner waits, since one of them may be the filthiest.
     pub is_opening: Cell<bool>,
+    /// Whether the heap belongs to another program, whose threads a trim would hold up.
+    pub(crate) shares_heap: Cell<bool>,
     /// Until when retention and compaction pause.
     pub keep_all_until: Cell<Option<Timestamp>>,
     /// The space that a server holds for a full disk.
@@ -227,7 +229,7 @@ impl Core {
         let has_cache = || self.logs.borrow().cache_stats().is_some_and(|it| 0 < it.bytes.0);
         let had_cache = has_cache();
         self.in_turn(|logs| logs.tick(now, nonce()));
-        if had_cache && !has_cache() {
+        if had_cache && !has_cache() && !self.background.shares_heap.get() {
             // The shard has been idle for seconds, so the memory of its requests can go too.
             crate::sys::heap::trim_heap();
         }

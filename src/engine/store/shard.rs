@@ -90,6 +90,8 @@ async fn run(setup: ShardSetup, receiver: Receiver, started: Reply<()>) -> Resul
     setup.threads.enter();
     let engine = Engine::start(setup.engine).map_err(Error::of_engine)?;
     engine.core.background.reserve.set(setup.reserve).expect("the engine is new");
+    engine.core.background.shares_heap.set(true);
+    engine.core.sync_in_pool();
     let shard = Rc::new(Shard {
         engine,
         queue: receiver.0.clone(),

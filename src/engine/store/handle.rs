@@ -27,7 +27,7 @@ struct Shared {
 
 impl Store {
     /// Opens the store in a directory, and creates both if needed. After a crash it recovers every
-    /// acknowledged record.
+    /// acknowledged record. Dropping the result blocks until the directory is free again.
     ///
     /// # Errors
     /// [`Error::Locked`], [`Error::NotAStore`], [`Error::DiskFull`], [`Error::Io`]. A log that

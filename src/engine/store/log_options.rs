@@ -71,7 +71,8 @@ impl LogOptions {
         LogOptions { retention_bytes: bytes.into().map(|it| it.min(LONG_MAX)), ..self }
     }
 
-    /// Deletes records whose key has a newer record. Every record then needs a key.
+    /// Deletes records whose key has a newer record, and tombstones after a day. New records then
+    /// need a key, and **earlier records without a key are deleted**.
     pub fn compact(self, is_compacted: bool) -> LogOptions {
         LogOptions { is_compacted, ..self }
     }

@@ -11,6 +11,7 @@ use uringlog::config::markdown_table;
 
 use crate::pages::{manual, read, top};
 
+const EMBEDDED_BENCHMARK: &str = "cargo run --release -p bench-embedded --features peers -- ";
 const BEGIN: &str = "<!-- settings: begin -->\n";
 const END: &str = "<!-- settings: end -->\n";
 /// Set, the test writes the settings into their page instead of comparing them.
@@ -148,6 +149,12 @@ fn check_command(words: &[String]) -> Result<(), String> {
         && [run, release, package, end] == ["run", "--release", "-p", "--"]
     {
         return check_member(name, command);
+    }
+    if let Some(options) = words.join(" ").strip_prefix(EMBEDDED_BENCHMARK) {
+        let source = read("bench-harness/embedded/src/main.rs");
+        let mut flags = options.split(' ').filter_map(|it| it.strip_prefix("--"));
+        let unknown = flags.find(|flag| !source.contains(&format!("\n    {flag}: ")));
+        return unknown.map_or(Ok(()), |flag| Err(format!("there is no option --{flag}")));
     }
     if program == "cargo"
         && let [install, .., flag, path] = rest

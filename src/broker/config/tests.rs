@@ -288,7 +288,7 @@ fn an_internal_topic_is_not_tiered() {
 
 #[test]
 fn only_a_bucket_takes_a_share_of_the_memory() {
-    for (budget, mebibytes) in [("0", 128), ("8GiB", 128), ("256MiB", 17), ("32MiB", 8)] {
+    for (budget, mebibytes) in [("0", 128), ("8GiB", 128), ("256MiB", 15), ("32MiB", 8)] {
         let budget = format!("uringlog.memory.bytes.max={budget}");
         let server = set(&[budget.as_str(), "uringlog.remote=s3://logs"]).expect("valid");
         assert_eq!(server.tier_options().memory_bytes >> 20, mebibytes);

@@ -4,7 +4,8 @@ use uringlog::log::{LogConfig, SyncPolicy};
 use uringlog::units::{ByteCount, Offset};
 
 use crate::directed::{SMALL_BYTES, world_of};
-use crate::world::World;
+use crate::random::Random;
+use crate::world::{Settings, World};
 
 /// Runs both timers every 10 ms for so long, and returns how many logs they have visited.
 fn visits_in(world: &mut World, ms: u32) -> u64 {
@@ -38,6 +39,94 @@ fn an_idle_tick_visits_no_log_and_one_append_wakes_only_its_own() {
         visits
     });
     assert_eq!(visits[0], visits[1]);
+}
+
+/// So many logs get one batch each, and a look sees that. Their points are due after a second.
+fn world_with_waiting_logs(partitions: u32, syncs_per_second: u64) -> World {
+    let mut random = Random::new(0);
+    let mut settings = Settings::of(0, &mut random);
+    settings.partitions = partitions;
+    settings.shards = 1;
+    settings.journal_bytes = ByteCount(8 << 20);
+    settings.plan_bytes_max = ByteCount(4_000);
+    settings.config.segment_bytes = ByteCount(1 << 20);
+    let mut world = World::new(settings, random);
+    world.start(false).expect("nothing is wrong yet");
+    world.points.policy = Some(SyncPolicy {
+        interval_ms: 1_000,
+        journaled_interval_ms: 1_000,
+        bytes: ByteCount(u64::MAX),
+        unsynced_max: None,
+        syncs_per_second,
+        crowded_from: 1,
+    });
+    for slot in 0..world.slots.len() {
+        world.create(slot);
+        // The first batch syncs its new file, and only the second is left to the journal.
+        for _ in 0..2 {
+            let batch = world.batch(1, SMALL_BYTES);
+            world.append(slot, batch);
+            world.run_dry();
+        }
+    }
+    visits_in(&mut world, 50);
+    world
+}
+
+/// Appends to the first log every 10 ms for so long, and returns the visits of the timers.
+fn visits_beside_appends(world: &mut World, ms: u32) -> u64 {
+    let mut visits = 0;
+    for _ in 0..ms / 10 {
+        world.appended(SMALL_BYTES);
+        visits += visits_in(world, 10);
+    }
+    visits
+}
+
+#[test]
+fn logs_that_wait_for_their_points_are_not_visited_before_these_are_due() {
+    let visits = [2, 60].map(|partitions| {
+        let mut world = world_with_waiting_logs(partitions, 10_000);
+        let visits = visits_beside_appends(&mut world, 900);
+        assert_eq!(world.counts.points, 0);
+        visits_beside_appends(&mut world, 200);
+        assert_eq!(world.counts.points, u64::from(partitions));
+        visits
+    });
+    assert_eq!(visits[0], visits[1]);
+}
+
+#[test]
+fn logs_that_wait_for_the_ration_are_not_visited_and_each_gets_its_turn() {
+    let visits = [30, 60].map(|partitions| {
+        let mut world = world_with_waiting_logs(partitions, 100);
+        visits_beside_appends(&mut world, 950);
+        let visits = visits_beside_appends(&mut world, 200);
+        assert_eq!(world.counts.points, 20, "one in each 10 ms");
+        visits_beside_appends(&mut world, 500);
+        assert_eq!(world.counts.points, u64::from(partitions));
+        visits
+    });
+    assert_eq!(visits[0], visits[1]);
+}
+
+#[test]
+fn the_sums_follow_every_change_and_removal() {
+    let mut world = world_with_waiting_logs(3, 10_000);
+    let segments = |world: &World| world.shards[0].usage().segments;
+    let tail_of_one = world.shards[0].tail_bytes().0 / 3;
+    assert!(2 * 300 <= tail_of_one);
+    assert_eq!(segments(&world), 3);
+    world.remove(2);
+    assert_eq!((segments(&world), world.shards[0].tail_bytes().0), (2, 2 * tail_of_one));
+
+    let config = LogConfig { segment_bytes: ByteCount(1_000), ..world.settings.config.clone() };
+    world.log_mut(0).reconfigure(config);
+    let batch = world.batch(1, 800);
+    world.append(0, batch);
+    assert_eq!(segments(&world), 3, "before any tick");
+    world.rest();
+    assert_eq!(segments(&world), 3);
 }
 
 #[test]

@@ -15,14 +15,17 @@
 //! logs on these lists, so a log that is missing from its list is never written or acknowledged.
 
 mod aborts;
+mod backlog;
 mod completion;
 mod entries;
 mod members;
 mod space;
+mod sync_queues;
 mod sync_scheduler;
 mod throttle;
 mod tick;
 mod truncation;
+mod usage;
 mod write_behind;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -32,6 +35,7 @@ pub use self::completion::Moved;
 pub use self::entries::Summary;
 use self::entries::{Entries, Entry, Listed};
 pub use self::sync_scheduler::SyncPolicy;
+pub use self::usage::Usage;
 pub use self::write_behind::CacheStats;
 use super::journal::{Journal, PlanDecision};
 use super::producers::AppendOrigin;
@@ -61,7 +65,10 @@ pub struct Logs {
     /// See [`Logs::stop_planning_appends`].
     has_stopped_appends: bool,
     scheduler: sync_scheduler::SyncScheduler,
+    backlog: backlog::Backlog,
     throttle: throttle::Throttle,
+    /// The sum of all [`Entry::usage`].
+    usage: Usage,
     write_behind: Option<write_behind::WriteBehind>,
     /// Quiet logs that have work at a later time.
     alarms: BTreeSet<(Timestamp, u32)>,

@@ -89,27 +89,22 @@ impl Partition {
 }
 
 async fn run(core: Rc<Core>, limits: StateLimits) {
-    let mut checked = None;
     loop {
-        let woken = tokio::time::timeout(CHECK_EVERY, core.state_usage.check_now.notified()).await;
+        let _ = tokio::time::timeout(CHECK_EVERY, core.state_usage.check_now.notified()).await;
         if core.is_stopped() {
             return;
         }
-        // No sum grows while all logs are quiet, but retention may have deleted segments.
-        let is_out_of_segments = &core.state_usage.is_out_of_segments;
-        let state = (core.logs.borrow().timer_visits(), core.partitions.borrow().len());
-        if checked.replace(state) == Some(state) && woken.is_err() && !is_out_of_segments.get() {
-            continue;
-        }
-        let producers = || core.cells().iter().map(|it| it.log().producers().len()).sum();
+        let mut usage = core.logs.borrow().usage();
         // Room is made early, because a refusal is fatal to most producers.
-        if limits.producers_max / 4 * 3 <= producers() {
+        if limits.producers_max / 4 * 3 <= usage.producers {
             forget_outdated_producers(&core);
+            usage = core.logs.borrow().usage();
         }
-        core.state_usage.producers.set(producers());
-        let segments: usize = core.cells().iter().map(|cell| cell.log().segment_count()).sum();
-        is_out_of_segments.set(limits.segments_max <= segments);
-        roll_largest(&core, limits.active_index_bytes_max);
+        core.state_usage.producers.set(usage.producers);
+        core.state_usage.is_out_of_segments.set(limits.segments_max <= usage.segments);
+        if limits.active_index_bytes_max < usage.active_index_bytes {
+            roll_largest(&core, usage.active_index_bytes, limits.active_index_bytes_max);
+        }
     }
 }
 
@@ -124,12 +119,9 @@ fn forget_outdated_producers(core: &Core) {
 }
 
 /// Rolls segments until the indexes of the active ones fit.
-fn roll_largest(core: &Core, bytes_max: ByteCount) {
+fn roll_largest(core: &Core, bytes: ByteCount, bytes_max: ByteCount) {
+    let mut total = bytes.0;
     let mut cells = core.cells();
-    let mut total: u64 = cells.iter().map(|it| it.log().active_index_bytes().0).sum();
-    if total <= bytes_max.0 {
-        return;
-    }
     cells.sort_by_cached_key(|it| Reverse(it.log().active_index_bytes()));
     for cell in cells {
         let bytes = cell.log().active_index_bytes();

@@ -1,16 +1,18 @@
 //! The table of a shard's logs, which also knows the few that the timers have to visit.
 //!
 //! A log can only get work through a mutable borrow. So each such borrow makes the log *active* for
-//! both timers, and each timer drops it from its own list when it finds nothing left to do. The
-//! borrow also drops the copy of the offsets that readers compare with, so that copy is never
-//! stale.
+//! both timers, and each timer drops it from its own list when it has nothing to do before a later
+//! time. The borrow also drops the copy of the offsets that readers compare with, so that copy is
+//! never stale.
 
 use std::cell::OnceCell;
 use std::mem::{replace, take};
 
 use rustc_hash::FxHashMap;
 
+use super::backlog::Contribution;
 use super::sync_scheduler::Since;
+use super::usage::Usage;
 use super::write_behind::Account;
 use crate::log::PartitionLog;
 use crate::units::{LeaderEpoch, Offset, Timestamp, u64_of};
@@ -26,6 +28,9 @@ pub(super) struct Entry {
     pub account: Account,
     pub log: PartitionLog,
     pub since: Since,
+    /// Its parts of the shard's sums, as of its last visit.
+    pub contribution: Contribution,
+    pub usage: Usage,
     /// The time under which it stands in the shard's alarms.
     pub alarm: Option<Timestamp>,
 }
@@ -78,9 +83,18 @@ pub(super) struct Entries {
 
 impl Entries {
     pub fn insert(&mut self, log: PartitionLog) {
-        let (number, (since, account)) = (log.number(), Default::default());
-        let (listed, has_priority, is_active) = (Listed::No, false, [true; 2]);
-        let entry = Entry { listed, has_priority, is_active, account, log, since, alarm: None };
+        let number = log.number();
+        let entry = Entry {
+            listed: Listed::No,
+            has_priority: false,
+            is_active: [true; 2],
+            account: Account::default(),
+            log,
+            since: Since::default(),
+            contribution: Contribution::default(),
+            usage: Usage::default(),
+            alarm: None,
+        };
         let former =
             self.by_number.insert(number, Row { entry: Box::new(entry), summary: OnceCell::new() });
         assert!(former.is_none(), "a number is given once");

@@ -2,7 +2,7 @@
 
 use std::mem::offset_of;
 
-use super::{Entry, Logs, Summary};
+use super::{Entry, Logs, Summary, Usage};
 use crate::log::{Journal, PartitionLog};
 use crate::sys::prefetch::prefetch;
 
@@ -21,7 +21,9 @@ impl Logs {
         if let Some(due) = entry.alarm {
             self.alarms.remove(&(due, number));
         }
-        self.scheduler.forget(&entry.since);
+        self.scheduler.forget(&entry);
+        self.backlog.forget(&mut entry);
+        self.usage.exchange(entry.usage, Usage::default());
         self.write_behind.iter_mut().for_each(|it| it.forget(&mut entry));
         // A replica may come back under the same name, and its old points must not vouch for that.
         if entry.log.is_replica() {

@@ -1,5 +1,8 @@
 //! Background syncs: which logs of a shard get a durable point next.
 //!
+//! A *look* visits the logs that were changed since the last one, and puts each into one of the
+//! [queues](super::sync_queues). A log is not visited again until it changes or is due.
+//!
 //! A sync of much data costs what the kernel's own writeback would. A sync of little costs a round
 //! trip to the device for next to nothing, so those are rationed, the longest waiting first.
 //!
@@ -11,12 +14,11 @@
 //! Where a load is spread over many logs, a plan has one batch, and two of its three writes would
 //! be index entries. There they wait for the log's next point, and the index files may stay closed.
 
-use std::collections::VecDeque;
 use std::mem::{replace, take};
 
 use super::entries::Timer;
+use super::sync_queues::{Look, Queue, QueuePlace, SyncQueues};
 use super::{Entry, Logs};
-use crate::disk::writeback::WritebackPriority;
 use crate::format::durable_points::Frame;
 use crate::format::journal::PartitionName;
 use crate::log::LogState;
@@ -32,10 +34,6 @@ const INDEX_INTERVALS: u64 = 15;
 const INDEX_SYNCS: u64 = 2;
 /// A shard that nobody has appended to for an interval syncs so many times faster.
 const IDLE_FACTOR: u64 = 10;
-/// Syncs hurry from here on, or from three eighths of the limit: before producers are slowed.
-const BACKLOG_BYTES_MAX: u64 = 384 << 20;
-/// From here on `flush.messages` and `flush.ms` mean never.
-const FLUSH_NEVER: u64 = (1 << 31) - 1;
 const MS_PER_SECOND: u64 = 1_000;
 
 /// How far the device may be behind a shard's logs.
@@ -70,22 +68,28 @@ impl SyncPolicy {
     /// This is shorter than the time for which a server leaves bytes unwritten, so that one chain
     /// both writes and syncs them.
     pub const JOURNALED_INTERVAL_MS: u64 = 8_000;
+
+    /// How long indexes wait for their sync in a busy shard.
+    pub(super) fn index_interval_ms(&self) -> u64 {
+        self.interval_ms * INDEX_INTERVALS
+    }
 }
 
 /// Times are the caller's uptime: the wall clock may be set back.
 #[derive(Debug, Default)]
 pub(super) struct SyncScheduler {
-    /// Logs that are due, and whether with their indexes.
-    queue: VecDeque<(u32, bool)>,
+    queues: SyncQueues,
+    /// `None` while no sync may begin.
+    look: Option<Look>,
+    looked_ms: u64,
     in_flight: Vec<u32>,
     reached: Vec<Frame>,
-    looked_ms: u64,
-    /// Thousandths of syncs that were taken in advance.
-    debt: u64,
+    /// The small syncs that may begin before the next look, in thousandths.
+    ration: u64,
+    /// Those that have begun. The last may exceed the ration, and the next look carries that over.
+    spent: u64,
     /// When a log was last seen to have grown.
     appended_ms: u64,
-    /// The sum of all [`Since::tail`].
-    tails: u64,
 }
 
 /// Since when a log waits for a point, and for one with indexes.
@@ -93,48 +97,23 @@ pub(super) struct SyncScheduler {
 pub(super) struct Since {
     point: Option<u64>,
     indexes: Option<u64>,
-    /// No acknowledged record that the device lacks is older, but for one look.
-    unsynced: Option<u64>,
     /// When the point in flight was noted.
     noted: u64,
     /// Whether that point waits for a sync that comes anyway.
     is_riding: bool,
-    /// Whether a point is to be noted when the journal syncs the log.
-    is_deferred: bool,
-    /// The log's next offset, and its bytes after the newest point, at the last look.
+    place: Option<QueuePlace>,
+    /// The log's next offset at its last visit.
     next: Offset,
-    tail: u64,
-}
-
-/// In the order of urgency.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Due {
-    is_for_indexes_only: bool,
-    since_ms: u64,
-    number: u32,
-    /// Whether it is due without its indexes, too.
-    is_due: bool,
-    wants_indexes: bool,
-    /// The number of rationed syncs that its `.log` needs: none if that file is synced already, or
-    /// has much to sync.
-    rationed_syncs: u64,
-    /// Whether its point is only to be noted for now.
-    may_ride: bool,
 }
 
 impl Logs {
     /// Begins the syncs that are due; to be called a few times a second.
     pub fn schedule_syncs(&mut self, policy: SyncPolicy, uptime_ms: u64, now: Timestamp) {
-        self.look_at_active(policy, uptime_ms);
+        self.look_at_changed(policy, uptime_ms);
         let is_idle = policy.interval_ms <= uptime_ms - self.scheduler.appended_ms;
-        let rate = policy.syncs_per_second * if is_idle { IDLE_FACTOR } else { 1 };
-        let passed_ms = uptime_ms - replace(&mut self.scheduler.looked_ms, uptime_ms);
-        let is_over_limit =
-            self.grant(policy.unsynced_max) || policy.bytes.0 <= self.scheduler.tails;
-        let due = self.due(policy, uptime_ms, is_idle, is_over_limit);
-        let (riders, due) = due.into_iter().partition::<Vec<_>, _>(|it| it.may_ride);
-        riders.iter().for_each(|it| self.note_rider(it.number));
-        self.scheduler.enqueue(due, rate * passed_ms.min(MS_PER_SECOND));
+        let is_throttled = self.grant(policy.unsynced_max);
+        let is_over_limit = is_throttled || policy.bytes.0 <= self.backlog.tail_bytes;
+        self.scheduler.begin(Look { policy, uptime_ms, is_idle, is_over_limit });
         self.advance_checkpoints(now);
         if is_idle && self.scheduler.in_flight.is_empty() {
             self.release_journal();
@@ -143,57 +122,13 @@ impl Logs {
 
     /// Begins no further sync, and holds no plan back, until the next [`Logs::schedule_syncs`].
     pub fn stop_scheduling_syncs(&mut self) {
-        self.scheduler.queue.clear();
+        self.scheduler.look = None;
         self.grant(None);
     }
 
     /// The points that were reached since the last call.
     pub fn take_checkpoints(&mut self) -> Vec<Frame> {
         take(&mut self.scheduler.reached)
-    }
-
-    /// Bytes behind the newest points.
-    pub fn tail_bytes(&self) -> ByteCount {
-        let anew = |sum, it: &Entry| sum - it.since.tail + it.log.tail_bytes().0;
-        ByteCount(self.entries.active(Timer::Syncs).fold(self.scheduler.tails, anew))
-    }
-
-    /// For how long the oldest acknowledged record has been waiting for its sync; to be asked after
-    /// each [`Logs::schedule_syncs`].
-    pub fn unsynced_ms(&mut self, uptime_ms: u64) -> u64 {
-        let mut oldest = uptime_ms;
-        self.entries.visit(Timer::Syncs, |entry| {
-            let is_behind = entry.log.cursors().durable_end < entry.log.stored_end();
-            let since = &mut entry.since.unsynced;
-            *since = is_behind.then(|| since.unwrap_or(uptime_ms));
-            oldest = oldest.min(since.unwrap_or(uptime_ms));
-            true
-        });
-        uptime_ms - oldest
-    }
-
-    /// How soon the syncs of large tails are needed; to be asked after [`Logs::unsynced_ms`].
-    pub fn writeback_priority(&self, policy: SyncPolicy, uptime_ms: u64) -> WritebackPriority {
-        let late_ms = policy.interval_ms + policy.interval_ms / 2;
-        let (mut backlog, mut is_awaited, mut is_late) = (0, false, false);
-        for Entry { log, since, .. } in self.entries.active(Timer::Syncs) {
-            let bytes = log.unsynced_bytes().0;
-            if LARGE_BYTES <= bytes && log.state() == LogState::Serving {
-                backlog += bytes;
-                is_awaited |= log.config.flush_messages.min(log.config.flush_ms) < FLUSH_NEVER;
-                is_late |= since.unsynced.is_some_and(|it| late_ms <= uptime_ms - it);
-            }
-        }
-        let limit = policy.unsynced_max.map_or(u64::MAX, |it| it.0 / 8 * 3);
-        if is_late {
-            WritebackPriority::Full
-        } else if is_awaited || backlog == 0 {
-            WritebackPriority::Awaited
-        } else if limit.min(BACKLOG_BYTES_MAX) <= backlog {
-            WritebackPriority::Behind
-        } else {
-            WritebackPriority::None
-        }
     }
 
     /// A plan of this log is over.
@@ -205,78 +140,90 @@ impl Logs {
 
     /// The journal is about to sync the log, which a deferred point has waited for.
     pub(super) fn note_deferred_checkpoint(&mut self, number: u32) {
-        if self.entries.known(number).since.is_deferred {
+        let Some(look) = self.scheduler.look else { return };
+        let since = &self.entries.known(number).since;
+        let Some(place) = since.place else { return };
+        let needs_small_sync = matches!(place.queue, Queue::Small | Queue::Journaled);
+        if needs_small_sync && !since.is_riding && look.is_old(place.since_ms) {
             self.note_rider(number);
         }
     }
 
-    /// Notes a point that waits for a sync which comes anyway.
+    /// Notes a point that waits for a sync which comes anyway. The next look queues the log again.
     fn note_rider(&mut self, number: u32) {
         let Entry { log, since, .. } = self.entries.known(number);
+        self.scheduler.queues.relocate(number, since.place.take(), None);
         log.note_checkpoint(false);
-        (since.noted, since.is_riding, since.is_deferred) = (self.scheduler.looked_ms, true, false);
+        since.noted = self.scheduler.looked_ms;
+        since.is_riding = true;
     }
 
-    /// Brings the sums up to date, and drops the logs that have all their points.
-    fn look_at_active(&mut self, policy: SyncPolicy, uptime_ms: u64) {
-        let (is_crowded, scheduler) =
-            (policy.crowded_from <= self.entries.len(), &mut self.scheduler);
-        self.entries.visit(Timer::Syncs, |Entry { log, since, .. }| {
+    /// Brings the sums and the queues up to date with the logs that were changed.
+    fn look_at_changed(&mut self, policy: SyncPolicy, uptime_ms: u64) {
+        let scheduler = &mut self.scheduler;
+        let is_crowded = policy.crowded_from <= self.entries.len();
+        self.entries.visit(Timer::Syncs, |entry| {
             if is_crowded {
-                log.hold_entries();
+                entry.log.hold_entries();
             }
-            let (cursors, tail) = (log.cursors(), log.tail_bytes().0);
-            if replace(&mut since.next, cursors.next) != cursors.next {
+            self.backlog.recount(entry, uptime_ms);
+            let next = entry.log.cursors().next;
+            if replace(&mut entry.since.next, next) != next {
                 scheduler.appended_ms = uptime_ms;
             }
-            scheduler.tails = scheduler.tails - replace(&mut since.tail, tail) + tail;
-            let is_unsynced = cursors.durable_end < cursors.log_end;
-            since.unsynced.take_if(|_| !is_unsynced);
-            is_unsynced || since.is_riding || log.lag().is_some()
+            let place = entry.queue_place(policy, uptime_ms);
+            let former = replace(&mut entry.since.place, place);
+            scheduler.queues.relocate(entry.log.number(), former, place);
+            false
         });
-    }
-
-    fn due(
-        &mut self,
-        policy: SyncPolicy,
-        uptime_ms: u64,
-        is_idle: bool,
-        is_over_limit: bool,
-    ) -> Vec<Due> {
-        let mut due = Vec::new();
-        self.entries.visit(Timer::Syncs, |entry| {
-            due.extend(entry.due(policy, uptime_ms, is_idle, is_over_limit));
-            true
-        });
-        due
     }
 
     fn advance_checkpoints(&mut self, now: Timestamp) {
         let mut in_flight = take(&mut self.scheduler.in_flight);
         in_flight.retain(|number| self.pursue(*number, now));
         while in_flight.len() < IN_FLIGHT_MAX
-            && let Some((number, wants_indexes)) = self.scheduler.queue.pop_front()
+            && let Some(look) = self.scheduler.look
+            && let Some(number) = self.scheduler.first_due(&look)
         {
-            let Some(entry) = self.entries.get_mut(number) else { continue };
-            entry.log.note_checkpoint(wants_indexes);
-            let indexes = entry.since.indexes.filter(|_| !wants_indexes || entry.since.is_riding);
-            let Since { noted, is_riding, .. } = entry.since;
-            // What came during that wait has been waiting since.
-            let point = is_riding.then_some(noted);
-            let noted = point.unwrap_or(self.scheduler.looked_ms);
-            entry.since = Since {
-                point,
-                indexes,
-                noted,
-                is_riding: false,
-                is_deferred: false,
-                ..entry.since
-            };
+            self.entries.visits += 1;
+            if self.entries.known(number).may_ride(&look) {
+                self.note_rider(number);
+                continue;
+            }
+            self.begin_checkpoint(number, &look);
             if self.pursue(number, now) {
                 in_flight.push(number);
             }
         }
         self.scheduler.in_flight = in_flight;
+    }
+
+    /// Takes a due log out of its queue, notes its point, and charges its syncs to the ration.
+    fn begin_checkpoint(&mut self, number: u32, look: &Look) {
+        let scheduler = &mut self.scheduler;
+        let entry = self.entries.known(number);
+        let place = entry.since.place.take().expect("the log stood in a queue");
+        scheduler.queues.relocate(number, Some(place), None);
+        let wants_indexes = match place.queue {
+            Queue::Indexes => true,
+            _ => scheduler.has_ration() && entry.are_indexes_due(look),
+        };
+        if matches!(place.queue, Queue::Small | Queue::Journaled) {
+            scheduler.spent += MS_PER_SECOND;
+        }
+        let Entry { log, since, .. } = entry;
+        if wants_indexes {
+            scheduler.spent += INDEX_SYNCS * MS_PER_SECOND;
+            since.indexes = None;
+        }
+        if take(&mut since.is_riding) {
+            // The records that came after the point was noted have been waiting since then.
+            since.point = Some(since.noted);
+        } else {
+            since.point = None;
+            since.noted = look.uptime_ms;
+        }
+        log.note_checkpoint(wants_indexes);
     }
 
     /// Whether the log's point is still in flight.
@@ -291,9 +238,8 @@ impl Logs {
             }
             CheckpointProgress::Syncing => drop(self.start_housekeeping(number, now)),
             CheckpointProgress::Over(reached) => {
-                let since = &mut entry.since;
                 if entry.log.state() == LogState::Serving {
-                    since.unsynced = since.unsynced.map(|it| it.max(since.noted));
+                    self.backlog.synced_until(entry, entry.since.noted);
                 }
                 self.scheduler.reached.extend(reached);
                 return false;
@@ -312,65 +258,67 @@ impl Logs {
 }
 
 impl Entry {
-    fn due(
-        &mut self,
-        policy: SyncPolicy,
-        uptime_ms: u64,
-        is_idle: bool,
-        is_over_limit: bool,
-    ) -> Option<Due> {
-        let number = self.log.number();
-        let may_defer = !is_idle && self.log.is_device_tier() && self.since.tail < LARGE_BYTES;
-        let wait_ms = if may_defer { policy.journaled_interval_ms } else { policy.interval_ms };
+    /// Where the log waits for its next point; `None` if it needs none, or has one in flight.
+    fn queue_place(&mut self, policy: SyncPolicy, uptime_ms: u64) -> Option<QueuePlace> {
         if self.since.is_riding {
-            return self.ride_over(number, uptime_ms.checked_sub(wait_ms));
+            let since_ms = self.since.point.expect("it was due");
+            return Some(QueuePlace { queue: self.queue_of_rider(), since_ms });
         }
-        let (lag, Since { point, indexes, is_deferred, .. }) = (self.log.lag()?, &mut self.since);
-        let index_wait_ms = if is_idle { 0 } else { policy.interval_ms * INDEX_INTERVALS };
-        let is_late = index_wait_ms <= uptime_ms - *indexes.get_or_insert(uptime_ms);
-        // With time to spare all records come before any index.
-        let wants_indexes = is_late && !(is_idle && lag.has_changed);
-        let since_ms = *if lag.has_changed { point } else { indexes }.get_or_insert(uptime_ms);
-        let is_cheap = !lag.needs_sync || LARGE_BYTES <= lag.bytes.0;
-        let is_old = policy.interval_ms <= uptime_ms - since_ms;
-        *is_deferred = lag.has_changed && is_old && !is_cheap && uptime_ms - since_ms < wait_ms;
-        let is_due = lag.has_changed && !*is_deferred && (is_old || (is_over_limit && is_cheap));
-        let is_early = is_over_limit && lag.has_changed && !is_old && !wants_indexes;
-        let is_busy = lag.needs_sync && LARGE_BYTES.min(policy.bytes.0) <= lag.bytes.0;
-        let may_ride = is_early && is_busy && self.log.is_device_tier();
-        (is_due || wants_indexes || may_ride).then_some(Due {
-            is_for_indexes_only: is_idle && !lag.has_changed,
-            since_ms,
-            number,
-            is_due,
-            wants_indexes,
-            rationed_syncs: u64::from(!is_cheap),
-            may_ride,
-        })
+        let lag = self.log.lag()?;
+        let indexes_since_ms = *self.since.indexes.get_or_insert(uptime_ms);
+        if !lag.has_changed {
+            return Some(QueuePlace { queue: Queue::Indexes, since_ms: indexes_since_ms });
+        }
+        // A point that the journal's sync brings has no indexes, so late ones can't wait for that.
+        let are_indexes_late = policy.index_interval_ms() <= uptime_ms - indexes_since_ms;
+        let has_small_tail = self.contribution.tail_bytes < LARGE_BYTES;
+        let queue = if !lag.needs_sync || LARGE_BYTES <= lag.bytes.0 {
+            Queue::Unrationed
+        } else if self.log.is_device_tier() && has_small_tail && !are_indexes_late {
+            Queue::Journaled
+        } else {
+            Queue::Small
+        };
+        Some(QueuePlace { queue, since_ms: *self.since.point.get_or_insert(uptime_ms) })
     }
 
-    /// A point that waits for another sync is due once its records are synced, if they came by
-    /// `old_ms`, or if the log has left the device tier.
-    fn ride_over(&self, number: u32, old_ms: Option<u64>) -> Option<Due> {
-        let since_ms = self.since.point.expect("it was due");
-        let needs_sync = self.log.has_unsynced_checkpoint();
-        let is_over = !needs_sync || Some(since_ms) <= old_ms || !self.log.is_device_tier();
-        is_over.then(|| Due {
-            is_for_indexes_only: false,
-            since_ms,
-            number,
-            is_due: true,
-            wants_indexes: false,
-            rationed_syncs: u64::from(needs_sync && self.log.tail_bytes().0 < LARGE_BYTES),
-            may_ride: false,
-        })
+    /// A noted point waits until its records are synced. Outside the device tier no sync comes by
+    /// itself.
+    fn queue_of_rider(&self) -> Queue {
+        if !self.log.has_unsynced_checkpoint() {
+            return Queue::Ready;
+        }
+        let has_large_tail = LARGE_BYTES <= self.contribution.tail_bytes;
+        match (self.log.is_device_tier(), has_large_tail) {
+            (true, true) => Queue::Riding,
+            (true, false) => Queue::Journaled,
+            (false, true) => Queue::Ready,
+            (false, false) => Queue::Small,
+        }
+    }
+
+    /// Whether the log is due early, and so busy that a sync will come before its interval is over.
+    fn may_ride(&self, look: &Look) -> bool {
+        let Some(QueuePlace { queue: Queue::Unrationed, since_ms }) = self.since.place else {
+            return false;
+        };
+        let is_busy = self.log.lag().is_some_and(|lag| lag.needs_sync);
+        let is_early = !look.is_old(since_ms) && !self.are_indexes_due(look);
+        is_busy && is_early && self.log.is_device_tier()
+    }
+
+    /// Whether the log's next point is to sync its indexes too. A noted point can't any more, and
+    /// an idle shard syncs all records first.
+    fn are_indexes_due(&self, look: &Look) -> bool {
+        let is_late = self.since.indexes.is_some_and(|since_ms| look.are_indexes_late(since_ms));
+        is_late && !self.since.is_riding && !look.is_idle
     }
 }
 
 impl SyncScheduler {
     /// A log was removed.
-    pub(super) fn forget(&mut self, since: &Since) {
-        self.tails -= since.tail;
+    pub(super) fn forget(&mut self, entry: &Entry) {
+        self.queues.relocate(entry.log.number(), entry.since.place, None);
     }
 
     /// Forgets the points of a log that nobody has taken yet.
@@ -378,19 +326,20 @@ impl SyncScheduler {
         self.reached.retain(|(other, _)| Some(*other) != name);
     }
 
-    /// `ration` is in thousandths of syncs.
-    fn enqueue(&mut self, mut due: Vec<Due>, ration: u64) {
-        due.sort_unstable();
-        self.queue.clear();
-        for Due { number, is_due, wants_indexes, rationed_syncs, .. } in due {
-            if self.debt < ration {
-                let syncs = rationed_syncs + if wants_indexes { INDEX_SYNCS } else { 0 };
-                self.debt += syncs * MS_PER_SECOND;
-                self.queue.push_back((number, wants_indexes));
-            } else if rationed_syncs == 0 && is_due {
-                self.queue.push_back((number, false));
-            }
-        }
-        self.debt = self.debt.saturating_sub(ration);
+    /// Takes the state of the shard, and grants the ration for the time since the last look.
+    fn begin(&mut self, look: Look) {
+        let passed_ms = look.uptime_ms - replace(&mut self.looked_ms, look.uptime_ms);
+        let factor = if look.is_idle { IDLE_FACTOR } else { 1 };
+        self.spent = self.spent.saturating_sub(self.ration);
+        self.ration = look.policy.syncs_per_second * factor * passed_ms.min(MS_PER_SECOND);
+        self.look = Some(look);
+    }
+
+    fn has_ration(&self) -> bool {
+        self.spent < self.ration
+    }
+
+    fn first_due(&self, look: &Look) -> Option<u32> {
+        self.queues.first_due(look, self.has_ration())
     }
 }

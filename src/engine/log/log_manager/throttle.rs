@@ -14,7 +14,6 @@ use std::collections::VecDeque;
 use std::mem::{replace, take};
 
 use super::Logs;
-use super::entries::Timer;
 use super::sync_scheduler::LARGE_BYTES;
 use crate::log::{LogState, PartitionLog};
 use crate::units::{ByteCount, Timestamp};
@@ -91,10 +90,7 @@ impl Logs {
             self.throttle.granted = None;
             return false;
         };
-        let logs =
-            self.entries.active(Timer::Syncs).map(|it| &it.log).filter(|it| is_concerned(it));
-        let tails = logs.map(|it| it.unsynced_bytes().0).filter(|it| LARGE_BYTES <= *it);
-        self.throttle.look(tails.sum(), limit.0)
+        self.throttle.look(self.backlog.throttled_bytes, limit.0)
     }
 
     /// Lets a log be planned whose point waits for that.

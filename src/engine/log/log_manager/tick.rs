@@ -36,6 +36,7 @@ impl Logs {
             self.entries.known(number).alarm = None;
         }
         self.entries.visit(Timer::Housekeeping, |entry| {
+            self.usage.recount(entry);
             let (log, due) = (&entry.log, entry.log.next_due());
             if let Some(before) = entry.alarm {
                 self.alarms.remove(&(before, log.number()));

@@ -48,15 +48,16 @@ impl Settings {
 }
 
 impl World {
-    /// The shards' timer for write-outs, and a reader.
+    /// The shards' timers, which include that for write-outs, and a reader.
     pub fn use_cache(&mut self) {
         let Some(cache) = self.settings.cache else { return };
         if self.random.one_in(6) {
             let ms = self.random.of(&[20, 20, 1_000, 4_000]);
             self.pass_time(ms);
         }
+        let uptime_ms = self.uptime_ms();
         for logs in &mut self.shards {
-            logs.write_out(self.now);
+            logs.spread_timers(uptime_ms, self.now);
             let Some(stats) = logs.cache_stats() else { continue };
             assert!(stats.bytes <= cache.limits.bytes_max, "{stats:?}");
             // The block that a log is charged for is added after its bytes were admitted.

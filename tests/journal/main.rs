@@ -11,6 +11,7 @@
 //! A replica that leads commits what its limit allows, and gives no stored offset again.
 
 mod actions;
+mod block_syncs;
 mod cache;
 mod check;
 mod crowded;

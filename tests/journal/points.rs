@@ -44,9 +44,13 @@ impl World {
         });
     }
 
+    pub fn uptime_ms(&self) -> u64 {
+        u64::try_from(self.now.0 - START.0).expect("time passes")
+    }
+
     pub fn pace(&mut self) {
         let Some(policy) = self.points.policy else { return };
-        let uptime_ms = u64::try_from(self.now.0 - START.0).expect("time passes");
+        let uptime_ms = self.uptime_ms();
         self.shards.iter_mut().for_each(|logs| logs.schedule_syncs(policy, uptime_ms, self.now));
         self.take_checkpoints();
         if !self.points.reached.is_empty() && self.random.one_in(3) {

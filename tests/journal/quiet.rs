@@ -1,5 +1,7 @@
 //! The timers visit only logs that have something due.
 
+use std::ops::Range;
+
 use uringlog::log::{LogConfig, SyncPolicy};
 use uringlog::units::{ByteCount, Offset};
 
@@ -47,8 +49,8 @@ fn world_with_waiting_logs(partitions: u32, syncs_per_second: u64) -> World {
     let mut settings = Settings::of(0, &mut random);
     settings.partitions = partitions;
     settings.shards = 1;
-    settings.journal_bytes = ByteCount(8 << 20);
-    settings.plan_bytes_max = ByteCount(4_000);
+    // In the device tier the journal would sync some of the logs by itself.
+    settings.config.flush_messages = u64::MAX;
     settings.config.segment_bytes = ByteCount(1 << 20);
     let mut world = World::new(settings, random);
     world.start(false).expect("nothing is wrong yet");
@@ -62,12 +64,9 @@ fn world_with_waiting_logs(partitions: u32, syncs_per_second: u64) -> World {
     });
     for slot in 0..world.slots.len() {
         world.create(slot);
-        // The first batch syncs its new file, and only the second is left to the journal.
-        for _ in 0..2 {
-            let batch = world.batch(1, SMALL_BYTES);
-            world.append(slot, batch);
-            world.run_dry();
-        }
+        let batch = world.batch(1, SMALL_BYTES);
+        world.append(slot, batch);
+        world.run_dry();
     }
     visits_in(&mut world, 50);
     world
@@ -110,12 +109,49 @@ fn logs_that_wait_for_the_ration_are_not_visited_and_each_gets_its_turn() {
     assert_eq!(visits[0], visits[1]);
 }
 
+/// Appends to so many logs, and ends the turn as a shard does.
+fn busy_turn(world: &mut World, slots: Range<usize>) {
+    for slot in slots {
+        let batch = world.batch(1, SMALL_BYTES);
+        world.append(slot, batch);
+    }
+    world.run_dry();
+    let uptime_ms = world.uptime_ms();
+    world.shards[0].spread_timers(uptime_ms, world.now);
+    world.run_dry();
+}
+
+#[test]
+fn turns_visit_the_changed_logs_so_that_a_tick_finds_few() {
+    let visits = [60, 120].map(|partitions| {
+        let mut world = world_with_waiting_logs(partitions, 10_000);
+        for first in (0..world.slots.len()).step_by(10) {
+            busy_turn(&mut world, first..first + 10);
+        }
+        visits_in(&mut world, 10)
+    });
+    assert_eq!(visits[0], visits[1]);
+}
+
+#[test]
+fn turns_begin_the_rationed_syncs_one_by_one_between_two_looks() {
+    let mut world = world_with_waiting_logs(30, 100);
+    visits_beside_appends(&mut world, 950);
+    for points in 1..=9 {
+        for _ in 0..5 {
+            world.pass_time(2);
+            busy_turn(&mut world, 0..1);
+        }
+        assert_eq!(world.counts.points, points);
+    }
+}
+
 #[test]
 fn the_sums_follow_every_change_and_removal() {
     let mut world = world_with_waiting_logs(3, 10_000);
     let segments = |world: &World| world.shards[0].usage().segments;
     let tail_of_one = world.shards[0].tail_bytes().0 / 3;
-    assert!(2 * 300 <= tail_of_one);
+    assert!(300 <= tail_of_one);
     assert_eq!(segments(&world), 3);
     world.remove(2);
     assert_eq!((segments(&world), world.shards[0].tail_bytes().0), (2, 2 * tail_of_one));

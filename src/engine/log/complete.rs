@@ -102,6 +102,9 @@ impl PartitionLog {
             return;
         }
         let target = in_flight.target;
+        if !in_flight.has_steps && in_flight.record == Some(InRecord::Written) {
+            self.note_record_boundary(target);
+        }
         self.end = target;
         // The last plan of a log that is out of service only closes its files.
         if in_flight.has_steps && (self.state == LogState::Serving || in_flight.is_synced) {

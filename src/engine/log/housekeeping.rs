@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 
 use bytes::BytesMut;
 
+use super::block_sync::BlockSync;
 use super::cleaning::Slice;
 use super::complete::Completed;
 use super::config::LogConfig;
@@ -63,6 +64,8 @@ pub enum AdvanceError {
 enum Job {
     /// Syncs the sealed segment with this base, its indexes and the directory.
     Flush(Offset),
+    /// Writes and syncs the whole blocks of the cached bytes.
+    SyncBlocks(BlockSync),
     /// Syncs `.log` up to this end, for the commit journal or a durable point.
     SyncSegments(Target),
     /// Writes the cached bytes up to this end, and perhaps syncs like [`Job::SyncSegments`].
@@ -132,7 +135,10 @@ impl Housekeeping {
     }
 
     pub fn is_segment_sync_in_flight(&self) -> bool {
-        matches!(self.job, Some(Job::SyncSegments(_) | Job::WriteOut { is_synced: true, .. }))
+        matches!(
+            self.job,
+            Some(Job::SyncSegments(_) | Job::SyncBlocks(_) | Job::WriteOut { is_synced: true, .. })
+        )
     }
 
     pub fn is_writing_out(&self) -> bool {
@@ -143,6 +149,7 @@ impl Housekeeping {
     pub fn write_out_target(&self) -> Option<Target> {
         match self.job {
             Some(Job::WriteOut { target, .. }) => Some(target),
+            Some(Job::SyncBlocks(sync)) => Some(sync.boundary.end),
             _ => None,
         }
     }
@@ -608,11 +615,12 @@ impl PartitionLog {
             }
             (Job::IndexCheck, result) => return self.complete_index_check(plan, result, now),
             (Job::Peek(base), result) => self.peeked(base, plan, result),
-            (Job::WriteOut { .. }, Err(failure)) => {
+            (Job::WriteOut { .. } | Job::SyncBlocks(_), Err(failure)) => {
                 let retry_at = Timestamp(now.0.saturating_add(RETRY_MS));
                 self.housekeeping.write_out_not_before = Some(retry_at);
                 return self.write_out_failed(&plan.steps[failure.step], failure);
             }
+            (Job::SyncBlocks(sync), Ok(())) => self.block_sync_completed(sync),
             (Job::WriteOut { target, is_synced }, Ok(())) => {
                 self.cache.advance_written(target);
                 if is_synced && self.can_sync_segments() {
@@ -696,7 +704,12 @@ impl PartitionLog {
         if !(is_synced || self.housekeeping.wants_write_out) || self.is_write_out_blocked(now) {
             return None;
         }
+        let block_sync = self.block_sync();
         (self.housekeeping.wants_segment_sync, self.housekeeping.wants_write_out) = (false, false);
+        self.block_syncs.needs_remainder = false;
+        if let Some(sync) = block_sync {
+            return Some((Job::SyncBlocks(sync), self.block_sync_steps(sync)));
+        }
         Some((Job::WriteOut { target: self.end, is_synced }, self.write_out_steps(is_synced)))
     }
 
@@ -708,6 +721,7 @@ impl PartitionLog {
             return None;
         }
         self.housekeeping.wants_segment_sync = false;
+        self.block_syncs.needs_remainder = false;
         if self.end.next <= self.on_file_end() {
             return None;
         }
@@ -744,7 +758,12 @@ impl Housekeeping {
             }
             // Its files were closed first.
             Job::Unlink(it) => self.renamed.push_front(PendingDelete { open: Vec::new(), ..it }),
-            Job::WriteOut { .. } | Job::Close | Job::Peek(_) | Job::IndexCheck | Job::Clean(_) => {
+            Job::WriteOut { .. }
+            | Job::SyncBlocks(_)
+            | Job::Close
+            | Job::Peek(_)
+            | Job::IndexCheck
+            | Job::Clean(_) => {
                 return false;
             }
         }

@@ -202,6 +202,7 @@ impl PartitionLog {
     /// Has the housekeeping lane sync what only the journal holds.
     pub fn sync_segments(&mut self) {
         self.housekeeping.wants_segment_sync = true;
+        self.block_syncs.needs_remainder = true;
     }
 
     /// Whether that is in flight or will be.

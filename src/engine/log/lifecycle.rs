@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::BytesMut;
 
+use super::block_sync::BlockSyncs;
 use super::cache::LogCache;
 use super::checkpoints::CheckpointState;
 use super::cleaning::Cleaning;
@@ -278,6 +279,7 @@ impl PartitionLog {
             journaled: Journaled::new(end, name),
             checkpoints: CheckpointState::default(),
             cache: LogCache::new(end),
+            block_syncs: BlockSyncs::default(),
             scratch: BytesMut::new(),
             spare: Parts::new(),
         }

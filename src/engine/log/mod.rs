@@ -42,6 +42,8 @@ mod planning;
 
 mod write_out;
 
+mod block_sync;
+
 pub mod complete;
 
 pub mod replication;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 
+use super::block_sync::BlockSyncs;
 use super::cache::LogCache;
 use super::checkpoints::CheckpointState;
 use super::cleaning::Cleaning;
@@ -174,6 +175,7 @@ pub struct PartitionLog {
     pub(super) synced: Target,
     pub(super) journaled: Journaled,
     pub(super) cache: LogCache,
+    pub(super) block_syncs: BlockSyncs,
     pub(super) active: ActiveSegment,
     pub(super) config: LogConfig,
     pub(super) epochs: LeaderEpochs,

@@ -11,12 +11,12 @@ use std::ops::Range;
 
 use super::cache::{CachedSuffix, Location};
 use super::complete::Completed;
-use super::partition::{LogState, PartitionLog, Target};
+use super::partition::{LogState, PartitionLog};
 use super::segment::{Planner, place};
 use crate::disk::plan::Steps;
 use crate::disk::{BLOCK_BYTES, Disk, DiskError, FileId, Lane, Plan, Step, StepFailure};
 use crate::format::names::FileKind;
-use crate::units::{ByteCount, Position, Timestamp, byte_count};
+use crate::units::{ByteCount, Offset, Position, Timestamp, byte_count};
 
 impl PartitionLog {
     /// From now on every append is in its file before it is acknowledged.
@@ -70,9 +70,19 @@ impl PartitionLog {
 
     /// Writes the cached bytes before the log end and their index entries, and perhaps syncs.
     pub(super) fn write_out_steps(&mut self, is_synced: bool) -> Steps {
-        let Target { next, segment, at, .. } = self.end;
-        let file = self.file_of_unwritten();
         self.cache.unwritten_since = None;
+        self.write_out_steps_to(self.end.at, self.end.next, is_synced)
+    }
+
+    /// Writes the cached bytes before `at`, and the index entries of the batches before `next`.
+    pub(super) fn write_out_steps_to(
+        &mut self,
+        at: Position,
+        next: Offset,
+        is_synced: bool,
+    ) -> Steps {
+        let segment = self.end.segment;
+        let file = self.file_of_unwritten();
         let mut planner = Planner {
             directory: &self.directory,
             cache: &self.cache,

@@ -155,6 +155,8 @@ pub struct Core {
     pub(crate) turn_begun: Notify,
     /// When the journal record in flight was submitted, and how many logs it has without a plan.
     pub(super) record_submitted: Cell<Option<(Instant, u64)>>,
+    /// `None` until the owner schedules background syncs.
+    pub(super) uptime: Cell<Option<super::syncs::Uptime>>,
     /// Told when the write cache gets its first unwritten bytes.
     pub(crate) unwritten_begun: Notify,
     /// Plans that somebody waits for.
@@ -224,6 +226,7 @@ impl Engine {
             logs: Rc::default(),
             turn_begun: Notify::new(),
             record_submitted: Cell::new(None),
+            uptime: Cell::new(None),
             unwritten_begun: Notify::new(),
             runs: RefCell::default(),
             sends: RefCell::default(),

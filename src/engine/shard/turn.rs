@@ -37,6 +37,7 @@ pub async fn flusher(core: Rc<Core>) {
             core.submit(plan);
         }
         core.enter_and_reap();
+        core.spread_timers(submitted);
     }
 }
 

@@ -24,13 +24,16 @@ use crate::internals::EngineInternals;
 use crate::internals::PartitionInternals;
 use crate::internals::fs;
 use crate::logger;
-use crate::shard::{EngineError, Inbox, Partition, runtime};
+use crate::shard::{EngineError, Inbox, runtime};
 use crate::tasks;
 use crate::units::{ByteCount, Offset, PartitionId, TopicId};
 
 /// New partitions of one change that its answer waits for. Each takes five syncs; the others are
 /// made behind the answer, as Kafka makes all, and whoever asks for one has it made next.
 const MADE_FIRST_MAX: usize = 256;
+
+/// Partitions that are reported for the checkpoint files before clients get a turn.
+const REPORTS_AT_ONCE: usize = 64;
 
 /// Carries out the orders of a shard until its senders are gone; `stop` ends its network side.
 pub async fn run(broker: Rc<BrokerShard>, mut inbox: Inbox<ShardCommand>, stop: Rc<Notify>) {
@@ -62,9 +65,8 @@ pub async fn run(broker: Rc<BrokerShard>, mut inbox: Inbox<ShardCommand>, stop: 
                 roles::update_all(&broker);
                 stop.notify_one();
             }
-            ShardCommand::Report { .. } | ShardCommand::Stats { .. } | ShardCommand::Look(_) => {
-                broker.tell(command)
-            }
+            ShardCommand::Report { answer } => drop(answer.send(broker.reports_in_slices().await)),
+            ShardCommand::Stats { .. } | ShardCommand::Look(_) => broker.tell(command),
         }
     }
 }
@@ -335,33 +337,55 @@ impl BrokerShard {
     /// What the checkpoint files need of this shard's partitions.
     fn reports(&self) -> Vec<PartitionReport> {
         let image = self.image();
-        let report = |topic: &Arc<Topic>, number, partition: Partition| {
-            let cursors = partition.cursors();
-            // The line lets the next opening notice that the first segments or a catalog are gone.
-            let has_line = partition.is_replica()
-                || partition.needs_log_start_checkpoint()
-                || tiered::switch(&topic.overrides).is_some();
-            PartitionReport {
-                key: (topic.name.clone(), number),
-                recovery_point: cursors.recovery_point,
-                first_dirty: partition.first_dirty(),
-                log_start: has_line.then_some(cursors.log_start),
-                high_watermark: cursors.high_watermark,
-                folder: Folder::Open(partition.cell().log().offset_copy()),
-            }
-        };
+        let mut reports = Vec::new();
+        for topic in image.topics() {
+            reports.extend(topic.partitions().filter_map(|id| self.report(&image, topic, id)));
+        }
+        reports
+    }
+
+    /// As [`BrokerShard::reports`], but clients are served in between. The caller keeps the image
+    /// from changing meanwhile.
+    async fn reports_in_slices(&self) -> Vec<PartitionReport> {
+        let image = self.image();
         let mut reports = Vec::new();
         for topic in image.topics() {
             for number in topic.partitions() {
-                let key = (topic.name.clone(), number);
-                if let Some(partition) = self.open_partition(topic.id, number) {
-                    reports.push(report(topic, number, partition));
-                } else if self.keeps_lines(&image, (topic.id, number)) {
-                    reports.push(self.report_of_start(key, topic));
+                let Some(report) = self.report(&image, topic, number) else { continue };
+                reports.push(report);
+                if reports.len().is_multiple_of(REPORTS_AT_ONCE) {
+                    runtime::yield_to_reactor().await;
                 }
             }
         }
         reports
+    }
+
+    fn report(
+        &self,
+        image: &Image,
+        topic: &Arc<Topic>,
+        number: PartitionId,
+    ) -> Option<PartitionReport> {
+        let key = (topic.name.clone(), number);
+        let Some(partition) = self.open_partition(topic.id, number) else {
+            let keeps_lines = self.keeps_lines(image, (topic.id, number));
+            return keeps_lines.then(|| self.report_of_start(key, topic));
+        };
+        let cursors = partition.cursors();
+        // The line lets the next opening notice that the first segments or a catalog are gone.
+        let has_line = partition.is_replica()
+            || partition.needs_log_start_checkpoint()
+            || tiered::switch(&topic.overrides).is_some();
+        let folder = Folder::Open(partition.cell().log().offset_copy());
+        Some(PartitionReport {
+            key,
+            recovery_point: cursors.recovery_point,
+            first_dirty: partition.first_dirty(),
+            log_start: has_line.then_some(cursors.log_start),
+            high_watermark: cursors.high_watermark,
+            folder,
+        })
     }
 
     /// Whether the checkpoints are about the folder of a partition that is not open.

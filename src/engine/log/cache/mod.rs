@@ -62,6 +62,8 @@ impl CacheLimits {
 pub(super) struct LogCache {
     /// The `.log` files have every byte before this. Later bytes up to the log end are cached.
     pub written: Target,
+    /// The length of that segment's `.log`. A sync of whole blocks leaves it after `written`.
+    file_length: Position,
     /// Since when the log has had journaled bytes that no plan has taken.
     pub unwritten_since: Option<Timestamp>,
     /// Whether every append is written to its file before it is acknowledged.
@@ -116,6 +118,7 @@ impl LogCache {
     pub fn new(written: Target) -> LogCache {
         LogCache {
             written,
+            file_length: written.at,
             unwritten_since: None,
             is_write_through: false,
             was_read: false,
@@ -171,11 +174,28 @@ impl LogCache {
     pub fn advance_written(&mut self, target: Target) {
         self.last_write = target.at - self.written_in(target.segment);
         self.written = target;
+        self.file_length = target.at;
+    }
+
+    /// Notes that the same plan has also written the bytes up to here, which end inside a batch.
+    pub fn note_file_length(&mut self, length: Position) {
+        assert!(self.written.at <= length);
+        self.file_length = length;
+    }
+
+    /// Where the next write to a segment's `.log` starts.
+    pub fn file_length(&self, segment: Offset) -> Position {
+        if self.written.segment == segment { self.file_length } else { Position(0) }
+    }
+
+    /// Fewer whole blocks than this are not written directly.
+    pub fn direct_bytes_min(&self) -> ByteCount {
+        self.direct_bytes_min
     }
 
     /// Adds the steps that bring a segment's `.log` up to `to.at`, all of which is cached.
     pub fn write_steps(&self, to: Location, place: impl FnOnce() -> Place, steps: &mut Steps) {
-        let (file, from) = (to.file, self.written_in(to.segment));
+        let (file, from) = (to.file, self.file_length(to.segment));
         if from == to.at {
             return;
         }

@@ -90,6 +90,17 @@ impl Holders {
         }
     }
 
+    /// The files of `owner` have everything that it has in the records before this one.
+    pub fn release_before(&mut self, owner: u32, record: u64) {
+        let Some(holder) = self.by_owner.get_mut(&owner) else { return };
+        let first = holder.marks.first_mut().expect("a holder needs something");
+        if first.sequence < record {
+            self.order.remove(&(first.sequence, owner));
+            self.order.insert((record, owner));
+            first.sequence = record;
+        }
+    }
+
     /// The log needs no record any more.
     pub fn forget(&mut self, owner: u32) {
         let Some(holder) = self.by_owner.remove(&owner) else { return };

@@ -458,6 +458,9 @@ impl Journal {
             self.holders.cut(owner, log.cursors().log_end);
         }
         self.holders.segments_synced(owner, log.on_file_end());
+        if let Some(record) = log.first_needed_record() {
+            self.holders.release_before(owner, record);
+        }
         let is_over = self.holders.is_syncing(owner) && !log.is_syncing_segments();
         if is_over || !log.can_sync_segments() {
             self.holders.sync_ended(owner, log.can_sync_segments());

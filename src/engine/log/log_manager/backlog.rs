@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use super::Logs;
-use super::entries::{Entry, Timer};
+use super::entries::{Entry, Scope, Timer};
 use super::sync_scheduler::{LARGE_BYTES, SyncPolicy};
 use crate::disk::writeback::WritebackPriority;
 use crate::log::{LogState, PartitionLog};
@@ -58,7 +58,7 @@ impl Logs {
     /// For how long the oldest acknowledged record has been waiting for its sync; to be asked after
     /// each [`Logs::schedule_syncs`].
     pub fn unsynced_ms(&mut self, uptime_ms: u64) -> u64 {
-        self.entries.visit(Timer::Syncs, |entry| {
+        self.entries.visit(Timer::Syncs, Scope::All, |entry| {
             self.backlog.recount(entry, uptime_ms);
             true
         });

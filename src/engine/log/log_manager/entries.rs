@@ -6,7 +6,8 @@
 //! never stale.
 
 use std::cell::OnceCell;
-use std::mem::{replace, take};
+use std::collections::VecDeque;
+use std::mem::replace;
 
 use rustc_hash::FxHashMap;
 
@@ -15,7 +16,10 @@ use super::sync_scheduler::Since;
 use super::usage::Usage;
 use super::write_behind::Account;
 use crate::log::PartitionLog;
-use crate::units::{LeaderEpoch, Offset, Timestamp, u64_of};
+use crate::units::{LeaderEpoch, Offset, Timestamp};
+
+/// A visit of the surplus leaves so many logs active, and takes so many at most.
+const SURPLUS_LOGS: usize = 32;
 
 /// A log and what the shard knows of it. The fields that an append uses come first.
 #[derive(Debug)]
@@ -52,6 +56,14 @@ pub(super) enum Timer {
     Syncs,
 }
 
+/// Which of a timer's active logs are visited.
+#[derive(Clone, Copy)]
+pub(super) enum Scope {
+    All,
+    /// A few of the oldest, if there are many. The newest are likely to change again at once.
+    Surplus,
+}
+
 /// The offsets that consumers are told of a log that leads, is readable and has no known damage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Summary {
@@ -75,8 +87,8 @@ struct Row {
 #[derive(Debug, Default)]
 pub(super) struct Entries {
     by_number: FxHashMap<u32, Row>,
-    /// The active logs of each timer. Some may have been removed since.
-    active: [Vec<u32>; 2],
+    /// The active logs of each timer, oldest first. Some may have been removed since.
+    active: [VecDeque<u32>; 2],
     /// How many logs the timers have visited since the start.
     pub visits: u64,
 }
@@ -98,7 +110,7 @@ impl Entries {
         let former =
             self.by_number.insert(number, Row { entry: Box::new(entry), summary: OnceCell::new() });
         assert!(former.is_none(), "a number is given once");
-        self.active.iter_mut().for_each(|list| list.push(number));
+        self.active.iter_mut().for_each(|list| list.push_back(number));
     }
 
     pub fn remove(&mut self, number: u32) -> Option<Box<Entry>> {
@@ -130,7 +142,7 @@ impl Entries {
         summary.take();
         for (is_active, list) in entry.is_active.iter_mut().zip(&mut self.active) {
             if !replace(is_active, true) {
-                list.push(number);
+                list.push_back(number);
             }
         }
         Some(entry)
@@ -147,15 +159,21 @@ impl Entries {
 
     /// Visits a timer's active logs, and keeps those for which `stays` says so. It must not give a
     /// log work for the other timer, or change its summary.
-    pub fn visit(&mut self, timer: Timer, mut stays: impl FnMut(&mut Entry) -> bool) {
-        let mut list = take(&mut self.active[timer.index()]);
-        self.visits += u64_of(list.len());
-        list.retain(|number| {
-            let Some(Row { entry, .. }) = self.by_number.get_mut(number) else { return false };
+    pub fn visit(&mut self, timer: Timer, scope: Scope, mut stays: impl FnMut(&mut Entry) -> bool) {
+        let list = &mut self.active[timer.index()];
+        let count = match scope {
+            Scope::All => list.len(),
+            Scope::Surplus => list.len().saturating_sub(SURPLUS_LOGS).min(SURPLUS_LOGS),
+        };
+        for _ in 0..count {
+            let number = list.pop_front().expect("the logs were counted");
+            let Some(Row { entry, .. }) = self.by_number.get_mut(&number) else { continue };
+            self.visits += 1;
             entry.is_active[timer.index()] = stays(entry);
-            entry.is_active[timer.index()]
-        });
-        self.active[timer.index()] = list;
+            if entry.is_active[timer.index()] {
+                list.push_back(number);
+            }
+        }
     }
 }
 

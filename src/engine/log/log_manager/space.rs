@@ -85,7 +85,7 @@ impl Logs {
     /// Returns whether the sync is in flight, or follows the log's present plan.
     fn start_segment_sync(&mut self, number: u32, now: Timestamp) -> bool {
         self.note_deferred_checkpoint(number);
-        self.log_mut(number).sync_segments();
+        self.log_mut(number).sync_for_journal();
         if !self.start_housekeeping(number, now) {
             self.tell_journal(number);
         }

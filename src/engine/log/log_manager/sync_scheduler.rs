@@ -16,7 +16,7 @@
 
 use std::mem::{replace, take};
 
-use super::entries::Timer;
+use super::entries::{Scope, Timer};
 use super::sync_queues::{Look, Queue, QueuePlace, SyncQueues};
 use super::{Entry, Logs};
 use crate::format::durable_points::Frame;
@@ -109,7 +109,7 @@ pub(super) struct Since {
 impl Logs {
     /// Begins the syncs that are due; to be called a few times a second.
     pub fn schedule_syncs(&mut self, policy: SyncPolicy, uptime_ms: u64, now: Timestamp) {
-        self.look_at_changed(policy, uptime_ms);
+        self.look_at_changed(Scope::All, policy, uptime_ms);
         let is_idle = policy.interval_ms <= uptime_ms - self.scheduler.appended_ms;
         let is_throttled = self.grant(policy.unsynced_max);
         let is_over_limit = is_throttled || policy.bytes.0 <= self.backlog.tail_bytes;
@@ -117,6 +117,20 @@ impl Logs {
         self.advance_checkpoints(now);
         if is_idle && self.scheduler.in_flight.is_empty() {
             self.release_journal();
+        }
+    }
+
+    /// Does a part of the next look's work, on the assumption that the shard's state is the same.
+    pub(super) fn continue_look(&mut self, uptime_ms: u64, now: Timestamp) {
+        let Some(look) = self.scheduler.look else { return };
+        // An idle shard's turns are those of its syncs, which have no appends to make way for.
+        if look.is_idle {
+            return;
+        }
+        self.look_at_changed(Scope::Surplus, look.policy, uptime_ms);
+        if look.uptime_ms < uptime_ms {
+            self.scheduler.begin(Look { uptime_ms, ..look });
+            self.advance_checkpoints(now);
         }
     }
 
@@ -159,10 +173,10 @@ impl Logs {
     }
 
     /// Brings the sums and the queues up to date with the logs that were changed.
-    fn look_at_changed(&mut self, policy: SyncPolicy, uptime_ms: u64) {
+    fn look_at_changed(&mut self, scope: Scope, policy: SyncPolicy, uptime_ms: u64) {
         let scheduler = &mut self.scheduler;
         let is_crowded = policy.crowded_from <= self.entries.len();
-        self.entries.visit(Timer::Syncs, |entry| {
+        self.entries.visit(Timer::Syncs, scope, |entry| {
             if is_crowded {
                 entry.log.hold_entries();
             }

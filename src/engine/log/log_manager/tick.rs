@@ -2,7 +2,7 @@
 //! last one, that have something due, or that are out of service.
 
 use super::Logs;
-use super::entries::Timer;
+use super::entries::{Scope, Timer};
 use crate::log::LogState;
 use crate::units::Timestamp;
 
@@ -28,6 +28,16 @@ impl Logs {
         }
     }
 
+    /// Does a few logs' worth of the work of all timers; to be called when a turn's plans have been
+    /// submitted. Among thousands of busy logs, each timer would otherwise hold the shard up for
+    /// milliseconds, and start its syncs and write-outs all at once.
+    pub fn spread_timers(&mut self, uptime_ms: u64, now: Timestamp) {
+        self.set_alarms(Scope::Surplus, now);
+        self.continue_look(uptime_ms, now);
+        self.evict_old_chunks(now);
+        self.write_out(now);
+    }
+
     /// Leaves only those logs active that have something due or are out of service. A log with
     /// later work gets an alarm, which makes it active again.
     pub fn sort_out_quiet(&mut self, now: Timestamp) {
@@ -35,7 +45,11 @@ impl Logs {
             self.alarms.pop_first();
             self.entries.known(number).alarm = None;
         }
-        self.entries.visit(Timer::Housekeeping, |entry| {
+        self.set_alarms(Scope::All, now);
+    }
+
+    fn set_alarms(&mut self, scope: Scope, now: Timestamp) {
+        self.entries.visit(Timer::Housekeeping, scope, |entry| {
             self.usage.recount(entry);
             let (log, due) = (&entry.log, entry.log.next_due());
             if let Some(before) = entry.alarm {

@@ -194,11 +194,17 @@ impl Logs {
 
     /// Evicts old chunks and returns unused memory to the kernel.
     pub(super) fn shrink_cache(&mut self, now: Timestamp) {
+        self.evict_old_chunks(now);
+        if let Some(cache) = &mut self.write_behind {
+            cache.pool.shrink(now);
+        }
+    }
+
+    pub(super) fn evict_old_chunks(&mut self, now: Timestamp) {
         let Some(cache) = &mut self.write_behind else { return };
         while cache.chunks.front().is_some_and(|it| RETAINED_MS <= elapsed_ms(it.since, now)) {
             cache.evict_oldest(&mut self.entries, now);
         }
-        cache.pool.shrink(now);
     }
 
     fn next_due_write_out(&mut self, is_awaited: bool, now: Timestamp) -> Option<u32> {

@@ -172,31 +172,6 @@ fn stalled_readers_keep_no_pipe_from_a_live_one() {
 
 /// The descriptor is watched by edges: what is not reaped now is never heard of again.
 #[test]
-fn only_a_large_cold_slice_that_is_far_from_the_tail_is_read_ahead_of() {
-    const MIB: u64 = 1 << 20;
-    let directory = tempfile::tempdir().expect("a temporary directory");
-    let mut disk = ring(directory.path(), &vec![7; 16 << 20]);
-    let file = std::fs::File::open(directory.path().join("f")).expect("the file");
-    let (ours, client) = connection();
-    let received = reader(client);
-    let read_aheads = |disk: &mut RingDisk, at, length| {
-        let before = disk.counters().read_aheads;
-        send(disk, at, length, &ours, 0);
-        assert_eq!(next(disk).result, Ok(()));
-        disk.counters().read_aheads - before
-    };
-    assert_eq!(read_aheads(&mut disk, 0, MIB), 0, "dirty pages are warm");
-    file.sync_all().expect("a sync");
-    rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed).expect("advice");
-    assert_eq!(read_aheads(&mut disk, 14 * MIB, MIB), 0, "the tail is near");
-    assert_eq!(read_aheads(&mut disk, 12 * MIB, MIB / 8), 0, "the slice is small");
-    // A probe that is descheduled may find that the byte it asked for has arrived.
-    assert!((2..10).step_by(2).any(|at| read_aheads(&mut disk, at * MIB, MIB / 2) == 1));
-    drop(ours);
-    assert!(received.join().expect("the reader ends").iter().all(|byte| *byte == 7));
-}
-
-#[test]
 fn completions_beyond_the_queue_are_fetched() {
     const READERS: usize = 300;
     let directory = tempfile::tempdir().expect("a temporary directory");

@@ -57,6 +57,8 @@ pub mod reopening;
 
 pub mod uncached;
 
+pub(crate) mod page_cache;
+
 pub mod sim;
 
 pub mod lock;

@@ -87,7 +87,7 @@ impl Admission {
         self.line(class).waiting.push_front(slot);
     }
 
-    pub(super) fn has_room(&self, class: Class) -> bool {
+    fn has_room(&self, class: Class) -> bool {
         let Some(most) = self.chains_max.filter(|_| self.has_journal) else { return true };
         self.awaited.running + self.background.running < most
             && (class == Class::Awaited || self.background.running < (most - 1).max(1))

@@ -26,7 +26,6 @@ use crate::ring::inline::Inline;
 use crate::ring::limits;
 use crate::ring::links::Links;
 use crate::ring::outcome::{self, ChainOutcome};
-use crate::ring::read_ahead::ReadAhead;
 use crate::ring::setup::{self, FileMode, Made, RingOptions, SetupFlags};
 use crate::ring::slots::{Role, Slots, Ticket};
 use crate::ring::splice::Transfers;
@@ -45,8 +44,6 @@ pub struct RingCounters {
     pub enters: u64,
     /// Entries that moved bytes by splice, both hops counted.
     pub splices: u64,
-    /// Cold ranges that were read ahead of a consumer.
-    pub read_aheads: u64,
     /// Syncs of files and of directories.
     pub syncs: u64,
     /// Those of them that a thread on any core carried out.
@@ -78,7 +75,6 @@ pub struct RingDisk {
     pub(super) files: FileTable,
     pub(super) counters: RingCounters,
     pub(super) transfers: Transfers,
-    pub(super) read_ahead: ReadAhead,
     /// The ring is on its way down: nothing new is pushed.
     pub(super) is_ending: bool,
     /// Entries pushed and not yet handed to the kernel.
@@ -151,7 +147,6 @@ impl RingDisk {
             files: FileTable::new(options.files_max, options.entries),
             counters: RingCounters::default(),
             transfers: Transfers::new(options.pipes_max),
-            read_ahead: ReadAhead::default(),
             is_ending: false,
             pushed: 0,
             sq_entries,
@@ -302,7 +297,6 @@ impl RingDisk {
             Ticket::Fill { .. } | Ticket::Drain { .. } | Ticket::Writable { .. } => {
                 self.complete_send(ticket, result);
             }
-            Ticket::ReadAhead => self.complete_read_ahead(result),
             Ticket::Lend => self.lent = Some(result),
             Ticket::Eventfd => self.reap_offloaded(),
             Ticket::Cancel | Ticket::Wake => {}
@@ -451,8 +445,6 @@ impl RingDisk {
 
     /// Pushes the plans that go on with another chain, and those that a kernel worker is free for.
     pub(super) fn push_continued(&mut self) {
-        // First, or chains would take every worker that becomes free.
-        self.push_read_ahead();
         // A step that runs off the chain may put its slot back at once, one step further on.
         loop {
             while let Some(index) = self.continued.pop_front() {
@@ -574,7 +566,7 @@ impl Drop for RingDisk {
         self.is_ending = true;
         self.give_up_sends();
         self.harvest();
-        while self.in_kernel != 0 || self.sends_in_kernel() || self.read_ahead.is_in_kernel() {
+        while self.in_kernel != 0 || self.sends_in_kernel() {
             self.continued.clear();
             self.submit_and_wait(1);
             self.harvest();

@@ -28,8 +28,8 @@
 //! appends without a sync are written by `pwritev`, small reads of cached pages by `preadv2`, and
 //! background syncs of many dirty pages run on a thread pool.
 //!
-//! [`RingDisk::send_slice`] splices a range of a file through a pipe to a socket, and reads ahead
-//! where the data is cold. Of this module, only [`probe`] is in the library's stable interface.
+//! [`RingDisk::send_slice`] splices a range of a file through a pipe to a socket. Of this module,
+//! only [`probe`] is in the library's stable interface.
 //!
 //! [`WRITE_PARTS_MAX`]: crate::disk::plain::WRITE_PARTS_MAX
 
@@ -51,7 +51,6 @@ mod off_chain;
 mod offload;
 mod outcome;
 mod pipes;
-mod read_ahead;
 mod setup;
 mod shared_descriptor;
 mod slots;

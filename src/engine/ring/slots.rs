@@ -199,8 +199,6 @@ pub(crate) enum Ticket {
     Drain { transfer: usize },
     /// A transfer waits for its socket.
     Writable { transfer: usize },
-    /// A probe or an advice of the read-ahead.
-    ReadAhead,
     /// Its wait was given up.
     Cancel,
     /// Only makes the ring's descriptor readable.
@@ -228,7 +226,6 @@ impl Ticket {
             Ticket::Wake => (7, 0, 0),
             Ticket::Lend => (8, 0, 0),
             Ticket::Eventfd => (9, 0, 0),
-            Ticket::ReadAhead => (10, 0, 0),
         };
         assert!(u64_of(index) <= INDEX_MASK);
         assert!(u64_of(member) <= MEMBER_MASK);
@@ -252,7 +249,6 @@ impl Ticket {
             7 => Ticket::Wake,
             8 => Ticket::Lend,
             9 => Ticket::Eventfd,
-            10 => Ticket::ReadAhead,
             kind => panic!("the kernel returned a ticket of unknown kind {kind}"),
         }
     }
@@ -273,7 +269,6 @@ mod tests {
             Ticket::Cancel,
             Ticket::Wake,
             Ticket::Eventfd,
-            Ticket::ReadAhead,
         ] {
             assert_eq!(Ticket::decode(ticket.encode()), ticket);
         }

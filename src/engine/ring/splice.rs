@@ -339,7 +339,6 @@ impl RingDisk {
             Ok(source) => source,
             Err(error) => return self.end(token, Err(error)),
         };
-        self.read_ahead_of(&source, at.0, length.0);
         let index = self.transfers.insert(Transfer {
             token,
             socket: socket.as_raw_fd(),

@@ -36,7 +36,7 @@ use crate::shard::journals::{self, JournalFile, JournalOptions};
 use crate::shard::losses::LossReport;
 use crate::shard::partition::{Partition, PartitionCell};
 use crate::shard::pending_writes::PendingWrites;
-use crate::shard::reader::{Allowance, CHECKS_MAX};
+use crate::shard::reader::{Allowance, CHECKS_MAX, ReadAhead};
 use crate::shard::runtime;
 use crate::shard::slice::{Loans, ReadSlice, Spared};
 use crate::shard::stats::{ShardStats, Stats};
@@ -188,6 +188,7 @@ pub struct Core {
     /// The threads that check batches for readers.
     pub(super) checkers: Workers,
     pub(super) recheck_allowance: RefCell<Allowance>,
+    pub(super) read_ahead: ReadAhead,
     /// Without it, a loss raises the epoch of the log alone.
     pub raise_epoch: OnceCell<RaiseEpoch>,
     /// Held from [`Engine::open_directory`] until [`Engine::close`].
@@ -245,6 +246,7 @@ impl Engine {
             reporter: Workers::new("losses", 1),
             checkers: Workers::new("checks", CHECKS_MAX),
             recheck_allowance: RefCell::default(),
+            read_ahead: ReadAhead::new(),
             raise_epoch: OnceCell::new(),
             lock: RefCell::default(),
         });
@@ -691,7 +693,7 @@ impl Core {
         }
     }
 
-    /// A descriptor of an open file, for another shard.
+    /// A descriptor of an open file, for another thread.
     pub(crate) fn lend(&self, file: FileId) -> Result<OwnedFd, DiskError> {
         let lent = match self.storage.borrow_mut().below() {
             Storage::Ring(ring) => ring.lend(file),

@@ -14,6 +14,8 @@ mod trust;
 
 mod checks;
 
+mod read_ahead;
+
 mod tail;
 
 use std::time::Instant;
@@ -33,6 +35,7 @@ use crate::shard::slice::{FilePin, ReadSlice};
 use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp, byte_count, usize_of};
 pub(super) use checks::CHECKS_MAX;
 use checks::CheckOutcome;
+pub(super) use read_ahead::ReadAhead;
 pub use times::find_record;
 pub(super) use trust::{Allowance, Trust};
 
@@ -71,6 +74,16 @@ impl ReadError {
 
 /// A record found by its time.
 pub type FoundRecord = (Timestamp, Offset, LeaderEpoch);
+
+/// The batch at which a read begins.
+struct Start {
+    /// The readable range of the batch's segment.
+    slice: Slice,
+    at: Position,
+    /// The bytes in which the batch's header was found; none if its position was known.
+    headers: Headers,
+    pin: FilePin,
+}
 
 impl Partition {
     /// Whole batches from the one that holds `offset` on, at most `bytes_max` bytes of one
@@ -113,21 +126,22 @@ impl Partition {
         at_least_one: bool,
     ) -> Result<Option<ReadSlice>, ReadError> {
         let found = self.start(offset, limit, bytes_max).await?;
-        let Some((mut slice, start, _pin)) = found else { return Ok(None) };
+        let Some(mut start) = found else { return Ok(None) };
         if stable.is_some_and(|it| it <= offset) {
             return Ok(None);
         }
         // The end is a batch's, too: transactions begin with one.
-        if let Some(stable) = stable.filter(|it| slice.next_segment.is_none_or(|next| *it < next))
-            && let Some((end, at, _pin)) = self.start(stable, limit, ByteCount(0)).await?
-            && end.file == slice.file
+        let next_segment = start.slice.next_segment;
+        if let Some(stable) = stable.filter(|it| next_segment.is_none_or(|next| *it < next))
+            && let Some(end) = self.start(stable, limit, ByteCount(0)).await?
+            && end.slice.file == start.slice.file
         {
-            slice.end = slice.end.min(at);
+            start.slice.end = start.slice.end.min(end.at);
         }
-        if slice.end <= start {
+        if start.slice.end <= start.at {
             return Ok(None);
         }
-        self.cut(&slice, start, bytes_max, at_least_one).await
+        self.cut(start, bytes_max, at_least_one).await
     }
 
     /// The aborted transactions that a reader of committed records has to leave out of what it
@@ -144,21 +158,22 @@ impl Partition {
     /// What of a segment's readable range, from `start` on, is within the limits.
     async fn cut(
         &self,
-        slice: &Slice,
-        start: Position,
+        start: Start,
         bytes_max: ByteCount,
         at_least_one: bool,
     ) -> Result<Option<ReadSlice>, ReadError> {
-        let whole = slice.end - start;
+        let Start { slice, at, headers, pin } = start;
+        let whole = slice.end - at;
         let length = if whole <= bytes_max {
             whole
         } else {
-            self.aligned_length(slice, start, bytes_max, at_least_one).await?
+            self.aligned_length(&slice, at, headers, bytes_max, at_least_one).await?
         };
         if length.0 == 0 {
             return Ok(None);
         }
-        Ok(Some(ReadSlice::new(FilePin::new(self, slice.segment, slice.file), start, length)))
+        self.read_ahead(slice.segment, slice.file, at..at + length);
+        Ok(Some(ReadSlice::new(pin, at, length)))
     }
 
     /// Whole batches of one segment, from the one that holds `offset` on: at most `bytes_max`
@@ -174,22 +189,23 @@ impl Partition {
         }
     }
 
-    /// The segment and the start of the batch that holds `offset`, or of the next one behind a gap;
-    /// and what keeps the segment's file open meanwhile. So many bytes from there on may be served.
+    /// Finds the batch that holds `offset`, or the next one behind a gap. So many bytes from there
+    /// on may be served.
     async fn start(
         &self,
         mut offset: Offset,
         limit: ReadLimit,
         bytes: ByteCount,
-    ) -> Result<Option<(Slice, Position, FilePin)>, ReadError> {
+    ) -> Result<Option<Start>, ReadError> {
         loop {
             let Some(slice) = self.slice(offset, limit).await? else { return Ok(None) };
             let (segment, file, mut from) = (slice.segment, slice.file, slice.at);
             let pin = FilePin::new(self, slice.segment, slice.file);
             let is_known = slice.exact && self.entry_at(segment, file, slice.at).is_none();
+            let mut headers = Headers::default();
             let start = match is_known {
                 true => Ok(Some(slice.at)),
-                false => self.exact_start(&slice, offset, &mut from).await,
+                false => self.exact_start(&slice, offset, &mut from, &mut headers).await,
             };
             // Damage may have misled the walk, so all that it has passed is checked too.
             let until = match start {
@@ -208,7 +224,7 @@ impl Partition {
                 if !is_known {
                     self.cell.log_mut().note(offset, slice.file, start);
                 }
-                return Ok(Some((slice, start, pin)));
+                return Ok(Some(Start { slice, at: start, headers, pin }));
             }
             let Some(next) = slice.next_segment else { return Ok(None) };
             offset = next;
@@ -255,12 +271,13 @@ impl Partition {
     }
 
     /// Walks headers from the index's floor, which it leaves in `from`, to the batch that holds
-    /// `offset`.
+    /// `offset`. It leaves the bytes that it has read last in `headers`.
     async fn exact_start(
         &self,
         slice: &Slice,
         offset: Offset,
         from: &mut Position,
+        headers: &mut Headers,
     ) -> Result<Option<Position>, ReadError> {
         let known = self.cell.log().sound_from(slice.segment, slice.at).at;
         let mut walk = self.walk(slice.segment, slice.file, slice.at..slice.end, known).await?;
@@ -268,6 +285,7 @@ impl Partition {
         while let Some((header, at)) = walk.next().await? {
             let last = header.last_offset().ok_or(ReadError::Corrupt { at })?;
             if offset <= last {
+                *headers = walk.headers;
                 return Ok(Some(at));
             }
         }
@@ -279,6 +297,7 @@ impl Partition {
         &self,
         slice: &Slice,
         start: Position,
+        headers: Headers,
         bytes_max: ByteCount,
         at_least_one: bool,
     ) -> Result<ByteCount, ReadError> {
@@ -288,6 +307,10 @@ impl Partition {
         // entry a batch, so the walk costs one small read.
         let from = floor.max(start);
         let mut walk = self.walk(slice.segment, slice.file, from..slice.end, start).await?;
+        if walk.at == start {
+            // A new window would reach into a further page, and wait for the device once more.
+            walk.headers = headers;
+        }
         let mut end = walk.at;
         while let Some((header, at)) = walk.next().await? {
             let next = at + header.size;
@@ -378,19 +401,25 @@ struct HeaderWalk<'a> {
     file: FileId,
     at: Position,
     end: Position,
-    window: BytesMut,
-    window_at: Position,
+    headers: Headers,
+}
+
+/// The window of a file that a walk has read last.
+#[derive(Default)]
+struct Headers {
+    bytes: BytesMut,
+    at: Position,
 }
 
 impl<'a> HeaderWalk<'a> {
     fn new(core: &'a Core, file: FileId, at: Position, end: Position) -> HeaderWalk<'a> {
-        HeaderWalk { core, file, at, end, window: BytesMut::new(), window_at: at }
+        HeaderWalk { core, file, at, end, headers: Headers::default() }
     }
 
     /// The next header and its place; `None` at the end.
     async fn next(&mut self) -> Result<Option<(BatchHeader, Position)>, ReadError> {
         loop {
-            let window = Window { bytes: &self.window, at: self.window_at };
+            let window = Window { bytes: &self.headers.bytes, at: self.headers.at };
             match scan::header_at(window, self.at, self.end) {
                 Scan::End => return Ok(None),
                 Scan::Batch { header, at, next } => {
@@ -399,8 +428,8 @@ impl<'a> HeaderWalk<'a> {
                 }
                 Scan::NeedMore { .. } => {
                     let length = (self.end - self.at).0.min(WINDOW_BYTES);
-                    self.window = self.core.bytes_of(self.file, self.at, ByteCount(length)).await?;
-                    self.window_at = self.at;
+                    let bytes = self.core.bytes_of(self.file, self.at, ByteCount(length)).await?;
+                    self.headers = Headers { bytes, at: self.at };
                 }
                 Scan::Invalid(_) => return Err(ReadError::Corrupt { at: self.at }),
             }

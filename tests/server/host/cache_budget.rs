@@ -14,7 +14,7 @@ const BUDGET: u64 = 4 << 20;
 /// The kernel drops whole folios.
 const FOLIO_BYTES_MAX: u64 = 2 << 20;
 
-fn cached(files: &[PathBuf]) -> u64 {
+pub fn cached(files: &[PathBuf]) -> u64 {
     let count = "import ctypes, mmap, sys
 total = 0
 for file in map(open, sys.argv[1:]):

@@ -2,6 +2,7 @@
 
 mod cache_budget;
 mod clock_jumps;
+mod cold_reads;
 mod freeing;
 mod full_disk;
 mod no_io_uring;

@@ -68,6 +68,11 @@ impl<'a> Scrub<'a> {
         Scrub { index: (segment, read), ..self }
     }
 
+    /// Reads little more than is needed beyond this position, for a check that should end there.
+    pub fn expect_end(&mut self, at: Position) {
+        self.window.expected_end = at;
+    }
+
     /// Advances over valid batches. Returns `true` if they reach the end.
     ///
     /// # Errors

@@ -47,6 +47,8 @@ pub(in crate::log) struct Window {
     pub known_end: Option<Offset>,
     /// The segment's base offset, if its `.index` may be read to identify a damaged offset.
     pub segment: Option<Offset>,
+    /// No read goes ahead beyond this position by more than [`HEADER_WINDOW_BYTES`].
+    pub expected_end: Position,
     at: Position,
     bytes: BytesMut,
 }
@@ -55,7 +57,9 @@ impl Window {
     pub fn new(file: FileId, length: ByteCount) -> Window {
         let (length, at) = (Position(length.0), Position(0));
         let (known_end, segment) = (None, None);
-        Window { file, length, writes_back: false, known_end, segment, at, bytes: BytesMut::new() }
+        let expected_end = Position(u64::MAX);
+        let bytes = BytesMut::new();
+        Window { file, length, writes_back: false, known_end, segment, expected_end, at, bytes }
     }
 
     /// Whether there are only zeros from `at` on.
@@ -86,6 +90,8 @@ impl Window {
         let wanted = Position((at.0 + least).min(self.length.0));
         let have = self.at + byte_count(self.bytes.len());
         if at < self.at || wanted > have {
+            let expected = self.expected_end.0.saturating_sub(at.0);
+            let ahead = ahead.min(expected.max(HEADER_WINDOW_BYTES));
             let length = ahead.max(least).min(self.length.0.saturating_sub(at.0));
             let mut buffer = std::mem::take(&mut self.bytes);
             buffer.resize(usize_of(length), 0);
@@ -241,6 +247,7 @@ impl Window {
         mut take: impl FnMut(&[u8]),
     ) -> Result<(), OpenError> {
         assert!(end <= self.length, "the range lies within the file");
+        self.expected_end = self.expected_end.max(end);
         let mut from = from;
         while from < end {
             let bytes = self.get(files, from, 1, WINDOW_BYTES)?;

@@ -30,7 +30,7 @@ use crate::units::{ByteCount, Offset, Position};
 /// Checks of one shard that run at a time. They mostly wait for the device.
 pub(crate) const CHECKS_MAX: usize = 4;
 
-/// A check reads about so far ahead anyway.
+/// A shorter check would cost more for the thread and the file than for its bytes.
 pub(super) const CHECK_BYTES_MIN: ByteCount = ByteCount(192 << 10);
 
 /// The outcome of a check, which tells the reader how to go on.
@@ -238,6 +238,7 @@ impl Check {
         let index = || read_index(&self.directory, self.segment);
         let scrub = Scrub::new(file, start, Boundary { at: file_end, ..end });
         let mut scrub = scrub.with_index(self.segment, &index);
+        scrub.expect_end(self.until);
         for (last_offset, at) in self.entries.iter().filter(|it| it.1 < file_end) {
             if scrub.skip_to(*at, *last_offset)? {
                 break;
@@ -249,6 +250,7 @@ impl Check {
         if self.until <= good.at {
             return Ok(Found::Good(first..good, scrub.has_transactions));
         }
+        scrub.expect_end(file_end);
         scrub.pass_bad()?;
         let is_rest = self.is_last || scrub.reached.at == file_end;
         Ok(bad(good, if is_rest { end } else { scrub.reached }))

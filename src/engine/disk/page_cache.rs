@@ -1,0 +1,56 @@
+//! Finds out whether the page cache has a byte of a file, and fills it without a copy.
+//!
+//! `POSIX_FADV_WILLNEED` allocates single pages, which costs more CPU than sending them does. A
+//! mapping that asks for huge pages is read in folios of 2 MiB where the file system has such,
+//! whatever the device's `read_ahead_kb` is. Nothing ever touches the mapping: `MADV_POPULATE_READ`
+//! returns an error where an access would raise `SIGBUS`.
+
+use std::io::{self, IoSliceMut};
+use std::ops::Range;
+use std::os::fd::OwnedFd;
+
+use memmap2::{Advice, MmapOptions};
+use rustix::io::{Errno, ReadWriteFlags, preadv2};
+
+use crate::units::{Position, usize_of};
+
+/// With larger pages a huge one has up to 512 MiB, and the kernel would read that much.
+const SMALL_PAGE_BYTES: usize = 4 << 10;
+
+/// Whether a read of this byte would wait for the device; `false` if the file system doesn't say.
+pub(crate) fn lacks(file: &OwnedFd, at: Position) -> bool {
+    let mut byte = [0];
+    let buffers = &mut [IoSliceMut::new(&mut byte)];
+    preadv2(file, buffers, at.0, ReadWriteFlags::NOWAIT) == Err(Errno::AGAIN)
+}
+
+/// Waits until the page cache has a range. The kernel goes on to read a few megabytes after it.
+///
+/// # Errors
+/// The device fails, the file ends before the range, or the kernel is older than Linux 5.14.
+pub(crate) fn load(file: &OwnedFd, range: Range<Position>) -> io::Result<()> {
+    let length = usize_of((range.end - range.start).0);
+    let mapping = MmapOptions::new().offset(range.start.0).len(length).map_raw_read_only(file)?;
+    mapping.advise(Advice::Sequential)?;
+    if rustix::param::page_size() == SMALL_PAGE_BYTES {
+        // A kernel without huge pages refuses, and reads ahead as for any sequential reader.
+        let _ = mapping.advise(Advice::HugePage);
+    }
+    mapping.advise(Advice::PopulateRead)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_that_has_shrunk_is_an_error_and_no_signal() {
+        let file = tempfile::tempfile().expect("a temporary file");
+        file.set_len(8 << 20).expect("it grows");
+        let descriptor = OwnedFd::from(file.try_clone().expect("a descriptor"));
+        let range = Position(1_000)..Position(8 << 20);
+        load(&descriptor, range.clone()).expect("the file has the range");
+        file.set_len(1 << 20).expect("it shrinks");
+        assert!(load(&descriptor, range).is_err());
+    }
+}

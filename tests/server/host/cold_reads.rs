@@ -1,0 +1,125 @@
+//! Consumers of records that the page cache lacks: how far the server reads ahead of them, and how
+//! often it reads a byte.
+
+use std::fs::{self, File};
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+
+use rustix::fs::{Advice, fadvise};
+use uringlog::units::u64_of;
+
+use super::cache_budget::cached;
+use crate::damage::losses::{folder, reported, segment};
+use crate::support::client::Client;
+use crate::support::process::{Broker, Launch, directory};
+use crate::support::{ENGINES, batch, wait};
+
+const MIB: u64 = 1 << 20;
+const LARGE_VALUE_BYTES: usize = 500_000;
+const LARGE_BATCHES: u64 = 100;
+
+/// A server that has just started on one segment of these batches, with none in the page cache.
+fn cold(launch: &Launch, batches: impl Iterator<Item = Vec<u8>>) -> Broker {
+    let launch = launch.clone().set("uringlog.scrub.bytes.per.second=0");
+    let broker = launch.start();
+    let mut client = broker.connect();
+    client.create("topic", 1, &[]);
+    for batch in batches {
+        client.accepted("topic", 0, batch);
+    }
+    let broker = broker.stop().1.start();
+    broker.connect().end("topic", 0);
+    let log = File::open(log_path(&launch)).expect("it is there");
+    fadvise(&log, 0, None, Advice::DontNeed).expect("advice");
+    broker
+}
+
+fn large_batches() -> impl Iterator<Item = Vec<u8>> {
+    std::iter::repeat_n(batch::large(0, LARGE_VALUE_BYTES), LARGE_BATCHES.try_into().expect("few"))
+}
+
+fn log_path(launch: &Launch) -> PathBuf {
+    folder(launch).join("00000000000000000000.log")
+}
+
+/// The offsets that fetches of 1 MiB return, until one has reached the end of the range.
+fn fetch_range(client: &mut Client, range: Range<i64>) -> Vec<i64> {
+    let mut offsets = Vec::new();
+    let mut next = range.start;
+    while next < range.end {
+        let records = client.fetch("topic", 0, next, 1 << 20).records.unwrap_or_default();
+        offsets.extend(batch::records(&records).iter().map(|record| record.0));
+        next = offsets.last().expect("a batch") + 1;
+    }
+    offsets
+}
+
+/// The bytes that the server's threads of this name have read by system call.
+fn bytes_read_by(broker: &Broker, name: &str) -> u64 {
+    let mut total = 0;
+    for task in fs::read_dir(format!("/proc/{}/task", broker.pid())).expect("it runs") {
+        let path = task.expect("a thread").path();
+        let read = |file| fs::read_to_string(path.join(file)).unwrap_or_default();
+        if read("comm").trim() == name {
+            let counters = read("io");
+            let bytes = counters.lines().find_map(|line| line.strip_prefix("rchar: "));
+            total += bytes.map_or(0, |bytes| bytes.parse().expect("a number"));
+        }
+    }
+    total
+}
+
+#[test]
+fn a_consumer_is_read_ahead_of_within_a_bound_and_gets_no_damage_from_there() {
+    if rustix::fs::statfs(directory().path()).expect("it exists").f_type == libc::TMPFS_MAGIC {
+        return eprintln!("skipped: on tmpfs the page cache is the file");
+    }
+    let batch_bytes = u64_of(batch::large(0, LARGE_VALUE_BYTES).len());
+    for engine in ENGINES {
+        let launch = Launch::new(engine);
+        let broker = cold(&launch, large_batches());
+        let logs = [log_path(&launch)];
+        let mut client = broker.connect();
+        assert_eq!(fetch_range(&mut client, 0..20), Vec::from_iter(0..20));
+        let consumed = 20 * batch_bytes;
+        wait::until("the records after them are loaded", || consumed + 8 * MIB <= cached(&logs));
+        assert!(cached(&logs) <= consumed + 32 * MIB, "{engine}");
+
+        let log = segment(&launch, 0);
+        log.write_all_at(b"damage", 25 * batch_bytes + 1_000).expect("it is ours");
+        let intact = Vec::from_iter((20..25).chain(26..30));
+        assert_eq!(fetch_range(&mut client, 20..30), intact, "{engine}");
+
+        // The loads that the next fetches start reach beyond the end of the file.
+        log.set_len(40 * batch_bytes).expect("it is ours");
+        assert_eq!(fetch_range(&mut client, 30..40), Vec::from_iter(30..40), "{engine}");
+        client.fetch("topic", 0, 40, 1 << 20);
+        assert_eq!(reported(&folder(&launch))[0], "damaged 25 26");
+    }
+}
+
+#[test]
+fn the_checks_of_consecutive_fetches_read_each_byte_once() {
+    let launch = Launch::new("auto");
+    let batches = std::iter::repeat_n(batch::large(0, 100_000), 50);
+    let broker = cold(&launch, batches);
+    fetch_range(&mut broker.connect(), 0..50);
+    let stored = fs::metadata(log_path(&launch)).expect("it is there").len();
+    let checked = bytes_read_by(&broker, "checks");
+    assert!((stored..stored + stored / 50).contains(&checked), "{checked} of {stored}");
+}
+
+#[test]
+fn a_fetch_of_one_small_batch_reads_one_window_of_headers() {
+    const WINDOW_BYTES: u64 = 8 << 10;
+    let launch = Launch::new("plain-file");
+    let broker = cold(&launch, std::iter::repeat_n(batch::large(0, 1_000), 40));
+    let mut client = broker.connect();
+    // No index entry names this batch, so the server walks to it.
+    let before = bytes_read_by(&broker, "shard-0");
+    let records = client.fetch("topic", 0, 18, 1).records.unwrap_or_default();
+    assert_eq!(batch::records(&records)[0].0, 18);
+    let read = bytes_read_by(&broker, "shard-0") - before;
+    assert!((WINDOW_BYTES..2 * WINDOW_BYTES).contains(&read), "{read}");
+}

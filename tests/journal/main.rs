@@ -16,6 +16,7 @@ mod check;
 mod crowded;
 mod deferred;
 mod directed;
+mod early_write_outs;
 mod first_blocks;
 mod followed;
 mod follower;

@@ -25,6 +25,7 @@ mod recovery;
 mod released_api;
 mod reopening;
 mod ring;
+mod rolls;
 mod runtime;
 mod simulation;
 #[path = "../data/size.rs"]

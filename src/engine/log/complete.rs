@@ -55,7 +55,7 @@ impl PartitionLog {
     }
 
     fn complete_append(&mut self, finished: Finished) -> Completed {
-        let Finished { mut plan, result } = finished;
+        let Finished { plan, result } = finished;
         let Err(failure) = result else { return self.append_done(plan) };
         let in_flight = self.in_flight.as_mut().expect("one append plan is in flight");
         let is_untouched = failure.step == 0 && !failure.partial;
@@ -72,14 +72,19 @@ impl PartitionLog {
             self.roll_back();
         }
         let state = self.state_after(&plan.steps[failure.step], failure);
-        self.not_open.extend(plan.steps.drain(failure.step..).filter_map(|step| match step {
-            Step::Create { file, .. } => Some(file),
-            _ => None,
-        }));
+        self.note_not_created(&plan.steps[failure.step..]);
         if is_given_up && !matches!(state, LogState::Offline(Cause::Sync { .. })) {
             return Completed::default();
         }
         Completed { stopped: Some(self.stop(state)), ..Completed::default() }
+    }
+
+    /// Notes the files that these steps of a failed plan would have opened.
+    pub(super) fn note_not_created(&mut self, steps: &[Step]) {
+        self.not_open.extend(steps.iter().filter_map(|step| match step {
+            Step::Create { file, .. } => Some(*file),
+            _ => None,
+        }));
     }
 
     fn append_done(&mut self, plan: Plan) -> Completed {
@@ -108,6 +113,11 @@ impl PartitionLog {
             self.cache.advance_written(target);
         }
         self.cursors.set_log_end(target.next);
+        if in_flight.has_steps {
+            self.active.steps_completed();
+        } else {
+            self.write_out_before_roll();
+        }
         // A retention pass may have deleted the segment while it was being sealed.
         let deleted = self.housekeeping.deleted.iter_mut().rev();
         let sealed = self.sealed.iter_mut().rev().take_while(|segment| !segment.is_seal_complete);
@@ -148,7 +158,7 @@ impl PartitionLog {
         self.show(shown);
         // Kafka does not read the journal, so its recovery point follows the files alone.
         let flushed = self.unflushed().next().map_or(on_file.next, |segment| segment.base);
-        let point = flushed.min(on_file.next);
+        let point = self.recovery_point_for(flushed.min(on_file.next));
         if point > self.cursors.recovery_point {
             self.cursors.set_recovery_point(point);
         }

@@ -1,5 +1,5 @@
-//! Plans of the housekeeping lane: what no append touches. Sealed segments are flushed, the leader
-//! epochs written, deleted segments renamed and, after a delay, unlinked.
+//! Plans of the housekeeping lane: what no append touches. Sealed segments are finished and flushed,
+//! the leader epochs written, deleted segments renamed and, after a delay, unlinked.
 //!
 //! Deletion never touches bytes: a reader that holds a segment open reads on.
 
@@ -61,6 +61,8 @@ pub enum AdvanceError {
 /// What the housekeeping plan in flight does.
 #[derive(Debug)]
 enum Job {
+    /// Completes the indexes and the snapshot of the oldest unfinished segment.
+    Finish,
     /// Syncs the sealed segment with this base, its indexes and the directory.
     Flush(Offset),
     /// Syncs `.log` up to this end, for the commit journal or a durable point.
@@ -385,7 +387,8 @@ impl PartitionLog {
             || housekeeping.wants_write_out
             || !housekeeping.to_close.is_empty()
             || self.index_checks.is_due()
-            || self.unflushed().any(SealedSegment::wants_flush)
+            || self.has_roll_to_complete()
+            || self.next_to_flush().is_some()
             || housekeeping.deleted.front().is_some_and(|segment| segment.is_seal_complete);
         let at_once = has_work.then_some(housekeeping.not_before.unwrap_or(Timestamp(0)));
         let unlink = housekeeping.next_unlink();
@@ -396,8 +399,23 @@ impl PartitionLog {
         [at_once, unlink, sync, peek, self.cleaning.due()].into_iter().flatten().min()
     }
 
+    /// The oldest segment whose files are complete and wait for their sync.
+    fn next_to_flush(&self) -> Option<&SealedSegment> {
+        let oldest = self.unflushed().find(|segment| segment.wants_flush())?;
+        (!self.is_unfinished_up_to(oldest.base)).then_some(oldest)
+    }
+
     fn next_job(&mut self, now: Timestamp) -> Option<(Job, Steps)> {
-        let unflushed = self.unflushed().find(|segment| segment.wants_flush());
+        // This comes before the rename of a deleted segment too, whose producers only the snapshot
+        // at its end remembers.
+        if let Some(steps) = self.finishing_steps() {
+            return Some((Job::Finish, steps));
+        }
+        if self.are_new_indexes_due() && !self.is_write_out_blocked(now) {
+            let job = Job::WriteOut { target: self.end, is_synced: false };
+            return Some((job, self.write_out_steps(false)));
+        }
+        let unflushed = self.next_to_flush();
         if let Some((files, base, next_base, has_txn_index)) = unflushed.map(|segment| {
             let files = segment.unflushed.expect("it waits for its flush");
             (files, segment.base, segment.next_base, segment.extras.txn_index)
@@ -611,14 +629,23 @@ impl PartitionLog {
             (Job::WriteOut { .. }, Err(failure)) => {
                 let retry_at = Timestamp(now.0.saturating_add(RETRY_MS));
                 self.housekeeping.write_out_not_before = Some(retry_at);
+                self.note_not_created(&plan.steps[failure.step..]);
                 return self.write_out_failed(&plan.steps[failure.step], failure);
             }
             (Job::WriteOut { target, is_synced }, Ok(())) => {
                 self.cache.advance_written(target);
+                self.active.steps_completed();
                 if is_synced && self.can_sync_segments() {
                     self.segments_synced(target);
                 }
             }
+            // The segment stays unfinished, so it is never flushed, and recovery completes it.
+            (Job::Finish, Err(failure)) => {
+                self.housekeeping.close_later(opened(&plan.steps[..failure.step]));
+                let state = self.state_after(&plan.steps[failure.step], failure);
+                completed.stopped = Some(self.stop(state));
+            }
+            (Job::Finish, Ok(())) => _ = self.unfinished.pop_front(),
             (job, Err(failure)) if failure.error == DiskError::NoSpace => {
                 completed.stopped = self.found_no_room(job, &plan, failure, now);
             }
@@ -744,9 +771,12 @@ impl Housekeeping {
             }
             // Its files were closed first.
             Job::Unlink(it) => self.renamed.push_front(PendingDelete { open: Vec::new(), ..it }),
-            Job::WriteOut { .. } | Job::Close | Job::Peek(_) | Job::IndexCheck | Job::Clean(_) => {
-                return false;
-            }
+            Job::Finish
+            | Job::WriteOut { .. }
+            | Job::Close
+            | Job::Peek(_)
+            | Job::IndexCheck
+            | Job::Clean(_) => return false,
         }
         true
     }

@@ -166,19 +166,20 @@ impl PartitionLog {
         if self.active.extras.txn_index {
             unsynced_extras.push((self.active.base, FileKind::TxnIndex));
         }
+        let finishing = self.all_finishing_steps();
         let mut planner = Planner {
             directory: &self.directory,
             cache: &self.cache,
-            steps: Steps::new(),
+            steps: finishing,
             scratch: &mut self.scratch,
             spare: &mut self.spare,
             has_new_log: false,
         };
         let mut unsynced: Vec<FileId> = Vec::new();
         for mut active in self.sealing.drain(..) {
-            active.seal_steps(&mut planner);
+            active.closing_steps(&mut planner);
         }
-        self.active.seal_steps(&mut planner);
+        self.active.closing_steps(&mut planner);
         for files in self.sealed.iter().filter_map(|segment| segment.unflushed) {
             unsynced.extend([files.log, files.index, files.time_index]);
         }
@@ -269,6 +270,7 @@ impl PartitionLog {
             has_last_snapshot: parts.snapshot.is_some(),
             epochs: parts.epochs,
             housekeeping: Housekeeping::default(),
+            unfinished: VecDeque::new(),
             remote: Remote::default(),
             cleaning: Cleaning::default(),
             index_checks: IndexChecks::default(),

@@ -40,6 +40,8 @@ pub mod follow;
 
 mod planning;
 
+mod finishing;
+
 mod write_out;
 
 pub mod complete;

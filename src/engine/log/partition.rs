@@ -14,6 +14,7 @@ use super::corrupt_ranges::CorruptRange;
 use super::cursors::Cursors;
 use super::epochs::LeaderEpochs;
 use super::error::AppendError;
+use super::finishing::Unfinished;
 use super::housekeeping::Housekeeping;
 use super::index_check::IndexChecks;
 use super::journaled::{InRecord, Journaled};
@@ -180,6 +181,8 @@ pub struct PartitionLog {
     pub(super) producers: Producers,
     pub(super) notes: Notes,
     pub(super) housekeeping: Housekeeping,
+    /// Oldest first. Retention may have taken their segments off the log.
+    pub(super) unfinished: VecDeque<Unfinished>,
 
     pub(super) directory: Arc<Path>,
     pub(super) topic_id: TopicId,
@@ -437,7 +440,7 @@ impl PartitionLog {
     }
 
     /// Whether the `.snapshot` of a segment's base is there, or will be when the segment before it
-    /// is sealed.
+    /// is finished.
     pub(super) fn has_snapshot(&self, base: Offset) -> bool {
         if self.active.base == base {
             return self.active.extras.snapshot;

@@ -2,7 +2,8 @@
 //! asks for one. A log has one such plan in flight, and batches that arrive meanwhile form the next
 //! one.
 //!
-//! A plan also writes the log's earlier bytes that are still in the write cache.
+//! A plan also writes the log's earlier bytes that are still in the write cache. The plan of a
+//! roll leaves the indexes and the snapshot to [later jobs](super::finishing).
 
 use super::partition::{InFlight, LogState, PartitionLog, Target};
 use super::segment::{Largest, Planner};
@@ -70,29 +71,30 @@ impl PartitionLog {
         let end = self.active_target();
         self.number_aborted_files();
         self.cache.unwritten_since = None;
+        let mut steps = Steps::new();
+        let mut has_unsynced_name = self.has_unsynced_name;
+        for _ in 0..self.sealing.len().min(SEALS_PER_PLAN_MAX) {
+            let mut active = self.sealing.pop_front().expect("counted before");
+            has_unsynced_name |= !active.is_log_present();
+            steps.extend(self.seal_steps(&mut active, is_synced));
+            // A sealed segment is synced before the next one is written, so that a crash cannot
+            // leave a gap between the two.
+            if is_synced {
+                steps.push(Step::Sync { file: active.files.log });
+            }
+            if is_synced && std::mem::take(&mut has_unsynced_name) {
+                let directory = self.directory.clone();
+                steps.push(Step::SyncDirectory { directory });
+            }
+        }
         let mut planner = Planner {
             directory: &self.directory,
             cache: &self.cache,
-            steps: Steps::new(),
+            steps,
             scratch: &mut self.scratch,
             spare: &mut self.spare,
             has_new_log: false,
         };
-        let mut has_unsynced_name = self.has_unsynced_name;
-        for _ in 0..self.sealing.len().min(SEALS_PER_PLAN_MAX) {
-            let mut active = self.sealing.pop_front().expect("counted before");
-            active.seal_steps(&mut planner);
-            has_unsynced_name |= std::mem::take(&mut planner.has_new_log);
-            // A sealed segment is synced before the next one is written, so that a crash cannot
-            // leave a gap between the two.
-            if is_synced {
-                planner.steps.push(Step::Sync { file: active.files.log });
-            }
-            if is_synced && std::mem::take(&mut has_unsynced_name) {
-                let directory = self.directory.clone();
-                planner.steps.push(Step::SyncDirectory { directory });
-            }
-        }
         let target = match self.sealing.front() {
             Some(next) => Target::base_of(next.base),
             None => {

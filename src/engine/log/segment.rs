@@ -103,6 +103,17 @@ enum Presence {
     Present,
 }
 
+/// How far the index files have come that the plan of a roll has left out.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum NewIndexes {
+    /// No file is outstanding.
+    Settled,
+    /// The next plan that writes to the segment creates them. They hold up no append.
+    Postponed,
+    /// The plan in flight creates them.
+    Planned,
+}
+
 /// When new index entries go to their files. Reads use those in memory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Entries {
@@ -140,6 +151,7 @@ pub(super) struct ActiveSegment {
     log: Presence,
     offset_index: Presence,
     time_index: Presence,
+    new_indexes: NewIndexes,
     /// Length of `.log` beyond its data (`preallocate`).
     preallocated: Option<ByteCount>,
     /// Files beside the three that are there, or will be when the segment before is sealed.
@@ -194,6 +206,7 @@ impl ActiveSegment {
             log: Presence::Wanted,
             offset_index: Presence::Absent,
             time_index: Presence::Absent,
+            new_indexes: NewIndexes::Settled,
             preallocated: config.preallocate.then_some(config.segment_bytes),
             extras: Extras::default(),
             end_snapshot: None,
@@ -242,6 +255,13 @@ impl ActiveSegment {
         let times = self.index.times.len() / TIME_ENTRY_BYTES;
         offsets >= self.entries_max(OFFSET_ENTRY_BYTES)
             || times + 1 >= self.entries_max(TIME_ENTRY_BYTES)
+    }
+
+    /// Whether the segment lacks room for two more batches like its last one.
+    pub fn is_nearly_full(&self, segment_bytes: ByteCount) -> bool {
+        let Some(last) = self.last_batch else { return false };
+        let batch_bytes = Position(self.size.0) - last.at;
+        segment_bytes < self.size + batch_bytes + batch_bytes
     }
 
     /// Has the next plan make both index files, at full length: Kafka's roll check asks both.
@@ -329,10 +349,34 @@ impl ActiveSegment {
 
     /// Whether anything has to be written that cannot wait in the write cache.
     pub fn needs_steps(&self) -> bool {
+        let wants_index = [self.offset_index, self.time_index].contains(&Presence::Wanted);
         !self.pending.is_empty()
             || self.has_aborted()
             || self.are_entries_due()
-            || [self.log, self.offset_index, self.time_index].contains(&Presence::Wanted)
+            || self.log == Presence::Wanted
+            || (wants_index && !self.are_indexes_postponed())
+    }
+
+    /// Whether plans have created both index files.
+    pub fn has_index_files(&self) -> bool {
+        self.offset_index == Presence::Present && self.time_index == Presence::Present
+    }
+
+    /// Whether the roll has left the index files to a later plan, and none has taken them.
+    pub fn are_indexes_postponed(&self) -> bool {
+        self.new_indexes == NewIndexes::Postponed
+    }
+
+    /// Whether the index files that the roll has left out may still be missing.
+    pub fn awaits_index_files(&self) -> bool {
+        self.new_indexes != NewIndexes::Settled
+    }
+
+    /// Notes that an append plan with steps, or a write-out, has completed.
+    pub fn steps_completed(&mut self) {
+        if self.new_indexes == NewIndexes::Planned {
+            self.new_indexes = NewIndexes::Settled;
+        }
     }
 
     /// From now on index entries wait for [`ActiveSegment::release_entries`].
@@ -400,9 +444,25 @@ impl ActiveSegment {
         self.log == Presence::Present
     }
 
-    /// Moves what is pending into steps.
+    /// Moves what is pending into steps. A plan that creates the `.log` for a batch leaves the
+    /// indexes to a later one.
     pub fn take_steps(&mut self, out: &mut Planner<'_>) {
+        let is_awaited_roll = self.log == Presence::Wanted && 0 < self.size.0;
         self.log_steps(out);
+        if is_awaited_roll {
+            self.new_indexes = NewIndexes::Postponed;
+        } else {
+            self.index_file_steps(out);
+            self.due_entry_steps(out);
+        }
+        self.aborted_steps(out);
+    }
+
+    /// Creates the index files that are wanted, at full length.
+    pub fn index_file_steps(&mut self, out: &mut Planner<'_>) {
+        if self.are_indexes_postponed() {
+            self.new_indexes = NewIndexes::Planned;
+        }
         let (full_offsets, full_times) =
             (self.full_bytes(OFFSET_ENTRY_BYTES), self.full_bytes(TIME_ENTRY_BYTES));
         if self.offset_index == Presence::Wanted {
@@ -413,6 +473,9 @@ impl ActiveSegment {
             self.time_index = Presence::Present;
             out.create(self.files.time_index, self.base, FileKind::TimeIndex, Some(full_times));
         }
+    }
+
+    fn due_entry_steps(&mut self, out: &mut Planner<'_>) {
         match self.entries {
             Entries::AtOnce => self.entry_steps(out),
             Entries::Due => {
@@ -421,14 +484,28 @@ impl ActiveSegment {
             }
             Entries::Held | Entries::Planned => self.entries = Entries::Held,
         }
-        self.aborted_steps(out);
     }
 
-    /// Ends the segment: the closing time entry, both indexes and a preallocated `.log` cut to what
-    /// is in them. An index that doesn't exist yet is made at its final length.
-    pub fn seal_steps(&mut self, out: &mut Planner<'_>) {
-        self.index.push_time(self.base, self.largest);
+    /// Ends all files of the segment at once.
+    pub fn closing_steps(&mut self, out: &mut Planner<'_>) {
+        self.last_log_steps(out);
+        self.last_index_steps(out);
+        self.end_snapshot_steps(out);
+    }
+
+    /// Writes the last batches and aborted transactions, and trims a preallocated `.log`.
+    pub fn last_log_steps(&mut self, out: &mut Planner<'_>) {
         self.log_steps(out);
+        self.aborted_steps(out);
+        if self.preallocated.take().is_some() {
+            out.steps.push(Step::Truncate { file: self.files.log, length: self.size });
+        }
+    }
+
+    /// Writes the last entries and the closing time entry, and trims both indexes. An index that
+    /// doesn't exist yet is made at its final length.
+    pub fn last_index_steps(&mut self, out: &mut Planner<'_>) {
+        self.index.push_time(self.base, self.largest);
         let is_index_long = self.offset_index == Presence::Present;
         let is_time_index_long = self.time_index == Presence::Present;
         if !is_index_long {
@@ -439,7 +516,6 @@ impl ActiveSegment {
         }
         (self.offset_index, self.time_index) = (Presence::Present, Presence::Present);
         self.entry_steps(out);
-        self.aborted_steps(out);
         if is_index_long {
             let length = byte_count(self.index.offsets.len());
             out.steps.push(Step::Truncate { file: self.files.index, length });
@@ -448,9 +524,10 @@ impl ActiveSegment {
             let length = byte_count(self.index.times.len());
             out.steps.push(Step::Truncate { file: self.files.time_index, length });
         }
-        if self.preallocated.take().is_some() {
-            out.steps.push(Step::Truncate { file: self.files.log, length: self.size });
-        }
+    }
+
+    /// Writes the producer state at the segment's end, if the roll has taken it.
+    pub fn end_snapshot_steps(&mut self, out: &mut Planner<'_>) {
         if let Some(EndSnapshot { file, at, bytes }) = self.end_snapshot.take() {
             let place = place(out.directory, at, FileKind::Snapshot);
             out.steps.extend(snapshot_steps(file, place, bytes));
@@ -528,7 +605,7 @@ impl ActiveSegment {
         (ids(open).collect(), ids(absent).collect())
     }
 
-    /// The sealed form, closing time entry included; the files follow with `seal_steps`.
+    /// The sealed form, closing time entry included; the files follow with the next plans.
     pub fn seal(&mut self, next_base: Offset) -> SealedSegment {
         self.index.push_time(self.base, self.largest);
         SealedSegment {
@@ -623,7 +700,8 @@ pub(super) struct SealedSegment {
     pub log: Option<FileId>,
     /// Files that the flush after the roll has still to sync and close.
     pub unflushed: Option<SegmentFiles>,
-    /// Whether the plan that seals it is over.
+    /// Whether the plan that ends its `.log` is over. Its other files are complete only after the
+    /// flush.
     pub is_seal_complete: bool,
     pub is_log_durable: bool,
     /// Newest record of the commit journal that may have data of it: a replay before that record

@@ -14,9 +14,12 @@ use super::complete::Completed;
 use super::partition::{LogState, PartitionLog, Target};
 use super::segment::{Planner, place};
 use crate::disk::plan::Steps;
-use crate::disk::{BLOCK_BYTES, Disk, DiskError, FileId, Lane, Plan, Step, StepFailure};
+use crate::disk::{BLOCK_BYTES, Disk, DiskError, FileId, Finished, Lane, Plan, Step, StepFailure};
 use crate::format::names::FileKind;
 use crate::units::{ByteCount, Position, Timestamp, byte_count};
+
+/// A shorter tail costs a roll too little to be worth a write-out of its own.
+const EARLY_TAIL_BYTES_MIN: ByteCount = ByteCount(32 << 10);
 
 impl PartitionLog {
     /// From now on every append is in its file before it is acknowledged.
@@ -61,6 +64,18 @@ impl PartitionLog {
         self.active.move_to(&mut self.cache)
     }
 
+    /// Asks for a write-out if the cached tail is longer than the room left in its segment, so that
+    /// the roll finds little to write. The room halves from one such write-out to the next.
+    pub(super) fn write_out_before_roll(&mut self) {
+        let planned = self.housekeeping.write_out_target().unwrap_or(self.cache.written);
+        if planned.segment != self.end.segment {
+            return;
+        }
+        let tail = self.end.at - planned.at;
+        let room = ByteCount(self.config.segment_bytes.0.saturating_sub(self.end.at.0));
+        self.housekeeping.wants_write_out |= room.max(EARLY_TAIL_BYTES_MIN) <= tail;
+    }
+
     /// Whether a write-out has to wait: another plan writes the cached bytes or is about to, or the
     /// last attempt has just failed.
     pub(super) fn is_write_out_blocked(&self, now: Timestamp) -> bool {
@@ -85,6 +100,9 @@ impl PartitionLog {
         self.cache.write_steps(Location { segment, file, at }, place, &mut planner.steps);
         // Otherwise recovery, or the plan of the roll, writes the indexes.
         if self.state == LogState::Serving && self.sealing.is_empty() {
+            if self.active.are_indexes_postponed() {
+                self.active.index_file_steps(&mut planner);
+            }
             self.active.written_entry_steps(next, &mut planner);
         }
         let mut steps = planner.steps;
@@ -104,7 +122,11 @@ impl PartitionLog {
         if self.has_unwritten() && !matches!(self.state, LogState::Offline(_)) {
             let plan =
                 Plan { steps: self.write_out_steps(false), tag: self.tag(Lane::WriteOut, 0) };
-            disk.run(plan).result.map_err(|failure| failure.error)?;
+            let Finished { plan, result } = disk.run(plan);
+            if let Err(failure) = result {
+                self.note_not_created(&plan.steps[failure.step..]);
+                return Err(failure.error);
+            }
             self.cache.advance_written(self.end);
         }
         Ok(())

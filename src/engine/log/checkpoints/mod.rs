@@ -65,7 +65,7 @@ pub(super) struct Lag {
 
 /// How far a noted point has come.
 pub(super) enum CheckpointProgress {
-    /// It waits for an append plan.
+    /// It waits for an append plan, or for the index files after a roll.
     Writing,
     /// It waits for the housekeeping lane.
     Syncing,
@@ -252,12 +252,13 @@ impl PartitionLog {
 
     /// Whether the files have the batches before a point, and their index entries.
     fn is_written(&self, Noted { point, has_held_entries, .. }: &Noted) -> bool {
-        let awaits_entries = match point.segment == self.active.base {
-            true => self.active.awaits_entries(self.has_steps_in_flight()),
-            // The plan that seals a segment writes them.
-            false => self.end.segment <= point.segment,
+        let awaits_entries = if point.segment == self.active.base {
+            let awaits_held = self.active.awaits_entries(self.has_steps_in_flight());
+            self.active.awaits_index_files() || (*has_held_entries && awaits_held)
+        } else {
+            self.end.segment <= point.segment || self.is_unfinished_up_to(point.segment)
         };
-        point.next <= self.cache.written.next && !(*has_held_entries && awaits_entries)
+        point.next <= self.cache.written.next && !awaits_entries
     }
 
     /// Without producers and sealed segments.

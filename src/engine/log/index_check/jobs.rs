@@ -128,7 +128,7 @@ impl PartitionLog {
     fn first_phase(&self, base: Offset, request: &Request) -> Option<Phase> {
         if base == self.active.base {
             let has_entries = self.active.written_entries().iter().any(|it| !it.is_empty());
-            return has_entries.then_some(Phase::Rewrite);
+            return (has_entries && !self.active.awaits_index_files()).then_some(Phase::Rewrite);
         }
         // The files of one that isn't flushed are open, and may still be written to.
         let segment =

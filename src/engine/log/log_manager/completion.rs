@@ -76,7 +76,7 @@ impl Logs {
         self.continue_scheduled_sync(number, now);
         let log = self.log(number);
         let is_wanted = log.housekeeping.wants_segment_sync || log.housekeeping.wants_write_out;
-        if is_wanted && !self.start_housekeeping(number, now) {
+        if (is_wanted || log.has_roll_to_complete()) && !self.start_housekeeping(number, now) {
             // Another plan may have synced everything meanwhile.
             self.tell_journal(number);
         }

@@ -7,6 +7,7 @@
 //! thread ([`PlainDisk::work_in_background`]).
 
 mod background;
+mod deletion;
 mod direct;
 mod listing;
 mod unwritten;
@@ -26,6 +27,7 @@ use rustix::fs::{AtFlags, FlockOperation, Mode, OFlags, Timespec, Timestamps};
 use rustix::io::{Errno, ReadWriteFlags};
 use smallvec::SmallVec;
 
+pub(crate) use self::deletion::{Deleted, Deletion};
 pub(crate) use self::listing::entry_length;
 pub use self::listing::list_directory;
 use crate::disk::aligned::{check_alignment, whole_blocks};

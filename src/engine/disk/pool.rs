@@ -21,6 +21,8 @@ use crate::disk::writeback::{SyncRange, Writeback};
 const THREADS_MAX: usize = 32;
 /// Write-outs never cease under durable load, so their threads stay. The ring runs as many at once.
 const WRITE_OUT_THREADS_MAX: usize = 4;
+/// The ring would run as many deletions at once in its workers.
+const DELETION_THREADS_MAX: usize = 4;
 /// Enough to share flushes, even where descriptors are scarce.
 const AWAITED_THREADS_MIN: usize = 8;
 /// A job may hold a descriptor of its own, so a disk with few files gets few threads.
@@ -37,6 +39,8 @@ pub(crate) enum Queue {
     WriteOut,
     /// Nobody. Such a job may take seconds.
     Housekeeping,
+    /// Nobody. The ring deletes files here, and keeps to few threads with it.
+    Deletion,
 }
 
 /// Runs jobs that return a `T`. It has threads only while there is work.
@@ -45,6 +49,7 @@ pub(crate) struct Pool<T> {
     awaited: Arc<Backlog>,
     write_out: Arc<Backlog>,
     housekeeping: Arc<Backlog>,
+    deletion: Arc<Backlog>,
     results: (mpsc::Sender<T>, mpsc::Receiver<T>),
     eventfd: Arc<OwnedFd>,
     /// Jobs whose results have not been reaped.
@@ -67,14 +72,20 @@ impl<T: Send + 'static> Pool<T> {
     /// When no descriptor is left.
     pub(crate) fn new(files_max: usize, sync_range: SyncRange) -> io::Result<Pool<T>> {
         let most = (files_max / FILES_PER_THREAD).clamp(1, THREADS_MAX);
-        let limits = [most.max(AWAITED_THREADS_MIN), most.min(WRITE_OUT_THREADS_MAX), most];
-        let [awaited, write_out, housekeeping] =
+        let limits = [
+            most.max(AWAITED_THREADS_MIN),
+            most.min(WRITE_OUT_THREADS_MAX),
+            most,
+            most.min(DELETION_THREADS_MAX),
+        ];
+        let [awaited, write_out, housekeeping, deletion] =
             limits.map(|threads_max| Arc::new(Backlog { state: Mutex::default(), threads_max }));
         Ok(Pool {
             workers: Workers::new("sync", limits.iter().sum()),
             awaited,
             write_out,
             housekeeping,
+            deletion,
             results: mpsc::channel(),
             eventfd: Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?),
             in_flight: 0,
@@ -94,6 +105,7 @@ impl<T: Send + 'static> Pool<T> {
             Queue::Awaited => self.awaited.clone(),
             Queue::WriteOut => self.write_out.clone(),
             Queue::Housekeeping => self.housekeeping.clone(),
+            Queue::Deletion => self.deletion.clone(),
         };
         if backlog.push(job) {
             self.workers.run(move || backlog.work());

@@ -11,7 +11,7 @@ use io_uring::{opcode, types};
 use crate::disk::dirfd::{self, At};
 use crate::disk::errors;
 use crate::disk::faults::{FaultHook, SyncFault, WriteFault};
-use crate::disk::plain::{DIRECTORY_MODE, FILE_MODE, parts_bytes, path_of, slices_from};
+use crate::disk::plain::{DIRECTORY_MODE, Deletion, FILE_MODE, parts_bytes, path_of, slices_from};
 use crate::disk::{FileId, Place, Step};
 use crate::ring::buffers::Buffers;
 use crate::ring::direct::push_direct;
@@ -36,8 +36,8 @@ pub(crate) struct Means<'a> {
     /// The table slot for what a step opens and closes again.
     pub(crate) scratch: FileSlot,
     pub(crate) faults: Option<&'a FaultHook>,
-    /// Whether the plan's syncs may go to another thread.
-    pub(crate) may_offload_sync: bool,
+    /// Whether the plan's syncs and deletions may go to another thread.
+    pub(crate) may_offload: bool,
     /// The memory that writes need not pin.
     pub(crate) buffers: &'a Buffers,
     /// Entries that a chain may have; at least [`STEP_ENTRIES_MAX`].
@@ -118,7 +118,8 @@ fn off_chain_at(slot: &mut Slot, step: usize, means: &Means<'_>) -> Option<OffCh
         }
     }
     let is_sync = matches!(slot.plan.steps[step], Step::Sync { .. });
-    if is_sync && means.may_offload_sync && slot.offered.replace(step) != Some(step) {
+    let is_for_thread = is_sync || Deletion::includes(&slot.plan.steps[step]);
+    if is_for_thread && means.may_offload && slot.offered.replace(step) != Some(step) {
         return Some(OffChain::Offload);
     }
     let step = &slot.plan.steps[step];
@@ -464,7 +465,7 @@ mod tests {
             links: all,
             scratch: 4,
             faults: None,
-            may_offload_sync: false,
+            may_offload: false,
             buffers: &Buffers::default(),
             entries_max: 8,
         };

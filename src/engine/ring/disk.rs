@@ -411,7 +411,7 @@ impl RingDisk {
         let slot = self.slots.get(index);
         let is_background = slot.plan.tag.lane == Lane::Housekeeping;
         let mut means = Means {
-            may_offload_sync: is_background && self.inline.pool.is_some(),
+            may_offload: is_background && self.inline.pool.is_some(),
             scratch,
             files: &mut self.files,
             mode: self.mode,

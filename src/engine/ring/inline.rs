@@ -68,7 +68,7 @@ pub(super) struct Inline {
     /// Descriptors for files of the table, kept from a file's first inline plan until its close.
     descriptors: FxHashMap<FileId, Arc<OwnedFd>>,
     descriptors_max: usize,
-    /// Syncs long tails of what was written here.
+    /// Syncs long tails of what was written here, and deletes files.
     pub(super) pool: Option<Pool<Done>>,
 }
 

@@ -105,7 +105,7 @@ pub(crate) enum OffChain {
     Delay(std::time::Duration),
     /// It is carried out by a system call.
     Syscall,
-    /// It is offered to a thread, which takes it if it is long.
+    /// It is offered to a thread, which takes a deletion or a long sync.
     Offload,
 }
 

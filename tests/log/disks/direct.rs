@@ -35,6 +35,34 @@ fn all_disks(faults: Option<&FaultHook>) -> Vec<(&'static str, Box<dyn Disk>)> {
     all
 }
 
+/// Threads run several renames and unlinks of a housekeeping plan as one job.
+#[test]
+fn a_deletion_passes_missing_files_and_stops_at_its_first_failure() {
+    for (name, mut disk) in real_disks() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let directory: Arc<Path> = folder.path().into();
+        let at = |name: &str| place(&directory, name);
+        for file in ["first", "second", "last"] {
+            std::fs::write(directory.join(file), b"x").expect("a file");
+        }
+        let steps = [
+            Step::Rename { from: at("first"), to: at("first.deleted") },
+            Step::Remove { place: at("missing") },
+            Step::SyncDirectory { directory: directory.clone() },
+            Step::Remove { place: at("second") },
+            Step::Rename { from: at("missing"), to: at("missing.deleted") },
+            Step::Remove { place: at("last") },
+        ];
+        let mut deletion = plan(steps.into());
+        deletion.tag.lane = Lane::Housekeeping;
+        let failure = disk.run(deletion).result.expect_err("a file is missing");
+        assert_eq!((failure.step, failure.error), (4, DiskError::NotFound), "{name}");
+        let left = disk.list(&directory).expect("a listing");
+        let left = Vec::from_iter(left.iter().map(|entry| entry.name.as_str()));
+        assert_eq!(left, ["first.deleted", "last"], "{name}");
+    }
+}
+
 fn real_disks() -> impl Iterator<Item = (&'static str, Box<dyn Disk>)> {
     all_disks(None).into_iter().filter(|(name, _)| *name != "simulated")
 }

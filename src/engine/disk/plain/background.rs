@@ -12,9 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use rustix::fs::AtFlags;
-
-use super::{PlainDisk, direct, outcome, rename, sync_directory, unlink, write_durable};
+use super::{Deleted, Deletion, PlainDisk, direct, outcome, rename, sync_directory, write_durable};
 use crate::disk::pool::{Pool, Queue};
 use crate::disk::writeback::{SyncRange, Writeback};
 use crate::disk::{DiskError, Lane, Plan, Step, errors};
@@ -93,6 +91,10 @@ impl PlainDisk {
             if let Some(faults) = &faults {
                 faults.sleep(delay);
             }
+            if let Some(deletion) = Deletion::at_start_of(&plan.steps[index..]) {
+                let Deleted { passed, result } = deletion.run();
+                return (plan, index + passed, result.map_err(|error| (0, error)));
+            }
             let result =
                 carry_out(&plan.steps[index], file, &writeback, tail, direct_bytes.as_deref());
             (plan, index, result)
@@ -130,7 +132,6 @@ fn carry_out(
         let result = match step {
             Step::SyncDirectory { directory } => whole(sync_directory(directory)),
             Step::Rename { from, to } => whole(rename(from, to)),
-            Step::Remove { place } => whole(unlink(place, AtFlags::empty())),
             Step::WriteDurable { at, buffer, .. } => write_durable(file()?, *at, buffer.bytes()),
             Step::WriteDirect { place, at, parts, .. } => {
                 let count = direct_bytes.expect("buffered writes are not handed off");

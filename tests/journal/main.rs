@@ -27,6 +27,7 @@ mod points;
 mod quiet;
 mod random;
 mod riding;
+mod roll_points;
 mod same_files;
 mod second_read;
 mod seeds;

@@ -434,7 +434,7 @@ fn a_plan_under_way_when_housekeeping_fails_counts_no_more() {
     store.append(batch(1, 10, START));
     let under_way = store.log.plan(START).expect("staged");
     fixture.faults.fail_sync(1, EIO);
-    let flush = store.log.housekeeping(START).expect("a sealed segment");
+    let flush = store.flush_plan();
     let finished = Disk::run(&mut store.disk, flush);
     let completed = store.log.complete(finished, START);
     assert!(matches!(completed.stopped, Some(LogState::Offline(Cause::Sync { .. }))));

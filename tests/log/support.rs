@@ -130,6 +130,18 @@ impl<D: Disk> Store<D> {
         Some(self.disk.run(plan))
     }
 
+    /// Runs the housekeeping that follows a roll up to the flush, and returns the flush's plan.
+    pub fn flush_plan(&mut self) -> Plan {
+        loop {
+            let plan = self.log.housekeeping(self.now).expect("a sealed segment");
+            if matches!(plan.steps[0], Step::Sync { .. }) {
+                return plan;
+            }
+            let finished = self.disk.run(plan);
+            self.log.complete(finished, self.now);
+        }
+    }
+
     pub fn close(&mut self) {
         self.settle();
         let plan = self.log.close(self.now);

@@ -206,7 +206,7 @@ fn the_recovery_point_waits_for_the_snapshot() {
     store.log.complete(finished, START);
     // Of the segment's three files, then of the snapshot.
     folder.faults.fail_sync(4, EIO);
-    let flush = store.log.housekeeping(START).expect("a sealed segment");
+    let flush = store.flush_plan();
     let snapshot = SNAPSHOT_OF_THE_ROLL;
     let finished = Disk::run(&mut store.disk, flush);
     let failed = finished.result.expect_err("the snapshot's sync").step;
@@ -230,7 +230,7 @@ fn a_failed_sync_is_remembered_whatever_fails_in_the_other_lane_before_or_after(
         store.append(batch(1, 3_000, START));
         let finished = store.step().expect("staged");
         store.log.complete(finished, START);
-        let flush = store.log.housekeeping(START).expect("a sealed segment");
+        let flush = store.flush_plan();
         store.append(batch(1, 10, START));
         let append = store.log.plan(START).expect("staged");
         let mut failures = [

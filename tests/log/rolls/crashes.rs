@@ -79,6 +79,14 @@ fn check_for_kafka(crashed: &Crashed, quiet: &Tree, context: &str) {
     }
 }
 
+/// A power cut in the page-cache tier may tear a segment and take a later one's `.index`. Kafka
+/// rebuilds a missing index before it repairs anything, and fails when it reads the torn segment.
+fn may_stop_kafka(roll: Roll, end: End, files: &Tree) -> bool {
+    let mut logs = files.keys().filter(|path| path.extension().is_some_and(|kind| kind == "log"));
+    let lacks_index = logs.any(|log| !files.contains_key(&log.with_extension("index")));
+    roll == Roll::PageCache && matches!(end, End::PowerCut { .. }) && lacks_index
+}
+
 fn check_recovery(roll: Roll, crashed: Crashed, sent: &[RecordBatch], quiet: &Tree, context: &str) {
     let how = Opening { recovery_point: Some(crashed.recovery_point), ..KILLED };
     let (mut store, _) = Store::open(crashed.disk, roll.spec(), how).expect(context);
@@ -129,7 +137,10 @@ fn a_crash_at_any_step_of_a_roll_loses_nothing() {
             while let Some(crashed) = crash(roll, step, end) {
                 let context = format!("{roll:?}, {end:?} at step {step}");
                 let Crashed { recovery_point, promised_end, .. } = crashed;
-                states.insert(State { files: files(&crashed.disk), recovery_point, promised_end });
+                let state = State { files: files(&crashed.disk), recovery_point, promised_end };
+                if !may_stop_kafka(roll, end, &state.files) {
+                    states.insert(state);
+                }
                 check_for_kafka(&crashed, &quiet, &context);
                 check_recovery(roll, crashed, &sent, &quiet, &context);
                 step += 1;

@@ -21,8 +21,8 @@ use crate::disk::writeback::{SyncRange, Writeback};
 const THREADS_MAX: usize = 32;
 /// Write-outs never cease under durable load, so their threads stay. The ring runs as many at once.
 const WRITE_OUT_THREADS_MAX: usize = 4;
-/// The ring would run as many deletions at once in its workers.
-const DELETION_THREADS_MAX: usize = 4;
+/// Further threads would be scheduled on the shards' cores, and delay appends.
+const DELETION_THREADS_MAX: usize = 1;
 /// Enough to share flushes, even where descriptors are scarce.
 const AWAITED_THREADS_MIN: usize = 8;
 /// A job may hold a descriptor of its own, so a disk with few files gets few threads.
@@ -39,7 +39,7 @@ pub(crate) enum Queue {
     WriteOut,
     /// Nobody. Such a job may take seconds.
     Housekeeping,
-    /// Nobody. The ring deletes files here, and keeps to few threads with it.
+    /// Nobody. The ring deletes files here, one job at a time.
     Deletion,
 }
 
@@ -76,7 +76,7 @@ impl<T: Send + 'static> Pool<T> {
             most.max(AWAITED_THREADS_MIN),
             most.min(WRITE_OUT_THREADS_MAX),
             most,
-            most.min(DELETION_THREADS_MAX),
+            DELETION_THREADS_MAX,
         ];
         let [awaited, write_out, housekeeping, deletion] =
             limits.map(|threads_max| Arc::new(Backlog { state: Mutex::default(), threads_max }));

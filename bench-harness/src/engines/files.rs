@@ -53,6 +53,20 @@ pub fn segments(directory: &Path) -> Result<Vec<Segment>, Failure> {
     Ok(segments.into_values().filter(|it| it.log.is_some()).collect())
 }
 
+/// Whether the snapshots and the new indexes are there, which follow a roll's acknowledgement. A
+/// snapshot is written after the indexes of the segment that it ends.
+pub fn are_rolls_complete(directory: &Path) -> Result<bool, Failure> {
+    let files = listing(directory)?;
+    let segments = segments(directory)?;
+    let has_snapshot = |segment: &Segment| {
+        let snapshot = format!("{:020}.snapshot", segment.base);
+        files.iter().any(|(name, size)| *name == snapshot && 0 < size.bytes)
+    };
+    let is_empty = |size: Option<Size>| size.unwrap_or_default().bytes == 0;
+    let lacks_indexes = |active: &Segment| !is_empty(active.log) && is_empty(active.time_index);
+    Ok(segments.iter().skip(1).all(has_snapshot) && !segments.last().is_some_and(lacks_indexes))
+}
+
 /// Names and sizes of all files, as `ls -l` lists them.
 pub fn listing(directory: &Path) -> Result<Vec<(String, Size)>, Failure> {
     let mut files = Vec::new();

@@ -2,6 +2,7 @@
 //! appended, and how it is looked at afterwards, is the same.
 
 use std::path::PathBuf;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use uringlog::client::{
@@ -9,6 +10,7 @@ use uringlog::client::{
 };
 use uringlog::{ByteCount, Engine, LogConfig, Offset, Partition, RecordBatch, Timestamp};
 
+use super::files::{self, Segment};
 use super::server::Server;
 use super::{library, reach};
 use crate::cell::Context;
@@ -196,6 +198,17 @@ impl Sink {
                 Ok(u64::try_from(found.offset).ok())
             }
         }
+    }
+
+    /// A partition's segments, once its rolls are complete. After two seconds it returns them as
+    /// they are, and the caller's checks say what is missing.
+    pub async fn settled_segments(&self, partition: u32) -> Result<Vec<Segment>, Failure> {
+        let directory = self.directory(partition);
+        let deadline = Instant::now() + Duration::from_secs(2);
+        while !files::are_rolls_complete(&directory)? && Instant::now() < deadline {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        files::segments(&directory)
     }
 
     /// A partition's directory, to be read only.

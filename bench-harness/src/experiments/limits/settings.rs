@@ -10,7 +10,7 @@ use uringlog::{Timestamp, now};
 
 use super::each;
 use crate::cell::{Context, Tier};
-use crate::engines::files::{self, Segment};
+use crate::engines::files::Segment;
 use crate::engines::reach::{NO_LIMIT, Reach, Settings};
 use crate::engines::sink::Sink;
 use crate::engines::{batches, library};
@@ -64,7 +64,7 @@ struct Found {
 
 impl Found {
     async fn of(log: &Sink) -> Result<Found, Failure> {
-        Ok(Found { segments: files::segments(&log.directory(0))?, log_start: log.start(0).await? })
+        Ok(Found { segments: log.settled_segments(0).await?, log_start: log.start(0).await? })
     }
 
     fn closed_index_bytes(&self) -> u64 {

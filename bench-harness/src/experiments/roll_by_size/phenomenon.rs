@@ -144,7 +144,8 @@ pub async fn figures(
     recorder: &mut Recorder,
 ) -> Result<(Vec<Segment>, u64), Failure> {
     let folder = sink.directory(partition);
-    let (found, end) = (files::segments(&folder)?, sink.end(partition).await?);
+    let found = sink.settled_segments(partition).await?;
+    let end = sink.end(partition).await?;
     let segments = found.as_slice();
     let Some((active, closed)) = segments.split_last() else {
         return Err(Failure::Wrong(format!("there is no segment in {}", folder.display())));

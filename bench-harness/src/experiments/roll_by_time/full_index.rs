@@ -38,7 +38,7 @@ pub async fn run(
             let at = Timestamp(last.0 - before.cast_signed());
             sink.append(0, batches::uniform(&[b"record"], at)).await?;
         }
-        let segments = files::segments(&sink.directory(0))?;
+        let segments = sink.settled_segments(0).await?;
         let size = |size: Option<files::Size>| size.unwrap_or_default().bytes;
         for it in &segments {
             let sizes = [it.base, size(it.log), size(it.index), size(it.time_index)];

@@ -10,7 +10,7 @@ use uringlog::format::index as format;
 use uringlog::format::names::{FileKind, SegmentFile};
 
 use super::index::{self, Batch, Search, Walk};
-use crate::engines::files::{self, Segment};
+use crate::engines::files::Segment;
 use crate::engines::sink::Sink;
 use crate::experiments::roll_by_size::workload::{KAFKA, KIB_RECORDS, Workload};
 use crate::failure::{DoingTo, Failure};
@@ -73,7 +73,7 @@ pub async fn record(
             "lookup_offset={offset}: the log ends before {end}; give a smaller one, or more records"
         )));
     }
-    let segments = files::segments(&folder)?;
+    let segments = sink.settled_segments(0).await?;
     let first = segments.first().ok_or_else(|| no_segment(&folder))?;
     entries(&Contents::read(&folder, first)?, workload, recorder)?;
     let holder = segments.iter().rfind(|it| it.base <= offset).unwrap_or(first);

@@ -1,5 +1,5 @@
-//! Plans of the housekeeping lane: what no append touches. Sealed segments are finished and flushed,
-//! the leader epochs written, deleted segments renamed and, after a delay, unlinked.
+//! Plans of the housekeeping lane: what no append touches. Sealed segments are finished and
+//! flushed, the leader epochs written, deleted segments renamed and, after a delay, unlinked.
 //!
 //! Deletion never touches bytes: a reader that holds a segment open reads on.
 

@@ -1,4 +1,5 @@
-//! Deletions and background syncs of long page-cache tails, which the ring hands to the thread pool.
+//! Deletions and background syncs of long page-cache tails, which the ring hands to the thread
+//! pool.
 //!
 //! The thread that syncs a file also does its writeback, about 0.4 s of CPU for each GB. The ring's
 //! workers share the shard's core, so a busy shard would lose that time. Short syncs stay in the

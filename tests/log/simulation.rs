@@ -397,7 +397,6 @@ fn created(mut disk: SimDisk, spec: LogSpec) -> Option<Store<SimDisk>> {
 /// indexes are synced. Their last time entry, zeros now, must not make it look old.
 #[test]
 fn a_segment_whose_indexes_were_lost_is_not_taken_for_old() {
-    let mut cut = 0;
     for seed in 1..=64 {
         let run = Run { seed, tier: Durability::Device, end: End::PowerCut };
         let config = LogConfig { retention_ms: Some(3_600_000), ..config(run.tier) };
@@ -410,8 +409,9 @@ fn a_segment_whose_indexes_were_lost_is_not_taken_for_old() {
             store.log.complete(finished, store.now);
         }
         let end = store.log.cursors().log_end;
-        let recovery_point = Some(store.log.cursors().recovery_point);
-        cut += u64::from(recovery_point == store.log.segments().last().map(|it| it.base));
+        // Kafka and earlier releases leave this point. The log itself stays before it.
+        let recovery_point = store.log.segments().last().map(|active| active.base);
+        assert!(Some(store.log.cursors().recovery_point) < recovery_point, "seed {seed}");
         let how = Opening { recovery_point, ..KILLED };
         let (mut store, _) = Store::open(store.disk.crash(), spec, how).expect("it opens");
         store.log.retain(Timestamp(START.0 + 1));
@@ -420,7 +420,6 @@ fn a_segment_whose_indexes_were_lost_is_not_taken_for_old() {
         assert_eq!(first.map(|it| it.base), Some(Offset(0)), "seed {seed}");
         assert_eq!((cursors.log_start, cursors.log_end), (Offset(0), end), "seed {seed}");
     }
-    assert!(0 < cut, "the recovery point was where it should be");
 }
 
 /// The process is killed, or the power cut.

@@ -97,6 +97,7 @@ impl PartitionLog {
     pub(super) fn block_sync_completed(&mut self, sync: BlockSync) {
         self.cache.advance_written(sync.boundary.end);
         self.cache.note_file_length(sync.length);
+        self.active.steps_completed();
         if self.can_sync_segments() {
             self.segments_synced(sync.boundary.end);
             self.block_syncs.synced = Some(sync.boundary);

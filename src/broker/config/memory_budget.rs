@@ -196,7 +196,7 @@ impl MemoryUse {
             MemoryUse::Splices => per_shard(3),
             MemoryUse::Unsynced => Share { units_min: 2 * MIB, ..per_shard(8) },
             MemoryUse::ActiveIndexes => per_shard(8),
-            MemoryUse::SessionPartitions => Share { unit_bytes: 160, ..per_shard(1) },
+            MemoryUse::SessionPartitions => Share { unit_bytes: 300, ..per_shard(1) },
             MemoryUse::FetchPartitions => {
                 Share { unit_bytes: 640, units_min: 1024, ..per_shard(2) }
             }

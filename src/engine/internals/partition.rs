@@ -1,6 +1,7 @@
 //! The broker's access to a [`Partition`].
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
@@ -12,7 +13,7 @@ use crate::log::producers::Ended;
 use crate::log::{
     AppendError, AppendOrigin, Appended, OpenError, PartitionLog, ReadLimit, RemoteStart, Summary,
 };
-use crate::shard::{Partition, ReadError, ReadSlice, TruncateError};
+use crate::shard::{Feed, Partition, ReadError, ReadSlice, ReaderEnd, Subscription, TruncateError};
 use crate::units::{ByteCount, Offset, ProducerId};
 
 /// The private field and methods of [`Partition`] that the broker needs. Their definitions in
@@ -76,6 +77,7 @@ pub trait PartitionInternals {
     fn confirm_all(&self) -> impl Future<Output = Result<(), ReadError>>;
     fn confirm_again(&self, segment: Offset);
     fn summary(&self) -> Option<Summary>;
+    fn subscribe(&self, feed: &Arc<Feed>, key: u64, end: ReaderEnd) -> Option<Subscription>;
 }
 
 impl PartitionInternals for Partition {
@@ -257,5 +259,10 @@ impl PartitionInternals for Partition {
     #[inline]
     fn summary(&self) -> Option<Summary> {
         Partition::summary(self)
+    }
+
+    #[inline]
+    fn subscribe(&self, feed: &Arc<Feed>, key: u64, end: ReaderEnd) -> Option<Subscription> {
+        Partition::subscribe(self, feed, key, end)
     }
 }

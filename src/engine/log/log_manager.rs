@@ -29,7 +29,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::mem::take;
 
 pub use self::completion::Moved;
-pub use self::entries::Summary;
+pub use self::entries::{DroppedSummary, Summary};
 use self::entries::{Entries, Entry, Listed};
 pub use self::sync_scheduler::SyncPolicy;
 pub use self::write_behind::CacheStats;

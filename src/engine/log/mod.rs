@@ -94,7 +94,7 @@ pub use index_check::IndexComparison;
 pub(crate) use index_check::PendingEntries;
 pub use journal::{Journal, JournalError, JournalReplay};
 pub use locate::{Located, ReadError, ReadLimit, Slice};
-pub use log_manager::{CacheStats, Logs, Summary, SyncPolicy};
+pub use log_manager::{CacheStats, DroppedSummary, Logs, Summary, SyncPolicy};
 pub use mismatches::Mismatch;
 pub use partition::{Cause, FileName, LogSpec, LogState, PartitionLog};
 pub use producers::AppendOrigin;

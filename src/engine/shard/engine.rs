@@ -38,6 +38,7 @@ use crate::shard::partition::{Partition, PartitionCell};
 use crate::shard::pending_writes::PendingWrites;
 use crate::shard::reader::{Allowance, CHECKS_MAX};
 use crate::shard::runtime;
+use crate::shard::shared_logs::SharedLogs;
 use crate::shard::slice::{Loans, ReadSlice, Spared};
 use crate::shard::stats::{ShardStats, Stats};
 use crate::shard::storage::{Aside, EngineKind, Storage};
@@ -151,7 +152,7 @@ pub struct Core {
     pub(super) damaged: RefCell<FxHashSet<u32>>,
     numbers: Cell<u32>,
     /// Changed through [`Core::in_turn`]; shared with the cells, which look at their own log.
-    pub(crate) logs: Rc<RefCell<Logs>>,
+    pub(crate) logs: Rc<SharedLogs>,
     pub(crate) turn_begun: Notify,
     /// When the journal record in flight was submitted, and how many logs it has without a plan.
     pub(super) record_submitted: Cell<Option<(Instant, u64)>>,

@@ -64,7 +64,7 @@ impl Core {
                 ),
             }
         }
-        self.logs.replace(logs);
+        *self.logs.borrow_mut() = logs;
         Ok(())
     }
 

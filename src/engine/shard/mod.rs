@@ -34,12 +34,14 @@ mod replica;
 mod retention_log;
 pub mod runtime;
 mod sealed;
+mod shared_logs;
 mod watchdog;
 
 pub(crate) mod slice;
 pub(crate) mod state_limits;
 pub(crate) mod stats;
 mod storage;
+mod subscriptions;
 mod syncs;
 mod thread;
 pub(crate) mod truncation;
@@ -66,6 +68,8 @@ pub use retention_log::RETENTION_TARGET;
 pub use slice::ReadSlice;
 pub use stats::{ShardStats, Stats};
 pub use storage::EngineKind;
+#[doc(hidden)]
+pub use subscriptions::{Feed, Subscription};
 pub use thread::{ThreadOptions, start_thread};
 pub use truncation::TruncateError;
 #[doc(hidden)]

@@ -1,6 +1,6 @@
 //! One partition as its users see it: append and acknowledgement, reads, cursors.
 
-use std::cell::{Cell, OnceCell, Ref, RefCell, RefMut};
+use std::cell::{Cell, OnceCell, Ref, RefCell};
 use std::future::{Future, poll_fn};
 use std::path::Path;
 use std::pin::Pin;
@@ -26,6 +26,7 @@ use crate::shard::error::EngineError;
 use crate::shard::losses::Unsynced;
 use crate::shard::reader::Trust;
 use crate::shard::runtime;
+use crate::shard::shared_logs::{Changing, SharedLogs};
 use crate::shard::slice::Pinned;
 use crate::shard::stats::{Meter, Stats};
 use crate::shard::truncation::Cuts;
@@ -51,7 +52,7 @@ pub struct PartitionCell {
     /// The number of the log in its shard.
     pub number: u32,
     is_idle_awaited: Cell<bool>,
-    logs: Rc<RefCell<Logs>>,
+    logs: Rc<SharedLogs>,
     removed: OnceCell<Box<RefCell<PartitionLog>>>,
     /// The time of serving that is not over yet.
     term: RefCell<Term>,
@@ -97,7 +98,7 @@ pub struct PartitionCell {
 }
 
 impl PartitionCell {
-    pub(crate) fn new(number: u32, logs: Rc<RefCell<Logs>>, directory: Arc<Path>) -> PartitionCell {
+    pub(crate) fn new(number: u32, logs: Rc<SharedLogs>, directory: Arc<Path>) -> PartitionCell {
         let opened_end = logs.borrow().log(number).cursors().next;
         PartitionCell {
             opened_end,
@@ -137,10 +138,10 @@ impl PartitionCell {
     }
 
     /// Borrows the log for a change that stages nothing. Other changes use [`Core::change`].
-    pub fn log_mut(&self) -> RefMut<'_, PartitionLog> {
+    pub fn log_mut(&self) -> Changing<'_, PartitionLog> {
         match self.removed.get() {
-            Some(log) => log.borrow_mut(),
-            None => RefMut::map(self.logs.borrow_mut(), |logs| logs.log_mut(self.number)),
+            Some(log) => Changing::removed(log),
+            None => self.logs.log_mut(self.number),
         }
     }
 

@@ -186,6 +186,8 @@ stats! {
         space_waits,
         #[doc = "Visits of partitions by periodic tasks. Quiet partitions get none."]
         timer_visits,
+        #[doc = "Visits of partitions by Fetch requests. A session's idle partitions get none."]
+        fetch_visits,
         #[doc = "Writes of appended batches to a partition."]
         plans,
         #[doc = "Passes of the event loop that began a write."]

@@ -8,7 +8,7 @@
 //! - The answer leaves when there are `min_bytes`, any partition has an error or is read in an
 //!   older segment, `max_wait` is over, or the server stops. In between the request sleeps on the
 //!   ends of its partitions; those that move are read again.
-//! - A `quiet` partition is only compared with its log.
+//! - A `quiet` partition is only compared with its log, and a `parked` one not even that.
 //! - Each shard reads its `part`, all at the same time; here they are joined and cut to the limit.
 //! - The end is the high watermark, or the last stable offset for readers of committed records.
 //!   They are also told of the aborted transactions in what they get.
@@ -28,6 +28,8 @@ mod gap;
 mod leader;
 mod limits;
 
+mod parked;
+
 mod quiet;
 
 mod remote;
@@ -35,7 +37,7 @@ mod rights;
 
 mod part;
 
-use std::future::poll_fn;
+use std::future::{pending, poll_fn};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -53,10 +55,13 @@ pub(super) use self::part::check_epoch;
 use self::part::{Consumer, Part, Reader, Reading, Wanted};
 use self::quiet::{Found, Seen};
 use crate::broker::api::caller::Caller;
+use crate::broker::clients::fetch_memory::Room;
+use crate::broker::clients::sessions::{Context, Subscribing};
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::UNRESPONSIVE;
 use crate::internals::EngineInternals;
 use crate::net::{Answer, AnswerPart, ConnectionInfo};
+use crate::shard::Feed;
 use crate::wire::fetch::{FetchRequest, Records};
 use crate::wire::frame::RequestHeader;
 
@@ -96,38 +101,19 @@ pub async fn answer(
     // No longer than a connection may be idle: whoever asked for more is gone by then.
     let idle_ms = broker.shared.config.connection_idle_ms_max.unwrap_or(u64::MAX);
     let patience_ms = u64::try_from(request.wait_max_ms).unwrap_or(0).min(idle_ms);
-    let mut deadline = Instant::now() + Duration::from_millis(patience_ms);
-
-    let unconfirmed = asker.unconfirmed(&request, session);
+    let deadline = Instant::now() + Duration::from_millis(patience_ms);
     let acls_version = broker.acls().version();
-    // A follower never waits for consumers, since producers wait for the follower.
-    let counted = if follower.is_some() { 0 } else { request.partitions.len() };
-    let mut room = broker.fetch_memory.room_to_read(counted).await;
-    let mut round = Round::of(&asker, caller, &request);
-    connection.wants(round.parts.iter().map(|part| part.shard));
-    round.read(patience_ms == 0).await;
-    let is_downloading = round.readings.news.iter().any(|(_, it)| it.download.is_some());
-    if is_downloading && round.readings.news.iter().all(|(_, it)| it.length().0 == 0) {
-        deadline = deadline.max(Instant::now() + DOWNLOAD_WAIT_MIN);
-    }
-    let mut waits = (patience_ms != 0 || is_downloading) && !round.is_due();
-    if waits && let Some(room_to_wait) = broker.fetch_memory.room_to_wait(counted) {
-        room = room_to_wait;
-    } else if waits {
-        drop((round, room));
-        broker.engine.core().stats.memory_polls.add(1);
-        sleep_until(deadline.min(Instant::now() + POLL_PAUSE)).await;
-        room = broker.fetch_memory.room_to_read(counted).await;
-        (round, waits) = (Round::of(&asker, caller, &request), false);
-        round.read(true).await;
-    }
-    let is_late = waits
-        && broker.stopping.unless_closing(round.is_late(deadline, &unconfirmed)).await
-            != Some(false);
-    let news = &round.readings.news;
-    if is_late || news.iter().any(|(_, it)| it.records.is_none() && it.length().0 != 0) {
-        round.read(true).await;
-    }
+    let reader = reader_of(&asker, caller, &request);
+    let mut fetch =
+        Fetch { asker: &asker, caller, session, reader, deadline, feed: None, is_new: true };
+    let (mut round, room) = loop {
+        if let Err(error) = asker.ask(&mut request, session, &fetch.reader) {
+            return asker.refuse(error);
+        }
+        if let Some(due) = fetch.read_until_due(&request).await {
+            break due;
+        }
+    };
     round.cut_to_limit(&request).await;
     round.readings.news.iter_mut().for_each(|(_, reading)| gap::bridge(reading));
     if acls_version != broker.acls().version() {
@@ -137,36 +123,135 @@ pub async fn answer(
     asker.end(&mut request, session, round.readings)
 }
 
+fn reader_of(asker: &Asker<'_>, caller: Caller<'_>, request: &FetchRequest) -> Reader {
+    match asker.follower {
+        Some(follower) => Reader::Follower(follower),
+        None => Reader::Consumer(Consumer {
+            is_committed: request.isolation_level == READ_COMMITTED,
+            may_follow: follower::may_ask(request, asker.header.version),
+            nearer: leader::nearer_brokers(asker.broker, caller, &request.rack),
+        }),
+    }
+}
+
+/// The state of a request that outlasts its rounds.
+struct Fetch<'a> {
+    asker: &'a Asker<'a>,
+    caller: Caller<'a>,
+    session: Context,
+    reader: Reader,
+    deadline: Instant,
+    /// Tells of changes of the session's parked partitions.
+    feed: Option<Arc<Feed>>,
+    /// Until the first round is made.
+    is_new: bool,
+}
+
+impl<'a> Fetch<'a> {
+    /// Reads the request's partitions, and waits until the answer is due. Returns `None` if a
+    /// parked partition has changed before that.
+    async fn read_until_due(&mut self, request: &FetchRequest) -> Option<(Round<'a>, Room<'a>)> {
+        let broker = self.asker.broker;
+        let unconfirmed = self.asker.unconfirmed(request, self.session);
+        // A follower never waits for consumers, since producers wait for the follower.
+        let counted = if self.asker.follower.is_some() { 0 } else { request.partitions.len() };
+        let mut room = broker.fetch_memory.room_to_read(counted).await;
+        let is_new = self.is_new;
+        let mut round = self.round(request);
+        round.read(self.deadline <= Instant::now()).await;
+        self.asker.park(request, self.session, &mut round.readings);
+        if is_new && round.has_only_downloads() {
+            self.deadline = self.deadline.max(Instant::now() + DOWNLOAD_WAIT_MIN);
+        }
+        let mut is_late = false;
+        if Instant::now() < self.deadline && !round.is_due() {
+            let Some(room_to_wait) = broker.fetch_memory.room_to_wait(counted) else {
+                drop((round, room));
+                return Some(self.poll(request, counted).await);
+            };
+            room = room_to_wait;
+            is_late = self.wait(&mut round, &unconfirmed).await?;
+        }
+        let news = &round.readings.news;
+        if is_late || news.iter().any(|(_, it)| it.records.is_none() && it.length().0 != 0) {
+            round.read(true).await;
+        }
+        Some((round, room))
+    }
+
+    /// Returns whether the time was over before the answer was due, or `None` if a parked partition
+    /// has changed first.
+    async fn wait(&self, round: &mut Round<'a>, unconfirmed: &[(usize, i64)]) -> Option<bool> {
+        let parked_changed = async {
+            match &self.feed {
+                Some(feed) => feed.wait().await,
+                None => pending().await,
+            }
+        };
+        let stopping = &self.asker.broker.stopping;
+        let waiting = stopping.unless_closing(round.is_late(self.deadline, unconfirmed));
+        tokio::select! {
+            // One answer then has all that one write of the journal has brought.
+            biased;
+            () = parked_changed => None,
+            is_late = waiting => Some(is_late != Some(false)),
+        }
+    }
+
+    /// Reads once more after a pause, for a request that has no memory to wait.
+    async fn poll(&mut self, request: &FetchRequest, counted: usize) -> (Round<'a>, Room<'a>) {
+        let broker = self.asker.broker;
+        broker.engine.core().stats.memory_polls.add(1);
+        sleep_until(self.deadline.min(Instant::now() + POLL_PAUSE)).await;
+        let room = broker.fetch_memory.room_to_read(counted).await;
+        let mut round = self.round(request);
+        round.read(true).await;
+        (round, room)
+    }
+
+    /// Only the first round records a follower's offsets, and subscribes to partitions.
+    fn round(&mut self, request: &FetchRequest) -> Round<'a> {
+        if !self.is_new {
+            return Round::of(self, request, None);
+        }
+        let subscribing = self.asker.broker.sessions.borrow().subscribing(self.session);
+        let round = Round::of(self, request, subscribing.as_ref());
+        self.asker.connection.wants(round.parts.iter().map(|part| part.shard));
+        self.feed = subscribing.map(|subscribing| subscribing.feed);
+        self.is_new = false;
+        round
+    }
+}
+
 /// A request, taken apart by shards, and what they have found.
 struct Round<'a> {
     broker: &'a BrokerShard,
     limits: Limits,
     parts: Vec<Arc<Part>>,
     readings: Readings,
+    /// Whether the request names no partition, and has no session that has any.
+    is_empty: bool,
 }
 
 impl<'a> Round<'a> {
-    fn of(asker: &Asker<'a>, caller: Caller<'_>, request: &FetchRequest) -> Round<'a> {
-        let broker = asker.broker;
+    fn of(
+        fetch: &Fetch<'a>,
+        request: &FetchRequest,
+        subscribing: Option<&Subscribing>,
+    ) -> Round<'a> {
+        let broker = fetch.asker.broker;
         let limits = Limits::new(request, broker.shared.config.fetch_bytes_max);
-        let reader = match asker.follower {
-            Some(follower) => Reader::Follower(follower),
-            None => Reader::Consumer(Consumer {
-                is_committed: request.isolation_level == READ_COMMITTED,
-                may_follow: follower::may_ask(request, asker.header.version),
-                nearer: leader::nearer_brokers(broker, caller, &request.rack),
-            }),
-        };
         let (count, shards) = (request.partitions.len(), broker.shared.shards);
         let mut by_shard = Vec::from_iter((0..shards).map(|_| Vec::with_capacity(count / shards)));
-        let mut readings = Found { seen: vec![Seen::NOTHING; count], news: Vec::new() };
+        let mut readings = Found::unseen(count, Vec::new());
         let mut partitions = request.partitions.iter().copied().enumerate();
         for group in &request.topics {
-            let topic = rights::topic(broker, caller, request, &group.key);
+            let topic = rights::topic(broker, fetch.caller, request, &group.key);
             for (place, asked) in partitions.by_ref().take(group.partitions) {
                 match broker.replica_location(topic.as_deref(), asked.index) {
                     Ok(location) => {
-                        by_shard[location.shard].push(Wanted { place, location, asked })
+                        let feed_key = subscribing.and_then(|subscribing| subscribing.keys[place]);
+                        by_shard[location.shard].push(Wanted { place, location, asked, feed_key });
                     }
                     Err(code) => readings.news.push((place, Reading::refused(asked.index, code))),
                 }
@@ -174,14 +259,23 @@ impl<'a> Round<'a> {
         }
         let parts = by_shard.into_iter().enumerate().filter(|(_, wanted)| !wanted.is_empty());
         let part = |(shard, wanted)| {
-            let (reader, is_new) = (reader.clone(), AtomicBool::new(true));
-            Arc::new(Part { shard, wanted, limits, reader, is_new })
+            let reader = fetch.reader.clone();
+            let is_new = AtomicBool::new(fetch.is_new);
+            let feed = subscribing.map(|subscribing| subscribing.feed.clone());
+            Arc::new(Part { shard, wanted, limits, reader, is_new, feed })
         };
-        Round { broker, limits, parts: parts.map(part).collect(), readings }
+        let is_empty = count == 0 && !matches!(fetch.session, Context::Incremental { .. });
+        Round { broker, limits, parts: parts.map(part).collect(), readings, is_empty }
     }
 
     fn is_due(&self) -> bool {
-        self.readings.seen.is_empty() || self.limits.is_due(&self.readings.news)
+        self.is_empty || self.limits.is_due(&self.readings.news)
+    }
+
+    fn has_only_downloads(&self) -> bool {
+        let news = &self.readings.news;
+        let is_downloading = news.iter().any(|(_, reading)| reading.download.is_some());
+        is_downloading && news.iter().all(|(_, reading)| reading.length().0 == 0)
     }
 
     /// Reads all parts. `is_last`: the answer leaves whatever they find.
@@ -244,6 +338,7 @@ impl<'a> Round<'a> {
                 }
                 self.readings.news.retain(|(place, _)| part.at(*place).is_none());
                 self.readings.news.extend(found.news);
+                self.readings.subscribed.extend(found.subscribed);
                 (*visit, outcome) = (None, Poll::Ready(()));
             }
             outcome
@@ -266,7 +361,7 @@ impl<'a> Round<'a> {
                 let refuse =
                     |it: &Wanted| (it.place, Reading::refused(it.asked.index, UNRESPONSIVE));
                 let news = part.wanted.iter().map(refuse).collect();
-                return Found { seen: vec![Seen::NOTHING; part.wanted.len()], news };
+                return Found::unseen(part.wanted.len(), news);
             };
             readings.map(|it| Some(it.receive(&broker.engine)))
         })
@@ -302,7 +397,8 @@ impl<'a> Round<'a> {
         let alone = self.parts.iter().find_map(|part| {
             let wanted = part.at(place)?;
             let (reader, is_new) = (part.reader.clone(), AtomicBool::new(false));
-            Some(Part { shard: part.shard, wanted: vec![*wanted], limits, reader, is_new })
+            let wanted = vec![*wanted];
+            Some(Part { shard: part.shard, wanted, limits, reader, is_new, feed: None })
         });
         let alone = Arc::new(alone.expect("it was read before"));
         self.visit(alone, None, true).await.news.pop().map(|(_, reading)| reading)

@@ -10,19 +10,25 @@
 //!   session also takes the place of any consumer's, and never yields to one while it is used.
 //! - No session keeps a name that is longer than a topic's can be, so their bytes are bounded, too.
 //! - A partition that gave records goes to the end, so that none starves where limits are small.
+//! - A request leaves out the partitions in `parking`, which have no news.
 
-use std::collections::btree_map::Values;
+mod parking;
+
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 
 use smallvec::SmallVec;
 
+use self::parking::Parking;
+pub use self::parking::{FollowerTerms, Terms};
 use crate::format::names::TOPIC_NAME_BYTES_MAX;
+use crate::shard::{Feed, Subscription};
 use crate::wire::StrBytes;
 use crate::wire::error::ErrorCode;
 use crate::wire::fetch::{FetchPartition, FetchRequest, PartitionAnswer, Records};
 use crate::wire::topics::{TopicGroup, TopicGroups, TopicKey};
 
-/// Partitions that all sessions of a shard may have together: some 60 MB, and 300 MB if each
+/// Partitions that all sessions of a shard may have together: some 120 MB, and 360 MB if each
 /// has a topic of its own with the longest name.
 pub const PARTITIONS_MAX: usize = 400_000;
 
@@ -87,12 +93,15 @@ pub struct Session {
     order: Order,
     /// Where each topic's partitions stand in it.
     places: HashMap<TopicKey, Places>,
+    /// The places of the partitions that the current request asks for, in its order.
+    asked: Vec<u64>,
 }
 
 /// Partitions by their places.
 #[derive(Default, Debug)]
 struct Order {
     by_place: BTreeMap<u64, Cached>,
+    parking: Parking,
     next: u64,
 }
 
@@ -106,6 +115,17 @@ pub struct Cached {
     wanted: FetchPartition,
     high_watermark: i64,
     log_start: i64,
+    /// The session's epoch while it served the last request that named the partition.
+    named_in: i32,
+}
+
+/// The subscriptions that a request should make for those of its partitions that it finds quiet.
+pub struct Subscribing {
+    /// The session's feed.
+    pub feed: Arc<Feed>,
+    /// A key for each partition of the request. A partition that the client has just named gets
+    /// none, because it is likely to have records again before the request ends.
+    pub keys: Vec<Option<u64>>,
 }
 
 impl Sessions {
@@ -124,8 +144,8 @@ impl Sessions {
         self.sessions.len()
     }
 
-    /// Finds out what a request has to do with a session. One that goes on with a session asks for
-    /// all of its partitions from here on.
+    /// Finds out what a request has to do with a session. One that goes on with a session gets its
+    /// partitions from [`Sessions::ask`].
     ///
     /// # Errors
     /// FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH, FETCH_SESSION_TOPIC_ID_ERROR.
@@ -154,14 +174,11 @@ impl Sessions {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
         let before = session.order.len();
-        session.update(request);
-        let after = session.order.len();
         session.used_ms = now_ms;
         session.epoch = next(epoch);
+        session.update(request);
+        let after = session.order.len();
         let context = Context::Incremental { id, epoch: session.epoch };
-        if after != 0 {
-            session.ask(request);
-        }
         self.partitions = self.partitions - before + after;
         if after == 0 {
             self.remove(id);
@@ -173,6 +190,51 @@ impl Sessions {
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
         Ok(context)
+    }
+
+    /// Has a request that goes on with a session ask for the partitions that may have news. Without
+    /// terms these are all.
+    ///
+    /// # Errors
+    /// As [`Sessions::last_told`].
+    pub fn ask(
+        &mut self,
+        context: Context,
+        request: &mut FetchRequest,
+        terms: Option<Terms>,
+    ) -> Result<(), ErrorCode> {
+        if let Some(session) = self.current_mut(context)? {
+            session.order.parking.wake_for(terms);
+            session.ask(request);
+        }
+        Ok(())
+    }
+
+    /// Returns `None` unless the request goes on with a session that may park partitions.
+    pub fn subscribing(&self, context: Context) -> Option<Subscribing> {
+        let session = self.current(context).ok()??;
+        let feed = session.order.parking.feed()?.clone();
+        let key = |place: &u64| {
+            let is_named = session.order.by_place[place].named_in == session.epoch;
+            (!is_named).then_some(*place)
+        };
+        Some(Subscribing { feed, keys: session.asked.iter().map(key).collect() })
+    }
+
+    /// Parks the partition at this index of the request, unless the client has yet to hear of the
+    /// answer. The subscription has to be older than the answer.
+    pub fn park(
+        &mut self,
+        context: Context,
+        index: usize,
+        answer: &PartitionAnswer,
+        subscription: Subscription,
+    ) {
+        let Ok(Some(session)) = self.current_mut(context) else { return };
+        let place = session.asked[index];
+        if !session.order.by_place[&place].must_tell(answer) {
+            session.order.parking.park(place, subscription);
+        }
     }
 
     /// The high watermarks that the client was last told, or -1, in the order of a request that has
@@ -187,13 +249,24 @@ impl Sessions {
     /// # Errors
     /// INVALID_FETCH_SESSION_EPOCH when a further request came meanwhile,
     /// FETCH_SESSION_ID_NOT_FOUND when the session had to make room.
-    pub fn last_told(&self, context: Context) -> Result<Values<'_, u64, Cached>, ErrorCode> {
-        let Context::Incremental { id, epoch } = context else { return Ok(Values::default()) };
+    pub fn last_told(&self, context: Context) -> Result<impl Iterator<Item = &Cached>, ErrorCode> {
+        Ok(self.current(context)?.into_iter().flat_map(Session::asked))
+    }
+
+    /// The session that a request goes on with, if it does.
+    fn current(&self, context: Context) -> Result<Option<&Session>, ErrorCode> {
+        let Context::Incremental { id, epoch } = context else { return Ok(None) };
         let session = self.sessions.get(&id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
         if session.epoch != epoch {
             return Err(ErrorCode::InvalidFetchSessionEpoch);
         }
-        Ok(session.order.by_place.values())
+        Ok(Some(session))
+    }
+
+    fn current_mut(&mut self, context: Context) -> Result<Option<&mut Session>, ErrorCode> {
+        let Context::Incremental { id, .. } = context else { return Ok(None) };
+        self.current(context)?;
+        Ok(self.sessions.get_mut(&id))
     }
 
     /// The answer is on its way: what it tells is known to the client from here on. A full
@@ -222,7 +295,7 @@ impl Sessions {
                 for group in request.topics.iter().filter(|group| 0 < group.partitions) {
                     let (topic, places, order) = session.of_topic(&group.key);
                     for (wanted, answer) in asked.by_ref().take(group.partitions) {
-                        order.add(&topic, places, *wanted);
+                        order.add(&topic, places, *wanted, INITIAL);
                         order.told(places, answer);
                     }
                 }
@@ -317,6 +390,7 @@ impl Session {
             used_ms: now_ms,
             order: Order::default(),
             places: HashMap::new(),
+            asked: Vec::new(),
         }
     }
 
@@ -328,11 +402,12 @@ impl Session {
     }
 
     fn update(&mut self, request: &FetchRequest) {
+        let epoch = self.epoch;
         let mut asked = request.partitions.iter();
         for group in request.topics.iter().filter(|group| 0 < group.partitions) {
             let (topic, places, order) = self.of_topic(&group.key);
             for wanted in asked.by_ref().take(group.partitions) {
-                order.add(&topic, places, *wanted);
+                order.add(&topic, places, *wanted, epoch);
             }
         }
         for forgotten in &request.forgotten {
@@ -340,6 +415,7 @@ impl Session {
             for index in &forgotten.partitions {
                 if let Some(place) = places.remove(index) {
                     self.order.by_place.remove(&place);
+                    self.order.parking.remove(place);
                 }
             }
             if places.is_empty() {
@@ -348,11 +424,18 @@ impl Session {
         }
     }
 
-    /// Has the request ask for all partitions.
-    fn ask(&self, request: &mut FetchRequest) {
+    /// The partitions that the current request asks for, in its order.
+    fn asked(&self) -> impl Iterator<Item = &Cached> {
+        self.asked.iter().map(|place| &self.order.by_place[place])
+    }
+
+    /// Has the request ask for the partitions that are awake.
+    fn ask(&mut self, request: &mut FetchRequest) {
+        self.asked.clear();
+        self.asked.extend(self.order.parking.awake());
         let mut topics = TopicGroups::new();
-        let mut partitions = SmallVec::with_capacity(self.order.len());
-        for cached in self.order.by_place.values() {
+        let mut partitions = SmallVec::with_capacity(self.asked.len());
+        for cached in self.asked() {
             match topics.last_mut() {
                 Some(group) if is_same(&group.key, &cached.topic) => group.partitions += 1,
                 _ => topics.push(TopicGroup { key: cached.topic.clone(), partitions: 1 }),
@@ -391,17 +474,20 @@ impl Order {
         self.by_place.len()
     }
 
-    fn add(&mut self, topic: &TopicKey, places: &mut Places, wanted: FetchPartition) {
+    fn add(&mut self, topic: &TopicKey, places: &mut Places, wanted: FetchPartition, epoch: i32) {
         if let Some(place) = places.get(&wanted.index) {
-            if let Some(cached) = self.by_place.get_mut(place) {
-                cached.wanted = wanted;
-            }
+            let cached = self.by_place.get_mut(place).expect("every place has its partition");
+            cached.wanted = wanted;
+            cached.named_in = epoch;
+            self.parking.wake(*place);
             return;
         }
         places.insert(wanted.index, self.next);
         // Nothing was told yet.
-        let cached = Cached { topic: topic.clone(), wanted, high_watermark: -1, log_start: -1 };
+        let topic = topic.clone();
+        let cached = Cached { topic, wanted, high_watermark: -1, log_start: -1, named_in: epoch };
         self.by_place.insert(self.next, cached);
+        self.parking.wake(self.next);
         self.next += 1;
     }
 
@@ -413,8 +499,12 @@ impl Order {
         let is_error = !answer.error.is_none();
         cached.high_watermark = if is_error { -1 } else { answer.high_watermark };
         cached.log_start = answer.log_start;
+        // The request may have parked it, and found news afterwards.
+        self.parking.wake(place);
         if answer.records != Records::Empty {
             let cached = self.by_place.remove(&place).expect("just looked at");
+            self.parking.remove(place);
+            self.parking.wake(self.next);
             self.by_place.insert(self.next, cached);
             places.insert(answer.index, self.next);
             self.next += 1;
@@ -502,6 +592,17 @@ mod tests {
         Ok(answers.iter().map(|answer| told.next().is_none_or(|it| it.must_tell(answer))).collect())
     }
 
+    fn begin(
+        sessions: &mut Sessions,
+        request: &mut FetchRequest,
+        by_id: bool,
+        now_ms: u64,
+    ) -> Result<Context, ErrorCode> {
+        let context = sessions.begin(request, by_id, now_ms)?;
+        sessions.ask(context, request, None)?;
+        Ok(context)
+    }
+
     /// Answers one request. Returns the session's id and the partitions that the response names.
     fn exchange(
         sessions: &mut Sessions,
@@ -510,7 +611,7 @@ mod tests {
         Log { high_watermark, bytes }: Log,
         now_ms: u64,
     ) -> Result<(i32, Vec<i32>), ErrorCode> {
-        let context = sessions.begin(&mut request, false, now_ms)?;
+        let context = begin(sessions, &mut request, false, now_ms)?;
         let answers: Vec<PartitionAnswer> =
             request.partitions.iter().map(|it| told(it.index, high_watermark, bytes)).collect();
         let chosen = select(sessions, context, &answers)?;
@@ -599,13 +700,13 @@ mod tests {
         let full = request(0, 0, &[("t", 0), ("t", 1), ("u", 0)]);
         exchange(&mut sessions, full, 7, IDLE, 0).expect("a session");
         let mut next = request(7, 1, &[]);
-        let context = sessions.begin(&mut next, false, 0).expect("the next epoch");
+        let context = begin(&mut sessions, &mut next, false, 0).expect("the next epoch");
         let answers = [told(0, 5, 10), told(1, 5, 0), told(0, 5, 0)];
         let chosen = select(&sessions, context, &answers).expect("nobody overtook it");
         assert_eq!(chosen, [true, false, false]);
         sessions.commit(context, &next, &answers, 0, false, 0);
         let mut after = request(7, 2, &[]);
-        sessions.begin(&mut after, false, 0).expect("the next epoch");
+        begin(&mut sessions, &mut after, false, 0).expect("the next epoch");
         let groups = after.topics.iter();
         let keys = groups.flat_map(|group| std::iter::repeat_n(&group.key, group.partitions));
         let order: Vec<_> =
@@ -646,7 +747,8 @@ mod tests {
         let (small, answers) = (request(0, 0, &[("t", 0)]), [told(0, 5, 0)]);
         assert_eq!(sessions.commit(Context::FullOfFollower, &small, &answers, 8, false, 0), 8);
         assert_eq!(sessions.commit(Context::FullOfFollower, &small, &answers, 9, false, 0), NONE);
-        let context = sessions.begin(&mut request(8, 1, &[]), false, STALE_MS).expect("it is kept");
+        let context =
+            begin(&mut sessions, &mut request(8, 1, &[]), false, STALE_MS).expect("it is kept");
         assert!(sessions.told_high_watermarks(context).eq([5]));
         let outcome = exchange(&mut sessions, large(), 7, IDLE, STALE_MS + 1);
         assert_eq!(outcome.map(|it| it.0), Ok(NONE));
@@ -670,7 +772,7 @@ mod tests {
         let id = sessions.commit(context, &full, &[told(0, 5, 0)], 9, true, 0);
         assert_eq!(id, 9);
         let mut next = request(9, 1, &[]);
-        sessions.begin(&mut next, true, 0).expect("the next epoch");
+        begin(&mut sessions, &mut next, true, 0).expect("the next epoch");
         assert_eq!(next.topics[0].key, TopicKey::Id(TopicId([7; 16])));
     }
 

@@ -197,6 +197,11 @@ impl BrokerShard {
         Ref::map(self.image.borrow(), |image| image.acls())
     }
 
+    /// The shown image's version, without such a write.
+    pub(crate) fn image_version(&self) -> u64 {
+        self.image.borrow().version
+    }
+
     /// What this broker is for a partition, without such a write either.
     pub(crate) fn role(&self, topic: &Topic, partition: PartitionId) -> Role {
         self.image.borrow().role(topic, partition, self.shared.node)

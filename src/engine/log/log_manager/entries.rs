@@ -47,7 +47,7 @@ pub(super) enum Timer {
     Syncs,
 }
 
-/// The offsets that consumers are told of a log that leads, is readable and has no known damage.
+/// The offsets that readers are told of a log that leads, is readable and has no known damage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Summary {
     /// First offset still readable.
@@ -56,8 +56,19 @@ pub struct Summary {
     pub last_stable: Offset,
     /// Where the other consumers stop.
     pub high_watermark: Offset,
+    /// Where followers stop.
+    pub stored_end: Offset,
     /// The epoch in which the log leads.
     pub leader_epoch: LeaderEpoch,
+}
+
+/// A summary that was dropped because its log was borrowed for a change, or removed.
+#[derive(Clone, Copy, Debug)]
+pub struct DroppedSummary {
+    /// The log's number.
+    pub number: u32,
+    /// The summary from before the change.
+    pub summary: Summary,
 }
 
 /// The summaries lie in the table itself, so a fetch of a thousand quiet logs touches none of them.
@@ -70,6 +81,8 @@ struct Row {
 #[derive(Debug, Default)]
 pub(super) struct Entries {
     by_number: FxHashMap<u32, Row>,
+    /// The shard takes these after each change, to tell the readers of their logs.
+    pub dropped_summaries: Vec<DroppedSummary>,
     /// The active logs of each timer. Some may have been removed since.
     active: [Vec<u32>; 2],
     /// How many logs the timers have visited since the start.
@@ -88,7 +101,10 @@ impl Entries {
     }
 
     pub fn remove(&mut self, number: u32) -> Option<Box<Entry>> {
-        let entry = self.by_number.remove(&number)?.entry;
+        let Row { entry, summary } = self.by_number.remove(&number)?;
+        if let Some(Some(summary)) = summary.into_inner() {
+            self.dropped_summaries.push(DroppedSummary { number, summary });
+        }
         // The list of a timer that is switched off would otherwise grow for ever.
         for list in self.active.iter_mut().filter(|it| 2 * self.by_number.len() < it.len()) {
             list.retain(|number| self.by_number.contains_key(number));
@@ -113,7 +129,9 @@ impl Entries {
     /// Borrows a log and makes it active.
     pub fn get_mut(&mut self, number: u32) -> Option<&mut Entry> {
         let Row { entry, summary } = self.by_number.get_mut(&number)?;
-        summary.take();
+        if let Some(Some(summary)) = summary.take() {
+            self.dropped_summaries.push(DroppedSummary { number, summary });
+        }
         for (is_active, list) in entry.is_active.iter_mut().zip(&mut self.active) {
             if !replace(is_active, true) {
                 list.push(number);
@@ -152,6 +170,7 @@ impl Summary {
             log_start: log.cursors().log_start,
             last_stable: log.last_stable(),
             high_watermark: log.cursors().high_watermark,
+            stored_end: log.stored_end(),
             leader_epoch: log.leader_epoch(),
         })
     }

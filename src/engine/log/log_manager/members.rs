@@ -2,7 +2,7 @@
 
 use std::mem::offset_of;
 
-use super::{Entry, Logs, Summary};
+use super::{DroppedSummary, Entry, Logs, Summary};
 use crate::log::{Journal, PartitionLog};
 use crate::sys::prefetch::prefetch;
 
@@ -39,6 +39,13 @@ impl Logs {
     #[inline]
     pub fn summary(&self, number: u32) -> Option<Summary> {
         self.entries.summary(number)
+    }
+
+    /// Takes one of the summaries that changes have dropped. A log has another one here only after
+    /// [`Logs::summary`] was asked for it again.
+    #[inline]
+    pub fn pop_dropped_summary(&mut self) -> Option<DroppedSummary> {
+        self.entries.dropped_summaries.pop()
     }
 
     /// Has the processor fetch the fields of a log that an append uses. Among a thousand busy logs

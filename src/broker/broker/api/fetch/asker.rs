@@ -48,8 +48,7 @@ impl Asker<'_> {
         BY_ID_FROM <= self.header.version
     }
 
-    /// Finds the request's session and asks for all of its partitions; bounds the bytes by what the
-    /// client's rate can give at once.
+    /// Finds the request's session and bounds the bytes by what the client's rate can give at once.
     pub fn begin(&self, request: &mut FetchRequest) -> Result<Context, ErrorCode> {
         if self.follower.is_none()
             && let Some(bytes) = throttle::bytes_at_once(

@@ -2,13 +2,15 @@
 //! consumers to a follower in their rack (KIP-392).
 //!
 //! A follower's offset acknowledges all that lies before it. It counts once, when the request
-//! arrives, and also for the partitions that an incremental request leaves to its session.
+//! arrives, and also for the partitions that an incremental request leaves to its session. For a
+//! parked partition it counts [`VISITS_PER_LAG`] times in `replica.lag.time.max.ms`.
 
 use super::limits::ReadLimit;
 use super::part::{Reading, Wanted, check_epoch, unreadable};
 use crate::broker::api::caller::Caller;
 use crate::broker::api::topology::Topology;
 use crate::broker::authorization::Resource;
+use crate::broker::clients::sessions::FollowerTerms;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::Location;
 use crate::config::TopicConfigs;
@@ -20,6 +22,10 @@ use crate::shard::{Partition, ReadSlice};
 use crate::units::{BrokerId, ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp};
 use crate::wire::error::ErrorCode;
 use crate::wire::fetch::{EpochEnd, FetchPartition, FetchRequest, PartitionAnswer};
+
+/// Only a fetch keeps a follower in the ISR, so its requests visit even the parked partitions so
+/// many times within the lag that is allowed.
+const VISITS_PER_LAG: u64 = 10;
 
 /// Another broker of the cluster, which asks for its replicas.
 #[derive(Clone, Copy)]
@@ -42,6 +48,20 @@ impl Follower {
             broker_epoch: request.replica_epoch,
             is_rate_exceeded,
         })
+    }
+
+    /// The terms under which the follower's session parks partitions.
+    pub fn terms(self, broker: &BrokerShard) -> Option<FollowerTerms> {
+        let lag_ms_max = broker.shared.config.cluster.as_ref()?.replica_lag_ms_max;
+        Some(FollowerTerms {
+            broker_epoch: self.broker_epoch,
+            image_version: broker.image_version(),
+            period: broker.uptime_ms().checked_div(lag_ms_max / VISITS_PER_LAG)?,
+        })
+    }
+
+    pub fn is_in_isr(self, broker: &BrokerShard, location: Location) -> bool {
+        broker.with_leadership(location, |leadership| leadership.is_in_isr(self.id)) == Some(true)
     }
 
     /// Whether the follower may read from its offset. With `is_new`, which says that the request

@@ -19,7 +19,7 @@ use crate::internals::PartitionInternals;
 use crate::log::producers::Ended;
 use crate::log::{self, Cause, Cursors};
 use crate::net::AnswerPart;
-use crate::shard::{Partition, ReadError, ReadSlice};
+use crate::shard::{Feed, Partition, ReadError, ReadSlice};
 use crate::tiered::downloads::Progress;
 use crate::tiered::reader::RemoteRead;
 use crate::units::{BrokerId, ByteCount, LeaderEpoch, Offset, u64_of, usize_of};
@@ -39,6 +39,8 @@ pub struct Part {
     pub reader: Reader,
     /// Until it is first read.
     pub is_new: AtomicBool,
+    /// Set if the first read subscribes to the partitions that have a [`Wanted::feed_key`].
+    pub feed: Option<Arc<Feed>>,
 }
 
 /// Whom a request is from.
@@ -65,6 +67,8 @@ pub struct Wanted {
     pub place: usize,
     pub location: Location,
     pub asked: FetchPartition,
+    /// Its key in the session's feed, if the session may park it.
+    pub feed_key: Option<u64>,
 }
 
 /// What a partition gives.
@@ -96,6 +100,9 @@ impl Part {
             Some(seen) => self.changed(broker, seen).await,
             None => None,
         };
+        broker.engine.core().stats.fetch_visits.add(u64_of(self.wanted.len()));
+        let is_first = self.is_new.load(Ordering::Relaxed);
+        let subscribed = if is_first { self.subscribe(broker) } else { Vec::new() };
         let mut seen = known.unwrap_or_else(|| self.compare_summaries(broker));
         let unknown = self.wanted.iter().zip(&seen).filter(|(_, seen)| !seen.is_quiet);
         let locations = unknown.map(|(wanted, _)| wanted.location);
@@ -116,7 +123,7 @@ impl Part {
             *seen = Seen::of(&reading);
             news.push((wanted.place, reading));
         }
-        Found { seen, news }
+        Found { seen, news, subscribed }
     }
 
     /// Reads for a connection on another shard. While the request may go on waiting, records are
@@ -139,7 +146,7 @@ impl Part {
             let one = one.unwrap_or_else(|code| Reading::refused(wanted.asked.index, code));
             news.push((place, one));
         }
-        Found { seen: found.seen, news }
+        Found { seen: found.seen, news, subscribed: found.subscribed }
     }
 
     async fn read_one(

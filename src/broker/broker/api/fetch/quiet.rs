@@ -1,13 +1,14 @@
 //! Quiet partitions: those that have neither records nor an error for their reader. Most partitions
 //! of a large request are quiet, so they get a small [`Seen`] and no [`Reading`].
 //!
-//! Every request compares each of its partitions with the log or its [`Summary`], which no change
-//! of the log outlives. So a change needs no notification to be seen by the next request.
+//! A request compares each of its partitions with the log or its [`Summary`], which no change of
+//! the log outlives.
 
 use std::pin::pin;
 
 use futures_util::future::select;
 
+use super::parked::Subscribed;
 use super::part::{Consumer, Part, Reader, Reading, Wanted, check, check_epoch, diverging};
 use super::{follower, leader};
 use crate::broker::state::BrokerShard;
@@ -25,6 +26,8 @@ pub struct Found<R> {
     pub seen: Vec<Seen>,
     /// The partitions that are not quiet, each with its place in the request.
     pub news: Vec<(usize, Reading<R>)>,
+    /// The subscriptions that were made before the partitions were looked at.
+    pub subscribed: Vec<Subscribed>,
 }
 
 /// A partition's offsets when the request last looked at it.
@@ -41,10 +44,15 @@ pub struct Seen {
 }
 
 impl<R> Found<R> {
+    /// Stands for so many partitions that have not been looked at.
+    pub fn unseen(count: usize, news: Vec<(usize, Reading<R>)>) -> Found<R> {
+        Found { seen: vec![Seen::NOTHING; count], news, subscribed: Vec::new() }
+    }
+
     /// With its records in another form.
     pub fn map<T>(self, form: impl Fn(R) -> Option<T>) -> Found<T> {
         let news = self.news.into_iter().map(|(place, reading)| (place, reading.map(&form)));
-        Found { seen: self.seen, news: news.collect() }
+        Found { seen: self.seen, news: news.collect(), subscribed: self.subscribed }
     }
 }
 
@@ -151,7 +159,7 @@ impl Part {
 }
 
 impl Reader {
-    fn end(&self) -> ReaderEnd {
+    pub fn end(&self) -> ReaderEnd {
         match self {
             Reader::Consumer(consumer) if consumer.is_committed => ReaderEnd::LastStable,
             Reader::Consumer(_) => ReaderEnd::HighWatermark,

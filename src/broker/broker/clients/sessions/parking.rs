@@ -1,0 +1,104 @@
+//! The partitions of a session that its requests leave out. A partition is *parked* when it has
+//! nothing for its reader, and the session holds a subscription to its next change. All other
+//! partitions are *awake*, and every request visits them.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use rustc_hash::FxHashMap;
+
+use crate::shard::{Feed, ReaderEnd, Subscription};
+use crate::units::BrokerId;
+
+/// A key that is no partition's place.
+const NO_PLACE: u64 = u64::MAX;
+
+/// Everything but its log and its fetch position that decides a partition's answer. A request
+/// under other terms than the last one wakes all partitions.
+#[derive(PartialEq, Eq, Debug)]
+pub struct Terms {
+    /// The user who asks. Any connection may go on with a session.
+    pub principal: Arc<str>,
+    /// The address that the user asks from.
+    pub host: IpAddr,
+    /// The version of the ACLs.
+    pub acls_version: u64,
+    /// The replica id of the request.
+    pub replica: BrokerId,
+    /// The offset up to which the request reads.
+    pub end: ReaderEnd,
+    /// `None` for a consumer.
+    pub follower: Option<FollowerTerms>,
+}
+
+/// The further terms of a follower, whose fetches also count for the ISR.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct FollowerTerms {
+    /// The follower's epoch as a broker.
+    pub broker_epoch: i64,
+    /// The version of the image, which has the ISRs.
+    pub image_version: u64,
+    /// The number of a period in which each partition has to be visited once.
+    pub period: u64,
+}
+
+/// Knows of each place of a session whether its partition is parked or awake.
+#[derive(Debug, Default)]
+pub struct Parking {
+    awake: BTreeSet<u64>,
+    parked: FxHashMap<u64, Subscription>,
+    /// Gets the places of parked partitions that have changed.
+    feed: Arc<Feed>,
+    /// `None` while nothing may be parked.
+    terms: Option<Terms>,
+}
+
+impl Parking {
+    /// The feed for the subscriptions, unless nothing may be parked.
+    pub fn feed(&self) -> Option<&Arc<Feed>> {
+        self.terms.is_some().then_some(&self.feed)
+    }
+
+    /// The places of the partitions that are awake, in their order.
+    pub fn awake(&self) -> impl Iterator<Item = u64> {
+        self.awake.iter().copied()
+    }
+
+    /// Wakes the partitions that may have news for a request under these terms.
+    pub fn wake_for(&mut self, terms: Option<Terms>) {
+        if self.terms != terms {
+            self.terms = terms;
+            self.awake.extend(self.parked.drain().map(|(place, _)| place));
+        }
+        for place in self.feed.take() {
+            // A subscription may have notified just before it was cancelled.
+            if self.parked.contains_key(&place) {
+                self.wake(place);
+            }
+        }
+    }
+
+    /// Makes a partition awake, whether it is new, parked or awake.
+    pub fn wake(&mut self, place: u64) {
+        self.parked.remove(&place);
+        self.awake.insert(place);
+    }
+
+    pub fn park(&mut self, place: u64, subscription: Subscription) {
+        self.awake.remove(&place);
+        self.parked.insert(place, subscription);
+    }
+
+    pub fn remove(&mut self, place: u64) {
+        self.awake.remove(&place);
+        self.parked.remove(&place);
+    }
+}
+
+impl Drop for Parking {
+    /// Wakes a request that waits, because no subscription will.
+    fn drop(&mut self) {
+        self.feed.push(NO_PLACE);
+    }
+}

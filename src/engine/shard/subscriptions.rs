@@ -1,0 +1,210 @@
+//! Subscriptions to the next change of a partition. Unlike a [`Watch`](super::Watch) they outlast a
+//! request, and their reader may be on any shard. A reader thus learns which of its partitions have
+//! news without looking at the others.
+
+use std::mem::take;
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+
+use rustc_hash::FxHashMap;
+use tokio::sync::Notify;
+
+use crate::log::Summary;
+use crate::shard::partition::Partition;
+use crate::shard::watch::ReaderEnd;
+
+/// Cancelled subscriptions are not searched for while a shard has fewer entries than this.
+const SWEEP_AT_MIN: usize = 1024;
+
+/// Collects the keys of one reader's subscriptions whose partitions have changed.
+#[derive(Debug, Default)]
+pub struct Feed {
+    keys: Mutex<Vec<u64>>,
+    filled: Notify,
+}
+
+/// Puts a key into a feed at a partition's next change, once. Dropping it cancels that.
+#[derive(Debug)]
+pub struct Subscription {
+    _subscriber: Arc<Subscriber>,
+}
+
+#[derive(Debug)]
+struct Subscriber {
+    feed: Arc<Feed>,
+    key: u64,
+    end: ReaderEnd,
+}
+
+/// The subscribers of a shard's logs.
+#[derive(Default)]
+pub(super) struct Subscribers {
+    /// No list is empty.
+    by_log: FxHashMap<u32, Vec<Weak<Subscriber>>>,
+    /// The entries of all lists, cancelled or not.
+    count: usize,
+    /// The count after cancelled entries were last removed.
+    count_after_sweep: usize,
+}
+
+impl Feed {
+    /// Adds a key, and wakes whoever waits.
+    pub fn push(&self, key: u64) {
+        let mut keys = self.keys();
+        keys.push(key);
+        let is_first = keys.len() == 1;
+        drop(keys);
+        if is_first {
+            self.filled.notify_waiters();
+        }
+    }
+
+    /// Takes all keys out.
+    pub fn take(&self) -> Vec<u64> {
+        take(&mut self.keys())
+    }
+
+    /// Waits until there is a key.
+    pub async fn wait(&self) {
+        let filled = self.filled.notified();
+        let is_empty = self.keys().is_empty();
+        if is_empty {
+            filled.await;
+        }
+    }
+
+    fn keys(&self) -> MutexGuard<'_, Vec<u64>> {
+        self.keys.lock().expect("nobody panics with it")
+    }
+}
+
+impl Partition {
+    /// Subscribes to the next change of the partition's summary, or to its loss. Returns `None` if
+    /// the partition has no summary.
+    pub(crate) fn subscribe(
+        &self,
+        feed: &Arc<Feed>,
+        key: u64,
+        end: ReaderEnd,
+    ) -> Option<Subscription> {
+        // Only the change of a summary that the table holds is noticed.
+        self.summary()?;
+        let subscriber = Arc::new(Subscriber { feed: feed.clone(), key, end });
+        self.core.logs.subscribers.borrow_mut().add(self.number, &subscriber);
+        Some(Subscription { _subscriber: subscriber })
+    }
+}
+
+impl Subscribers {
+    pub fn has_any(&self, number: u32) -> bool {
+        self.by_log.contains_key(&number)
+    }
+
+    /// Notifies the subscribers of a log who can see a difference between two of its summaries.
+    pub fn notify_of_change(&mut self, number: u32, before: Summary, after: Summary) {
+        if before == after {
+            return;
+        }
+        let concerns_consumers = before != Summary { stored_end: before.stored_end, ..after };
+        self.notify(number, |end| concerns_consumers || end == ReaderEnd::Stored);
+    }
+
+    /// Notifies all subscribers of a log.
+    pub fn notify_all(&mut self, number: u32) {
+        self.notify(number, |_| true);
+    }
+
+    fn notify(&mut self, number: u32, is_concerned: impl Fn(ReaderEnd) -> bool) {
+        let Some(list) = self.by_log.get_mut(&number) else { return };
+        self.count -= list.len();
+        list.retain(|subscriber| match subscriber.upgrade() {
+            Some(subscriber) if is_concerned(subscriber.end) => {
+                subscriber.feed.push(subscriber.key);
+                false
+            }
+            Some(_) => true,
+            None => false,
+        });
+        self.count += list.len();
+        if list.is_empty() {
+            self.by_log.remove(&number);
+        }
+    }
+
+    fn add(&mut self, number: u32, subscriber: &Arc<Subscriber>) {
+        if SWEEP_AT_MIN.max(2 * self.count_after_sweep) <= self.count {
+            self.sweep();
+        }
+        self.by_log.entry(number).or_default().push(Arc::downgrade(subscriber));
+        self.count += 1;
+    }
+
+    /// Removes cancelled subscriptions, which a log that never changes would keep for ever.
+    fn sweep(&mut self) {
+        self.by_log.retain(|_, list| {
+            list.retain(|subscriber| 0 < subscriber.strong_count());
+            list.shrink_to_fit();
+            !list.is_empty()
+        });
+        self.count = self.by_log.values().map(Vec::len).sum();
+        self.count_after_sweep = self.count;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::units::{LeaderEpoch, Offset};
+
+    const BEFORE: Summary = Summary {
+        log_start: Offset(1),
+        last_stable: Offset(5),
+        high_watermark: Offset(7),
+        stored_end: Offset(9),
+        leader_epoch: LeaderEpoch(3),
+    };
+    const CONSUMER: u64 = 1;
+    const FOLLOWER: u64 = 2;
+
+    /// Returns the keys that a change from [`BEFORE`] notifies.
+    fn notified(after: Summary) -> Vec<u64> {
+        let feed = Arc::new(Feed::default());
+        let subscriber = |key, end| Arc::new(Subscriber { feed: feed.clone(), key, end });
+        let consumer = subscriber(CONSUMER, ReaderEnd::HighWatermark);
+        let follower = subscriber(FOLLOWER, ReaderEnd::Stored);
+        let mut subscribers = Subscribers::default();
+        subscribers.add(0, &consumer);
+        subscribers.add(0, &follower);
+        subscribers.notify_of_change(0, BEFORE, after);
+        feed.take()
+    }
+
+    #[test]
+    fn every_change_that_a_reader_can_see_notifies_it() {
+        assert!(notified(BEFORE).is_empty());
+        assert_eq!(notified(Summary { stored_end: Offset(10), ..BEFORE }), [FOLLOWER]);
+        for after in [
+            Summary { log_start: Offset(2), ..BEFORE },
+            Summary { last_stable: Offset(6), ..BEFORE },
+            Summary { high_watermark: Offset(8), ..BEFORE },
+            Summary { leader_epoch: LeaderEpoch(4), ..BEFORE },
+        ] {
+            assert_eq!(notified(after), [CONSUMER, FOLLOWER], "{after:?}");
+        }
+    }
+
+    #[test]
+    fn cancelled_subscriptions_do_not_pile_up() {
+        let feed = Arc::new(Feed::default());
+        let end = ReaderEnd::HighWatermark;
+        let subscriber = |key| Arc::new(Subscriber { feed: feed.clone(), key, end });
+        let mut subscribers = Subscribers::default();
+        let kept = subscriber(1);
+        subscribers.add(0, &kept);
+        for number in 0..10_000 {
+            subscribers.add(number % 2000, &subscriber(2));
+        }
+        assert!(subscribers.by_log.values().map(Vec::len).sum::<usize>() <= SWEEP_AT_MIN);
+        subscribers.notify_all(0);
+        assert_eq!(feed.take(), [1]);
+    }
+}

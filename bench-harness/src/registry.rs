@@ -78,6 +78,7 @@ pub const EXPERIMENTS: &[&Experiment] = &[
     &experiments::loads::floor::EXPERIMENT,
     &experiments::loads::one_host::EXPERIMENT,
     &experiments::loads::growth::EXPERIMENT,
+    &experiments::loads::reads::EXPERIMENT,
     &experiments::cluster::EXPERIMENT,
     &experiments::loads::grid::EXPERIMENT,
     &experiments::loads::scale::EXPERIMENT,

@@ -25,7 +25,7 @@ use crate::engines::server::block_on;
 use crate::failure::Failure;
 use crate::measure::{self, f64_of};
 pub use drive::{Kind, Pace, Plan, Reach};
-pub use send::{STAMP_BYTES, keyed_batch};
+pub use send::{STAMP_BYTES, due_at, keyed_batch};
 pub use tally::{Measured, Tally};
 
 /// Which load.

@@ -33,6 +33,7 @@ pub mod grid;
 pub mod growth;
 pub mod one_host;
 mod point;
+pub mod reads;
 pub mod scale;
 mod steady;
 pub(super) mod turns;

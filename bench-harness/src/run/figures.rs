@@ -19,11 +19,24 @@ use crate::report::publish;
 
 /// The run's folder inside `--out` until it is published.
 const WORK: &str = "run-figures";
-const EXPERIMENTS: [&str; 7] =
-    ["roll-by-size", "sparse-index", "retention", "one-host", "growth", "costs", "restart"];
+const EXPERIMENTS: [&str; 8] = [
+    "roll-by-size",
+    "sparse-index",
+    "retention",
+    "one-host",
+    "growth",
+    "reads",
+    "costs",
+    "restart",
+];
 /// These experiments have one cell, and the parameter counts their rounds.
-const TURNS: [(&str, &str); 4] =
-    [("one-host", "turns"), ("one-host", "paced_turns"), ("growth", "turns"), ("cluster", "turns")];
+const TURNS: [(&str, &str); 5] = [
+    ("one-host", "turns"),
+    ("one-host", "paced_turns"),
+    ("growth", "turns"),
+    ("reads", "turns"),
+    ("cluster", "turns"),
+];
 const SETTINGS: [&str; 5] = [
     "roll-by-size.details=false",
     "sparse-index.details=false",
@@ -164,6 +177,7 @@ fn narrow(choice: &mut Choice, options: &Options) {
         "restart" => (&[Uring, Kafka], 3, Some(45)),
         "costs" => (&[Uring, Kafka], 3, Some(40)),
         "loads" => (EngineName::KNOWN, usual(5), None),
+        "reads" => (&[Uring, PlainDirect, Kafka], 1, None),
         "growth" | "cluster" => (&[Uring, Kafka], 1, None),
         _ => (&[Uring, PlainPool, PlainDirect, Kafka], 1, None),
     };

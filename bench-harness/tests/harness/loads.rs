@@ -376,6 +376,24 @@ fn growth_offers_the_same_load_at_every_number_of_partitions() {
 }
 
 #[test]
+fn reads_consumes_every_batch_and_times_it_from_its_producer() {
+    let folder = folder();
+    let out = folder.path().join("out");
+    succeed(&out, &["reads", "--quick", "--engines", "uring,plain-file"], &["turn_ms=50"]);
+    let of = |load: &str, figure| numbers(&out, figure, &[("load", Value::from(load))]);
+    // 2 MB are stored in batches of 16 kB.
+    assert_eq!(of("cold", "consumed_batches"), [125.0; 2]);
+    // A turn at the tail lasts 105 ms with its lead-in.
+    assert_eq!(of("fanout", "consumed_batches"), [3.0 * 53.0; 2]);
+    assert_eq!(of("wide", "consumed_batches"), [20.0 * 42.0; 2]);
+    assert_eq!(of("small", "consumed_batches"), of("small", "fetch_count"));
+    let mut timed = [of("fanout", "end_to_end_p50"), of("wide", "end_to_end_p50")].concat();
+    timed.retain(|ns| 0.0 < *ns);
+    assert_eq!(timed.len(), 4);
+    assert!(whole_report(&out).contains("wide, p50 from producer to consumer"));
+}
+
+#[test]
 fn cores_runs_three_loads_on_each_number_of_shards() {
     let folder = folder();
     let out = folder.path().join("out");

@@ -88,6 +88,8 @@ pub struct Plan {
     /// The size of a record's value; [`send::STAMP_BYTES`] at least.
     pub record_bytes: usize,
     pub acks: Acks,
+    /// Whether each produced batch says when it was due, for consumers outside the run.
+    pub is_stamped: bool,
     /// Bytes that one fetch may bring.
     pub fetch_bytes: i32,
     /// What is scheduled before this is over doesn't count.
@@ -119,6 +121,7 @@ impl Plan {
             batch_records: 1,
             record_bytes: send::STAMP_BYTES,
             acks: Acks::All,
+            is_stamped: false,
             fetch_bytes: 1 << 20,
             warm_up: Duration::ZERO,
             counted: Duration::ZERO,
@@ -152,7 +155,7 @@ impl Plan {
 /// What all tasks of a run share; one thread.
 pub struct Run {
     pub plan: Plan,
-    /// Tells this run's batches from others in the topic.
+    /// Tells this run's batches from others in the topic. It is `start` in nanoseconds since 1970.
     pub id: u64,
     /// The schedule's zero.
     start: Instant,
@@ -195,11 +198,11 @@ pub async fn drive(plan: Plan, watch: Watch<'_>) -> Result<Measured, Failure> {
     }
     let ends = ends(client, &plan).await?;
     let places = plan.in_flight * usize_of(u64::from(plan.connections.unsigned_abs()));
-    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let mut tally = Tally::new();
     if !plan.is_sliced {
         (tally.latencies, tally.acknowledged) = (Latency::unsliced(), Latency::unsliced());
     }
+    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let run = Rc::new(Run {
         start: Instant::now(),
         id: u64::try_from(since_1970.as_nanos()).unwrap_or(u64::MAX),

@@ -1,7 +1,7 @@
 //! One connection's requests, sent when they are due, and their answers.
 
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
@@ -35,15 +35,16 @@ pub async fn serve(
     let (mut turn, batches) = (0, run.plan.request_batches);
     while let Some(due) = due.recv().await {
         let partition = partitions[turn].0;
+        let is_stamped = run.plan.is_stamped || run.plan.kind == Kind::EndToEnd;
+        let batch = if is_stamped { batch(&run, due) } else { same.clone() };
         let request = match run.plan.kind {
             Kind::Fetch => fetch(&run, &connection, partition, offsets[turn].next()),
             Kind::Produce if 1 < batches => {
                 let next = partitions[turn..].iter().chain(&partitions).map(|it| it.0);
-                let request = multi_batch::encode(&connection, &run.plan, next, &same);
-                request.map(|it| (it, batches * same.len()))
+                let request = multi_batch::encode(&connection, &run.plan, next, &batch);
+                request.map(|it| (it, batches * batch.len()))
             }
-            Kind::Produce => produce(&run, &connection, partition, same.clone()),
-            Kind::EndToEnd => produce(&run, &connection, partition, batch(&run, due)),
+            Kind::Produce | Kind::EndToEnd => produce(&run, &connection, partition, batch),
         };
         turn = (turn + batches) % partitions.len();
         let sent = match request {
@@ -137,6 +138,13 @@ fn batch(run: &Run, due: Duration) -> Bytes {
         batch.push(&NewRecord::value(now, &value));
     }
     batch.build().freeze()
+}
+
+/// The time at which the batch of a stamped value was due.
+pub fn due_at(value: &[u8]) -> Option<SystemTime> {
+    let (start, rest) = value.split_first_chunk()?;
+    let nanos = u64::from_be_bytes(*start).checked_add(u64::from_be_bytes(*rest.first_chunk()?))?;
+    Some(UNIX_EPOCH + Duration::from_nanos(nanos))
 }
 
 /// Each record has a key of 16 bytes. A broker doesn't look at which partition a key belongs to.

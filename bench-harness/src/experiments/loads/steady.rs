@@ -116,15 +116,25 @@ impl Entrant<'_> {
 
     /// Runs one turn that does not count. Kafka gets more, on all cores, while Java compiles.
     pub fn warm_up(&self, context: &Context, cores: &Cores, plan: &Plan) -> Result<(), Failure> {
+        self.warm_up_with(context, cores, || Ok(self.turn(context, plan)?.compiler_share()))
+    }
+
+    /// Warms up with any kind of turn, which returns the share of Java's compilers in its CPU time.
+    pub fn warm_up_with(
+        &self,
+        context: &Context,
+        cores: &Cores,
+        turn: impl Fn() -> Result<f64, Failure>,
+    ) -> Result<(), Failure> {
         if !self.is_kafka() {
-            return self.turn(context, plan).map(drop);
+            return turn().map(drop);
         }
         let time = Duration::from_millis(context.parameters.number("kafka_warm_up_ms"));
         let until = Instant::now() + time;
         self.server.spread_over(&cores.0)?;
         let mut quiet_turns = 0;
         loop {
-            let is_quiet = self.turn(context, plan)?.compiler_share() < WARM_COMPILER_SHARE;
+            let is_quiet = turn()? < WARM_COMPILER_SHARE;
             quiet_turns = if is_quiet { quiet_turns + 1 } else { 0 };
             if quiet_turns == 2 || until < Instant::now() {
                 break;
@@ -133,7 +143,7 @@ impl Entrant<'_> {
         self.server.spread_over(cores.of_server())
     }
 
-    fn is_kafka(&self) -> bool {
+    pub fn is_kafka(&self) -> bool {
         [EngineName::Kafka.name(), KAFKA_NO_SYNC].contains(&self.name)
     }
 

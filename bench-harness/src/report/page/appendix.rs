@@ -35,6 +35,25 @@ const THREE_BROKERS: [Key; 9] = [
     ("Java's compilers at full speed", CLUSTER, "compiler_share"),
     ("Java's compilers at RATE", CLUSTER, "paced_compiler_share"),
 ];
+const READS: [Key; 17] = [
+    ("warm, throughput", "warm", "throughput"),
+    ("warm, the whole machine's CPU", "warm", "machine_cpu_per_gb"),
+    ("warm, generator busy", "warm", "generator_busy"),
+    ("cold, throughput", "cold", "throughput"),
+    ("cold, the whole machine's CPU", "cold", "machine_cpu_per_gb"),
+    ("cold, generator busy", "cold", "generator_busy"),
+    ("small, CPU per fetch", "small", "cpu_per_response"),
+    ("small, p50 of a fetch", "small", "fetch_p50"),
+    ("small, p99 of a fetch", "small", "fetch_p99"),
+    ("fanout, CPU per fetch", "fanout", "cpu_per_response"),
+    ("fanout, p50 from producer to consumer", "fanout", "end_to_end_p50"),
+    ("fanout, p99 from producer to consumer", "fanout", "end_to_end_p99"),
+    ("fanout, generator busy", "fanout", "generator_busy"),
+    ("wide, the whole machine's CPU as a share of a core", "wide", "machine_busy"),
+    ("wide, CPU per fetch", "wide", "cpu_per_response"),
+    ("wide, p50 from producer to consumer", "wide", "end_to_end_p50"),
+    ("wide, p99 from producer to consumer", "wide", "end_to_end_p99"),
+];
 const METHOD: &str = "\
     - The contenders alternate within each round, and a figure is the median of its rounds.\n\
     - A ratio is the quotient of two figures. Its interval is the sign test's for the ratios \
@@ -74,6 +93,7 @@ pub fn add(page: &mut Page, runs: &[Run]) {
             page.text += &(notes(source.run, experiment) + "\n");
         }
     }
+    reads(page, runs);
     by_load(page, runs, "floor", &["cpu_per_request", "produce_p99", "generator_busy"]);
     by_load(page, runs, "loads", &["drain_throughput", "cpu_per_gb", "memory", "client_busy"]);
     let ranges = table(&["figure", "ratio", "range"], std::mem::take(&mut page.ranges));
@@ -94,6 +114,14 @@ pub fn add(page: &mut Page, runs: &[Run]) {
     }
     runs.iter().for_each(|run| costs(page, run));
     page.omissions();
+}
+
+fn reads(page: &mut Page, runs: &[Run]) {
+    let Some(source) = Source::of(runs, "reads") else { return };
+    let rows = READS.map(|(what, load, figure)| source.row(what, figure, &only("load", load)));
+    page.text += "## Reads\n\n";
+    page.compare(&rows, &[URINGLOG, ("plain-file", "plain-file"), DIRECT, PLAIN, KAFKA]);
+    page.text += &(notes(source.run, "reads") + "\n");
 }
 
 /// The table of an experiment that is no part of the published set, and may have any engines.

@@ -1,0 +1,232 @@
+//! What does reading cost: from memory, from the device, in small pieces, and at the tail?
+//!
+//! Every consumer has a fetch session, and checks that it gets each batch once and in order. Kafka
+//! does not sync here.
+//!
+//! # Figures
+//!
+//! Each contender has these for each `load` and `turn`, which the report treats as a round.
+//!
+//! | figure | holds |
+//! |---|---|
+//! | `throughput` | bytes/s of batches that the consumers got together |
+//! | `cpu_per_gb`, `cpu_per_response`, `server_busy` | of the server's process less Java's compilers |
+//! | `machine_cpu_per_gb`, `machine_busy` | the machine's busy time less the clients' |
+//! | `generator_busy` | the share of a core that the clients needed |
+//! | `consumed_batches` | by all consumers together |
+//! | `read_bytes` | from the device by the server |
+//! | `fetch_p99` and so on | of stored records: from a request to its response |
+//! | `end_to_end_p99` and so on | at the tail: from when a batch was due to when a consumer had it |
+//! | `compiler_share` | of Kafka's CPU time that Java's compilers took |
+
+mod consumers;
+mod session;
+mod turn;
+
+use std::time::Duration;
+
+use itertools::Itertools;
+use uringlog::ring::affinity::allowed_cores;
+
+use super::contender::Cores;
+use super::steady::{self, Entrant};
+use super::work::IN_FLIGHT;
+use crate::cell::rounds::order;
+use crate::cell::{Context, EngineName, Experiment, Tier};
+use crate::engines::server::{KAFKA_NO_SYNC, Server};
+use crate::experiments::load::{Kind, Pace, Plan, Reach};
+use crate::experiments::warm;
+use crate::failure::Failure;
+use crate::measure::{f64_of, u64_of};
+use crate::parameters::{Parameter, Scaled, choice, number, same, scaled};
+use crate::record::Recorder;
+use turn::Turn;
+
+/// See the module.
+pub const EXPERIMENT: Experiment = Experiment {
+    name: "reads",
+    question: "What does reading cost: from memory, from the device, and at the tail?",
+    parameters: PARAMETERS,
+    engines: &[],
+    tiers: &[Tier::Device],
+    file_systems: true,
+    seconds: Scaled { quick: 5, normal: 400, full: 1500 },
+    run,
+};
+
+const MB: u64 = 1_000_000;
+const PARAMETERS: &[Parameter] = &[
+    choice("load", &["all", "warm", "cold", "small", "fanout", "wide"], "which of them"),
+    number(
+        "stored_bytes",
+        scaled(2 * MB, 400 * MB, 400 * MB),
+        MB..=100_000 * MB,
+        "bytes",
+        "that `warm`, `cold` and `small` read",
+    ),
+    number("consumers", scaled(3, 50, 50), 1..=500, "", "of `fanout`"),
+    number("wide_partitions", scaled(40, 1000, 1000), 20..=10_000, "", "of `wide`"),
+    number("turns", scaled(1, 5, 15), 1..=1000, "", "of each contender with each load"),
+    number("turn_ms", scaled(100, 2000, 2000), 10..=600_000, "ms", "at the tail twice as long"),
+    number("memory_cap", same(2 << 30), 128 << 20..=1 << 40, "bytes", "twice Kafka's heap"),
+    number("kafka_warm_up_ms", scaled(0, 20_000, 300_000), 0..=600_000, "ms", "for each load"),
+];
+
+const FEW_PARTITIONS: i32 = 4;
+const FETCH_BYTES: i32 = 1 << 20;
+/// Room for one stored batch.
+const SMALL_FETCH_BYTES: i32 = 17_000;
+
+/// A topic, and the consumers that read it.
+struct Load {
+    name: &'static str,
+    reading: Reading,
+    /// It names the topic, and fills it or produces while the consumers read.
+    producers: Plan,
+    consumers: i32,
+    /// The consumers take the topic's partitions in turn, so many each.
+    partitions_each: i32,
+    /// The limit of a partition in one response.
+    fetch_bytes: i32,
+}
+
+/// Which records the consumers of a load read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reading {
+    /// The stored records, again and again for the time of a turn.
+    Repeatedly,
+    /// The stored records once, after they were dropped from the page cache.
+    OnceCold,
+    /// The records that are produced during the turn.
+    AtTail,
+}
+
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
+    warm::keep_heap();
+    let cores = Cores(allowed_cores());
+    notes(context, recorder);
+    let start = |engine: &EngineName| steady::start(context, *engine, None, &cores, &[]);
+    let servers: Vec<Server> = context.engines.iter().map(start).try_collect()?;
+    let entrants = Vec::from_iter(context.engines.iter().zip(&servers).map(|(engine, server)| {
+        let name = if *engine == EngineName::Kafka { KAFKA_NO_SYNC } else { engine.name() };
+        Entrant { name, server }
+    }));
+    let chosen = context.parameters.choice("load");
+    let mut topic = None;
+    for load in loads(context).iter().filter(|load| ["all", load.name].contains(&chosen)) {
+        let is_new = topic.replace(&load.producers.topic) != Some(&load.producers.topic);
+        for entrant in &entrants {
+            if is_new {
+                prepare(context, entrant, load)?;
+            }
+            let turn = || Ok(Turn::take(context, entrant, load)?.compiler_share());
+            entrant.warm_up_with(context, &cores, turn)?;
+        }
+        recorder.vary("load", load.name);
+        compare(context, recorder, &entrants, load)?;
+    }
+    servers.into_iter().try_for_each(Server::discard)
+}
+
+/// Creates the load's topic, and stores the records that it reads.
+fn prepare(context: &Context, entrant: &Entrant<'_>, load: &Load) -> Result<(), Failure> {
+    let plan = &load.producers;
+    entrant.create_topic(plan)?;
+    if load.reading == Reading::AtTail {
+        return Ok(());
+    }
+    entrant.fill(context, plan, context.parameters.number("stored_bytes") / plan.batch_bytes())
+}
+
+fn compare(
+    context: &Context,
+    recorder: &mut Recorder,
+    entrants: &[Entrant<'_>],
+    load: &Load,
+) -> Result<(), Failure> {
+    let count = context.parameters.length("turns");
+    let progress = context.progress(u64_of(count), "turns");
+    for number in (0..).take(count) {
+        recorder.vary("turn", number);
+        for entrant in order(entrants.len(), number).into_iter().map(|at| &entrants[at]) {
+            recorder.as_engine(entrant.name);
+            Turn::take(context, entrant, load)?.record(recorder, entrant, load);
+        }
+        recorder.flush();
+        progress.advance(1);
+    }
+    Ok(())
+}
+
+fn loads(context: &Context) -> [Load; 5] {
+    let time = Duration::from_millis(context.parameters.number("turn_ms"));
+    let plan = |topic| Plan {
+        is_direct: true,
+        partitions: FEW_PARTITIONS,
+        reach: Reach::Keyed,
+        in_flight: IN_FLIGHT,
+        is_sliced: false,
+        ..Plan::new(Kind::Produce, "", topic)
+    };
+    let stored = |name, reading, consumers, fetch_bytes| {
+        let producers =
+            Plan { connections: 2, batch_records: 16, record_bytes: 984, ..plan("stored") };
+        Load { name, reading, producers, consumers, partitions_each: 1, fetch_bytes }
+    };
+    let paced = |topic, rate| Plan {
+        pace: Pace::Rate(rate),
+        record_bytes: 234,
+        is_stamped: true,
+        warm_up: time / 10,
+        counted: 2 * time,
+        ..plan(topic)
+    };
+    let at_tail = |name, consumers, producers: Plan| Load {
+        name,
+        reading: Reading::AtTail,
+        partitions_each: producers.partitions,
+        producers,
+        consumers,
+        fetch_bytes: FETCH_BYTES,
+    };
+    let fanout = Plan { connections: 4, batch_records: 4, ..paced("fanout", 500.0) };
+    let wide = Plan {
+        partitions: context.parameters.small("wide_partitions"),
+        connections: 8,
+        request_batches: 20,
+        batch_records: 2,
+        ..paced("wide", 400.0)
+    };
+    [
+        stored("warm", Reading::Repeatedly, FEW_PARTITIONS, FETCH_BYTES),
+        stored("cold", Reading::OnceCold, FEW_PARTITIONS, FETCH_BYTES),
+        stored("small", Reading::Repeatedly, 1, SMALL_FETCH_BYTES),
+        at_tail("fanout", context.parameters.small("consumers"), fanout),
+        at_tail("wide", 1, wide),
+    ]
+}
+
+/// The method, for the report.
+fn notes(context: &Context, recorder: &mut Recorder) {
+    let number = |name: &str| context.parameters.number(name);
+    recorder.note(&format!(
+        "Four partitions hold {} MB in batches of 16 kB. In *warm*, four consumers each read one \
+         of them again and again, 1 MiB at a time. In *cold* they read once, after the files were \
+         dropped from the page cache. In *small*, one consumer fetches one batch at a time.",
+        number("stored_bytes") / MB,
+    ));
+    recorder.note(&format!(
+        "In *fanout*, {} consumers each follow all of four partitions, which get 500 batches of \
+         1 kB a second. In *wide*, one consumer follows {} partitions, which get 400 requests a \
+         second with twenty batches of two 250-byte records. The CPU time includes these writes. \
+         A latency runs from when a batch was due at its producer to when a consumer has it.",
+        number("consumers"),
+        number("wide_partitions"),
+    ));
+    recorder.note(&format!(
+        "Each consumer has a fetch session. Each server has one core and no memory cap, and takes \
+         {} turns of {} s with each load, at the tail twice as long.",
+        number("turns"),
+        f64_of(number("turn_ms")) / 1e3,
+    ));
+}

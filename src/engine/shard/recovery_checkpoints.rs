@@ -11,7 +11,7 @@ use crate::format::journal::PartitionName;
 use crate::log::OpenError;
 use crate::log::checkpoints::{CheckpointFile, KeptCheckpoints};
 use crate::logger;
-use crate::units::Offset;
+use crate::units::{Offset, TopicId};
 
 /// The file. Writing blocks, so no shard's own thread does it.
 pub struct RecoveryCheckpoints {
@@ -76,6 +76,11 @@ impl RecoveryCheckpoints {
     /// Forgets the points of all other partitions.
     pub fn retain(&self, stays: impl Fn(&PartitionName) -> bool) {
         lock(&self.file).retain(stays);
+    }
+
+    /// Forgets the points of a deleted topic.
+    pub fn forget_topic(&self, topic: TopicId) {
+        lock(&self.file).forget_topic(topic);
     }
 
     /// Appends checkpoints to the file. Blocks.

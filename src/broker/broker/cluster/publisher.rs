@@ -188,7 +188,7 @@ impl<'a> Publisher<'a> {
 
 /// The metadata does not say who has asked. Only the node that got the request knows that.
 fn log_deleted_topics(before: &Image, image: &Image) {
-    for topic in before.topics().filter(|topic| image.topic_by_id(topic.id).is_none()) {
+    for topic in image.changes_since(before).deleted {
         logger::info!(target: audit::TARGET, "the cluster has deleted topic {}", topic.name);
     }
 }

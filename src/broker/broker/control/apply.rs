@@ -174,13 +174,18 @@ impl BrokerShard {
             return;
         }
         let has_new_defaults = !Arc::ptr_eq(before.settings(), image.settings());
+        let candidates = if has_new_defaults {
+            Vec::from_iter(image.topics())
+        } else {
+            image.changes_since(&before).changed
+        };
         let is_changed = |topic: &&Arc<Topic>| {
             has_new_defaults
                 || before.topic_by_id(topic.id).is_none_or(|it| it.overrides != topic.overrides)
         };
         let is_above =
             |it: &&Arc<Topic>| config.request_bytes_max < self.config_of(it).batch_bytes_max;
-        let mut topics = image.topics().filter(is_changed).filter(is_above);
+        let mut topics = candidates.into_iter().filter(is_changed).filter(is_above);
         if let Some(first) = topics.next() {
             logger::warn!(
                 "max.message.bytes of topic {} and of {} more is above the largest request of {} \
@@ -198,12 +203,9 @@ impl BrokerShard {
         let (before, mut first, mut others) = (self.image(), HashSet::new(), HashSet::new());
         // Of all shards, so that they agree.
         let mut new_count = 0;
-        for topic in image.topics() {
-            // A topic that didn't change has nothing to open.
+        let changes = image.changes_since(&before);
+        for topic in changes.changed {
             let known = before.topic_by_id(topic.id);
-            if known.is_some_and(|known| Arc::ptr_eq(known, topic)) {
-                continue;
-            }
             let config = LazyCell::new(|| self.config_of(topic));
             for partition in topic.partitions() {
                 new_count += usize::from(known.and_then(|it| it.leader_epoch(partition)).is_none());
@@ -236,7 +238,7 @@ impl BrokerShard {
         if self.is_serving() {
             // Only opening tells whether a directory is the deleted topic's, and all coordinators
             // have to hear of a deletion.
-            let deletes = before.topics().any(|topic| image.topic_by_id(topic.id).is_none());
+            let deletes = !changes.deleted.is_empty();
             let is_concerned = |id| image.topic_by_id(id).is_none_or(|it| it.name.is_internal());
             self.openings.finish(|id| deletes && is_concerned(id.0)).await;
             self.openings.make(first, others).await;
@@ -255,8 +257,7 @@ impl BrokerShard {
     /// Shows the image, and retires the partitions that it lacks.
     async fn follow(&self, image: Arc<Image>) -> Applied {
         let (before, mut applied) = (self.image(), Applied::default());
-        let gone = before.topics().filter(|topic| image.topic_by_id(topic.id).is_none());
-        let gone: Vec<Arc<Topic>> = gone.cloned().collect();
+        let gone = Vec::from_iter(image.changes_since(&before).deleted.into_iter().cloned());
         self.show_with_listeners(image);
         self.update_coordinators();
         self.coordinators.topics_deleted(&gone);

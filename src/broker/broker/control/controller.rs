@@ -196,7 +196,12 @@ impl Controller {
     async fn forget_history(&mut self) {
         let (is_due, deleted) = (self.log.is_snapshot_due(), self.log.image().deleted_count());
         if (is_due && 0 < deleted) || DELETED_IDS_MAX <= deleted {
-            self.spawn_blocking(leftovers::delete_empty).await;
+            self.spawn_blocking(|shared, image| {
+                leftovers::delete_empty(shared, image);
+                // A point may have been on its way to the file when its topic was deleted.
+                shared.log_dir().startup_state().forget_other_points(image);
+            })
+            .await;
             self.log.forget_deleted();
         }
         if is_due {
@@ -388,8 +393,10 @@ impl Controller {
                 }
             }
         }
-        self.spawn_blocking(|shared, image| {
-            shared.log_dir().startup_state().forget_other_points(image)
+        let deleted = gone.clone();
+        self.spawn_blocking(move |shared, _| {
+            let points = &shared.log_dir().startup_state().points;
+            deleted.into_iter().for_each(|topic| points.forget_topic(topic));
         })
         .await;
         wanted.iter().map(|id| if gone.contains(id) { Ok(()) } else { Err(unknown()) }).collect()

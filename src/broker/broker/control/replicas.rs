@@ -52,7 +52,8 @@ pub(super) async fn prepare(broker: &BrokerShard, image: &Arc<Image>) {
 pub(super) async fn follow(broker: &BrokerShard, before: &Image, image: &Image) {
     let left = gone(broker, before, image).into_iter().map(|(topic, number)| (topic.id, number));
     let mut concerned = Vec::from_iter(left);
-    for topic in changed(image, before) {
+    let changes = image.changes_since(before);
+    for topic in changes.changed {
         concerned.extend(follow_topic(broker, before, image, topic));
     }
     roles::update(broker, concerned);
@@ -60,8 +61,7 @@ pub(super) async fn follow(broker: &BrokerShard, before: &Image, image: &Image) 
         roles::update_all(broker);
     }
     broker.update_coordinators();
-    let deleted = before.topics().filter(|it| image.topic_by_id(it.id).is_none());
-    broker.coordinators.topics_deleted(&Vec::from_iter(deleted.cloned()));
+    broker.coordinators.topics_deleted(&Vec::from_iter(changes.deleted.into_iter().cloned()));
     if !before.is_of_cluster() {
         broker.openings.finish(|_| true).await;
     }
@@ -108,7 +108,9 @@ fn gone<'a>(
     image: &'a Image,
 ) -> Vec<(&'a Arc<Topic>, PartitionId)> {
     let (node, mut gone) = (broker.shared.node, Vec::new());
-    for topic in changed(before, image) {
+    let changes = image.changes_since(before);
+    let changed = changes.changed.iter().filter_map(|topic| before.topic_by_id(topic.id));
+    for topic in changed.chain(changes.deleted) {
         let now = image.topic_by_id(topic.id);
         let left = topic.partitions().filter(|number| {
             now.is_none_or(|it| image.role(it, *number, node) == Role::None)
@@ -117,11 +119,6 @@ fn gone<'a>(
         gone.extend(left.map(|number| (topic, number)));
     }
     gone
-}
-
-/// The topics of `one` that `other` lacks, or has in another state.
-fn changed<'a>(one: &'a Image, other: &'a Image) -> impl Iterator<Item = &'a Arc<Topic>> {
-    one.topics().filter(|it| other.topic_by_id(it.id).is_none_or(|same| !Arc::ptr_eq(it, same)))
 }
 
 /// Gives a replica's folder the `-delete` name, whether its log is open, being opened or failed.

@@ -4,8 +4,10 @@
 //! nothing else. The controller, or in a cluster the observer, owns the working copy; the shards
 //! see frozen ones (`Arc<Image>`), told apart by their version.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
+
+use rpds::HashTrieSetSync;
 
 use crate::broker::metadata::acls::Acls;
 use crate::broker::metadata::features::{
@@ -15,6 +17,8 @@ use crate::broker::metadata::memory::Replacement;
 use crate::broker::metadata::nodes::Nodes;
 use crate::broker::metadata::registration::{Registration, Role};
 use crate::broker::metadata::settings::Settings;
+pub use crate::broker::metadata::topics::TopicChanges;
+use crate::broker::metadata::topics::Topics;
 use crate::coordinator::share::{ShareGroupConfig, ShareSettings};
 use crate::format::acl::AclId;
 use crate::format::id;
@@ -113,9 +117,8 @@ pub struct Image {
     pub version: u64,
     is_of_cluster: bool,
     nodes: Arc<Nodes>,
-    names: BTreeMap<Box<str>, TopicId>,
-    ids: HashMap<TopicId, Arc<Topic>>,
-    deleted: Arc<HashSet<TopicId>>,
+    topics: Topics,
+    deleted: HashTrieSetSync<TopicId>,
     features: BTreeMap<String, i16>,
     next_producer_id: i64,
     partition_count: u64,
@@ -172,23 +175,28 @@ impl Image {
         if TOPIC_NAME_BYTES_MAX < name.len() {
             return None;
         }
-        self.names.get(name).map(|id| &self.ids[id])
+        self.topics.by_name(name)
     }
 
     /// The topic with that id.
     pub fn topic_by_id(&self, id: TopicId) -> Option<&Arc<Topic>> {
-        self.ids.get(&id)
+        self.topics.by_id(id)
     }
 
     /// All topics, sorted by name.
     pub fn topics(&self) -> impl Iterator<Item = &Arc<Topic>> {
-        self.names.values().map(|id| &self.ids[id])
+        self.topics.sorted_by_name()
+    }
+
+    /// The topics in which this image differs from another. If it was made from that one, only the
+    /// topics of the records since then are looked at.
+    pub fn changes_since<'a>(&'a self, older: &'a Image) -> TopicChanges<'a> {
+        self.topics.changes_since(&older.topics)
     }
 
     /// The topic whose name differs from this one only by `.` against `_`, if there is one.
     pub fn colliding(&self, name: &TopicName) -> Option<&TopicName> {
-        let collides = |topic: &&Arc<Topic>| topic.name.collides_with(name);
-        self.ids.values().find(collides).map(|topic| &topic.name)
+        self.topics.colliding(name).map(|topic| &topic.name)
     }
 
     /// Whether a topic with that id was there and has been deleted since they were last forgotten.
@@ -199,13 +207,12 @@ impl Image {
 
     /// How many such ids are known.
     pub fn deleted_count(&self) -> usize {
-        self.deleted.len()
+        self.deleted.size()
     }
 
-    /// Forgets them, and the room that their topics took, which every clone would copy.
+    /// Forgets them.
     pub fn forget_deleted(&mut self) {
-        self.deleted = Arc::default();
-        self.ids.shrink_to_fit();
+        self.deleted = HashTrieSetSync::default();
     }
 
     /// Level of a feature, `metadata.version` above all.
@@ -258,7 +265,7 @@ impl Image {
         if !self.is_of_cluster {
             return self.partition_count;
         }
-        let partitions = self.ids.values().flat_map(|topic| &topic.registrations);
+        let partitions = self.topics.unsorted().flat_map(|topic| &topic.registrations);
         u64_of(partitions.filter(|partition| partition.replicas().contains(&node)).count())
     }
 
@@ -337,9 +344,9 @@ impl Image {
 
     /// Takes the `Arc` of each topic that is the same in `older`.
     pub fn share_topics_with(&mut self, older: &Image) {
-        for (id, topic) in &mut self.ids {
-            if let Some(same) = older.ids.get(id).filter(|it| **it == *topic) {
-                *topic = same.clone();
+        for old in older.topics.unsorted() {
+            if let Some(topic) = self.topics.get_mut(old.id).filter(|topic| *topic == old) {
+                *topic = old.clone();
             }
         }
     }
@@ -377,8 +384,13 @@ impl Image {
         let has_any =
             |it: &Registration| !(it.eligible().is_empty() && it.last_known_eligible().is_empty());
         let change = PartitionChange::clearing_eligible();
-        let named = self.ids.values_mut().filter(|it| name.is_empty() || it.name.as_str() == name);
-        for topic in named.filter(|topic| topic.registrations.iter().any(has_any)) {
+        let named = match name {
+            "" => Vec::from_iter(self.topics.unsorted()),
+            name => Vec::from_iter(self.topics.by_name(name)),
+        };
+        let concerned = named.into_iter().filter(|topic| topic.registrations.iter().any(has_any));
+        for id in Vec::from_iter(concerned.map(|topic| topic.id)) {
+            let topic = self.topics.get_mut(id).expect("it was just found");
             for known in Arc::make_mut(topic).registrations.iter_mut().filter(|it| has_any(it)) {
                 *known = known.merged(&change, &[]);
             }
@@ -386,20 +398,19 @@ impl Image {
     }
 
     fn add_topic(&mut self, name: &TopicName, id: TopicId) -> Result<(), ImageError> {
-        if self.names.contains_key(name.as_str()) || self.ids.contains_key(&id) {
+        if self.topics.by_name(name.as_str()).is_some() || self.topics.by_id(id).is_some() {
             return Err(ImageError::TopicExists(name.clone()));
         }
-        self.names.insert(name.as_str().into(), id);
         let name = name.clone();
         let topic = Topic { name, id, registrations: Vec::new(), overrides: Overrides::new() };
-        self.ids.insert(id, Arc::new(topic));
+        self.topics.insert(topic);
         Ok(())
     }
 
     /// A new partition, or a newer state of one that exists: KRaft writes both the same way.
     fn add_partition(&mut self, record: &PartitionRecord) -> Result<(), ImageError> {
         let id = record.topic_id;
-        let topic = self.ids.get_mut(&id).ok_or(ImageError::UnknownTopic(id))?;
+        let topic = self.topics.get_mut(id).ok_or(ImageError::UnknownTopic(id))?;
         let next = topic.partition_count();
         let number = record.partition.0;
         if number > next {
@@ -419,7 +430,7 @@ impl Image {
 
     fn change_partition(&mut self, change: &PartitionChange) -> Result<(), ImageError> {
         let id = change.topic_id;
-        let topic = self.ids.get_mut(&id).ok_or(ImageError::UnknownTopic(id))?;
+        let topic = self.topics.get_mut(id).ok_or(ImageError::UnknownTopic(id))?;
         let (partition, next) = (change.partition, topic.partition_count());
         if topic.leader_epoch(partition).is_none() {
             let topic = topic.name.clone();
@@ -432,8 +443,8 @@ impl Image {
 
     /// Configs of a topic that is gone are gone with it.
     fn set_config(&mut self, topic: &TopicName, name: &str, value: Option<&str>) {
-        let Some(id) = self.names.get(topic.as_str()) else { return };
-        let topic = self.ids.get_mut(id).expect("every name has its topic");
+        let Some(id) = self.topics.by_name(topic.as_str()).map(|topic| topic.id) else { return };
+        let topic = self.topics.get_mut(id).expect("it was just found");
         let overrides = &mut Arc::make_mut(topic).overrides;
         match value {
             Some(value) => overrides.insert(name.to_owned(), value.to_owned()),
@@ -442,11 +453,10 @@ impl Image {
     }
 
     fn remove_topic(&mut self, id: TopicId) -> Result<(), ImageError> {
-        let topic = self.ids.remove(&id).ok_or(ImageError::UnknownTopic(id))?;
-        self.names.remove(topic.name.as_str());
+        let topic = self.topics.remove(id).ok_or(ImageError::UnknownTopic(id))?;
         self.partition_count -= u64::from(topic.partition_count());
         if !self.is_of_cluster {
-            Arc::make_mut(&mut self.deleted).insert(id);
+            self.deleted.insert_mut(id);
         }
         Ok(())
     }

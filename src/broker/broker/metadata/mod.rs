@@ -8,6 +8,8 @@ pub mod registration;
 
 mod nodes;
 
+mod topics;
+
 pub mod image;
 
 pub mod features;

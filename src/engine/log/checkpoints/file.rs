@@ -10,7 +10,7 @@ use crate::format::journal::PartitionName;
 use crate::log::OpenError;
 use crate::log::housekeeping::TEMPORARY_SUFFIX;
 use crate::log::recovery::files::Files;
-use crate::units::{Position, u64_of};
+use crate::units::{PartitionId, Position, TopicId, u64_of};
 
 /// The file may grow to twice what it was written with, and so much more.
 const SLACK_BYTES: u64 = 256 << 10;
@@ -68,6 +68,12 @@ impl CheckpointFile {
     /// Forgets other partitions; the file follows when it is next written anew.
     pub fn retain(&mut self, stays: impl Fn(&PartitionName) -> bool) {
         self.points.retain(|name, _| stays(name));
+    }
+
+    /// Forgets the points of a topic's partitions, without looking at those of others.
+    pub fn forget_topic(&mut self, topic: TopicId) {
+        let name = |number| PartitionName { topic, partition: PartitionId(number) };
+        self.points.extract_if(name(0)..=name(u32::MAX), |_, _| true).for_each(drop);
     }
 
     /// Adds frames, durably where they are to hold after a power cut.

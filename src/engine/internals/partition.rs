@@ -78,6 +78,7 @@ pub trait PartitionInternals {
     fn confirm_again(&self, segment: Offset);
     fn summary(&self) -> Option<Summary>;
     fn subscribe(&self, feed: &Arc<Feed>, key: u64, end: ReaderEnd) -> Option<Subscription>;
+    fn notify_subscribers(&self);
 }
 
 impl PartitionInternals for Partition {
@@ -264,5 +265,10 @@ impl PartitionInternals for Partition {
     #[inline]
     fn subscribe(&self, feed: &Arc<Feed>, key: u64, end: ReaderEnd) -> Option<Subscription> {
         Partition::subscribe(self, feed, key, end)
+    }
+
+    #[inline]
+    fn notify_subscribers(&self) {
+        Partition::notify_subscribers(self);
     }
 }

@@ -28,8 +28,7 @@ impl Partition {
             true => damaged.insert(self.cell.number),
             false => damaged.remove(&self.cell.number),
         };
-        // The partition gains or loses its summary without a change of its log.
-        self.core.logs.subscribers.borrow_mut().notify_all(self.cell.number);
+        self.notify_subscribers();
     }
 
     /// Marks a replica as damaged, and has the finding written.

@@ -92,6 +92,11 @@ impl Partition {
         self.core.logs.subscribers.borrow_mut().add(self.number, &subscriber);
         Some(Subscription { _subscriber: subscriber })
     }
+
+    /// Notifies all subscribers of a change that the log itself does not show.
+    pub(crate) fn notify_subscribers(&self) {
+        self.core.logs.subscribers.borrow_mut().notify_all(self.number);
+    }
 }
 
 impl Subscribers {
@@ -161,6 +166,7 @@ mod tests {
         high_watermark: Offset(7),
         stored_end: Offset(9),
         leader_epoch: LeaderEpoch(3),
+        is_leader: true,
     };
     const CONSUMER: u64 = 1;
     const FOLLOWER: u64 = 2;
@@ -187,6 +193,7 @@ mod tests {
             Summary { last_stable: Offset(6), ..BEFORE },
             Summary { high_watermark: Offset(8), ..BEFORE },
             Summary { leader_epoch: LeaderEpoch(4), ..BEFORE },
+            Summary { is_leader: false, ..BEFORE },
         ] {
             assert_eq!(notified(after), [CONSUMER, FOLLOWER], "{after:?}");
         }

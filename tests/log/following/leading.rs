@@ -1,6 +1,7 @@
 //! A replica that is elected: the gate, the limit of the high watermark, and followers' reads.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use tokio::task::{spawn_local, yield_now};
 use uringlog::disk::Disk;
@@ -10,8 +11,9 @@ use uringlog::log::producers::Marker;
 use uringlog::log::{
     AppendOrigin, Durability, Located, LogConfig, LogState, ReadLimit, ReplicateError,
 };
-use uringlog::shard::{Engine, Partition, ReaderEnd, TruncateError, Watch};
+use uringlog::shard::{Engine, Feed, Partition, ReaderEnd, TruncateError, Watch};
 use uringlog::units::{ByteCount, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
+use uringlog_engine::internals::PartitionInternals;
 
 use super::readers::{ALL, filled, follow, on_engines};
 use super::{Sim, TIERS, assert_equal, copies, feed, leader, reopen, replica, stamped};
@@ -304,6 +306,30 @@ fn a_watch_names_only_the_ends_that_were_passed_before_or_during_its_wait() {
         stored(&partition, batch(2, 9, START)).await;
         assert_eq!(Vec::from_iter(watch().moved()), [1]);
         assert_eq!(woken("a watch", moved(early)).await, [1]);
+    });
+}
+
+/// Returns whether a change notifies a subscriber who reads up to this end.
+async fn notifies(partition: &Partition, end: ReaderEnd, change: impl AsyncFnOnce()) -> bool {
+    let feed = Arc::new(Feed::default());
+    let _subscription = partition.subscribe(&feed, 7, end).expect("it leads, and is sound");
+    change().await;
+    feed.take() == [7]
+}
+
+#[test]
+fn a_subscriber_hears_of_its_end_of_damage_and_of_a_new_epoch() {
+    on_engines(64, async |engine, _| {
+        let partition = leading(&engine).await;
+        let consumer = ReaderEnd::HighWatermark;
+        let append = async || _ = stored(&partition, batch(2, 9, START)).await;
+        assert!(notifies(&partition, ReaderEnd::Stored, append).await);
+        assert!(!notifies(&partition, consumer, append).await, "nothing is committed");
+        let damage = async || partition.set_damaged_from(Some(Offset(2)));
+        assert!(notifies(&partition, consumer, damage).await);
+        partition.set_damaged_from(None);
+        let depose = async || partition.become_follower(LeaderEpoch(10));
+        assert!(notifies(&partition, consumer, depose).await);
     });
 }
 

@@ -12,6 +12,7 @@ mod large;
 mod many_partitions;
 pub mod old_formats;
 mod one_broker;
+mod parked;
 mod producer_ids;
 mod requests;
 mod sessions;

@@ -14,10 +14,10 @@ const INVALID_FETCH_SESSION_EPOCH: i16 = 71;
 const FETCH_SESSION_TOPIC_ID_ERROR: i16 = 106;
 
 /// The epochs that make a session and that end one.
-const INITIAL: i32 = 0;
-const FINAL: i32 = -1;
+pub const INITIAL: i32 = 0;
+pub const FINAL: i32 = -1;
 
-const TOPIC: &str = "topic";
+pub const TOPIC: &str = "topic";
 
 fn started(launch: &Launch) -> (Broker, Client) {
     let broker = launch.start();
@@ -27,7 +27,7 @@ fn started(launch: &Launch) -> (Broker, Client) {
 }
 
 /// A request of a session; partitions with the offsets to read from.
-fn request(id: i32, epoch: i32, partitions: &[(i32, i64)]) -> FetchRequest {
+pub fn request(id: i32, epoch: i32, partitions: &[(i32, i64)]) -> FetchRequest {
     let partition = |(index, offset): &(i32, i64)| {
         FetchPartition::default()
             .with_partition(*index)
@@ -48,7 +48,7 @@ fn request(id: i32, epoch: i32, partitions: &[(i32, i64)]) -> FetchRequest {
 }
 
 /// The partitions that an answer names, with the number of their records.
-fn told(answer: &FetchResponse) -> Vec<(i32, usize)> {
+pub fn told(answer: &FetchResponse) -> Vec<(i32, usize)> {
     assert_eq!(answer.error_code, 0);
     let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
     let count = |partition: &kafka_protocol::messages::fetch_response::PartitionData| {

@@ -9,7 +9,9 @@ from concurrent.futures import ThreadPoolExecutor
 from system.cluster import replicas
 from system.cluster.admin import NOT_LEADER_OR_FOLLOWER, TOPIC, checked, patiently
 from system.cluster.cases import LEADING, MIXED, case
+from system.cluster.cluster import LAG_MS
 from system.cluster.faults import BELOW_HIGH_WATERMARK
+from system.cluster.observing import metrics
 from system.cluster.readers import values_at
 from system.cluster.stand_in import StandIn
 from system.cluster.steady import SteadyLoad
@@ -110,6 +112,32 @@ def a_follower_that_stops_fetching_leaves_the_isr_and_producers_go_on(cluster):
         assert produce(cluster.node(1), topic, b"waits", 25_000) == 0
         cluster.admin.wait_for_isr(topic, [1, 2])
         assert cluster.admin.is_unfenced(follower.id)
+
+
+def fetch_visits(node):
+    counters = metrics(node).items()
+    return sum(value for name, value in counters if name.startswith("uringlog_fetch_visits_total"))
+
+
+@case(quick=True, needs=LEADING)
+def a_follower_visits_idle_partitions_by_the_clock_and_not_with_each_fetch(cluster):
+    leader, partitions, appends = cluster.node(1), 60, 100
+    topic = cluster.topic([[1, 2]] * partitions)
+    for index in range(partitions):
+        cluster.admin.produce(topic, index, [b"first"])
+    began, before = time.monotonic(), fetch_visits(leader)
+    for _ in range(appends):
+        assert produce(leader, topic, b"value", 20_000) == 0
+    visits = fetch_visits(leader) - before
+    # The request that begins a period reads all partitions, at most three times. The internal
+    # topics may have partitions here too.
+    periods = 2 + (time.monotonic() - began) * 1000 / (LAG_MS / 10)
+    assert visits <= 8 * appends + periods * 3 * (partitions + 20), visits
+    before = fetch_visits(leader)
+    lib.wait_until(lambda: before + 4 * partitions <= fetch_visits(leader), "the periodic visits")
+    cluster.admin.produce(topic, partitions - 1, [b"last"])
+    cluster.wait_until_equal(topic)
+    assert all(sorted(it.isr) == [1, 2] for it in cluster.admin.partitions(topic))
 
 
 @case(needs=LEADING)

@@ -1,5 +1,5 @@
 //! Fetch sessions (KIP-227): what a client fetches is remembered by its shard, so that a request
-//! names only what changes and an answer only what has something new. Pure: time and the ids of new
+//! names only what changes and an answer only what has something new. Time and the ids of new
 //! sessions are arguments.
 //!
 //! - A full request (epoch 0) makes a session, if there is room; epoch -1 ends one. Otherwise the

@@ -39,6 +39,8 @@ pub(crate) fn update(broker: &BrokerShard, ids: impl IntoIterator<Item = Id>) {
             Some(topic) => roles.assume(topic, id),
             None => roles.forget(id),
         }
+        // The role in the image decides whether a log that does not lead may be read.
+        broker.notify_subscribers(id);
         let is_internal = topic.is_some_and(|it| it.name.is_internal());
         moves_coordinator |= is_internal && broker.led_epoch(id) != before;
     }

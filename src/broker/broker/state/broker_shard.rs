@@ -41,7 +41,7 @@ use crate::config::{MemoryUse, ServerConfig, TopicConfigs};
 use crate::coordinator::group::share::StateTask;
 use crate::coordinator::transactions::Effect;
 use crate::format::kraft::MetadataRecord;
-use crate::internals::EngineInternals;
+use crate::internals::{EngineInternals, PartitionInternals};
 use crate::log::LogConfig;
 use crate::shard::{Channel, Engine, Mailbox, Partition};
 use crate::units::{PartitionId, ProducerId, TopicId, usize_of};
@@ -276,6 +276,13 @@ impl BrokerShard {
     /// A partition that is open on this shard.
     pub(crate) fn open_partition(&self, topic: TopicId, number: PartitionId) -> Option<Partition> {
         self.partitions.borrow().get(&topic)?.get(&number).cloned()
+    }
+
+    /// Wakes a partition in the fetch sessions that have parked it.
+    pub(crate) fn notify_subscribers(&self, (topic, number): Id) {
+        if let Some(partition) = self.open_partition(topic, number) {
+            partition.notify_subscribers();
+        }
     }
 
     /// The partitions of a topic that are open on this shard.

@@ -93,5 +93,7 @@ impl BrokerShard {
 
     fn report_health(&self, id: Id) {
         self.shared.cluster.iter().for_each(|it| it.set_health(id, self.replicas.health(id)));
+        // Consumers may not read from a follower that is not sound.
+        self.notify_subscribers(id);
     }
 }

@@ -47,7 +47,7 @@ pub(super) enum Timer {
     Syncs,
 }
 
-/// The offsets that readers are told of a log that leads, is readable and has no known damage.
+/// The offsets that readers are told of a log that is readable and has no known damage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Summary {
     /// First offset still readable.
@@ -58,8 +58,10 @@ pub struct Summary {
     pub high_watermark: Offset,
     /// Where followers stop.
     pub stored_end: Offset,
-    /// The epoch in which the log leads.
+    /// The epoch in which the log leads or follows.
     pub leader_epoch: LeaderEpoch,
+    /// Whether the log leads. Otherwise only the broker can tell whether it may be read.
+    pub is_leader: bool,
 }
 
 /// A summary that was dropped because its log was borrowed for a change, or removed.
@@ -166,12 +168,13 @@ impl Entries {
 impl Summary {
     fn of(log: &PartitionLog) -> Option<Summary> {
         let is_sound = log.check_readable().is_ok() && !log.has_corrupt_ranges();
-        (is_sound && log.leadership().is_some()).then(|| Summary {
+        is_sound.then(|| Summary {
             log_start: log.cursors().log_start,
             last_stable: log.last_stable(),
             high_watermark: log.cursors().high_watermark,
             stored_end: log.stored_end(),
             leader_epoch: log.leader_epoch(),
+            is_leader: log.leadership().is_some(),
         })
     }
 }

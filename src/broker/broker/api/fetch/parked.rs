@@ -65,6 +65,7 @@ impl Asker<'_> {
             acls_version: broker.acls().version(),
             replica: request.replica,
             end: reader.end(),
+            may_follow: matches!(reader, Reader::Consumer(consumer) if consumer.may_follow),
             follower,
         })
     }

@@ -101,7 +101,8 @@ impl Part {
             let compare = |Wanted { location, asked, .. }: &Wanted| {
                 let summary = open.as_ref()?.get(&location.partition)?.summary()?;
                 let end = self.reader.end().of_summary(&summary)?;
-                let is_quiet = end.to_wire() == asked.offset
+                let is_quiet = summary.is_leader
+                    && end.to_wire() == asked.offset
                     && asked.last_fetched_epoch == LeaderEpoch::NONE
                     && check_epoch(asked.leader_epoch, summary.leader_epoch).is_ok();
                 is_quiet.then(|| Seen::quiet(summary, end))

@@ -28,6 +28,8 @@ pub struct Terms {
     pub replica: BrokerId,
     /// The offset up to which the request reads.
     pub end: ReaderEnd,
+    /// Whether a replica that does not lead may serve the request.
+    pub may_follow: bool,
     /// `None` for a consumer.
     pub follower: Option<FollowerTerms>,
 }

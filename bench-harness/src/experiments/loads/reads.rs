@@ -10,13 +10,13 @@
 //! | figure | holds |
 //! |---|---|
 //! | `throughput` | bytes/s of batches that the consumers got together |
-//! | `cpu_per_gb`, `cpu_per_response`, `server_busy` | of the server's process less Java's compilers |
+//! | `cpu_per_gb`, `cpu_per_response`, `server_busy` | of its process less Java's compilers |
 //! | `machine_cpu_per_gb`, `machine_busy` | the machine's busy time less the clients' |
 //! | `generator_busy` | the share of a core that the clients needed |
 //! | `consumed_batches` | by all consumers together |
 //! | `read_bytes` | from the device by the server |
 //! | `fetch_p99` and so on | of stored records: from a request to its response |
-//! | `end_to_end_p99` and so on | at the tail: from when a batch was due to when a consumer had it |
+//! | `end_to_end_p99` and so on | at the tail: from a batch's due time to its consumer |
 //! | `compiler_share` | of Kafka's CPU time that Java's compilers took |
 
 mod consumers;

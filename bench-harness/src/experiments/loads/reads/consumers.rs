@@ -20,7 +20,7 @@ pub struct Consumed {
     pub responses: u64,
     pub batches: u64,
     pub bytes: u64,
-    /// Of each batch at the tail, and otherwise of each response.
+    /// The latency of each batch at the tail, and otherwise of each response.
     pub latency: Latency,
     /// A batch that was due earlier belongs to the lead-in, and has no latency.
     pub counts_from: SystemTime,

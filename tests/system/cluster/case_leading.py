@@ -11,7 +11,7 @@ from system.cluster.admin import NOT_LEADER_OR_FOLLOWER, TOPIC, checked, patient
 from system.cluster.cases import LEADING, MIXED, case
 from system.cluster.cluster import LAG_MS
 from system.cluster.faults import BELOW_HIGH_WATERMARK
-from system.cluster.observing import metrics
+from system.cluster.observing import metrics, serve_http
 from system.cluster.readers import values_at
 from system.cluster.stand_in import StandIn
 from system.cluster.steady import SteadyLoad
@@ -121,23 +121,24 @@ def fetch_visits(node):
 
 @case(quick=True, needs=LEADING)
 def a_follower_visits_idle_partitions_by_the_clock_and_not_with_each_fetch(cluster):
-    leader, partitions, appends = cluster.node(1), 60, 100
-    topic = cluster.topic([[1, 2]] * partitions)
+    partitions, appends = 60, 100
+    leader = serve_http(cluster.uringlog(f"replica.lag.time.max.ms={LAG_MS}", shards=2))
+    lib.wait_until(lambda: cluster.admin.is_unfenced(leader.id), "the leader to be unfenced")
+    topic = cluster.topic([[leader.id, 2]] * partitions)
     for index in range(partitions):
         cluster.admin.produce(topic, index, [b"first"])
     began, before = time.monotonic(), fetch_visits(leader)
     for _ in range(appends):
         assert produce(leader, topic, b"value", 20_000) == 0
     visits = fetch_visits(leader) - before
-    # The request that begins a period reads all partitions, at most three times. The internal
-    # topics may have partitions here too.
+    # The request that begins a period reads all partitions, at most three times.
     periods = 2 + (time.monotonic() - began) * 1000 / (LAG_MS / 10)
-    assert visits <= 8 * appends + periods * 3 * (partitions + 20), visits
+    assert visits <= 8 * appends + periods * 3 * partitions, visits
     before = fetch_visits(leader)
-    lib.wait_until(lambda: before + 4 * partitions <= fetch_visits(leader), "the periodic visits")
+    lib.wait_until(lambda: before + 2 * partitions <= fetch_visits(leader), "the periodic visits")
     cluster.admin.produce(topic, partitions - 1, [b"last"])
     cluster.wait_until_equal(topic)
-    assert all(sorted(it.isr) == [1, 2] for it in cluster.admin.partitions(topic))
+    assert all(set(it.isr) == {leader.id, 2} for it in cluster.admin.partitions(topic))
 
 
 @case(needs=LEADING)

@@ -28,6 +28,7 @@ impl Partition {
             true => damaged.insert(self.cell.number),
             false => damaged.remove(&self.cell.number),
         };
+        self.notify_subscribers();
     }
 
     /// Marks a replica as damaged, and has the finding written.

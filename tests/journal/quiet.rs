@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use uringlog::log::{LogConfig, SyncPolicy};
+use uringlog::log::{CleanupPolicy, LogConfig, SyncPolicy};
 use uringlog::units::{ByteCount, Offset};
 
 use crate::directed::{SMALL_BYTES, world_of};
@@ -163,6 +163,21 @@ fn the_sums_follow_every_change_and_removal() {
     assert_eq!(segments(&world), 3, "before any tick");
     world.rest();
     assert_eq!(segments(&world), 3);
+}
+
+#[test]
+fn the_cleaner_gets_only_the_logs_that_are_compacted_now() {
+    let mut world = world_of(3);
+    let compacted = |world: &mut World| Vec::from_iter(world.shards[0].compacted(world.now));
+    let plain = world.settings.config.clone();
+    let cleanup_policy = CleanupPolicy { compact: true, ..plain.cleanup_policy };
+    for slot in 1..3 {
+        world.log_mut(slot).reconfigure(LogConfig { cleanup_policy, ..plain.clone() });
+    }
+    assert_eq!(compacted(&mut world), [world.slots[1].number, world.slots[2].number]);
+    world.log_mut(1).reconfigure(plain);
+    world.remove(2);
+    assert_eq!(compacted(&mut world), []);
 }
 
 #[test]

@@ -146,6 +146,14 @@ fn the_acknowledgement_waits_only_for_both_logs_and_the_new_name() {
 }
 
 #[test]
+fn a_roll_without_syncs_creates_the_new_indexes_with_the_log() {
+    let mut store = Roll::PageCache.staged(SimOptions::default());
+    let index = name(second_base(&store), FileKind::Index);
+    acknowledge(&mut store);
+    assert!(files(&store.disk).contains_key(&index));
+}
+
+#[test]
 fn nothing_relies_on_a_segment_before_its_files_are_complete() {
     for roll in Roll::ALL.into_iter().filter(|roll| *roll != Roll::ByTime) {
         let quiet = roll.quiet_files();

@@ -73,11 +73,11 @@ impl PartitionLog {
 
     /// The sync of whole blocks that can stand in for the wanted sync, if there is one.
     pub(super) fn block_sync(&self) -> Option<BlockSync> {
+        let boundary = self.block_syncs.candidate?;
         let needs_remainder = self.block_syncs.needs_remainder
             || self.housekeeping.wants_write_out
-            || self.has_unsynced_checkpoint()
+            || self.has_checkpoint_after(boundary.end.next)
             || self.state != LogState::Serving;
-        let boundary = self.block_syncs.candidate?;
         if needs_remainder || boundary.end.segment != self.end.segment {
             return None;
         }

@@ -97,7 +97,7 @@ impl PartitionLog {
             spare: &mut self.spare,
             has_new_log: false,
         };
-        self.active.take_steps(&mut planner);
+        self.active.take_steps(&mut planner, false);
         let mut steps = planner.steps;
         steps.push(Step::Sync { file: self.active.files.log });
         steps.push(Step::SyncDirectory { directory: self.directory.clone() });

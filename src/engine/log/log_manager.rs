@@ -72,6 +72,8 @@ pub struct Logs {
     write_behind: Option<write_behind::WriteBehind>,
     /// Quiet logs that have work at a later time.
     alarms: BTreeSet<(Timestamp, u32)>,
+    /// The logs that the cleaner has to look at, as of their last visit.
+    compacted: BTreeSet<u32>,
     /// How many logs the last turn gave to the journal alone.
     cached: u64,
     space_waits: u64,

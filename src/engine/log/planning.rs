@@ -98,7 +98,7 @@ impl PartitionLog {
         let target = match self.sealing.front() {
             Some(next) => Target::base_of(next.base),
             None => {
-                self.active.take_steps(&mut planner);
+                self.active.take_steps(&mut planner, is_synced);
                 end
             }
         };

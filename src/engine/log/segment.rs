@@ -444,12 +444,13 @@ impl ActiveSegment {
         self.log == Presence::Present
     }
 
-    /// Moves what is pending into steps. A plan that creates the `.log` for a batch leaves the
-    /// indexes to a later one.
-    pub fn take_steps(&mut self, out: &mut Planner<'_>) {
+    /// Moves what is pending into steps. A synced plan that creates the `.log` for a batch leaves
+    /// the indexes to a later one. Without syncs a power cut may tear the segment before, and Kafka
+    /// does not start on that if a later `.index` is missing.
+    pub fn take_steps(&mut self, out: &mut Planner<'_>, is_synced: bool) {
         let is_awaited_roll = self.log == Presence::Wanted && 0 < self.size.0;
         self.log_steps(out);
-        if is_awaited_roll {
+        if is_awaited_roll && is_synced {
             self.new_indexes = NewIndexes::Postponed;
         } else {
             self.index_file_steps(out);

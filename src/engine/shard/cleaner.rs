@@ -230,7 +230,7 @@ impl Core {
         }
         let (mut best, mut most_dirty) = (None::<(Rc<PartitionCell>, Cleanable)>, 0);
         let mut uncleanable = 0;
-        for cell in self.cells() {
+        for cell in self.compacted_cells(now) {
             let is_corrupt = cell.log().has_corrupt_ranges() && self.is_the_cleaners(&cell);
             uncleanable += u64::from(cell.is_uncleanable.get() || is_corrupt);
             if cell.is_uncleanable.get() {
@@ -336,11 +336,16 @@ impl Core {
     /// Old segments of compacted logs go when the cleaner looks, so that no two work on one log.
     fn retain_compacted(&self, now: Timestamp) {
         self.cleaner.retained.set(Some(Instant::now()));
-        for cell in self.cells() {
+        for cell in self.compacted_cells(now) {
             if self.is_the_cleaners(&cell) {
                 self.retain_one(&cell, now);
             }
         }
+    }
+
+    fn compacted_cells(&self, now: Timestamp) -> Vec<Rc<PartitionCell>> {
+        let numbers = Vec::from_iter(self.logs.borrow_mut().compacted(now));
+        numbers.into_iter().filter_map(|number| self.cell(number)).collect()
     }
 
     /// Whether the cleaner looks after a log's old segments.

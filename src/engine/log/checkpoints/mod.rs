@@ -159,7 +159,12 @@ impl PartitionLog {
 
     /// Whether a noted point waits for a sync of its records.
     pub(super) fn has_unsynced_checkpoint(&self) -> bool {
-        self.checkpoints.noted.as_ref().is_some_and(|it| self.on_file_end() < it.point.next)
+        self.has_checkpoint_after(self.on_file_end())
+    }
+
+    /// Whether a point is noted after this offset.
+    pub(super) fn has_checkpoint_after(&self, offset: Offset) -> bool {
+        self.checkpoints.noted.as_ref().is_some_and(|noted| offset < noted.point.next)
     }
 
     /// From now on index entries wait for the next point. Not behind the back of one that is noted:

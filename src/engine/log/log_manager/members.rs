@@ -22,6 +22,7 @@ impl Logs {
             self.alarms.remove(&(due, number));
         }
         self.scheduler.forget(&entry);
+        self.compacted.remove(&number);
         self.backlog.forget(&mut entry);
         self.usage.exchange(entry.usage, Usage::default());
         self.write_behind.iter_mut().for_each(|it| it.forget(&mut entry));

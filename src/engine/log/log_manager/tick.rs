@@ -51,6 +51,11 @@ impl Logs {
     fn set_alarms(&mut self, scope: Scope, now: Timestamp) {
         self.entries.visit(Timer::Housekeeping, scope, |entry| {
             self.usage.recount(entry);
+            if entry.log.config.cleanup_policy.compact {
+                self.compacted.insert(entry.log.number());
+            } else {
+                self.compacted.remove(&entry.log.number());
+            }
             let (log, due) = (&entry.log, entry.log.next_due());
             if let Some(before) = entry.alarm {
                 self.alarms.remove(&(before, log.number()));
@@ -66,6 +71,12 @@ impl Logs {
     /// The logs that [`Logs::sort_out_quiet`] has left, and those that were changed since.
     pub fn active(&self) -> impl Iterator<Item = u32> {
         self.entries.active(Timer::Housekeeping).map(|it| it.log.number())
+    }
+
+    /// The logs whose cleanup policy is to compact.
+    pub fn compacted(&mut self, now: Timestamp) -> impl Iterator<Item = u32> {
+        self.set_alarms(Scope::All, now);
+        self.compacted.iter().copied()
     }
 
     /// How often a timer has visited a log. The count stands still while all logs are quiet.

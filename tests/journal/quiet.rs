@@ -177,7 +177,7 @@ fn the_cleaner_gets_only_the_logs_that_are_compacted_now() {
     assert_eq!(compacted(&mut world), [world.slots[1].number, world.slots[2].number]);
     world.log_mut(1).reconfigure(plain);
     world.remove(2);
-    assert_eq!(compacted(&mut world), []);
+    assert!(compacted(&mut world).is_empty());
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::fs;
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use uringlog::format::names::{FileKind, SegmentFile, Suffix};
 
@@ -53,9 +54,19 @@ pub fn segments(directory: &Path) -> Result<Vec<Segment>, Failure> {
     Ok(segments.into_values().filter(|it| it.log.is_some()).collect())
 }
 
+/// A partition's segments, once its rolls are complete. After two seconds it returns them as they
+/// are, and the caller's checks say what is missing.
+pub async fn settled_segments(directory: &Path) -> Result<Vec<Segment>, Failure> {
+    let deadline = Instant::now() + Duration::from_secs(2);
+    while !are_rolls_complete(directory)? && Instant::now() < deadline {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    segments(directory)
+}
+
 /// Whether the snapshots and the new indexes are there, which follow a roll's acknowledgement. A
 /// snapshot is written after the indexes of the segment that it ends.
-pub fn are_rolls_complete(directory: &Path) -> Result<bool, Failure> {
+fn are_rolls_complete(directory: &Path) -> Result<bool, Failure> {
     let files = listing(directory)?;
     let segments = segments(directory)?;
     let has_snapshot = |segment: &Segment| {

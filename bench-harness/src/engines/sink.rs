@@ -2,7 +2,6 @@
 //! appended, and how it is looked at afterwards, is the same.
 
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use uringlog::client::{
@@ -200,15 +199,9 @@ impl Sink {
         }
     }
 
-    /// A partition's segments, once its rolls are complete. After two seconds it returns them as
-    /// they are, and the caller's checks say what is missing.
+    /// A partition's segments, as [`files::settled_segments`] returns them.
     pub async fn settled_segments(&self, partition: u32) -> Result<Vec<Segment>, Failure> {
-        let directory = self.directory(partition);
-        let deadline = Instant::now() + Duration::from_secs(2);
-        while !files::are_rolls_complete(&directory)? && Instant::now() < deadline {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-        files::segments(&directory)
+        files::settled_segments(&self.directory(partition)).await
     }
 
     /// A partition's directory, to be read only.

@@ -76,7 +76,7 @@ pub async fn fill(
         left -= count;
         progress.advance(count);
     }
-    let segments = files::segments(partition.directory())?;
+    let segments = files::settled_segments(partition.directory()).await?;
     let (_, sealed) = segments.split_last().expect("a log has a segment");
     if u64_of(sealed.len()) != shape.sealed {
         let (found, expected) = (sealed.len(), shape.sealed);

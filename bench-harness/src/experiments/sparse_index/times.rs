@@ -71,7 +71,7 @@ pub async fn run(
         )));
     }
     let first = fill(context, sink).await?;
-    let segments = files::segments(&sink.directory(0))?;
+    let segments = files::settled_segments(&sink.directory(0)).await?;
     let segment = segments.first().ok_or_else(|| Failure::Wrong("there is no segment".into()))?;
     if segments.len() != 1 {
         return Err(Failure::Wrong(format!("{} segments, not one", segments.len())));

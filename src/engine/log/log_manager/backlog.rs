@@ -37,7 +37,7 @@ pub(super) struct Contribution {
     pub tail_bytes: u64,
     /// Its unsynced bytes, if they are so many that their sync is not rationed.
     large_bytes: u64,
-    /// The same, if the throttle applies to the log.
+    /// These are the large bytes too, if the throttle applies to the log.
     throttled_bytes: u64,
     /// Whether it has large bytes, and a sync that the topic asks for would wait for theirs.
     is_awaited: bool,

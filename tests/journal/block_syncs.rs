@@ -112,10 +112,15 @@ fn the_remainder_follows_with_the_next_write_of_any_kind() {
 #[test]
 fn a_sync_that_a_point_waits_for_goes_to_the_log_end() {
     let mut world = world();
-    world.points.policy = Some(SyncPolicy { interval_ms: 0, ..SyncPolicy::DEFAULT });
-    append(&mut world, 700);
-    append(&mut world, 700);
-    world.pace();
+    world.points.policy = Some(SyncPolicy { interval_ms: 10, ..SyncPolicy::DEFAULT });
+    // The second look finds the point old enough to be noted with the journal's sync.
+    for _ in 0..2 {
+        append(&mut world, 700);
+        append(&mut world, 700);
+        world.pass_time(10);
+        world.pace();
+    }
+    assert_eq!(journal_syncs(&world), 0);
     append_until_synced(&mut world, 700);
     assert_ne!(file_length(&world) % BLOCK_BYTES, 0);
 }

@@ -64,7 +64,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value | humanizePercentage }} of the disk of {{ $labels.instance }} is free"
-          description: Add space, or give up records by lowering the retention of the largest topics (uringlog top --sort size).
+          description: Add space, or give up records by lowering the retention of the largest topics (uringlog top --sort size). For a tiered topic check the uploads instead, because its retention empties the bucket first.
 
       - alert: UringlogDiskFillsUp
         expr: >

@@ -2,10 +2,13 @@
 
 use std::path::Path;
 
+use uringlog::disk::faults::FaultHook;
 use uringlog::disk::sim::{SimDisk, SimOptions};
 use uringlog::disk::{Disk, Lane, Place, Plan, PlanTag, Step};
 use uringlog::format::remote::{CatalogError, RemotePartition, RemoteSegment, SegmentId};
-use uringlog::log::{Durability, LocalRetention, LogConfig, LogSpec, OpenError, SegmentInfo};
+use uringlog::log::{
+    Durability, LocalRetention, LogConfig, LogSpec, OpenError, RemoteUse, SegmentInfo,
+};
 use uringlog::units::{ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp};
 use uringlog::{AppendOrigin, TopicId, TopicName};
 
@@ -21,8 +24,11 @@ fn spec(durability: Durability) -> LogSpec {
 /// Segments at the offsets 0, 2, 3, 4 and 5. Offset 0 is an idempotent producer's, and the epoch
 /// changes at offset 3.
 fn filled(seed: u64, durability: Durability) -> Store<SimDisk> {
-    let disk = SimDisk::new(SimOptions { seed, ..SimOptions::default() });
-    let mut store = Store::create(disk, spec(durability));
+    filled_on(SimOptions { seed, ..SimOptions::default() }, durability)
+}
+
+fn filled_on(options: SimOptions, durability: Durability) -> Store<SimDisk> {
+    let mut store = Store::create(SimDisk::new(options), spec(durability));
     store.append(idempotent(7, 0, 1));
     for offset in 1..=5 {
         if offset == 3 {
@@ -156,6 +162,64 @@ fn an_idle_partition_rolls_once_its_other_segments_are_uploaded() {
         store.settle();
         assert_eq!(store.log.segments().count(), segments);
     }
+}
+
+#[test]
+fn an_idle_partition_that_uploads_rolls_after_segment_ms_by_the_clock() {
+    let cases = [
+        (RemoteUse::Uploading, 59_999, 5),
+        (RemoteUse::Uploading, 60_000, 6),
+        (RemoteUse::ReadOnly, 60_000, 5),
+        (RemoteUse::Off, 60_000, 5),
+    ];
+    for (usage, after_ms, segments) in cases {
+        let mut store = filled(1, Durability::Device);
+        store.log.reconfigure(LogConfig { segment_ms: 60_000, ..config(Durability::Device) });
+        store.log.set_remote_use(usage);
+        let now = Timestamp(START.0 + after_ms);
+        assert_eq!(store.log.next_due().is_some_and(|due| due <= now), segments == 6);
+        store.log.roll_if_old(now);
+        store.settle();
+        assert_eq!(store.log.segments().count(), segments, "{usage:?} after {after_ms} ms");
+        store.log.roll_if_old(Timestamp(START.0 + 2 * after_ms - 1));
+        assert!(store.log.segments().count() <= 6, "an empty segment does not roll");
+    }
+}
+
+#[test]
+fn the_oldest_record_that_the_bucket_lacks_may_be_in_the_active_segment() {
+    let mut store = filled(1, Durability::Device);
+    list_before(&mut store, 5);
+    assert_eq!(store.log.oldest_not_uploaded(), Some(START));
+    store.log.roll_unless_empty(START);
+    store.settle();
+    list_before(&mut store, 6);
+    assert_eq!(store.log.oldest_not_uploaded(), None);
+}
+
+/// Retention takes all that the bucket has and one local segment, and then the write of the epochs
+/// finds no space so many times. Returns whether the catalog and that segment still have files.
+fn files_stay_after_failed_writes(failures: i64) -> [bool; 2] {
+    let faults = FaultHook::new();
+    let options = SimOptions { faults: Some(faults.clone()), ..SimOptions::default() };
+    let mut store = filled_on(options, Durability::Device);
+    store.log.set_remote_use(RemoteUse::Uploading);
+    evict_before(&mut store, 3);
+    store.log.advance_log_start(Offset(4)).expect("it is below the high watermark");
+    assert_eq!(store.log.retain(START).segments, 1);
+    for second in 0..=failures {
+        store.now = Timestamp(START.0 + 1_000 * second);
+        faults.fail_write(1, libc::ENOSPC);
+        store.settle();
+    }
+    let files = store.disk.tree(Path::new(DIRECTORY)).expect("the log was created");
+    ["uringlog-remote", "00000000000000000003.log"].map(|name| files.contains_key(Path::new(name)))
+}
+
+#[test]
+fn retention_deletes_no_file_before_the_epochs_have_the_start_unless_space_never_comes() {
+    assert_eq!(files_stay_after_failed_writes(2), [true, true]);
+    assert_eq!(files_stay_after_failed_writes(3), [false, false]);
 }
 
 #[test]

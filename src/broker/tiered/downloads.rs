@@ -274,8 +274,19 @@ impl Download {
         blocks.chain(table).map(|it| entry_of(&self.segment, it)).collect()
     }
 
-    /// Returns an outcome for each entry, so that a damaged block does not hide its neighbours.
+    /// Returns an outcome for each entry, so that a damaged block does not hide its neighbours. A
+    /// response may be corrupted on its way, so an entry is damaged only if two responses say so.
     fn run(&self, tier: &Tier) -> Vec<Result<Content, ObjectError>> {
+        let first = self.attempt(tier);
+        let mut errors = first.iter().filter_map(|outcome| outcome.as_ref().err());
+        if !errors.any(ObjectError::may_be_transient) {
+            return first;
+        }
+        let second = self.attempt(tier);
+        first.into_iter().zip(second).map(|(first, second)| first.or(second)).collect()
+    }
+
+    fn attempt(&self, tier: &Tier) -> Vec<Result<Content, ObjectError>> {
         let (kind, range) = match self.blocks.first().zip(self.blocks.last()) {
             Some((first, last)) => (ObjectKind::Log, first.at.0..(last.at + last.size).0),
             None => (ObjectKind::Indexes, self.segment.table_range()),

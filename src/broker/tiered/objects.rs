@@ -46,6 +46,13 @@ pub enum Damage {
     Changed,
 }
 
+impl ObjectError {
+    /// Whether a corrupted response would cause this error too.
+    pub fn may_be_transient(&self) -> bool {
+        matches!(self, ObjectError::Damaged(_, Damage::Short | Damage::Changed))
+    }
+}
+
 impl Objects<'_> {
     /// Uploads a segment, its manifest last. `pace` is called with the size of each piece.
     ///
@@ -70,6 +77,21 @@ impl Objects<'_> {
         self.manifest(name).map(drop)
     }
 
+    /// Checks that the store serves a segment's `.log` and `.indexes`. A listing also has objects
+    /// that are archived, or that these keys may not read.
+    ///
+    /// # Errors
+    /// The first fault.
+    pub fn check_readable(self, segment: &RemoteSegment) -> Result<(), ObjectError> {
+        for kind in [ObjectKind::Log, ObjectKind::Indexes] {
+            let key = self.partition.key(segment, kind);
+            if self.bucket.get_range(&key, 0..1)?.is_none() {
+                return Err(self.damaged(&key, Damage::Missing));
+            }
+        }
+        Ok(())
+    }
+
     /// Checks the `.log` and the `.indexes` by their entries in a listing. An object is read back
     /// unless its ETag is its MD5, which does not hold with some kinds of encryption.
     ///
@@ -81,12 +103,19 @@ impl Objects<'_> {
         listing: &[Object],
     ) -> Result<(), ObjectError> {
         for kind in [ObjectKind::Log, ObjectKind::Indexes] {
-            let (key, (size, md5)) = (self.partition.key(segment, kind), expected(segment, kind));
-            match listing.binary_search_by(|it| it.key.cmp(&key)).ok().map(|at| &listing[at]) {
-                Some(it) if it.bytes == size && it.md5.is_some_and(|it| it.starts_with(md5)) => {}
-                Some(it) if size < it.bytes => return Err(self.damaged(&key, Damage::Changed)),
-                Some(_) | None => self.read(segment, kind, CHECK_RANGE_BYTES, &mut |_| {})?,
+            let key = self.partition.key(segment, kind);
+            let (size, md5) = expected(segment, kind);
+            if let Ok(number) = listing.binary_search_by(|object| object.key.cmp(&key)) {
+                let listed = &listing[number];
+                let has_md5 = listed.md5.is_some_and(|etag| etag.starts_with(md5));
+                if listed.bytes == size && has_md5 {
+                    continue;
+                }
+                if size < listed.bytes {
+                    return Err(self.damaged(&key, Damage::Changed));
+                }
             }
+            twice_if_damaged(|| self.read(segment, kind, CHECK_RANGE_BYTES, &mut |_| {}))?;
         }
         Ok(())
     }
@@ -127,15 +156,32 @@ impl Objects<'_> {
     /// It cannot be read, or describes another segment.
     pub fn manifest(self, name: ObjectName) -> Result<Manifest, ObjectError> {
         let key = format!("{}{name}", self.partition.prefix());
-        let bytes = self.bucket.get(&key, MANIFEST_BYTES_MAX)?;
-        let bytes = bytes.ok_or_else(|| self.damaged(&key, Damage::Missing))?;
-        let is_own = |it: &Manifest| it.partition.key(&it.segment, ObjectKind::Manifest) == key;
-        Manifest::decode(&bytes).filter(is_own).ok_or_else(|| self.damaged(&key, Damage::Changed))
+        twice_if_damaged(|| self.manifest_at(&key))
+    }
+
+    fn manifest_at(self, key: &str) -> Result<Manifest, ObjectError> {
+        let Some(bytes) = self.bucket.get(key, MANIFEST_BYTES_MAX)? else {
+            return Err(self.damaged(key, Damage::Missing));
+        };
+        match Manifest::decode(&bytes) {
+            Some(found) if found.partition.key(&found.segment, ObjectKind::Manifest) == key => {
+                Ok(found)
+            }
+            Some(_) | None => Err(self.damaged(key, Damage::Changed)),
+        }
     }
 
     /// The error for a damaged object.
     pub fn damaged(self, key: &str, damage: Damage) -> ObjectError {
         ObjectError::Damaged(format!("{}/{key}", self.bucket.location()), damage)
+    }
+}
+
+/// A response may be corrupted on its way, so only a second reading shows that an object is damaged.
+fn twice_if_damaged<T>(read: impl Fn() -> Result<T, ObjectError>) -> Result<T, ObjectError> {
+    match read() {
+        Err(error) if error.may_be_transient() => read(),
+        outcome => outcome,
     }
 }
 

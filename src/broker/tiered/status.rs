@@ -154,6 +154,13 @@ impl Status {
         self.lock().failures.get(&work).copied().unwrap_or(0)
     }
 
+    /// Whether a problem keeps segments on the disk that would otherwise leave it.
+    pub fn holds_segments_on_disk(&self) -> bool {
+        let state = self.lock();
+        let has_problems = |work| state.problems.get(work).is_some_and(|all| !all.is_empty());
+        [Work::Ownership, Work::Upload, Work::Eviction].iter().any(has_problems)
+    }
+
     /// The current problems.
     pub fn problems(&self) -> Vec<Problem> {
         self.lock().problems.values().flat_map(BTreeMap::values).cloned().collect()

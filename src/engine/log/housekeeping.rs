@@ -13,6 +13,7 @@ use super::complete::Completed;
 use super::config::LogConfig;
 use super::locate::opened;
 use super::partition::{Cause, FileName, LogState, PartitionLog, Target};
+use super::remote::RemoteUse;
 use super::retention::{self, Expired, FutureTimestamp, RetentionView, SegmentInfo};
 use super::segment::{Extras, SealedSegment, SegmentFiles};
 use crate::disk::errors::is_failed_sync;
@@ -369,8 +370,22 @@ impl PartitionLog {
     }
 
     /// A backup needs the catalog that belongs to the segments whose names it holds.
+    /// Whether a tiered log has epochs to write, and [`PartitionLog::retry_epochs`] may be called.
+    pub fn has_unwritten_log_start(&self) -> bool {
+        let is_busy = self.housekeeping.is_in_flight() || self.is_paused();
+        let is_offline = matches!(self.state, LogState::Offline(_));
+        let is_tiered = self.remote_use() != RemoteUse::Off;
+        is_tiered && self.housekeeping.has_new_epochs && !is_busy && !is_offline
+    }
+
+    /// Another write of the leader epochs, ahead of all other housekeeping.
+    pub fn retry_epochs(&mut self) -> Plan {
+        let (job, steps) = self.epochs_job();
+        self.start_job(job, steps)
+    }
+
     fn is_catalog_due(&self) -> bool {
-        self.remote.is_dirty && !self.housekeeping.holds_names
+        self.remote.is_dirty && !self.housekeeping.holds_names && !self.awaits_epochs_for_removal()
     }
 
     fn start_job(&mut self, job: Job, steps: Steps) -> Plan {
@@ -403,7 +418,8 @@ impl PartitionLog {
         let flush_ms = i64::try_from(self.config.flush_ms).ok().filter(|_| is_unsynced);
         let sync = flush_ms.and_then(|ms| self.last_sync.0.checked_add(ms)).map(Timestamp);
         let peek = self.unknown_first().map(|_| Timestamp(0));
-        [at_once, unlink, sync, peek, self.cleaning.due()].into_iter().flatten().min()
+        let roll = self.idle_roll_due();
+        [at_once, unlink, sync, peek, roll, self.cleaning.due()].into_iter().flatten().min()
     }
 
     /// The oldest segment whose files are complete and wait for their sync.
@@ -448,6 +464,7 @@ impl PartitionLog {
         if self.housekeeping.deleted.front().is_some_and(|segment| segment.is_seal_complete)
             && !self.housekeeping.has_failed_rename()
             && !self.housekeeping.holds_names
+            && !self.awaits_log_start()
         {
             let segment = self.housekeeping.deleted.pop_front().expect("it was just seen");
             let pending_delete = PendingDelete::new(segment, self.unlink_at(now));
@@ -681,9 +698,13 @@ impl PartitionLog {
             }
             (Job::Unlink(_), Ok(())) => completed.has_freed = true,
             (Job::Epochs, Ok(())) if !self.housekeeping.has_new_epochs => {
+                self.remote.failed_writes = 0;
                 self.stop_awaiting_epochs();
             }
             (Job::Catalog, Ok(())) => {
+                if !self.housekeeping.has_new_epochs {
+                    self.remote.failed_writes = 0;
+                }
                 self.remote.listed_end = self.remote.writing_end.take().unwrap_or_default();
             }
             (Job::Epochs | Job::Close, Ok(())) => {}
@@ -705,6 +726,9 @@ impl PartitionLog {
         }
         self.housekeeping.close_later(opened(&plan.steps[..failure.step]));
         let (file, error) = (FileName::Other, failure.error);
+        if matches!(job, Job::Catalog | Job::Epochs) {
+            self.remote.failed_writes = self.remote.failed_writes.saturating_add(1);
+        }
         if matches!(job, Job::Catalog) {
             self.remote.lacks_room = true;
             return None;

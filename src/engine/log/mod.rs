@@ -72,6 +72,8 @@ pub mod housekeeping;
 
 mod remote;
 
+mod remote_age;
+
 pub mod cleaning;
 
 pub mod checkpoints;
@@ -103,7 +105,7 @@ pub use mismatches::Mismatch;
 pub use partition::{Cause, FileName, LogSpec, LogState, PartitionLog};
 pub use producers::AppendOrigin;
 pub use recovery::{OpenError, OpenOptions, Opening, RecoveryReport, ReplicaOpening};
-pub use remote::{LocalRetention, RemoteStart};
+pub use remote::{LocalRetention, RemoteStart, RemoteUse};
 pub use retention::SegmentInfo;
 pub use search::{Scan as TimestampScan, TimestampSearch};
 pub use truncation::Truncation;

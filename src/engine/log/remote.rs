@@ -36,6 +36,22 @@ pub struct RemoteStart {
     pub snapshot: Vec<u8>,
 }
 
+/// How a log's topic uses the bucket.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub enum RemoteUse {
+    /// The topic is not tiered.
+    #[default]
+    Off,
+    /// The bucket may have records, and gets no further ones.
+    ReadOnly,
+    /// Sealed segments are uploaded.
+    Uploading,
+}
+
+/// Deletions go on after so many writes of the log start have found no space. The shard offers its
+/// reserve in between, so that happens only where there is none.
+const FAILED_WRITES_MAX: u32 = 3;
+
 /// A log's catalog, and the state of its file.
 #[derive(Debug, Default)]
 pub(super) struct Remote {
@@ -51,12 +67,39 @@ pub(super) struct Remote {
     pub is_dirty: bool,
     /// Whether the last write found no space. Deletions, which free some, then go first.
     pub lacks_room: bool,
+    pub usage: RemoteUse,
+    /// The writes of the epochs or the catalog that have found no space since the last success.
+    pub failed_writes: u32,
 }
 
 impl PartitionLog {
     /// The log's segments in the bucket, if it has any.
     pub fn catalog(&self) -> Option<&Arc<Catalog>> {
         self.remote.catalog.as_ref()
+    }
+
+    /// How the log's topic uses the bucket, as it was last set.
+    pub fn remote_use(&self) -> RemoteUse {
+        self.remote.usage
+    }
+
+    /// Tells the log how its topic uses the bucket.
+    pub fn set_remote_use(&mut self, usage: RemoteUse) {
+        self.remote.usage = usage;
+    }
+
+    /// Whether deletions wait for a write that lacks space. The epochs and the catalog record how
+    /// far retention has come. Without that, a start would take the deleted records for those of a
+    /// lost catalog, and keep the partition offline.
+    pub(super) fn awaits_log_start(&self) -> bool {
+        let is_unwritten = self.housekeeping.has_new_epochs || self.remote.is_dirty;
+        let is_tiered = self.remote.usage != RemoteUse::Off;
+        is_tiered && is_unwritten && self.remote.failed_writes < FAILED_WRITES_MAX
+    }
+
+    /// Whether the catalog's file must stay for now, because only the epochs can take its place.
+    pub(super) fn awaits_epochs_for_removal(&self) -> bool {
+        self.catalog().is_none() && self.housekeeping.has_new_epochs && self.awaits_log_start()
     }
 
     /// Whether the folder durably has the catalog as it is now.

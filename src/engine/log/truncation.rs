@@ -175,6 +175,7 @@ impl PartitionLog {
         self.cache.is_write_through = before.cache.is_write_through;
         self.inherit_record(before);
         self.inherit_mismatches(before);
+        self.set_remote_use(before.remote_use());
         self.drop_noted_checkpoint();
         if keeps_records {
             self.inherit_corrupt_ranges(before);

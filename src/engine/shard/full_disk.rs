@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::disk::DiskError;
 use crate::disk::reserve::{Loan, Need, allocate_ahead};
-use crate::log::{Cause, LogState, OpenError};
+use crate::log::{Cause, LogState, OpenError, RemoteUse};
 use crate::logger;
 use crate::shard::engine::Core;
 use crate::shard::engine::now;
@@ -44,6 +44,9 @@ impl Core {
         for cell in &cells {
             cell.log_mut().skip_delete_delay(is_full);
             self.finish_swap(cell);
+            if is_full {
+                self.store_log_start(cell);
+            }
             self.store_catalog(cell);
             if is_full {
                 self.change(cell, |log| log.roll_if_unreadable(now));
@@ -67,6 +70,12 @@ impl Core {
     pub(super) fn delete_all(&self, cell: &Rc<PartitionCell>, now: Timestamp) {
         let count = u64_of(cell.log().segments().filter(|it| 0 < it.size.0).count());
         let start = cell.log().cursors().log_start;
+        if cell.log().remote_use() != RemoteUse::Off {
+            let end = cell.log().cursors().log_end;
+            // Records beyond the high watermark are refused, and the start then moves afterwards.
+            let _ = cell.log_mut().advance_log_start(end);
+            self.store_log_start(cell);
+        }
         let mut loan = self.loan(Need::Freeing, "the deletion of an active segment");
         while self.in_turn(|logs| logs.may_resume(cell.number)) {
             match self.blocking(cell.number, |disk| cell.log_mut().delete_all(disk, now)) {
@@ -104,6 +113,18 @@ impl Core {
         let Some(mut loan) = self.loan(Need::Freeing, "the end of a compaction") else { return };
         while cell.log().can_continue_swap() && loan.extend() {
             let plan = cell.log_mut().continue_swap();
+            self.complete(self.blocking(cell.number, |disk| disk.run(plan)));
+        }
+    }
+
+    /// A tiered log deletes no segment until its epochs say where it starts.
+    fn store_log_start(&self, cell: &PartitionCell) {
+        if !cell.log().has_unwritten_log_start() {
+            return;
+        }
+        let Some(mut loan) = self.loan(Need::Freeing, "the start of a tiered log") else { return };
+        while cell.log().has_unwritten_log_start() && loan.extend() {
+            let plan = cell.log_mut().retry_epochs();
             self.complete(self.blocking(cell.number, |disk| disk.run(plan)));
         }
     }

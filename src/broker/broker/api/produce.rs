@@ -20,6 +20,7 @@ mod pending;
 mod shares;
 
 mod acks;
+mod advice;
 mod answers;
 mod gaps;
 

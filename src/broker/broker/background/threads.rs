@@ -128,6 +128,10 @@ impl Worker {
         // Not by the wall clock, which may be set back.
         let (started, mut looked) = (Instant::now(), Instant::now());
         self.hold_reserve();
+        // Only confirmed checkpoints let a start tell a tiered log's retention from a lost catalog.
+        if self.shared.tier.is_some() {
+            self.write_checkpoints(Rewrite::Always);
+        }
         let pause = every.min(FULL_DISK_EVERY);
         while matches!(self.stopped.recv_timeout(pause), Err(RecvTimeoutError::Timeout)) {
             if self.shared.log_dir().reserve.look() || every <= looked.elapsed() {
@@ -153,6 +157,10 @@ impl Worker {
         } else {
             Rewrite::IfChanged
         };
+        self.write_checkpoints(rewrite);
+    }
+
+    fn write_checkpoints(&self, rewrite: Rewrite) {
         if let Some(Err(error)) = checkpoint_files::update(&self.shared, &self.shards, rewrite) {
             logger::warn!("writing checkpoints: {error}");
         }

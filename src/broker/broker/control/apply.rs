@@ -219,6 +219,7 @@ impl BrokerShard {
                         if open.config() != *config {
                             open.reconfigure(config.clone());
                         }
+                        self.follow_tiering(&open, topic);
                         // The scrubber or a reader has found a loss.
                         if let Some(epoch) = topic.leader_epoch(partition)
                             && open.leader_epoch() < epoch

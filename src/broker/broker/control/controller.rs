@@ -599,7 +599,7 @@ fn refuse_on_full_disk(shared: &Shared, new: &NewTopic) -> Result<(), Refusal> {
     };
     if is_refused {
         let message = "no space left on the device; free some, or give up records: delete a topic \
-                       or lower a retention";
+                       or lower a retention (a tiered topic's empties the bucket first)";
         return Err(Refusal::new(ErrorCode::KafkaStorageError, message));
     }
     Ok(())

@@ -93,9 +93,11 @@ fn follow_topic(
             broker.enqueue_opening((topic.id, number), pending);
         } else if let Some((open, config)) =
             broker.open_partition(topic.id, number).zip(config.as_ref())
-            && open.config() != *config
         {
-            open.reconfigure(config.clone());
+            if open.config() != *config {
+                open.reconfigure(config.clone());
+            }
+            broker.follow_tiering(&open, topic);
         }
     }
     own

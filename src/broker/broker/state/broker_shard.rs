@@ -37,12 +37,14 @@ use crate::broker::state::replicas::Replicas;
 use crate::broker::state::replication::Replication;
 use crate::broker::state::share_partitions::SharePartitions;
 use crate::broker::state::stopping::Stopping;
+use crate::config::Tiering;
 use crate::config::{MemoryUse, ServerConfig, TopicConfigs};
 use crate::coordinator::group::share::StateTask;
 use crate::coordinator::transactions::Effect;
 use crate::format::kraft::MetadataRecord;
 use crate::internals::{EngineInternals, PartitionInternals};
 use crate::log::LogConfig;
+use crate::log::RemoteUse;
 use crate::shard::{Channel, Engine, Mailbox, Partition};
 use crate::units::{PartitionId, ProducerId, TopicId, usize_of};
 use crate::wire::error::ErrorCode;
@@ -231,6 +233,20 @@ impl BrokerShard {
         let config = self.config_of(topic);
         if partition.config() != config {
             partition.reconfigure(config);
+        }
+        self.follow_tiering(partition, topic);
+    }
+
+    /// Tells the partition's log how its topic uses the bucket.
+    pub(crate) fn follow_tiering(&self, partition: &Partition, topic: &Topic) {
+        let usage = match TopicConfigs::new(&self.config()).tiering(&topic.overrides) {
+            _ if topic.name.is_internal() => RemoteUse::Off,
+            Tiering::On(_) if self.shared.tier.is_some() => RemoteUse::Uploading,
+            Tiering::On(_) | Tiering::ReadOnly => RemoteUse::ReadOnly,
+            Tiering::Off | Tiering::Deleted => RemoteUse::Off,
+        };
+        if partition.cell().log().remote_use() != usage {
+            partition.change_remote(|log| log.set_remote_use(usage));
         }
     }
 

@@ -14,9 +14,9 @@ use crate::format::remote::Span;
 use crate::internals::PartitionInternals;
 use crate::log::PartitionLog;
 use crate::shard::now;
-use crate::tiered::REQUESTS_MAX;
 use crate::tiered::objects::{ObjectError, Objects};
 use crate::tiered::status::count;
+use crate::tiered::{REQUESTS_MAX, Tier};
 use crate::units::{Offset, u64_of};
 
 /// While a follower catches up, its leader evicts only once in so many intervals. Each eviction may
@@ -111,6 +111,10 @@ fn spans_before(log: &PartitionLog, end: Offset) -> Vec<Span> {
 
 async fn check(job: &Job, span: Span) -> Result<(), ObjectError> {
     let partition = job.name.clone();
-    let check = move |bucket: &_| Objects { bucket, partition: &partition }.check(&span.segment);
-    job.tier.request(move |tier| check(&tier.bucket)).await
+    let check = move |tier: &Tier| {
+        let objects = Objects { bucket: &tier.bucket, partition: &partition };
+        objects.check(&span.segment)?;
+        objects.check_readable(&span.segment)
+    };
+    job.tier.request(check).await
 }

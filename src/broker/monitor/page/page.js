@@ -86,9 +86,10 @@ function rule(next) {
 }
 
 function uploads(lag) {
-  if (!lag.segments) return "nothing to upload";
+  const oldest = `only on the disk for up to ${span(lag.oldest_record_seconds * 1000)}`;
+  if (!lag.segments) return lag.oldest_record_seconds ? `records ${oldest}` : "nothing to upload";
   const held = lag.held_by_transaction ? ", held by an open transaction" : "";
-  return `${plural(lag.segments, "segment")} (${bytes(lag.bytes)}) to upload, up to ${span(lag.age_seconds * 1000)} old${held}`;
+  return `${plural(lag.segments, "segment")} (${bytes(lag.bytes)}) to upload, ${oldest}${held}`;
 }
 
 // Parts of the page

@@ -9,10 +9,13 @@ use crate::tiered::status::Work;
 
 type Measure = fn(UploadLag) -> u64;
 
-const LAGS: [(&str, &str, Measure); 3] = [
+const LAGS: [(&str, &str, Measure); 4] = [
     ("segments", "Sealed segments that this broker has yet to upload.", |it| it.segments),
     ("bytes", "Size of the segments that wait for their upload.", |it| it.bytes),
     ("seconds", "Time since the last write to the oldest waiting segment.", |it| it.age.as_secs()),
+    ("oldest_record_seconds", "Age of the oldest record that is only on the disk.", |lag| {
+        lag.oldest_record.as_secs()
+    }),
 ];
 
 impl TieredStorage<'_> {

@@ -26,14 +26,16 @@ pub struct Tiered {
     pub is_unreadable: bool,
 }
 
-/// The sealed segments that the bucket lacks.
+/// The sealed segments that the bucket lacks, and its oldest missing record.
 #[derive(Clone, Copy, Default)]
 pub struct UploadLag {
     pub segments: u64,
     pub bytes: u64,
     /// The time since the last write to the oldest one.
     pub age: Duration,
-    /// Whether the oldest one waits for the end of a transaction.
+    /// The age of the oldest record that is only on the disk. It may be in the active segment.
+    pub oldest_record: Duration,
+    /// Whether the oldest segment waits for the end of a transaction.
     pub is_held: bool,
 }
 
@@ -86,12 +88,19 @@ impl Tiered {
 
 impl UploadLag {
     fn of(log: &PartitionLog, now: Timestamp) -> UploadLag {
-        let Some(oldest) = log.not_uploaded().next() else { return UploadLag::default() };
-        let age_ms = now.0.saturating_sub(oldest.modified_ms).max(0);
+        let age_of = |time_ms: i64| {
+            let age_ms = now.0.saturating_sub(time_ms).max(0);
+            Duration::from_millis(age_ms.unsigned_abs())
+        };
+        let oldest_record = log.oldest_not_uploaded().map_or(Duration::ZERO, |time| age_of(time.0));
+        let Some(oldest) = log.not_uploaded().next() else {
+            return UploadLag { oldest_record, ..UploadLag::default() };
+        };
         UploadLag {
             segments: u64_of(log.not_uploaded().count()),
-            bytes: log.not_uploaded().map(|it| it.size.0).sum(),
-            age: Duration::from_millis(age_ms.unsigned_abs()),
+            bytes: log.not_uploaded().map(|segment| segment.size.0).sum(),
+            age: age_of(oldest.modified_ms),
+            oldest_record,
             is_held: log.last_stable() < oldest.next_base.min(log.cursors().high_watermark),
         }
     }
@@ -102,6 +111,7 @@ impl UploadLag {
             segments: self.segments + other.segments,
             bytes: self.bytes + other.bytes,
             age: self.age.max(other.age),
+            oldest_record: self.oldest_record.max(other.oldest_record),
             is_held: self.is_held || other.is_held,
         }
     }
@@ -111,6 +121,7 @@ impl UploadLag {
             "segments": self.segments,
             "bytes": self.bytes,
             "age_seconds": self.age.as_secs_f64(),
+            "oldest_record_seconds": self.oldest_record.as_secs_f64(),
             "held_by_transaction": self.is_held,
         })
     }

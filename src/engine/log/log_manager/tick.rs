@@ -16,6 +16,7 @@ impl Logs {
             let log = self.log(number);
             if log.next_due().is_some_and(|due| due <= now) {
                 if !log.is_cleaning() {
+                    self.log_mut(number).roll_if_old(now);
                     self.start_housekeeping(number, now);
                 }
                 self.list(number);

@@ -320,6 +320,7 @@ impl PartitionLog {
         self.inherit_index_trust(&before);
         self.inherit_txn_indexes(&before);
         self.inherit_mismatches(&before);
+        self.set_remote_use(before.remote_use());
         self.set_first_dirty(before.first_dirty());
         self.inherit_leadership(&before);
         self.epochs = before.epochs;

@@ -1,6 +1,8 @@
 //! A partition's part of the answer, for each outcome of an append.
 
+use super::advice;
 use crate::broker::metadata::errors;
+use crate::broker::state::BrokerShard;
 use crate::log::{AppendError, Appended};
 use crate::shard::Partition;
 use crate::wire::error::ErrorCode;
@@ -23,14 +25,14 @@ pub fn accepted(index: i32, appended: &Appended) -> PartitionAnswer {
     }
 }
 
-pub fn failed(index: i32, error: &AppendError) -> PartitionAnswer {
+pub fn failed(broker: &BrokerShard, index: i32, error: &AppendError) -> PartitionAnswer {
     let record_errors = error.record_errors().iter().map(|record| RecordError {
         batch_index: i32::try_from(record.batch_index).unwrap_or(i32::MAX),
         message: Some(record.message.clone()),
     });
     PartitionAnswer {
         record_errors: record_errors.collect(),
-        message: (!error.is_not_leader()).then(|| error.to_string()),
+        message: (!error.is_not_leader()).then(|| advice::message(broker, error)),
         ..PartitionAnswer::refused(index, errors::of_append(error))
     }
 }

@@ -1,6 +1,7 @@
 //! The append of one batch, on the shard of its partition.
 
 use super::acks::{self, Acks};
+use super::advice;
 use super::answers::{accepted, failed, out_of_segments, timed_out, with_log_start};
 use super::gaps;
 use super::pending::{Due, Pending};
@@ -84,9 +85,12 @@ impl PartitionAppend {
                     Due::Replicated(partition.wait_for_high_watermark(appended.due), location);
                 Pending { answer: accepted(index, &appended), due }
             }
-            (Err(error), _) if error.is_not_leader() => failed(index, &error).into(),
+            (Err(error), _) if error.is_not_leader() => failed(broker, index, &error).into(),
             (Err(error), _) => {
-                let line = || format!("{}: {error}", partition.directory().display());
+                let line = || {
+                    let message = advice::message(broker, &error);
+                    format!("{}: {message}", partition.directory().display())
+                };
                 match error {
                     // A new leader gets the batches that were in flight after a refused one.
                     AppendError::OutOfOrderSequence { .. } if broker.is_member() => {
@@ -94,7 +98,7 @@ impl PartitionAppend {
                     }
                     _ => broker.complain(line),
                 }
-                with_log_start(&partition, failed(index, &error)).into()
+                with_log_start(&partition, failed(broker, index, &error)).into()
             }
         }
     }

@@ -206,7 +206,7 @@ impl Pending {
             }
         };
         if let Err(error) = outcome {
-            self.answer = failed(self.answer.index, &error);
+            self.answer = failed(broker, self.answer.index, &error);
         }
         self.due = Due::Now;
         Poll::Ready(())

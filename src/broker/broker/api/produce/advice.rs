@@ -1,0 +1,22 @@
+//! The text of a refused append, for the producer and the log.
+
+use crate::broker::state::BrokerShard;
+use crate::log::AppendError;
+
+/// On a server with a bucket, the log's own advice for a full disk would do harm: retention deletes
+/// all of a topic's records in the bucket before it frees a byte of the disk.
+pub fn message(broker: &BrokerShard, error: &AppendError) -> String {
+    let (AppendError::NoSpace { reason }, Some(tier)) = (error, &broker.shared.tier) else {
+        return error.to_string();
+    };
+    let remedy = if tier.status.holds_segments_on_disk() {
+        "the upload to the bucket is stalled, and the status page says why; mend that, or add space"
+    } else {
+        "tiered segments leave the disk after their upload to the bucket; add space, or delete \
+         records of a topic that is not tiered"
+    };
+    format!(
+        "no space left for the partition: {reason}; {remedy}. A shorter retention of a tiered \
+         topic first deletes all of its records in the bucket"
+    )
+}

@@ -39,9 +39,25 @@ pub struct Cache<D, V, E> {
     /// The memory of the entries that are loading or ready.
     bytes: u64,
     entries: BTreeMap<Key, Entry<V, E>>,
-    queue: VecDeque<(Key, Reader, D)>,
+    queue: VecDeque<Queued<D>>,
     search_not_before: Option<Instant>,
     priority: Option<Priority>,
+}
+
+/// A download that waits for its memory.
+struct Queued<D> {
+    key: Key,
+    reader: Reader,
+    download: D,
+}
+
+/// The state of an entry that is not needed yet.
+pub enum Peeked<V> {
+    /// Nobody has asked for it.
+    Absent,
+    /// Its download is queued or running, or has failed.
+    Requested,
+    Ready(V),
 }
 
 /// Readers are told apart by the segment whose records they want.
@@ -74,8 +90,14 @@ enum Stage<V> {
 
 impl<D, V: Clone, E: Clone> Cache<D, V, E> {
     pub fn new(bytes_max: u64) -> Self {
-        let (entries, queue) = (BTreeMap::new(), VecDeque::new());
-        Cache { bytes_max, bytes: 0, entries, queue, search_not_before: None, priority: None }
+        Cache {
+            bytes_max,
+            bytes: 0,
+            entries: BTreeMap::new(),
+            queue: VecDeque::new(),
+            search_not_before: None,
+            priority: None,
+        }
     }
 
     /// Returns the value, and protects it. Otherwise its download is queued, unless it is already.
@@ -86,13 +108,21 @@ impl<D, V: Clone, E: Clone> Cache<D, V, E> {
         download: impl FnOnce() -> D,
         now: Instant,
     ) -> Result<Option<V>, E> {
-        let is_ready = |it: &Entry<V, E>| key.1.is_some() && matches!(it.stage, Stage::Ready(_));
-        let is_over = self.entries.get(&key).is_some_and(|it| is_ready(it) || it.failure.is_some());
-        self.priority.take_if(|it| it.reader == reader && is_over);
+        // A reader's turn is over when it gets a block or a failure.
+        let is_over = self
+            .entries
+            .get(&key)
+            .is_some_and(|entry| (is_block(key) && entry.is_ready()) || entry.failure.is_some());
+        if is_over {
+            self.priority.take_if(|priority| priority.reader == reader);
+        }
         let mut may_queue = self.queue.len() < QUEUED_MAX;
-        if let Some(priority) = self.priority.as_mut().filter(|it| it.reader == reader) {
+        if let Some(priority) = &mut self.priority
+            && priority.reader == reader
+        {
             priority.wanted.insert(key);
-            (priority.until, may_queue) = (now + UNREAD_FOR, true);
+            priority.until = now + UNREAD_FOR;
+            may_queue = true;
         }
         if !may_queue && !self.entries.contains_key(&key) {
             return Ok(None);
@@ -103,38 +133,43 @@ impl<D, V: Clone, E: Clone> Cache<D, V, E> {
             Stage::Ready(value) => return Ok(Some(value.clone())),
             Stage::Failed(retry_at) if *retry_at <= now && may_queue => {
                 entry.stage = Stage::Queued;
-                self.queue.push_back((key, reader, download()));
+                self.queue.push_back(Queued { key, reader, download: download() });
             }
             Stage::Queued | Stage::Loading | Stage::Failed(_) => {}
         }
         entry.failure.clone().map_or(Ok(None), Err)
     }
 
-    /// Looks for a value that will be needed soon. `None` means that nobody has asked for it.
-    pub fn peek(&mut self, key: Key, now: Instant) -> Option<Option<V>> {
-        let entry = self.entries.get_mut(&key)?;
+    /// Looks for a value that will be needed soon.
+    pub fn peek(&mut self, key: Key, now: Instant) -> Peeked<V> {
+        let Some(entry) = self.entries.get_mut(&key) else { return Peeked::Absent };
         if self.queue.is_empty() {
             entry.protected_until = now + UNREAD_FOR;
         }
-        Some(if let Stage::Ready(value) = &entry.stage { Some(value.clone()) } else { None })
+        match &entry.stage {
+            Stage::Ready(value) => Peeked::Ready(value.clone()),
+            Stage::Queued | Stage::Loading | Stage::Failed(_) => Peeked::Requested,
+        }
     }
 
     /// Whether an entry was read ahead, which shows that its reader is a sequential one.
     pub fn is_ahead(&self, key: Key) -> bool {
-        self.entries.get(&key).is_some_and(|it| it.is_ahead)
+        self.entries.get(&key).is_some_and(|entry| entry.is_ahead)
     }
 
     /// Sets the end of an entry's protection.
     pub fn protect_until(&mut self, key: Key, until: Instant) {
-        self.entries.entry(key).and_modify(|it| it.protected_until = until);
+        self.entries.entry(key).and_modify(|entry| entry.protected_until = until);
     }
 
     /// The oldest queued download, if it has its memory now.
     pub fn next_download(&mut self, now: Instant) -> Option<D> {
-        self.priority.take_if(|it| it.until <= now);
-        let first = |it: &Priority| self.queue.iter().position(|(key, ..)| it.wanted.contains(key));
-        let at = self.priority.as_ref().and_then(first).unwrap_or(0);
-        let &(key, reader, _) = self.queue.get(at)?;
+        self.priority.take_if(|priority| priority.until <= now);
+        let urgent = self.priority.as_ref().and_then(|priority| {
+            self.queue.iter().position(|queued| priority.wanted.contains(&queued.key))
+        });
+        let at = urgent.unwrap_or(0);
+        let &Queued { key, reader, .. } = self.queue.get(at)?;
         let bytes = self.entries[&key].bytes;
         if self.bytes_max < self.bytes + bytes {
             if Some(now) < self.search_not_before {
@@ -146,19 +181,18 @@ impl<D, V: Clone, E: Clone> Cache<D, V, E> {
             }
         }
         self.bytes += bytes;
-        self.entries.entry(key).and_modify(|it| it.stage = Stage::Loading);
-        self.queue.remove(at).map(|it| it.2)
+        self.entries.entry(key).and_modify(|entry| entry.stage = Stage::Loading);
+        self.queue.remove(at).map(|queued| queued.download)
     }
 
     /// Reserves memory for new entries that nobody waits for yet, and returns whether their
     /// download may start. A third of the cache stays free for the readers that do wait.
     pub fn begin_ahead(&mut self, wanted: &[(Key, u64)], now: Instant) -> bool {
-        let bytes: u64 = wanted.iter().map(|it| it.1.max(ENTRY_BYTES_MIN)).sum();
-        let kept = self.entries.values().filter(|it| !it.is_replaceable(now));
-        if !self.queue.is_empty()
-            || self.bytes_max / 3 * 2 < kept.map(Entry::held_bytes).sum::<u64>() + bytes
-            || !self.make_room(bytes, now)
-        {
+        let bytes: u64 = wanted.iter().map(|(_, bytes)| ENTRY_BYTES_MIN.max(*bytes)).sum();
+        let kept = self.entries.values().filter(|entry| !entry.is_replaceable(now));
+        let kept_bytes: u64 = kept.map(Entry::held_bytes).sum();
+        let leaves_a_third = kept_bytes + bytes <= self.bytes_max / 3 * 2;
+        if !self.queue.is_empty() || !leaves_a_third || !self.make_room(bytes, now) {
             return false;
         }
         self.bytes += bytes;
@@ -172,24 +206,28 @@ impl<D, V: Clone, E: Clone> Cache<D, V, E> {
     /// Takes the outcome of a download.
     pub fn finish(&mut self, key: Key, outcome: Result<V, E>, now: Instant) {
         let entry = self.entries.get_mut(&key).expect("a loading entry stays");
-        (entry.stage, entry.failure) = match outcome {
-            Ok(value) => (Stage::Ready(value), None),
+        match outcome {
+            Ok(value) => {
+                entry.stage = Stage::Ready(value);
+                entry.failure = None;
+            }
             Err(error) => {
                 self.bytes -= entry.bytes;
                 entry.retry_after = (2 * entry.retry_after).clamp(RETRY_AFTER, RETRY_AFTER_MAX);
-                (Stage::Failed(now + entry.retry_after), Some(error))
+                entry.stage = Stage::Failed(now + entry.retry_after);
+                entry.failure = Some(error);
             }
-        };
+        }
         entry.protected_until = now + UNREAD_FOR;
     }
 
     /// Drops the entries that nobody has wanted lately, and returns whether the last one has gone.
     pub fn drop_idle(&mut self, now: Instant) -> bool {
         let had_entries = !self.entries.is_empty();
-        self.entries.retain(|_, it| {
-            matches!(it.stage, Stage::Loading) || now < it.protected_until + IDLE_MAX
+        self.entries.retain(|_, entry| {
+            matches!(entry.stage, Stage::Loading) || now < entry.protected_until + IDLE_MAX
         });
-        self.queue.retain(|(key, ..)| self.entries.contains_key(key));
+        self.queue.retain(|queued| self.entries.contains_key(&queued.key));
         self.bytes = self.entries.values().map(Entry::held_bytes).sum();
         had_entries && self.entries.is_empty()
     }
@@ -197,21 +235,22 @@ impl<D, V: Clone, E: Clone> Cache<D, V, E> {
     /// Decides on a download for which no unprotected entry is left. It exceeds the limit only if
     /// waiting cannot help, because one reader needs more than half of the cache.
     fn admit_anyway(&mut self, reader: Reader, (key, bytes): (Key, u64), now: Instant) -> bool {
-        let is_table =
-            |key: &Key, it: &Entry<V, E>| key.1.is_none() && matches!(it.stage, Stage::Ready(_));
-        let tables = self.entries.iter().filter(|(key, it)| is_table(key, it));
-        let mut table_bytes: u64 = tables.map(|(_, it)| it.bytes).sum();
+        let is_table = |key: Key, entry: &Entry<V, E>| !is_block(key) && entry.is_ready();
+        let tables = self.entries.iter().filter(|(key, entry)| is_table(**key, entry));
+        let mut table_bytes: u64 = tables.map(|(_, entry)| entry.bytes).sum();
         if self.bytes_max / 2 < table_bytes {
-            let (wanted, until) = (BTreeSet::from([(reader, None), key]), now + UNREAD_FOR);
+            let wanted = BTreeSet::from([(reader, None), key]);
+            let until = now + UNREAD_FOR;
             let priority = self.priority.get_or_insert(Priority { reader, wanted, until });
             if !priority.wanted.contains(&key) {
                 return false;
             }
-            self.entries.retain(|key, it| {
+            self.entries.retain(|key, entry| {
                 let is_short = self.bytes_max < self.bytes + bytes;
-                let goes = is_short && is_table(key, it) && !priority.wanted.contains(key);
+                let goes = is_short && is_table(*key, entry) && !priority.wanted.contains(key);
                 if goes {
-                    (self.bytes, table_bytes) = (self.bytes - it.bytes, table_bytes - it.bytes);
+                    self.bytes -= entry.bytes;
+                    table_bytes -= entry.bytes;
                 }
                 !goes
             });
@@ -224,8 +263,9 @@ impl<D, V: Clone, E: Clone> Cache<D, V, E> {
         if self.bytes + bytes <= self.bytes_max {
             return true;
         }
-        let replaceable = self.entries.iter().filter(|(_, it)| it.is_replaceable(now));
-        let mut victims = Vec::from_iter(replaceable.map(|(key, it)| (it.protected_until, *key)));
+        let replaceable = self.entries.iter().filter(|(_, entry)| entry.is_replaceable(now));
+        let mut victims =
+            Vec::from_iter(replaceable.map(|(key, entry)| (entry.protected_until, *key)));
         victims.dyn_sort();
         // Some spare room saves the next small entries a search.
         let limit = self.bytes_max - self.bytes_max / 32;
@@ -233,7 +273,7 @@ impl<D, V: Clone, E: Clone> Cache<D, V, E> {
             if self.bytes + bytes <= limit {
                 break;
             }
-            self.bytes -= self.entries.remove(&key).map_or(0, |it| it.bytes);
+            self.bytes -= self.entries.remove(&key).map_or(0, |entry| entry.bytes);
         }
         self.bytes + bytes <= self.bytes_max
     }
@@ -260,8 +300,16 @@ impl<V, E> Entry<V, E> {
     }
 
     fn is_replaceable(&self, now: Instant) -> bool {
-        matches!(self.stage, Stage::Ready(_)) && self.protected_until <= now
+        self.is_ready() && self.protected_until <= now
     }
+
+    fn is_ready(&self) -> bool {
+        matches!(self.stage, Stage::Ready(_))
+    }
+}
+
+fn is_block((_, position): Key) -> bool {
+    position.is_some()
 }
 
 #[cfg(test)]

@@ -31,17 +31,24 @@ pub struct Candidates {
 impl Candidates {
     /// Looks for the first `within_max` segments that begin in `offsets`, and for earlier ones.
     pub fn new(offsets: Range<Offset>, within_max: usize) -> Candidates {
-        let (incomplete, nearest, newest, within, detailed) = Default::default();
-        Candidates { offsets, within_max, incomplete, nearest, newest, within, detailed }
+        Candidates {
+            offsets,
+            within_max,
+            incomplete: BTreeMap::new(),
+            nearest: BTreeMap::new(),
+            newest: BTreeMap::new(),
+            within: BTreeSet::new(),
+            detailed: BTreeMap::new(),
+        }
     }
 
     /// Takes the next object of the listing.
     pub fn add(&mut self, object: Object) {
-        let name = object.key.rsplit_once('/').and_then(|it| ObjectName::parse(it.1));
-        let Some(name) = name.filter(|it| it.base < self.offsets.end) else { return };
+        let name = object.key.rsplit_once('/').and_then(|(_, name)| ObjectName::parse(name));
+        let Some(name) = name.filter(|name| name.base < self.offsets.end) else { return };
         let name = ObjectName { kind: ObjectKind::Manifest, ..name };
         let mut objects = self.incomplete.remove(&name).unwrap_or_default();
-        objects.retain(|it| it.key != object.key);
+        objects.retain(|known| known.key != object.key);
         objects.push(object);
         if objects.len() < ObjectKind::ALL.len() {
             self.incomplete.insert(name, objects);
@@ -61,7 +68,8 @@ impl Candidates {
 
     /// The segments that begin before the offsets, and may reach into them.
     pub fn earlier(&self) -> impl Iterator<Item = ObjectName> {
-        self.newest.keys().rev().map(|it| it.1).chain(self.nearest.keys().copied())
+        let newest = self.newest.keys().rev().map(|(_, name)| *name);
+        newest.chain(self.nearest.keys().copied())
     }
 
     /// The segments that begin within the offsets, oldest first.
@@ -77,7 +85,8 @@ impl Candidates {
     /// The objects of the earlier segments and of the first ones within the offsets, by their keys.
     pub fn listing(&self) -> Vec<Object> {
         let kept = self.newest.values().chain(self.nearest.values()).chain(self.detailed.values());
-        BTreeMap::from_iter(kept.flatten().map(|it| (&it.key, it))).into_values().cloned().collect()
+        let by_key = BTreeMap::from_iter(kept.flatten().map(|object| (&object.key, object)));
+        by_key.into_values().cloned().collect()
     }
 
     fn add_earlier(&mut self, name: ObjectName, objects: Objects) {
@@ -85,7 +94,8 @@ impl Candidates {
         if EARLIER_MAX < self.nearest.len()
             && let Some((name, objects)) = self.nearest.pop_first()
         {
-            self.newest.insert((objects.iter().map(|it| it.modified_ms).max(), name), objects);
+            let modified_ms = objects.iter().map(|object| object.modified_ms).max();
+            self.newest.insert((modified_ms, name), objects);
         }
         if EARLIER_MAX < self.newest.len() {
             self.newest.pop_first();

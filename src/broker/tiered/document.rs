@@ -41,7 +41,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Unreadable> {
 }
 
 fn content_of(bytes: &[u8]) -> Result<String, Unreadable> {
-    let whole = text::of(bytes).and_then(|it| serde_json::from_str::<Value>(it).ok());
+    let whole = text::of(bytes).and_then(|text| serde_json::from_str::<Value>(text).ok());
     let mut whole = whole.filter(Value::is_object).ok_or(Unreadable::Damaged)?;
     let content = canonical(whole["content"].take());
     match whole["version"].as_u64() {

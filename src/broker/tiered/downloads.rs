@@ -11,12 +11,12 @@ use bytes::Bytes;
 use tokio::sync::watch;
 
 use super::Tier;
-use super::cache::{Cache, Key, Reader};
+use super::cache::{Cache, Key, Peeked, Reader};
 use super::objects::{Damage, ObjectError, Objects};
 use super::status::{Work, count};
 use crate::disk::workers::Workers;
 use crate::format::remote::{
-    Block, BlockTable, Catalog, ObjectKind, RemotePartition, RemoteSegment,
+    Block, BlockTable, Catalog, ObjectKind, RemotePartition, RemoteSegment, Span,
 };
 use crate::internals::heap::trim_heap;
 use crate::units::{Offset, u64_of, usize_of};
@@ -133,48 +133,62 @@ impl Source {
 
     /// Starts the downloads after `block` and before `end`, as far as there is spare memory.
     pub fn read_ahead(&self, catalog: &Catalog, block: Block, end: Offset) {
-        let (mut cache, now) = (lock(&self.tier.downloads.cache), Instant::now());
+        let mut cache = lock(&self.tier.downloads.cache);
+        let now = Instant::now();
         let is_sequential = cache.is_ahead((self.segment.id, Some(block.at)));
-        let (mut left, mut wanted) = (if is_sequential { AHEAD_BLOCKS_MAX } else { 2 }, Vec::new());
-        let mut spans = catalog.spans_from(block.end).take_while(|it| it.segment.base < end);
-        while let Some(segment) = spans.next().filter(|_| 0 < left).map(|it| it.segment) {
+        let mut blocks_left = if is_sequential { AHEAD_BLOCKS_MAX } else { 2 };
+        let mut wanted = Vec::new();
+        for Span { segment, .. } in catalog.spans_from(block.end) {
+            if end <= segment.base || blocks_left == 0 {
+                break;
+            }
             let download = |blocks| Download { partition: self.partition.clone(), segment, blocks };
-            let table = cache.peek((segment.id, None), now);
-            let Some(Some(Content::Table(table))) = table else {
-                wanted.extend(table.is_none().then(|| download(Vec::new())));
-                left = left.saturating_sub(usize_of(segment.size.0 >> 20).max(1));
+            let cached = cache.peek((segment.id, None), now);
+            let Peeked::Ready(Content::Table(table)) = cached else {
+                if matches!(cached, Peeked::Absent) {
+                    wanted.push(download(Vec::new()));
+                }
+                let estimated_blocks = usize_of(segment.size.0 >> 20).max(1);
+                blocks_left = blocks_left.saturating_sub(estimated_blocks);
                 continue;
             };
             // The window ends with a whole run, so that it moves by one request at a time.
-            let first = table.blocks.partition_point(|it| it.end <= block.end);
-            let last = (first + left).next_multiple_of(RUN_BLOCKS_MAX).min(table.blocks.len());
-            left = left.saturating_sub((last - first).max(1));
+            let first = table.blocks.partition_point(|other| other.end <= block.end);
+            let last =
+                (first + blocks_left).next_multiple_of(RUN_BLOCKS_MAX).min(table.blocks.len());
+            blocks_left = blocks_left.saturating_sub((last - first).max(1));
             let mut missing = table.blocks[first..last].to_vec();
-            missing.retain(|it| cache.peek((segment.id, Some(it.at)), now).is_none());
-            let runs = missing.chunk_by(|a, b| a.at + a.size == b.at);
-            let length = (self.tier.options.memory_bytes >> 23).clamp(1, u64_of(RUN_BLOCKS_MAX));
-            let runs = runs.flat_map(|it| it.chunks(usize_of(length)));
-            wanted.extend(runs.map(|it| download(it.to_vec())));
+            missing.retain(|other| {
+                matches!(cache.peek((segment.id, Some(other.at)), now), Peeked::Absent)
+            });
+            for adjacent in missing.chunk_by(|one, next| one.at + one.size == next.at) {
+                wanted.extend(adjacent.chunks(self.run_blocks()).map(|run| download(run.to_vec())));
+            }
         }
-        let admitted = wanted.into_iter().take_while(|it| cache.begin_ahead(&it.entries(), now));
-        let admitted = Vec::from_iter(admitted);
+        let admitted = wanted.iter().take_while(|next| cache.begin_ahead(&next.entries(), now));
+        let admitted = admitted.count();
         drop(cache);
-        admitted.into_iter().for_each(|it| self.tier.start(it));
+        for download in wanted.into_iter().take(admitted) {
+            self.tier.start(download);
+        }
+    }
+
+    /// The blocks of one request: one for each 8 MiB of the budget.
+    fn run_blocks(&self) -> usize {
+        usize_of(self.tier.options.memory_bytes >> 23).clamp(1, RUN_BLOCKS_MAX)
     }
 
     fn get(&self, block: Option<Block>) -> Result<Content, Miss> {
-        let (segment, (key, bytes)) = (self.segment, entry_of(&self.segment, block));
+        let segment = self.segment;
+        let (key, bytes) = entry_of(&segment, block);
         let download = || Download {
             partition: self.partition.clone(),
             segment,
             blocks: Vec::from_iter(block),
         };
-        let found = lock(&self.tier.downloads.cache).get(
-            self.reader,
-            (key, bytes),
-            download,
-            Instant::now(),
-        );
+        let mut cache = lock(&self.tier.downloads.cache);
+        let found = cache.get(self.reader, (key, bytes), download, Instant::now());
+        drop(cache);
         self.tier.start_downloads();
         let failure = match found {
             Ok(found) => return found.ok_or(Miss::Pending),
@@ -182,13 +196,14 @@ impl Source {
         };
         // Only a reader reports it, since an object that was read ahead may have expired meanwhile.
         if !failure.is_reported.swap(true, Ordering::Relaxed) {
-            self.report(key, block.map_or(segment.end, |it| it.end), &failure.error);
+            self.report(key, block.map_or(segment.end, |block| block.end), &failure.error);
         }
         Err(Miss::Failed)
     }
 
     fn report(&self, key: Key, end: Offset, error: &ObjectError) {
-        let (status, partition) = (&self.tier.status, Some(&self.partition));
+        let status = &self.tier.status;
+        let partition = Some(&self.partition);
         match error {
             ObjectError::Store(error) => status.fail(Work::Read, partition, &error.to_string()),
             ObjectError::Damaged(..) => {
@@ -210,7 +225,9 @@ impl Tier {
     /// Waits until a read that has missed after `seen` is worth repeating.
     pub async fn progress_after(&self, seen: Progress) {
         let mut finished = self.downloads.finished.subscribe();
-        drop(tokio::time::timeout(POLL_EVERY, finished.wait_for(|it| *it != seen)).await);
+        drop(
+            tokio::time::timeout(POLL_EVERY, finished.wait_for(|progress| *progress != seen)).await,
+        );
     }
 
     /// Repeats a read until its downloads are there. Returns `None` if one has failed.
@@ -231,8 +248,9 @@ impl Tier {
         let has_emptied = lock(&self.downloads.cache).drop_idle(Instant::now());
         if has_emptied {
             trim_heap();
-            let problems = self.status.problems();
-            problems.iter().for_each(|it| self.status.clear(Work::Read, it.partition.as_ref()));
+            for problem in self.status.problems() {
+                self.status.clear(Work::Read, problem.partition.as_ref());
+            }
         }
         self.clear_damage(|partition, _, end| is_deleted(partition, end));
     }
@@ -249,7 +267,9 @@ impl Tier {
 
     fn start_downloads(self: &Arc<Tier>) {
         let next = || lock(&self.downloads.cache).next_download(Instant::now());
-        std::iter::from_fn(next).for_each(|it| self.start(it));
+        while let Some(download) = next() {
+            self.start(download);
+        }
     }
 
     fn start(self: &Arc<Tier>, download: Download) {
@@ -261,7 +281,7 @@ impl Tier {
                     outcome.map_err(|error| Arc::new(Failure { error, is_reported: false.into() }));
                 lock(&tier.downloads.cache).finish(key, outcome, Instant::now());
             }
-            tier.downloads.finished.send_modify(|it| it.0 = it.0.wrapping_add(1));
+            tier.downloads.finished.send_modify(|progress| progress.0 = progress.0.wrapping_add(1));
             tier.start_downloads();
         });
     }
@@ -271,7 +291,7 @@ impl Download {
     fn entries(&self) -> Vec<(Key, u64)> {
         let blocks = self.blocks.iter().copied().map(Some);
         let table = self.blocks.is_empty().then_some(None);
-        blocks.chain(table).map(|it| entry_of(&self.segment, it)).collect()
+        blocks.chain(table).map(|block| entry_of(&self.segment, block)).collect()
     }
 
     /// Returns an outcome for each entry, so that a damaged block does not hide its neighbours. A
@@ -293,9 +313,12 @@ impl Download {
         };
         let key = self.partition.key(&self.segment, kind);
         let objects = Objects { bucket: &tier.bucket, partition: &self.partition };
-        let answer = tier.bucket.get_range(&key, range.clone()).map(|it| it.map(Bytes::from));
+        let answer = tier.bucket.get_range(&key, range.clone()).map(|body| body.map(Bytes::from));
         if let Ok(bytes) = &answer {
-            count(&tier.status.downloaded_bytes, bytes.as_ref().map_or(0, |it| u64_of(it.len())));
+            count(
+                &tier.status.downloaded_bytes,
+                bytes.as_ref().map_or(0, |body| u64_of(body.len())),
+            );
             tier.status.clear(Work::Read, Some(&self.partition));
         }
         let part = |part: Range<u64>, check: &dyn Fn(Bytes) -> Option<Content>| {
@@ -312,10 +335,13 @@ impl Download {
             return vec![part(range.clone(), &|bytes| decode(bytes).map(Content::Table))];
         }
         // A slice would keep the memory of the whole run.
-        let own = |it: Bytes| if self.blocks.len() == 1 { it } else { Bytes::copy_from_slice(&it) };
+        let is_alone = self.blocks.len() == 1;
+        let own = |bytes: Bytes| if is_alone { bytes } else { Bytes::copy_from_slice(&bytes) };
         let block = |block: &Block| {
-            let check =
-                |it: Bytes| (crc32c::crc32c(&it) == block.crc).then(|| Content::Block(own(it)));
+            let check = |bytes: Bytes| {
+                let is_intact = crc32c::crc32c(&bytes) == block.crc;
+                is_intact.then(|| Content::Block(own(bytes)))
+            };
             part(block.at.0..(block.at + block.size).0, &check)
         };
         self.blocks.iter().map(block).collect()
@@ -324,8 +350,11 @@ impl Download {
 
 /// The key and the size of a block, or of the table.
 fn entry_of(segment: &RemoteSegment, block: Option<Block>) -> (Key, u64) {
+    if let Some(block) = block {
+        return ((segment.id, Some(block.at)), block.size.0);
+    }
     let table = segment.table_range();
-    ((segment.id, block.map(|it| it.at)), block.map_or(table.end - table.start, |it| it.size.0))
+    ((segment.id, None), table.end - table.start)
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -131,8 +131,10 @@ impl Objects<'_> {
         range_bytes: u64,
         take: &mut dyn FnMut(&[u8]),
     ) -> Result<(), ObjectError> {
-        let (key, (size, expected)) = (self.partition.key(segment, kind), expected(segment, kind));
-        let (mut at, mut md5) = (0, Md5::new());
+        let key = self.partition.key(segment, kind);
+        let (size, expected) = expected(segment, kind);
+        let mut md5 = Md5::new();
+        let mut at = 0;
         while at < size {
             let end = size.min(at.saturating_add(range_bytes));
             let bytes = self.bucket.get_range(&key, at..end)?;
@@ -178,7 +180,9 @@ impl Objects<'_> {
 }
 
 /// A response may be corrupted on its way, so only a second reading shows that an object is damaged.
-fn twice_if_damaged<T>(read: impl Fn() -> Result<T, ObjectError>) -> Result<T, ObjectError> {
+pub(super) fn twice_if_damaged<T>(
+    read: impl Fn() -> Result<T, ObjectError>,
+) -> Result<T, ObjectError> {
     match read() {
         Err(error) if error.may_be_transient() => read(),
         outcome => outcome,

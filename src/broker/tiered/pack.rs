@@ -95,9 +95,11 @@ impl LocalSegment {
     pub fn pack(&self, now: Timestamp) -> Result<Packed, Unfit> {
         let SegmentInfo { base, next_base: end, .. } = self.info;
         let read = |base, kind| self.read(SegmentFile::new(base, kind));
-        let (offsets, times) = (read(base, FileKind::Index)?, read(base, FileKind::TimeIndex)?);
+        let offsets = read(base, FileKind::Index)?;
+        let times = read(base, FileKind::TimeIndex)?;
         let transactions = read(base, FileKind::TxnIndex)?;
-        let (before, snapshot) = (read(base, FileKind::Snapshot)?, read(end, FileKind::Snapshot)?);
+        let before = read(base, FileKind::Snapshot)?;
+        let snapshot = read(end, FileKind::Snapshot)?;
         let open = OpenTransactions::of_snapshot(&before);
         let open_at_end = OpenTransactions::of_snapshot(&snapshot);
         let first_open = open_at_end.as_ref().and_then(OpenTransactions::first);
@@ -142,7 +144,7 @@ impl LocalSegment {
         let [offsets, times, snapshot, epochs] = parts.each_ref().map(Vec::as_slice);
         let indexes = [offsets, times, snapshot, epochs, &table.encode(log)].concat();
         let md5: [u8; 16] = Md5::digest(&indexes).into();
-        let largest = table.blocks.iter().map(|it| it.max_timestamp).max();
+        let largest = table.blocks.iter().map(|block| block.max_timestamp).max();
         let info =
             SegmentInfo { largest_timestamp: largest.unwrap_or(Timestamp::NONE), ..self.info };
         let segment = RemoteSegment {
@@ -152,11 +154,12 @@ impl LocalSegment {
             size: info.size,
             max_timestamp: info.retention_timestamp(),
             index_bytes: [offsets, times, snapshot, epochs, &table.transactions]
-                .map(|it| it.len().try_into().expect("a valid index is below 4 GiB")),
+                .map(|index| index.len().try_into().expect("a valid index is below 4 GiB")),
         };
         let mut within = self.epochs.clone();
         within.truncate_from_start(info.base);
-        let (partition, epochs) = (self.partition.clone(), within.entries().to_vec());
+        let partition = self.partition.clone();
+        let epochs = within.entries().to_vec();
         let mut manifest = Manifest { partition, segment, epochs, broker: self.broker, uploaded };
         manifest.segment.id.manifest = manifest.checksum();
         (manifest, indexes)
@@ -174,12 +177,16 @@ impl LocalSegment {
 impl Pass {
     fn read_all(&mut self, log: &File, info: SegmentInfo) -> Result<(), Unfit> {
         let mut reader = BufReader::with_capacity(BUFFER_BYTES, log.take(info.size.0));
-        let (mut at, mut next, mut start) = (Position(0), info.base, Vec::new());
+        let mut at = Position(0);
+        let mut next = info.base;
+        let mut start = Vec::new();
         while at.0 < info.size.0 {
             let header = read_start(&mut reader, &mut start)?.ok_or(Unfit::Damaged(at))?;
             let follows = Some(next) <= header.base();
-            let last = header.last_offset().filter(|it| follows && *it < info.next_base);
-            next = last.ok_or(Unfit::Damaged(at))? + 1;
+            next = match header.last_offset() {
+                Some(last) if follows && last < info.next_base => last + 1,
+                Some(_) | None => return Err(Unfit::Damaged(at)),
+            };
             let block_crc = self.table.add_batch(header.size, next, header.max_timestamp);
             let mut hash = |bytes: &[u8]| {
                 *block_crc = crc32c::crc32c_append(*block_crc, bytes);
@@ -195,9 +202,9 @@ impl Pass {
     }
 
     fn take(&mut self, at: Position, header: &BatchHeader, start: &[u8]) {
-        let payload = start.get(HEADER_BYTES..).filter(|_| header.is_control());
-        let record = payload.and_then(|it| RecordsIter::new(header, it).next()?.ok());
-        let kind = match record.as_ref().map(|it| control::kind(it.key)) {
+        let payload = if header.is_control() { start.get(HEADER_BYTES..) } else { None };
+        let record = payload.and_then(|bytes| RecordsIter::new(header, bytes).next()?.ok());
+        let kind = match record.as_ref().map(|marker| control::kind(marker.key)) {
             Some(Ok(control::COMMIT)) => BatchKind::Commit,
             Some(Ok(control::ABORT)) => BatchKind::Abort,
             Some(_) | None => BatchKind::Data,
@@ -205,7 +212,7 @@ impl Pass {
         self.indexes.take(at, header);
         self.tracker.take(header, kind);
         if let Some(producers) = &mut self.producers {
-            let epoch = record.and_then(|it| control::coordinator_epoch(it.value).ok());
+            let epoch = record.and_then(|marker| control::coordinator_epoch(marker.value).ok());
             producers.update_with(header, epoch, self.now);
         }
     }

@@ -64,7 +64,10 @@ impl<'a> RemoteReader<'a> {
     pub fn new(tier: &'a Arc<Tier>, partition: &'a Partition) -> Option<RemoteReader<'a>> {
         let log = partition.cell().log();
         let offsets = log.cursors().log_start..log.remote_read_end();
-        let catalog = log.catalog().filter(|_| !offsets.is_empty())?.clone();
+        if offsets.is_empty() {
+            return None;
+        }
+        let catalog = log.catalog()?.clone();
         Some(RemoteReader { tier, partition, catalog, offsets })
     }
 
@@ -74,39 +77,54 @@ impl<'a> RemoteReader<'a> {
     /// # Errors
     /// [`Miss`].
     pub async fn read(&self, read: RemoteRead) -> Result<Option<RemoteRecords>, Miss> {
-        let mut first = None;
+        let mut first_segment = None;
         for span in self.spans_from(read.offset) {
-            let reader = *first.get_or_insert(span.segment.id);
+            let reader = *first_segment.get_or_insert(span.segment.id);
             let source = Source { reader, ..self.source(span) };
-            let offset = read.offset.max(span.segment.base);
-            let next = |all: &[Block]| all.get(all.partition_point(|it| it.end <= offset)).copied();
-            let Some(block) = next(&source.table()?.blocks) else { continue };
-            // The block comes last, so that it holds no memory while a table waits for some.
-            let mut aborted = match read.is_committed {
-                true => self.aborted(reader, offset..block.end.min(span.end)).await?,
-                false => Vec::new(),
-            };
-            let bytes = source.block(block)?;
-            source.release(block, IN_USE_FOR);
-            let wanted = batches(&bytes).skip_while(|it| it.last < offset);
-            let mut wanted = wanted.take_while(|it| it.last < span.end).peekable();
-            let Some(start) = wanted.peek().map(|it| it.range.start) else { continue };
-            let fits = |it: &Batch| {
-                let is_due = read.at_least_one && it.range.start == start;
-                it.last < read.end && (is_due || byte_count(it.range.end - start) <= read.bytes_max)
-            };
-            let last = wanted.take_while(fits).last();
-            aborted.retain(|it| last.as_ref().is_some_and(|last| it.first_offset <= last.last));
-            let range = start..last.map_or(start, |it| it.range.end);
-            if bytes.len() / 2 < range.end {
-                source.read_ahead(&self.catalog, block, self.offsets.end);
+            if let Some(records) = self.read_span(source, span, read).await? {
+                return Ok(Some(records));
             }
-            return Ok(Some(RemoteRecords {
-                slice: RemoteSlice { source, block, range },
-                aborted,
-            }));
         }
         Ok(None)
+    }
+
+    /// Returns `None` if the span has no wanted batch.
+    async fn read_span(
+        &self,
+        source: Source,
+        span: Span,
+        read: RemoteRead,
+    ) -> Result<Option<RemoteRecords>, Miss> {
+        let offset = read.offset.max(span.segment.base);
+        let Some(block) = block_from(&source.table()?.blocks, offset) else { return Ok(None) };
+        // The block comes last, so that it holds no memory while a table waits for some.
+        let mut aborted = Vec::new();
+        if read.is_committed {
+            aborted = self.aborted(source.reader, offset..block.end.min(span.end)).await?;
+        }
+        let bytes = source.block(block)?;
+        source.release(block, IN_USE_FOR);
+        let from_offset = batches(&bytes).skip_while(|batch| batch.last < offset);
+        let mut wanted = from_offset.take_while(|batch| batch.last < span.end).peekable();
+        let Some(first) = wanted.peek() else { return Ok(None) };
+        let start = first.range.start;
+        let fits = |batch: &Batch| {
+            let is_exempt = read.at_least_one && batch.range.start == start;
+            let is_within_limit = byte_count(batch.range.end - start) <= read.bytes_max;
+            batch.last < read.end && (is_exempt || is_within_limit)
+        };
+        let mut range = start..start;
+        match wanted.take_while(fits).last() {
+            Some(last) => {
+                range.end = last.range.end;
+                aborted.retain(|ended| ended.first_offset <= last.last);
+            }
+            None => aborted.clear(),
+        }
+        if bytes.len() / 2 < range.end {
+            source.read_ahead(&self.catalog, block, self.offsets.end);
+        }
+        Ok(Some(RemoteRecords { slice: RemoteSlice { source, block, range }, aborted }))
     }
 
     /// The first record at or after a time.
@@ -115,10 +133,11 @@ impl<'a> RemoteReader<'a> {
     /// [`Miss::Failed`].
     pub async fn first_from(&self, time: Timestamp) -> Result<Option<FoundRecord>, Miss> {
         let spans = self.spans_from(self.offsets.start);
-        for span in spans.filter(|it| time <= it.segment.max_timestamp) {
-            for block in self.blocks(span).await?.into_iter().filter(|it| time <= it.max_timestamp)
-            {
-                if let Some(found) = self.find(span, block, time, &mut |it| time <= it).await? {
+        for span in spans.filter(|span| time <= span.segment.max_timestamp) {
+            let blocks = self.blocks(span).await?;
+            for block in blocks.into_iter().filter(|block| time <= block.max_timestamp) {
+                let mut is_wanted = |timestamp| time <= timestamp;
+                if let Some(found) = self.find(span, block, time, &mut is_wanted).await? {
                     return Ok(Some(found));
                 }
             }
@@ -133,15 +152,15 @@ impl<'a> RemoteReader<'a> {
     pub async fn first_of_largest(&self, least: Timestamp) -> Result<Option<FoundRecord>, Miss> {
         // A segment's and a block's timestamps are only bounds, since records may be deleted.
         let mut spans = Vec::from_iter(self.spans_from(self.offsets.start));
-        spans.dyn_sort_by_key(|it| Reverse(it.segment.max_timestamp));
+        spans.dyn_sort_by_key(|span| Reverse(span.segment.max_timestamp));
         let mut largest = Timestamp(least.0.max(0) - 1);
         for span in spans {
             if span.segment.max_timestamp <= largest {
                 break;
             }
             let mut blocks = self.blocks(span).await?;
-            blocks.dyn_sort_by_key(|it| it.max_timestamp);
-            while let Some(block) = blocks.pop().filter(|it| largest < it.max_timestamp) {
+            blocks.dyn_sort_by_key(|block| block.max_timestamp);
+            while let Some(block) = blocks.pop().filter(|block| largest < block.max_timestamp) {
                 let least = largest;
                 let mut reaches_bound = |time: Timestamp| {
                     largest = largest.max(time);
@@ -164,17 +183,21 @@ impl<'a> RemoteReader<'a> {
             let table = Source { reader, ..self.source(span) }.table()?;
             let (all, _) = table.transactions.as_chunks::<{ aborted::ENTRY_BYTES }>();
             let passed = all.partition_point(|entry| {
-                aborted::whole_entries(entry).all(|it| it.last_offset < offsets.start.to_wire())
+                aborted::whole_entries(entry)
+                    .all(|abort| abort.last_offset < offsets.start.to_wire())
             });
             let entries = aborted::whole_entries(all[passed..].as_flattened());
-            let entries = entries.filter_map(|it| Ended::of_entry(&it));
-            for ended in entries.take_while(|it| it.last_offset < span.end) {
-                found.extend(Some(ended).filter(|it| it.first_offset < offsets.end));
+            let entries = entries.filter_map(|entry| Ended::of_entry(&entry));
+            for ended in entries.take_while(|ended| ended.last_offset < span.end) {
+                if ended.first_offset < offsets.end {
+                    found.push(ended);
+                }
                 if offsets.end <= ended.last_stable_offset {
                     return Ok(found);
                 }
             }
-            if span.end == span.segment.end && table.first_open.is_none_or(|it| offsets.end <= it) {
+            let have_all_ended = table.first_open.is_none_or(|first| offsets.end <= first);
+            if span.end == span.segment.end && have_all_ended {
                 return Ok(found);
             }
         }
@@ -191,12 +214,15 @@ impl<'a> RemoteReader<'a> {
         least: Timestamp,
         is_wanted: &mut dyn FnMut(Timestamp) -> bool,
     ) -> Result<Option<FoundRecord>, Miss> {
-        let (source, start) = (self.source(span), self.offsets.start);
+        let source = self.source(span);
+        let start = self.offsets.start;
         let bytes = self.tier.wait_for(|| source.block(block)).await.ok_or(Miss::Failed)?;
         source.release(block, Duration::ZERO);
         let limit = self.partition.cell().log().config().decompressed_bytes_max;
-        let served = batches(&bytes).filter(|it| (start..span.end).contains(&it.last));
-        for Batch { header, range, .. } in served.filter(|it| least <= it.header.max_timestamp) {
+        let served = batches(&bytes).filter(|batch| (start..span.end).contains(&batch.last));
+        for Batch { header, range, .. } in
+            served.filter(|batch| least <= batch.header.max_timestamp)
+        {
             let found = find_record(&header, &bytes[range], start, limit, is_wanted);
             if let Some(found) = found.ok_or(Miss::Failed)? {
                 return Ok(Some(found));
@@ -209,21 +235,28 @@ impl<'a> RemoteReader<'a> {
     async fn blocks(&self, span: Span) -> Result<Vec<Block>, Miss> {
         let source = self.source(span);
         let table = self.tier.wait_for(|| source.table()).await.ok_or(Miss::Failed)?;
-        let count = table.blocks.partition_point(|it| it.end < span.end) + 1;
-        let blocks = table.blocks.iter().take(count).filter(|it| self.offsets.start < it.end);
+        let count = table.blocks.partition_point(|block| block.end < span.end) + 1;
+        let blocks = table.blocks.iter().take(count).filter(|block| self.offsets.start < block.end);
         Ok(blocks.copied().collect())
     }
 
     fn spans_from(&self, offset: Offset) -> impl Iterator<Item = Span> + '_ {
         let end = self.offsets.end;
-        let spans = self.catalog.spans_from(offset).take_while(move |it| it.segment.base < end);
-        spans.map(move |it| Span { end: it.end.min(end), ..it })
+        let spans = self.catalog.spans_from(offset).take_while(move |span| span.segment.base < end);
+        spans.map(move |span| Span { end: span.end.min(end), ..span })
     }
 
     fn source(&self, Span { segment, .. }: Span) -> Source {
-        let (tier, partition) = (self.tier.clone(), self.catalog.partition.clone());
+        let tier = self.tier.clone();
+        let partition = self.catalog.partition.clone();
         Source { tier, partition, segment, reader: segment.id }
     }
+}
+
+/// The first block that has `offset` or a later one.
+fn block_from(blocks: &[Block], offset: Offset) -> Option<Block> {
+    let passed = blocks.partition_point(|block| block.end <= offset);
+    blocks.get(passed).copied()
 }
 
 /// The batches of a block. The upload has checked them, and the download their block's checksum.
@@ -233,6 +266,9 @@ fn batches(block: &[u8]) -> impl Iterator<Item = Batch> + '_ {
         let header = stored::header(block.get(at..)?).ok()?;
         let range = at..at + usize_of(header.size.0);
         at = range.end;
-        Some(Batch { last: header.last_offset().filter(|_| at <= block.len())?, header, range })
+        if block.len() < at {
+            return None;
+        }
+        Some(Batch { last: header.last_offset()?, header, range })
     })
 }

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use super::objects::{Damage, ObjectError, Objects};
+use super::objects::{Damage, ObjectError, Objects, twice_if_damaged};
 use crate::bucket::{BucketError, Object};
 use crate::format::batch::BatchHeader;
 use crate::format::remote::{
@@ -26,8 +26,10 @@ impl Objects<'_> {
         bases: Range<Offset>,
         take: &mut dyn FnMut(Object),
     ) -> Result<(), BucketError> {
-        prefixes(bases)
-            .try_for_each(|it| self.bucket.list_each(&(self.partition.prefix() + &it), take))
+        for digits in prefixes(bases) {
+            self.bucket.list_each(&(self.partition.prefix() + &digits), take)?;
+        }
+        Ok(())
     }
 
     /// Downloads manifests, and leaves out those that are missing or damaged.
@@ -57,17 +59,17 @@ impl Objects<'_> {
             Err(ObjectError::Damaged(..)) => Vec::new(),
             Err(ObjectError::Store(error)) => return Err(error),
         };
-        let Some(block) = blocks.iter().find(|it| offset < it.end) else { return Ok(None) };
+        let Some(block) = blocks.iter().find(|block| offset < block.end) else { return Ok(None) };
         let key = self.partition.key(segment, ObjectKind::Log);
         let bytes = self.bucket.get_range(&key, block.at.0..block.at.0 + block.size.0)?;
-        let bytes = bytes.filter(|it| crc32c::crc32c(it) == block.crc).unwrap_or_default();
+        let bytes = bytes.filter(|bytes| crc32c::crc32c(bytes) == block.crc).unwrap_or_default();
         let mut rest = bytes.as_slice();
         let mut headers = std::iter::from_fn(|| {
             let header = stored::header(rest).ok()?;
             rest = rest.get(usize_of(header.size.0)..)?;
             Some(header)
         });
-        Ok(headers.find(|it| Some(offset) <= it.last_offset()))
+        Ok(headers.find(|header| Some(offset) <= header.last_offset()))
     }
 
     /// Downloads a segment's block table.
@@ -76,9 +78,11 @@ impl Objects<'_> {
     /// The first fault.
     pub fn block_table(self, segment: &RemoteSegment) -> Result<BlockTable, ObjectError> {
         let key = self.partition.key(segment, ObjectKind::Indexes);
-        let bytes = self.bucket.get_range(&key, segment.table_range())?;
-        let bytes = bytes.ok_or_else(|| self.damaged(&key, Damage::Missing))?;
-        BlockTable::decode(segment, &bytes).ok_or_else(|| self.damaged(&key, Damage::Changed))
+        twice_if_damaged(|| {
+            let bytes = self.bucket.get_range(&key, segment.table_range())?;
+            let bytes = bytes.ok_or_else(|| self.damaged(&key, Damage::Missing))?;
+            BlockTable::decode(segment, &bytes).ok_or_else(|| self.damaged(&key, Damage::Changed))
+        })
     }
 
     /// Downloads one part of an `.indexes`. The checksum needs the whole object to be read.
@@ -90,9 +94,18 @@ impl Objects<'_> {
         segment: &RemoteSegment,
         part: IndexPart,
     ) -> Result<Vec<u8>, ObjectError> {
-        let (range, mut at, mut kept) = (segment.range_of(part), 0, Vec::new());
+        twice_if_damaged(|| self.read_range_of_indexes(segment, segment.range_of(part)))
+    }
+
+    fn read_range_of_indexes(
+        self,
+        segment: &RemoteSegment,
+        range: Range<u64>,
+    ) -> Result<Vec<u8>, ObjectError> {
+        let mut at = 0;
+        let mut kept = Vec::new();
         self.read(segment, ObjectKind::Indexes, RANGE_BYTES, &mut |bytes| {
-            let place = |it: u64| usize_of(it.saturating_sub(at)).min(bytes.len());
+            let place = |position: u64| usize_of(position.saturating_sub(at)).min(bytes.len());
             kept.extend_from_slice(&bytes[place(range.start)..place(range.end)]);
             at += u64_of(bytes.len());
         })?;
@@ -103,10 +116,12 @@ impl Objects<'_> {
 /// The leading digits of the offsets in `bases`: one or two prefixes, which stand for at most
 /// twenty times as many offsets. Unlike `start-after`, a prefix works with every store.
 fn prefixes(bases: Range<Offset>) -> impl Iterator<Item = String> {
-    let (first, last) = (bases.start.0, bases.end.0.saturating_sub(1));
-    let dropped = last.saturating_sub(first).checked_ilog10().map_or(0, |it| it + 1);
-    let (unit, width) = (10_u64.pow(dropped), usize_of(u64::from(DIGITS - dropped)));
-    (first / unit..=last / unit).map(move |it| format!("{it:0width$}"))
+    let first = bases.start.0;
+    let last = bases.end.0.saturating_sub(1);
+    let dropped_digits = last.saturating_sub(first).checked_ilog10().map_or(0, |log| log + 1);
+    let unit = 10_u64.pow(dropped_digits);
+    let width = usize_of(u64::from(DIGITS - dropped_digits));
+    (first / unit..=last / unit).map(move |leading| format!("{leading:0width$}"))
 }
 
 #[cfg(test)]

@@ -119,7 +119,9 @@ pub fn count(total: &AtomicU64, amount: u64) {
 impl Status {
     /// Counts a failure, and keeps it as a problem until [`Status::clear`].
     pub fn fail(&self, work: Work, partition: Option<&RemotePartition>, message: &str) {
-        let (mut state, since, partition) = (self.lock(), Instant::now(), partition.cloned());
+        let mut state = self.lock();
+        let since = Instant::now();
+        let partition = partition.cloned();
         *state.failures.entry(work).or_default() += 1;
         let problems = state.problems.entry(work).or_default();
         let known = problems.len();
@@ -131,7 +133,11 @@ impl Status {
         // The reason for not owning the prefix must not hide behind an earlier outage.
         let is_news = problem.partition.is_none() && problem.message != message;
         message.clone_into(&mut problem.message);
-        if is_news || problem.logged.map_or(known < LOGGED_MAX, |it| REPEAT_AFTER < it.elapsed()) {
+        let is_due = match problem.logged {
+            Some(last) => REPEAT_AFTER < last.elapsed(),
+            None => known < LOGGED_MAX,
+        };
+        if is_news || is_due {
             problem.logged = Some(since);
             let line = problem.to_string();
             drop(state);
@@ -141,9 +147,12 @@ impl Status {
 
     /// Ends a problem, if there is one.
     pub fn clear(&self, work: Work, partition: Option<&RemotePartition>) {
-        let ended =
-            self.lock().problems.get_mut(&work).and_then(|it| it.remove(&partition.cloned()));
-        if ended.is_some_and(|it| it.logged.is_some()) {
+        let ended = self
+            .lock()
+            .problems
+            .get_mut(&work)
+            .and_then(|problems| problems.remove(&partition.cloned()));
+        if ended.is_some_and(|problem| problem.logged.is_some()) {
             let subject = partition.map_or("tiered storage".into(), ToString::to_string);
             logger::info!("{subject}: the {} problem is over", work.label());
         }

@@ -3,11 +3,13 @@
 
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
+use std::rc::Rc;
 use std::time::Instant;
 
 use super::Job;
+use super::error::TieringError;
 use crate::bucket::{BucketError, Object};
-use crate::format::remote::{Manifest, SegmentId, Span};
+use crate::format::remote::{Manifest, ObjectName, SegmentId, Span};
 use crate::format::stored;
 use crate::log::PartitionLog;
 use crate::log::epochs::LeaderEpochs;
@@ -40,8 +42,23 @@ struct Wait {
     misses: u32,
     not_before: Instant,
     overdue_since: Option<Instant>,
-    /// The store's error, if the last search has failed.
-    failure: Option<String>,
+    /// The error, if the last search has failed.
+    failure: Option<Rc<TieringError>>,
+}
+
+/// The keys that a search lists.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Listing {
+    /// Those near the end of the catalog.
+    Near,
+    All,
+}
+
+/// The outcome of a search.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Adopted {
+    Segments,
+    Nothing,
 }
 
 /// The input of one search.
@@ -58,10 +75,10 @@ struct Search {
 
 impl Adoption {
     /// Spares a new leader the upload of records that its predecessor has uploaded.
-    pub async fn before_upload(&self, job: &Job) -> Result<(), String> {
+    pub async fn before_upload(&self, job: &Job) -> Result<(), TieringError> {
         let epoch = job.partition.leadership();
         if job.broker.is_member() && self.led_in.get() != epoch {
-            while adopt(job, false).await? {}
+            while adopt(job, Listing::Near).await? == Adopted::Segments {}
             self.led_in.set(epoch);
         }
         Ok(())
@@ -69,34 +86,36 @@ impl Adoption {
 
     /// Looks for the leader's uploads, if a follower has sealed segments that its catalog lacks.
     /// The segments before `due` have outlived the local retention.
-    pub async fn follow(&self, job: &Job, due: Offset) -> Result<(), String> {
+    pub async fn follow(&self, job: &Job, due: Offset) -> Result<(), TieringError> {
         let earlier = self.wait.take();
-        if job.partition.leadership().is_some() || job.look(|log| log.uploadable().next().is_none())
-        {
+        let lacks_segments = job.look(|log| log.uploadable().next().is_some());
+        if job.partition.leadership().is_some() || !lacks_segments {
             return Ok(());
         }
-        let (at, time) = (job.look(PartitionLog::uploaded_end), Instant::now());
-        let first = Wait { at, misses: 0, not_before: time, overdue_since: None, failure: None };
-        let mut wait = earlier.filter(|it| it.at == at).unwrap_or(first);
-        match is_overdue(job, due) {
-            true if wait.overdue_since.is_none() => {
-                (wait.overdue_since, wait.not_before, wait.misses) = (Some(time), time, 0);
-            }
-            true => {}
-            false => wait.overdue_since = None,
+        let at = job.look(PartitionLog::uploaded_end);
+        let now = Instant::now();
+        let mut wait = match earlier {
+            Some(wait) if wait.at == at => wait,
+            Some(_) | None => Wait::new(at, now),
+        };
+        if is_overdue(job, due) {
+            wait.become_overdue(now);
+        } else {
+            wait.overdue_since = None;
         }
-        if wait.not_before <= time {
-            let adopted = adopt(job, wait.needs_full_listing()).await;
-            if adopted == Ok(true) {
-                return Ok(());
-            }
+        if wait.not_before <= now {
+            wait.failure = match adopt(job, wait.listing()).await {
+                Ok(Adopted::Segments) => return Ok(()),
+                Ok(Adopted::Nothing) => None,
+                Err(error) => Some(Rc::new(error)),
+            };
             let intervals = 2_u32.saturating_pow(wait.misses).min(PAUSE_INTERVALS_MAX);
             wait.not_before = Instant::now() + job.tier.options.interval * intervals;
-            (wait.misses, wait.failure) = (wait.misses.saturating_add(1), adopted.err());
+            wait.misses = wait.misses.saturating_add(1);
         }
-        let problem = wait.problem(job);
+        let outcome = wait.check(job);
         self.wait.replace(Some(wait));
-        problem.map_or(Ok(()), Err)
+        outcome
     }
 }
 
@@ -106,100 +125,121 @@ fn is_overdue(job: &Job, due: Offset) -> bool {
     job.look(|log| log.uploadable().nth(1)).is_some_and(|second| second.base <= due)
 }
 
-/// Returns whether the catalog has grown.
-async fn adopt(job: &Job, lists_all: bool) -> Result<bool, String> {
-    let Some(mut search) = job.look(|log| Search::of(log, lists_all)) else { return Ok(false) };
-    let mut has_grown = false;
-    'search: while job.is_current() && !has_grown {
-        let (own, mut pending) = (search.clone(), Vec::new());
-        for span in request(job, move |objects| own.run(objects)).await? {
+async fn adopt(job: &Job, listing: Listing) -> Result<Adopted, TieringError> {
+    let mut adopted = Adopted::Nothing;
+    let Some(mut search) = job.look(|log| Search::of(log, listing)) else { return Ok(adopted) };
+    'search: while job.is_current() && adopted == Adopted::Nothing {
+        let input = search.clone();
+        let spans = request(job, move |objects| input.run(objects)).await?;
+        let mut pending = Vec::new();
+        for span in spans {
             if !has_local_batch(job, span).await? {
                 search.excluded.push(span.segment.id);
                 continue 'search;
             }
             pending.push(span.segment);
             if span.end == span.segment.end && job.is_current() {
-                has_grown |= job.change(|log| log.add_all_remote(&job.name, &pending));
+                if job.change(|log| log.add_all_remote(&job.name, &pending)) {
+                    adopted = Adopted::Segments;
+                }
                 pending.clear();
             }
         }
         break;
     }
-    Ok(has_grown)
+    Ok(adopted)
 }
 
 /// Whether the span's last batch agrees with the one on the disk.
-async fn has_local_batch(job: &Job, span: Span) -> Result<bool, String> {
+async fn has_local_batch(job: &Job, span: Span) -> Result<bool, TieringError> {
     let last = Offset(span.end.0 - 1);
     let remote = request(job, move |objects| objects.batch_from(&span.segment, last)).await?;
     if !job.is_current() || last < job.look(PartitionLog::local_start) {
         return Ok(false);
     }
-    let local = job.partition.read_stored(last, ByteCount(1)).await.map_err(|it| it.to_string())?;
-    Ok(remote.zip(stored::header(&local).ok()).is_none_or(|(one, other)| !contradict(&one, &other)))
+    let local_bytes = job.partition.read_stored(last, ByteCount(1)).await?;
+    match (remote, stored::header(&local_bytes)) {
+        (Some(remote), Ok(local)) => Ok(!contradict(&remote, &local)),
+        (None, _) | (_, Err(_)) => Ok(true),
+    }
 }
 
 async fn request<T: Send + 'static>(
     job: &Job,
     work: impl FnOnce(Objects<'_>) -> Result<T, BucketError> + Send + 'static,
-) -> Result<T, String> {
+) -> Result<T, BucketError> {
     let name = job.name.clone();
-    let done = job.tier.request(move |it| work(Objects { bucket: &it.bucket, partition: &name }));
-    done.await.map_err(|error| error.to_string())
+    job.tier.request(move |tier| work(Objects { bucket: &tier.bucket, partition: &name })).await
 }
 
 impl Wait {
-    fn needs_full_listing(&self) -> bool {
-        let is_due = MISSES_BEFORE_FULL_LISTING <= self.misses && self.misses.is_power_of_two();
-        is_due && self.overdue_since.is_some()
+    fn new(at: Offset, now: Instant) -> Wait {
+        Wait { at, misses: 0, not_before: now, overdue_since: None, failure: None }
     }
 
-    fn problem(&self, job: &Job) -> Option<String> {
+    /// A follower that has just become overdue searches at once, and its pauses begin anew.
+    fn become_overdue(&mut self, now: Instant) {
+        if self.overdue_since.is_none() {
+            self.overdue_since = Some(now);
+            self.not_before = now;
+            self.misses = 0;
+        }
+    }
+
+    fn listing(&self) -> Listing {
+        let is_due = MISSES_BEFORE_FULL_LISTING <= self.misses && self.misses.is_power_of_two();
+        if is_due && self.overdue_since.is_some() { Listing::All } else { Listing::Near }
+    }
+
+    /// Fails if the last search has, or if the follower has been overdue for long.
+    fn check(&self, job: &Job) -> Result<(), TieringError> {
+        if let Some(failure) = &self.failure {
+            return Err(TieringError::Repeated(failure.clone()));
+        }
         let limit = job.tier.options.interval * OVERDUE_INTERVALS_MAX;
-        let is_stuck = self.overdue_since.is_some_and(|it| limit < it.elapsed());
-        let stuck = || {
-            format!(
-                "{} has no sound segment with this replica's offset {}; check the leader's \
-                 uploads, and that all brokers use the same store. If the segment is lost, make \
-                 this broker the leader, and it uploads its own copy",
-                job.tier.bucket.location(),
-                self.at
-            )
-        };
-        self.failure.clone().or_else(|| is_stuck.then(stuck))
+        if self.overdue_since.is_some_and(|since| limit < since.elapsed()) {
+            let location = job.tier.bucket.location().clone();
+            return Err(TieringError::NothingToAdopt { location, offset: self.at });
+        }
+        Ok(())
     }
 }
 
 impl Search {
-    fn of(log: &PartitionLog, lists_all: bool) -> Option<Search> {
+    fn of(log: &PartitionLog, listing: Listing) -> Option<Search> {
         let first = log.uploadable().next()?;
         let last = log.uploadable().take(SEARCH_SEGMENTS_MAX).last()?;
         let offsets = log.uploaded_end()..log.cursors().high_watermark;
+        let listed = log.catalog().into_iter().flat_map(|catalog| catalog.segments.iter().rev());
+        let newest = Vec::from_iter(listed.take(SEARCH_SEGMENTS_MAX).copied());
         // The leader's segment with the first offset may begin before this replica's.
-        let near = first.base.0.saturating_sub(first.next_base - first.base);
-        let listed = log.catalog().into_iter().flat_map(|it| it.segments.iter().rev());
-        let listed = Vec::from_iter(listed.take(SEARCH_SEGMENTS_MAX).copied());
-        let near = listed.first().map_or(near, |it| it.base.0.min(near));
+        let mut near = Offset(first.base.0.saturating_sub(first.next_base - first.base));
+        if let Some(segment) = newest.first() {
+            near = near.min(segment.base);
+        }
+        let first_base = if listing == Listing::All { Offset(0) } else { near };
+        let whole = newest.iter().filter(|segment| segment.end <= offsets.start);
         Some(Search {
-            bases: Offset(if lists_all { 0 } else { near })..last.next_base,
+            bases: first_base..last.next_base,
             epochs: log.epochs_before(offsets.end),
-            excluded: listed.iter().filter(|it| it.end <= offsets.start).map(|it| it.id).collect(),
+            excluded: whole.map(|segment| segment.id).collect(),
             offsets,
         })
     }
 
     fn run(&self, objects: Objects<'_>) -> Result<Vec<Span>, BucketError> {
-        let mut found =
-            Candidates::new(self.offsets.clone(), SEARCH_SEGMENTS_MAX + self.excluded.len());
-        objects.list_around(self.bases.clone(), &mut |it| found.add(it))?;
-        let within = found.within().filter(|name| !self.excluded.contains(&name.id));
-        let (within, listing) = (Vec::from_iter(within.take(SEARCH_SEGMENTS_MAX)), found.listing());
+        let within_max = SEARCH_SEGMENTS_MAX + self.excluded.len();
+        let mut found = Candidates::new(self.offsets.clone(), within_max);
+        objects.list_around(self.bases.clone(), &mut |object| found.add(object))?;
+        let is_allowed = |name: &ObjectName| !self.excluded.contains(&name.id);
+        let within = Vec::from_iter(found.within().filter(is_allowed).take(SEARCH_SEGMENTS_MAX));
+        let listing = found.listing();
         let mut manifests = objects.sound_manifests(&within)?;
         let spans = self.choose(objects, &listing, &mut manifests)?;
         if !spans.is_empty() {
             return Ok(spans);
         }
-        let earlier = Vec::from_iter(found.earlier().filter(|it| !self.excluded.contains(&it.id)));
+        let earlier = Vec::from_iter(found.earlier().filter(is_allowed));
         manifests.extend(objects.sound_manifests(&earlier)?);
         self.choose(objects, &listing, &mut manifests)
     }
@@ -215,11 +255,12 @@ impl Search {
         loop {
             let spans = cover(manifests, &self.epochs, self.offsets.clone());
             let spans = before_gap(spans, self.offsets.start);
-            let unchecked = spans.iter().map(|it| it.segment).find(|it| !sound.contains(it));
+            let unchecked =
+                spans.iter().map(|span| span.segment).find(|segment| !sound.contains(segment));
             let Some(segment) = unchecked else { return Ok(spans) };
             match objects.check_listed(&segment, listing) {
                 Ok(()) => sound.push(segment),
-                Err(ObjectError::Damaged(..)) => manifests.retain(|it| it.segment != segment),
+                Err(ObjectError::Damaged(..)) => manifests.retain(|other| other.segment != segment),
                 Err(ObjectError::Store(error)) => return Err(error),
             }
         }

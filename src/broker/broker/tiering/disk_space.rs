@@ -27,25 +27,24 @@ pub(super) fn crowded_end(job: &Job) -> Offset {
         return Offset(0);
     }
     job.look(|log| {
-        let kept = ByteCount(log.size().0 - (log.size().0 / 4).min(STEP_BYTES_MAX));
+        let Some(second) = log.segments().nth(1) else { return Offset(0) };
+        let step_bytes = (log.size().0 / 4).min(STEP_BYTES_MAX);
+        let kept = ByteCount(log.size().0 - step_bytes);
         let end = log.locally_expired_end(LocalRetention { ms: None, bytes: Some(kept) }, now());
-        log.segments().nth(1).map_or(Offset(0), |second| second.base.max(end))
+        second.base.max(end)
     })
 }
 
 /// Rolls the largest of the partitions that have no sealed segment to upload or to evict.
 pub(super) async fn roll_largest(broker: &BrokerShard, jobs: &[Job]) {
     let reserve = &broker.shared.log_dir().reserve;
-    let least = if reserve.is_disk_full() { ROLLED_BYTES_MIN_IF_FULL } else { ROLLED_BYTES_MIN };
-    let is_worth =
-        |log: &PartitionLog| log.resting_segment(Offset(0)).is_none() && least <= log.size().0;
-    let jobs = jobs.iter().filter(|it| reserve.is_disk_nearly_full() && it.look(is_worth));
-    let jobs = jobs.filter(|it| matches!(it.tiering, Tiering::On(_)));
-    // A resumed follower would fetch records into the reserve, which its restart needs.
-    let jobs = jobs.filter(|it| {
-        it.partition.leadership().is_some() || it.partition.state() == LogState::Serving
-    });
-    let Some(job) = jobs.max_by_key(|it| it.look(PartitionLog::size)) else { return };
+    if !reserve.is_disk_nearly_full() {
+        return;
+    }
+    let bytes_min =
+        if reserve.is_disk_full() { ROLLED_BYTES_MIN_IF_FULL } else { ROLLED_BYTES_MIN };
+    let worthwhile = jobs.iter().filter(|job| is_worth_rolling(job, bytes_min));
+    let Some(job) = worthwhile.max_by_key(|job| job.look(PartitionLog::size)) else { return };
     let mut loan = reserve.loan(Need::Freeing, "the upload of an active segment");
     if matches!(job.partition.state(), LogState::ReadOnly(_)) {
         job.partition.make_room(ByteCount(0), &mut loan).await;
@@ -55,4 +54,13 @@ pub(super) async fn roll_largest(broker: &BrokerShard, jobs: &[Job]) {
         job.change(|log| log.roll_for_upload(nothing, now()));
         tokio::time::sleep(ROLL_TIME).await;
     }
+}
+
+fn is_worth_rolling(job: &Job, bytes_min: u64) -> bool {
+    let has_sealed = job.look(|log| log.resting_segment(Offset(0)).is_some());
+    let is_large = bytes_min <= job.look(PartitionLog::size).0;
+    // A resumed follower would fetch records into the reserve, which its restart needs.
+    let may_roll =
+        job.partition.leadership().is_some() || job.partition.state() == LogState::Serving;
+    matches!(job.tiering, Tiering::On(_)) && !has_sealed && is_large && may_roll
 }

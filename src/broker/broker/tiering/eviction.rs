@@ -8,11 +8,13 @@ use futures_util::future::join_all;
 
 use super::adoption::Adoption;
 use super::disk_space::crowded_end;
+use super::error::TieringError;
+use super::upload::check_ownership;
 use super::{Job, has_evicted, replicas};
 use crate::config::Tiering;
 use crate::format::remote::Span;
 use crate::internals::PartitionInternals;
-use crate::log::PartitionLog;
+use crate::log::{PartitionLog, SegmentInfo};
 use crate::shard::now;
 use crate::tiered::objects::{ObjectError, Objects};
 use crate::tiered::status::count;
@@ -28,7 +30,7 @@ pub(super) async fn run(
     job: &Job,
     adoption: &Adoption,
     held_since: &Cell<Option<Instant>>,
-) -> Result<(), String> {
+) -> Result<(), TieringError> {
     // Some programs leave empty folders out when they copy a directory.
     if has_evicted(&job.partition) {
         super::place_guard(&job.broker).await?;
@@ -37,7 +39,8 @@ pub(super) async fn run(
         return if has_evicted(&job.partition) { replicas::check(job) } else { Ok(()) };
     };
     replicas::check(job)?;
-    let due = job.look(|log| log.locally_expired_end(retention, now())).max(crowded_end(job));
+    let expired_end = job.look(|log| log.locally_expired_end(retention, now()));
+    let due = expired_end.max(crowded_end(job));
     let since = held_since.get().unwrap_or_else(Instant::now);
     let may_hold = since.elapsed() < job.tier.options.interval * HOLD_INTERVALS_MAX;
     if may_hold && replicas::has_follower_catching_up(job) {
@@ -49,9 +52,11 @@ pub(super) async fn run(
     adoption.follow(job, due).await
 }
 
-async fn evict_before(job: &Job, due: Offset) -> Result<(), String> {
-    while let Some(end) = job.look(|log| next_end(log, due)).filter(|_| job.is_current()) {
-        super::ownership::check(&job.broker, &job.tier).await?;
+async fn evict_before(job: &Job, due: Offset) -> Result<(), TieringError> {
+    while job.is_current()
+        && let Some(end) = job.look(|log| next_end(log, due))
+    {
+        check_ownership(job).await?;
         restore_snapshots(job, end).await?;
         let spans = job.look(|log| spans_before(log, end));
         super::place_guard(&job.broker).await?;
@@ -60,39 +65,47 @@ async fn evict_before(job: &Job, due: Offset) -> Result<(), String> {
             break;
         }
         replicas::check(job)?;
-        let failed = spans.iter().zip(outcomes).find_map(|(span, it)| Some((span, it.err()?)));
-        let checked_end = failed.as_ref().map_or(end, |(span, _)| span.segment.base);
-        count(&job.tier.status.evicted_segments, u64_of(job.partition.evict(checked_end)));
-        match failed {
-            None => {}
-            Some((_, ObjectError::Store(error))) => return Err(error.to_string()),
-            // Another upload would replace intact objects with damaged segments.
-            Some((_, error)) if !job.look(|log| log.is_complete_from(checked_end)) => {
-                return Err(format!(
-                    "{error}, and a local segment is damaged too; put the object back, or stop the \
-                     server and run `uringlog remote download` on its directory"
-                ));
-            }
-            Some((_, error @ ObjectError::Damaged(..))) => {
-                job.change(|log| log.forget_remote_from(checked_end));
-                return Err(format!(
-                    "{error}; the leader uploads it again from its disk. Check that no other \
-                     program or lifecycle rule changes this prefix"
-                ));
+        for (span, outcome) in spans.iter().zip(outcomes) {
+            if let Err(error) = outcome {
+                evict_checked(job, span.segment.base);
+                return Err(after_failed_check(job, span.segment.base, error));
             }
         }
+        evict_checked(job, end);
     }
     Ok(())
 }
 
+fn evict_checked(job: &Job, checked_end: Offset) {
+    let segments = job.partition.evict(checked_end);
+    count(&job.tier.status.evicted_segments, u64_of(segments));
+}
+
+/// Has the segments from `base` on uploaded again, if their objects are damaged and they are not.
+fn after_failed_check(job: &Job, base: Offset, error: ObjectError) -> TieringError {
+    if let ObjectError::Store(error) = error {
+        return error.into();
+    }
+    // Another upload would replace intact objects with damaged segments.
+    if !job.look(|log| log.is_complete_from(base)) {
+        return TieringError::BothCopiesDamaged(error);
+    }
+    job.change(|log| log.forget_remote_from(base));
+    TieringError::ObjectDamaged(error)
+}
+
 /// The snapshot at the local start is all that recovery knows of the earlier records, so a lost one
 /// is rebuilt while those are still on the disk.
-async fn restore_snapshots(job: &Job, end: Offset) -> Result<(), String> {
-    for info in job.look(|log| Vec::from_iter(log.segments().take_while(|it| it.base < end))) {
+async fn restore_snapshots(job: &Job, end: Offset) -> Result<(), TieringError> {
+    let leaving: Vec<SegmentInfo> =
+        job.look(|log| log.segments().take_while(|segment| segment.base < end).collect());
+    for info in leaving {
         let local = job.local_segment(info);
         let rebuilt = job.tier.request(move |_| local.rebuild_lost_snapshot(now())).await;
-        if let Some(bytes) = rebuilt.filter(|_| job.is_current()) {
-            job.partition.restore_snapshot(info.next_base, bytes).map_err(|it| it.to_string())?;
+        if let Some(bytes) = rebuilt
+            && job.is_current()
+        {
+            job.partition.restore_snapshot(info.next_base, bytes)?;
         }
     }
     Ok(())
@@ -100,13 +113,18 @@ async fn restore_snapshots(job: &Job, end: Offset) -> Result<(), String> {
 
 /// The end of the next few segments to evict.
 fn next_end(log: &PartitionLog, due: Offset) -> Option<Offset> {
-    log.evictable_end(log.segments().nth(REQUESTS_MAX).map_or(due, |it| it.base.min(due)))
+    let limit = match log.segments().nth(REQUESTS_MAX) {
+        Some(first_left) => first_left.base.min(due),
+        None => due,
+    };
+    log.evictable_end(limit)
 }
 
 /// The spans that have the local offsets before `end`.
 fn spans_before(log: &PartitionLog, end: Offset) -> Vec<Span> {
-    let spans = log.catalog().into_iter().flat_map(|it| it.spans_from(log.local_start()));
-    spans.take_while(|it| it.segment.base < end).collect()
+    let Some(catalog) = log.catalog() else { return Vec::new() };
+    let spans = catalog.spans_from(log.local_start());
+    spans.take_while(|span| span.segment.base < end).collect()
 }
 
 async fn check(job: &Job, span: Span) -> Result<(), ObjectError> {

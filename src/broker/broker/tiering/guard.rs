@@ -14,13 +14,12 @@ use crate::internals::EngineInternals;
 ///
 /// # Errors
 /// The directory cannot be written.
-pub async fn place_guard(broker: &BrokerShard) -> Result<(), String> {
+pub async fn place_guard(broker: &BrokerShard) -> Result<(), DirectoryError> {
     if broker.shared.log_dir().has_remote_guard.load(Ordering::Acquire) {
         return Ok(());
     }
     let shared = broker.shared.clone();
-    let placed = broker.engine.spawn_blocking(move || place(shared.log_dir())).await;
-    placed.map_err(|error| error.to_string())
+    broker.engine.spawn_blocking(move || place(shared.log_dir())).await
 }
 
 fn place(log_dir: &LogDir) -> Result<(), DirectoryError> {

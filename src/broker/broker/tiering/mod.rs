@@ -1,6 +1,8 @@
 //! Tiered topics: each shard uploads its sealed segments, and evicts them from the disk.
 //! The shard only decides; the threads of [`Tier`] talk to the bucket.
 
+mod error;
+
 mod upload;
 
 mod guard;
@@ -202,7 +204,7 @@ impl Schedule {
         self: &Rc<Self>,
         job: &Job,
         work: Work,
-        run: impl AsyncFnOnce(&Job) -> Result<(), String> + 'static,
+        run: impl AsyncFnOnce(&Job) -> Result<(), error::TieringError> + 'static,
     ) {
         if Some(Instant::now()) < self.not_before.get() || self.is_running.replace(true) {
             return;
@@ -211,7 +213,7 @@ impl Schedule {
         runtime::spawn(async move {
             let pause = match run(&job).await {
                 Err(message) if job.is_current() => {
-                    job.tier.status.fail(work, Some(&job.name), &message);
+                    job.tier.status.fail(work, Some(&job.name), &message.to_string());
                     (2 * schedule.pause.get()).max(job.tier.options.interval).min(RETRY_PAUSE_MAX)
                 }
                 Ok(()) | Err(_) => {

@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
 
+use crate::bucket::{BucketError, Location};
+use crate::format::checkpoint::CheckpointError;
 use crate::format::remote::{
     Catalog, IndexPart, Manifest, ObjectName, RemotePartition, RemoteSegment, Span,
 };
@@ -39,10 +41,49 @@ pub struct Uploads {
     epochs: LeaderEpochs,
 }
 
+/// Why a follower cannot restart yet.
+#[derive(Debug, thiserror::Error)]
+pub enum RestartError {
+    /// The store did not answer.
+    #[error(transparent)]
+    Store(BucketError),
+    /// An object of the leader is missing or damaged.
+    #[error("{0}; put it back, or wait until the leader has evicted another segment")]
+    Damaged(ObjectError),
+    /// The leader's epochs in the bucket cannot be parsed.
+    #[error(transparent)]
+    Epochs(#[from] CheckpointError),
+    /// The listing lacks the segment with this offset.
+    #[error(
+        "{0} lacks the leader's last upload, with offset {1}; check that all brokers use the same \
+         store, and run `uringlog verify DIR --remote` on the leader"
+    )]
+    LastUploadMissing(Location, Offset),
+    /// The follower's log, which ends here, is ahead of the bucket.
+    #[error("no segment ends after offset {0}; it waits for the leader's next upload")]
+    NoLaterSegment(Offset),
+    /// The restart would delete local records that the bucket lacks.
+    #[error(
+        "the bucket has no sound segment with offset {0}, and this replica may have the last \
+         copy; put the objects back, or stop this broker and move the folder {1} out of its \
+         directory"
+    )]
+    LastCopy(Offset, RemotePartition),
+}
+
+impl From<ObjectError> for RestartError {
+    fn from(error: ObjectError) -> RestartError {
+        match error {
+            ObjectError::Store(error) => RestartError::Store(error),
+            ObjectError::Damaged(..) => RestartError::Damaged(error),
+        }
+    }
+}
+
 impl Restart {
     /// Begins with the follower's own catalog, if it has one.
     pub fn new(tier: Arc<Tier>, name: RemotePartition, log: &PartitionLog) -> Restart {
-        let own = log.catalog().map(|it| Catalog::clone(it));
+        let own = log.catalog().map(|catalog| Catalog::clone(catalog));
         let catalog = own.unwrap_or_else(|| Catalog::new(name, Offset(0)));
         Restart { tier, catalog, local: log.local_start()..log.cursors().next }
     }
@@ -54,19 +95,17 @@ impl Restart {
     }
 
     /// Finds the segments up to the leader's last uploaded offset, which has this epoch.
-    pub async fn search(&self, last: Offset, epoch: LeaderEpoch) -> Result<Uploads, String> {
-        let near = self.catalog.segments.last().map_or(Offset(0), |it| it.base);
-        let mut uploads = self.search_from(near, last, epoch).await?;
-        // A gap counts only if a second listing, of all segments, has it too.
-        if uploads.as_ref().is_none_or(|it| first_gap(&it.spans, self.catalog.end).is_some()) {
-            uploads = self.search_from(Offset(0), last, epoch).await?;
+    pub async fn search(&self, last: Offset, epoch: LeaderEpoch) -> Result<Uploads, RestartError> {
+        let near = self.catalog.segments.last().map_or(Offset(0), |segment| segment.base);
+        if let Some(uploads) = self.search_from(near, last, epoch).await?
+            && first_gap(&uploads.spans, self.catalog.end).is_none()
+        {
+            return Ok(uploads);
         }
+        // A gap counts only if a second listing, of all segments, has it too.
+        let uploads = self.search_from(Offset(0), last, epoch).await?;
         uploads.ok_or_else(|| {
-            format!(
-                "{} lacks the leader's last upload, with offset {last}; check that all brokers use \
-                 the same store, and run `uringlog verify DIR --remote` on the leader",
-                self.tier.bucket.location()
-            )
+            RestartError::LastUploadMissing(self.tier.bucket.location().clone(), last)
         })
     }
 
@@ -75,17 +114,16 @@ impl Restart {
         mut self,
         Uploads { mut spans, mut epochs }: Uploads,
         local_start: Offset,
-    ) -> Result<RemoteStart, String> {
+    ) -> Result<RemoteStart, RestartError> {
         let from = self.catalog.end;
-        spans.retain(|it| from < it.end);
+        spans.retain(|span| from < span.end);
         let spans = up_to_restart(&spans, local_start);
-        let Some(last) = spans.last().filter(|it| self.local.end < it.end) else {
-            return Err(format!(
-                "no segment ends after offset {}; it waits for the leader's next upload",
-                self.local.end
-            ));
+        let Some(last) = spans.last().filter(|span| self.local.end < span.end) else {
+            return Err(RestartError::NoLaterSegment(self.local.end));
         };
-        with_placeholders(spans, from).for_each(|it| self.catalog.push(it));
+        for segment in with_placeholders(spans, from) {
+            self.catalog.push(segment);
+        }
         epochs.truncate_from_end(last.end);
         epochs.truncate_from_start(self.catalog.log_start);
         self.catalog.epochs = epochs.entries().to_vec();
@@ -108,27 +146,30 @@ impl Restart {
         base: Offset,
         last: Offset,
         epoch: LeaderEpoch,
-    ) -> Result<Option<Uploads>, String> {
-        let (start, end) = (self.catalog.end, last + 1);
+    ) -> Result<Option<Uploads>, RestartError> {
+        let start = self.catalog.end;
+        let end = last + 1;
         let listed = self.request(move |objects| {
-            let [mut all, mut of_last] =
-                [start, last].map(|it| Candidates::new(it..end, usize::MAX));
-            objects.list_around(base..end, &mut |it| {
-                all.add(it.clone());
-                of_last.add(it);
+            let mut all = Candidates::new(start..end, usize::MAX);
+            let mut near_last = Candidates::new(last..end, usize::MAX);
+            objects.list_around(base..end, &mut |object| {
+                all.add(object.clone());
+                near_last.add(object);
             })?;
-            Ok((all.into_names(), of_last.into_names()))
+            Ok((all.into_names(), near_last.into_names()))
         });
-        let (all, of_last) = listed.await.map_err(explain)?;
-        let with_last = |it: Manifest| has_record(&it, last, epoch).then_some(it);
-        let mut having = self.manifests(of_last, with_last).await.map_err(explain)?;
-        if having.is_empty() {
-            having = self.manifests(all.clone(), with_last).await.map_err(explain)?;
+        let (all, near_last) = listed.await?;
+        let keep_if_last =
+            |manifest: Manifest| has_record(&manifest, last, epoch).then_some(manifest);
+        let mut with_last = self.manifests(near_last, keep_if_last).await?;
+        if with_last.is_empty() {
+            with_last = self.manifests(all.clone(), keep_if_last).await?;
         }
-        let Some(newest) = having.iter().max_by_key(|it| it.uploaded) else { return Ok(None) };
+        let newest = with_last.iter().max_by_key(|manifest| manifest.uploaded);
+        let Some(newest) = newest else { return Ok(None) };
         let text = self.index_part(newest.segment, IndexPart::Epochs).await?;
-        let epochs = LeaderEpochs::from_text(&text).map_err(|error| error.to_string())?;
-        let fitting = self.manifests(all, |it| fit(&it, &epochs, end)).await.map_err(explain)?;
+        let epochs = LeaderEpochs::from_text(&text)?;
+        let fitting = self.manifests(all, |manifest| fit(&manifest, &epochs, end)).await?;
         let choose = move |_: &_| Uploads { spans: cover_with(fitting, start), epochs };
         Ok(Some(self.tier.request(choose).await))
     }
@@ -142,12 +183,13 @@ impl Restart {
         let rows = names.chunks(MANIFESTS_IN_A_ROW).map(<[_]>::to_vec);
         // A failure would repeat all downloads, so each row gets a second chance.
         let requests = rows.map(|row| {
-            self.request(move |it| {
-                Ok(it.sound_manifests(&row).or_else(|_| it.sound_manifests(&row))?)
+            self.request(move |objects| {
+                let first = objects.sound_manifests(&row);
+                Ok(first.or_else(|_| objects.sound_manifests(&row))?)
             })
         });
-        let (mut answers, mut all) =
-            (stream::iter(requests).buffered(REQUESTS_MAX / 2), Vec::with_capacity(names.len()));
+        let mut answers = stream::iter(requests).buffered(REQUESTS_MAX / 2);
+        let mut all = Vec::with_capacity(names.len());
         while let Some(manifests) = answers.next().await {
             all.extend(manifests?.into_iter().filter_map(&reduce));
         }
@@ -155,27 +197,34 @@ impl Restart {
     }
 
     /// The restart deletes the local records, so their objects are checked as before an eviction.
-    async fn check_local_records(&self) -> Result<(), String> {
-        let (start, end) = (self.local.start.max(self.catalog.log_start), self.local.end);
-        let spans =
-            self.catalog.spans_from(start).take_while(|it| it.segment.base.max(start) < end);
-        for Span { segment, .. } in spans {
-            self.request(move |it| it.check(&segment)).await.map_err(|error| match error {
-                ObjectError::Store(error) => error.to_string(),
-                ObjectError::Damaged(..) => format!(
-                    "the bucket has no sound segment with offset {}, and this replica may have \
-                     the last copy; put the objects back, or stop this broker and move the folder \
-                     {} out of its directory",
-                    segment.base.max(start),
-                    self.catalog.partition
-                ),
-            })?;
+    async fn check_local_records(&self) -> Result<(), RestartError> {
+        let start = self.local.start.max(self.catalog.log_start);
+        for Span { segment, .. } in self.catalog.spans_from(start) {
+            let first = segment.base.max(start);
+            if self.local.end <= first {
+                break;
+            }
+            let check = move |objects: Objects<'_>| {
+                objects.check(&segment)?;
+                objects.check_readable(&segment)
+            };
+            match self.request(check).await {
+                Ok(()) => {}
+                Err(ObjectError::Store(error)) => return Err(RestartError::Store(error)),
+                Err(ObjectError::Damaged(..)) => {
+                    return Err(RestartError::LastCopy(first, self.catalog.partition.clone()));
+                }
+            }
         }
         Ok(())
     }
 
-    async fn index_part(&self, segment: RemoteSegment, part: IndexPart) -> Result<Vec<u8>, String> {
-        self.request(move |it| it.index_part(&segment, part)).await.map_err(explain)
+    async fn index_part(
+        &self,
+        segment: RemoteSegment,
+        part: IndexPart,
+    ) -> Result<Vec<u8>, ObjectError> {
+        self.request(move |objects| objects.index_part(&segment, part)).await
     }
 
     async fn request<T: Send + 'static>(
@@ -185,14 +234,5 @@ impl Restart {
         let partition = self.catalog.partition.clone();
         let run = move |tier: &Tier| work(Objects { bucket: &tier.bucket, partition: &partition });
         self.tier.request(run).await
-    }
-}
-
-fn explain(error: ObjectError) -> String {
-    match error {
-        ObjectError::Store(error) => error.to_string(),
-        ObjectError::Damaged(..) => {
-            format!("{error}; put it back, or wait until the leader has evicted another segment")
-        }
     }
 }

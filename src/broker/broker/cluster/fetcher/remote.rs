@@ -118,12 +118,15 @@ impl Attempt<'_> {
         let mut restart = Restart::new(tier, name, &self.partition.cell().log());
         let [start, last] = self.ask_leader([LogEdge::Start, LogEdge::LastUploaded]).await?;
         restart.advance_log_start(start.offset);
-        let uploads = restart.search(last.offset, last.epoch).await?;
+        let uploads = restart.search(last.offset, last.epoch).await;
+        let uploads = uploads.map_err(|error| error.to_string())?;
         // The search may have taken long, and retention may have deleted objects meanwhile.
         let [start, local_start] = self.ask_leader([LogEdge::Start, LogEdge::LocalStart]).await?;
         restart.advance_log_start(start.offset);
-        let start = restart.finish(uploads, local_start.offset).await?;
-        place_guard(broker).await.map(|()| start)
+        let start = restart.finish(uploads, local_start.offset).await;
+        let start = start.map_err(|error| error.to_string())?;
+        place_guard(broker).await.map_err(|error| error.to_string())?;
+        Ok(start)
     }
 
     /// Asks the leader on a connection of its own, where no fetch is waiting.

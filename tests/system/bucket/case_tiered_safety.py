@@ -16,7 +16,7 @@ AGE = "remote_upload_lag_oldest_record_seconds"
 def a_segment_whose_object_cannot_be_read_stays_on_the_disk(trial):
     server = TieredServer(trial, attempts=1).start().create_tiered(configs=KEPT)
     server.fill(13).wait_until_uploaded()
-    server.proxy.rule = proxy.only(["GET log"], proxy.error(403, "InvalidObjectState"))
+    server.proxy.rule = proxy.only(["PROBE log"], proxy.error(403, "InvalidObjectState"))
     server.alter({"local.retention.bytes": 1})
     server.wait_to_say("segments stay on the disk")
     equal(server.bases(), [0, 4, 8, 12])

@@ -30,6 +30,9 @@ class Request:
         what = folder or self.key.rpartition("/")[2].rpartition(".")[2]
         # "LIST", or a method and a backup's folder or a key's extension: "PUT data", "GET log".
         self.kind = "LIST" if "list-type" in self.query else f"{self.method} {what}"
+        # An eviction reads one byte of each object, which is no download.
+        if head.headers.get("Range") == "bytes=0-0":
+            self.kind = f"PROBE {what}"
 
     def __repr__(self):
         return f"{self.method} {self.key or self.query.get('prefix')}"

@@ -203,6 +203,9 @@ pub fn close(job: &Job<'_>, assembled: Assembled) -> Result<Closed, BackupError>
     }
     let mut pieces = Vec::from_iter(pieces.into_iter().map(|it| it.piece));
     pieces.retain(|it| !damaged.contains(&it.base) && restore_time(&path, it));
+    if partition.remote.bases.is_some() {
+        super::tiered::drop_misleading_epochs(&path, partition.log_start)?;
+    }
     let segments = finish(&partition, &path)?;
     let entry = Entry {
         topic_id: partition.topic_id_text(),

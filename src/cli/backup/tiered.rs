@@ -9,7 +9,7 @@ use super::{Job, inventory};
 use crate::broker::files::checkpoints::{PartitionKey, PartitionReport};
 use crate::broker::files::directory::topic_id_in;
 use crate::broker::files::foreign_start::noted_start;
-use crate::broker::files::{remote, remote_guard, tiered};
+use crate::broker::files::{catalog, remote, remote_guard, tiered};
 use crate::bucket::Location;
 use crate::format::checkpoint::{self, EPOCHS_NAME};
 use crate::format::names::{FileKind, SegmentFile};
@@ -100,13 +100,30 @@ pub fn lack_catalog(
 /// otherwise start at the first local segment, and delete the objects before it.
 pub fn keep_true_start(job: &Job<'_>, partition: &mut Partition) {
     let first = partition.segments[0].base;
-    let start = noted_start(&partition.folder).unwrap_or_default();
-    if partition.remote.bases.is_none()
-        && start < first
-        && remote_guard::exists(&job.options.directory)
-    {
-        (partition.log_start, partition.remote.bases) = (start, Some(0..first.0));
+    let copy = catalog::offset_copy(&partition.folder);
+    let copied =
+        copy.filter(|copy| Some(copy.topic) == partition.topic_id).map(|copy| copy.log_start);
+    let noted = noted_start(&partition.folder);
+    let start = copied.max(noted).unwrap_or_default();
+    let root = &job.options.directory;
+    let has_bucket = remote_guard::exists(root) || remote::location(root).is_some();
+    if partition.remote.bases.is_none() && start < first && has_bucket {
+        partition.log_start = start;
+        partition.remote.bases = Some(0..first.0);
     }
+}
+
+/// Removes the leader epochs of a tiered folder without a catalog, if they cover only its local
+/// batches. Recovery rebuilds lost epochs in that way. A server would conclude that the records from
+/// `log_start` on have expired, and delete their objects.
+pub fn drop_misleading_epochs(folder: &Path, log_start: Offset) -> Result<(), BackupError> {
+    let first = catalog::first_base(folder).map_err(failed("read", folder))?.unwrap_or_default();
+    let lacks_records = log_start < first && !folder.join(CATALOG_NAME).exists();
+    let path = folder.join(EPOCHS_NAME);
+    if lacks_records && path.exists() && noted_start(folder).is_none_or(|noted| first <= noted) {
+        std::fs::remove_file(&path).map_err(failed("remove", &path))?;
+    }
+    Ok(())
 }
 
 /// The copy of a killed server's folder lacks the segments before `first`, for which a tiered log

@@ -48,11 +48,22 @@ pub fn run(command: &Remote, out: &mut impl Write) -> Result<(), String> {
             done.warnings.iter().for_each(|it| output::say(&format!("warning: {it}")));
             show(download_lines(dir, &done), download_json(&done));
         }
-        Remote::Repair { topic: topics, accept_loss: accepts_loss, prefer: preferred, .. } => {
-            let options = RepairOptions { directory, bucket, topics, preferred, accepts_loss };
+        Remote::Repair { topic, accept_loss, recheck, prefer, .. } => {
+            let options = RepairOptions {
+                directory,
+                bucket,
+                config,
+                topics: topic,
+                preferred: prefer,
+                accepts_loss: accept_loss,
+                rechecks: recheck,
+            };
             let done = repair(&options).map_err(|it| it.to_string())?;
             let partitions = Vec::from_iter(done.iter().map(repair_json));
             show(repair_lines(&done), json!({"partitions": partitions}));
+            if accept_loss && !recheck && done.iter().all(Repaired::is_uneventful) {
+                output::say("the listing shows no fault; --recheck also downloads every object");
+            }
             if let count @ 1.. = done.iter().filter(|it| !it.faults.is_empty()).count() {
                 return Err(format!("faults remain in {}; see above", plural(count, "partition")));
             }

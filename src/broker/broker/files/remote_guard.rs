@@ -60,8 +60,8 @@ fn may_have_evicted(folder: &Path) -> bool {
     }
 }
 
-/// Whether a log without a catalog starts before its first segment, by both its checkpoint and its
-/// leader epochs.
+/// Whether a log without a catalog starts before its first segment, by its checkpoint and, unless
+/// they are lost too, its leader epochs.
 fn lacks_a_catalog(root: &Path) -> bool {
     let bytes = fs::read(root.join(LOG_STARTS)).unwrap_or_default();
     let lines = checkpoint::parse_offsets(&bytes).unwrap_or_default();
@@ -69,7 +69,7 @@ fn lacks_a_catalog(root: &Path) -> bool {
         let folder = root.join(format!("{topic}-{partition}"));
         let first = catalog::first_base(&folder).ok().flatten().unwrap_or_default();
         *offset < first
-            && noted_start(&folder).is_some_and(|it| it < first)
+            && noted_start(&folder).is_none_or(|noted| noted < first)
             && !fs::exists(folder.join(CATALOG_NAME))
     })
 }

@@ -32,10 +32,11 @@ pub enum Remote {
         #[arg(short, long, alias = "no-progress")]
         quiet: bool,
     },
-    /// Rebuild damaged or missing catalogs from the bucket.
+    /// Rebuild damaged or missing catalogs, indexes and manifests from the bucket.
     ///
-    /// Stop the server first. The command never changes the bucket, and keeps each old catalog
-    /// under another name. The exit status is 1 if a fault remains.
+    /// Stop the server first. The command also copies the objects of an imported folder to its new
+    /// topic. It deletes no object, writes to the bucket only if the directory owns it, and keeps
+    /// each old catalog under another name. The exit status is 1 if a fault remains.
     Repair {
         /// The directory and its bucket.
         #[command(flatten)]
@@ -43,10 +44,14 @@ pub enum Remote {
         /// Repair only this topic; may be repeated [default: all].
         #[arg(long, short, value_name = "NAME", value_parser = parse_topic, value_delimiter = ',')]
         topic: Vec<TopicName>,
-        /// Read every segment that is only in the bucket, and give up the records of those that are
-        /// missing or damaged. Consumers then skip their offsets.
+        /// Give up the records of the .log objects that are missing or damaged. Consumers then skip
+        /// their offsets.
         #[arg(long)]
         accept_loss: bool,
+        /// Download every segment that is only in the bucket, to find damage that the store's
+        /// listing does not show.
+        #[arg(long)]
+        recheck: bool,
         /// Take this object's segment where the bucket has two histories; may be repeated.
         #[arg(long, value_name = "KEY", value_parser = parse_key)]
         prefer: Vec<SegmentId>,

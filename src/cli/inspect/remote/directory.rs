@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::{RemoteError, failed};
-use crate::broker::files::catalog::offset_copy;
+use crate::broker::files::catalog::{first_base, offset_copy};
 use crate::broker::files::checkpoints::{Checkpoints, Lines, PartitionKey};
 use crate::broker::files::directory::{
     DataDirectory, DirectoryError, read_identity, subdirectories, sync_directory,
@@ -27,13 +27,14 @@ use crate::internals::RecoveryCheckpoints;
 use crate::log::epochs::LeaderEpochs;
 use crate::shard::now;
 use crate::tiered::owner::{self, Owner};
-use crate::units::{ByteCount, Offset, TopicId};
+use crate::units::{BrokerId, ByteCount, Offset, TopicId};
 
 /// The directory, which is locked until this is dropped.
 pub(super) struct Stopped {
     pub root: DataDirectory,
     pub image: Image,
     pub is_member: bool,
+    pub broker: BrokerId,
     cluster_id: String,
     checkpoints: Checkpoints,
 }
@@ -60,8 +61,19 @@ impl Stopped {
             Some(_) | None => image::read(&folder).map(|it| it.image),
         };
         let image = image.map_err(ConvertError::from)?;
-        let cluster_id = identity.cluster_id;
-        Ok(Stopped { checkpoints: root.checkpoints(), root, image, is_member, cluster_id })
+        Ok(Stopped {
+            checkpoints: root.checkpoints(),
+            root,
+            image,
+            is_member,
+            broker: identity.node_id,
+            cluster_id: identity.cluster_id,
+        })
+    }
+
+    /// Whether the directory owns the prefix. A restored or copied one only reads.
+    pub fn may_write(&self, bucket: &Bucket) -> Result<bool, RemoteError> {
+        Ok(remote::may_write(self.root.path(), &self.cluster_id, bucket)?)
     }
 
     /// Fails unless the prefix is this cluster's. Another store may have a bucket of the same name,
@@ -109,6 +121,11 @@ impl Stopped {
     /// The checkpointed log start, as far as the folder's copy or its leader epochs confirm it.
     pub fn log_start(&self, folder: &Folder, topic: TopicId) -> Result<Offset, RemoteError> {
         let lines = self.lines(folder);
+        // A folder that has lost its segments may have lost both witnesses with them.
+        if first_base(&folder.path).map_err(failed(&folder.path))?.is_none() {
+            let copy = offset_copy(&folder.path).filter(|copy| copy.topic == topic);
+            return Ok(lines.log_start.max(copy.map(|copy| copy.log_start)).unwrap_or_default());
+        }
         let confirmed = offset_copies::confirmed(&folder.path, topic, lines, self.root.was_clean)?;
         let noted = lines.log_start.min(noted_start(&folder.path));
         Ok(confirmed.log_start.max(noted).unwrap_or_default())

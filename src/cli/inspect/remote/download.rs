@@ -184,10 +184,10 @@ impl Partition {
         let stage = || self.stage(spans, stopped, options, bar);
         // One wrong answer of the store is no reason to do without the copy.
         let staged = match stage() {
-            Err(RemoteError::Refused(_)) => stage(),
+            Err(RemoteError::Damaged(_)) => stage(),
             staged => staged,
         };
-        if let (Err(RemoteError::Refused(_)), Some(bucket)) = (&staged, options.bucket) {
+        if let (Err(RemoteError::Damaged(_)), Some(bucket)) = (&staged, options.bucket) {
             stopped.check_prefix(bucket)?;
             let remedy = "`uringlog repair` keeps the intact records";
             return Ok(vec![format!("{damage}, and so is its copy in the bucket; {remedy}")]);
@@ -199,7 +199,7 @@ impl Partition {
         Ok(warnings)
     }
 
-    /// Fails with [`RemoteError::Refused`] only if a `.log` object is missing or damaged.
+    /// Fails with [`RemoteError::Damaged`] if a `.log` object is missing or damaged.
     fn stage(
         &self,
         spans: &[Span],

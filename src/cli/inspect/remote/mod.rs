@@ -1,5 +1,5 @@
 //! `uringlog remote download` and `uringlog remote repair`. Both change a stopped data directory,
-//! and only read the bucket. After a kill the directory can be served, and a second run finishes.
+//! and delete no object. After a kill the directory can be served, and a second run finishes.
 
 mod directory;
 
@@ -15,7 +15,19 @@ mod switch_off;
 
 mod repair;
 
+mod lost_folders;
+
+mod import;
+
 mod rebuild;
+
+mod orphans;
+
+mod survey;
+
+mod rewrite;
+
+mod fetched_log;
 
 mod substitutes;
 
@@ -33,15 +45,17 @@ use crate::broker::files::directory::DirectoryError;
 use crate::bucket::BucketError;
 use crate::disk::log_file::LogFileError;
 use crate::inspect::convert::ConvertError;
+use crate::tiered::objects::ObjectError;
 
 /// The most objects that a tool reads at a time.
 pub const READS_MAX: usize = 4;
 /// A tool reads an object in ranges of this size.
 pub const RANGE_BYTES: u64 = 8 << 20;
 
-/// The remedy for an object whose records are nowhere else.
-pub(super) const RESTORE_OR_ACCEPT: &str = "put the object back, or stop the server and give its \
-    records up with `uringlog remote repair --accept-loss`";
+/// The remedy for an object whose records are nowhere else, if a listing may not show its damage.
+pub(super) const RESTORE_OR_RECHECK: &str = "put the object back, or stop the server and give its \
+    records up with `uringlog remote repair --accept-loss`; if that finds no fault, add --recheck \
+    and --topic";
 
 /// Why a command fails, with the remedy.
 #[derive(Debug, thiserror::Error)]
@@ -58,6 +72,9 @@ pub enum RemoteError {
     /// The store did not answer.
     #[error(transparent)]
     Store(#[from] BucketError),
+    /// A `.log` object is missing or damaged.
+    #[error("{0}; {RESTORE_OR_RECHECK}")]
+    Damaged(ObjectError),
     /// Nothing names a bucket.
     #[error("the directory records no bucket; name it with --remote s3://BUCKET/PREFIX")]
     NoBucket,

@@ -4,6 +4,8 @@
 //! differ they never agree again, so one batch that a segment shares with the log vouches for all
 //! earlier ones.
 
+use std::cmp::Reverse;
+
 use super::evidence::{self, Evidence, Fit};
 use super::losses::Report;
 use super::{READS_MAX, RemoteError};
@@ -26,8 +28,20 @@ pub(super) fn chain(
     start: Offset,
     report: &Report<'_>,
 ) -> Result<Vec<Manifest>, RemoteError> {
+    let all = manifests(objects, listing, evidence.local_base.unwrap_or(Offset::MAX))?;
+    link(objects, all, evidence, start, report)
+}
+
+/// Like [`chain`], from manifests that have been read.
+pub(super) fn link(
+    objects: Objects<'_>,
+    mut left: Vec<Manifest>,
+    evidence: &Evidence,
+    start: Offset,
+    report: &Report<'_>,
+) -> Result<Vec<Manifest>, RemoteError> {
     let mut end = evidence.local_base.unwrap_or(Offset::MAX);
-    let (mut left, mut chain) = (manifests(objects, listing, end)?, Vec::<Manifest>::new());
+    let mut chain = Vec::<Manifest>::new();
     left.retain(|it| start < it.segment.end);
     left.dyn_sort_by(|a, b| a.segment.end.cmp(&b.segment.end));
     let (mut candidates, mut is_after_gap) = (Vec::new(), false);
@@ -82,7 +96,7 @@ pub(super) fn catalog(
 }
 
 /// The intact manifests of the segments that begin before `end`.
-fn manifests(
+pub(super) fn manifests(
     objects: Objects<'_>,
     listing: &[Object],
     end: Offset,
@@ -113,7 +127,9 @@ fn choose<'a>(
     }
     let best = fits.iter().map(|it| it.0).max().filter(|it| Fit::Refuted < *it);
     let equals = fits.iter().filter(|it| Some(it.0) == best).map(|it| it.1);
-    let Some(chosen) = equals.clone().min_by_key(|it| it.segment.base) else { return Ok(None) };
+    // A repair leaves an incomplete segment beside the newer one that replaces it.
+    let rank = |manifest: &&Manifest| (manifest.segment.base, Reverse(manifest.uploaded));
+    let Some(chosen) = equals.clone().min_by_key(rank) else { return Ok(None) };
     let key = |it: &Manifest| {
         let key = objects.partition.key(&it.segment, ObjectKind::Log);
         format!("{key} (uploaded {} UTC)", utc(it.uploaded.0))

@@ -1,4 +1,9 @@
 //! Gives each tiered partition a catalog that fits its folder and lists only usable segments.
+//!
+//! ```text
+//! read or rebuild the catalog -> survey its objects -> rewrite the incomplete segments
+//!     -> drop the lost ones, on request -> report the gaps -> store the catalog
+//! ```
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -6,21 +11,27 @@ use std::path::PathBuf;
 use super::directory::{Folder, Stopped};
 use super::evidence::Evidence;
 use super::losses::{self, Report};
-use super::{RANGE_BYTES, READS_MAX, RESTORE_OR_ACCEPT, RemoteError, failed, rebuild, substitutes};
+use super::rewrite::Rewriter;
+use super::survey::{self, Health};
+use super::{RemoteError, failed, import, lost_folders, orphans, rebuild, substitutes};
 use crate::broker::files::catalog::{self, CatalogFault, StoredCatalog};
 use crate::broker::files::directory::{is_of_topic, topic_id_in};
 use crate::broker::files::{remote, remote_guard, tiered};
 use crate::broker::metadata::image::Topic;
 use crate::bucket::{Bucket, Object};
+use crate::config::{ServerConfig, TopicConfigs};
+use crate::format::checkpoint::EpochStart;
 use crate::format::names::TopicName;
 use crate::format::remote::{
-    CATALOG_NAME, Catalog, CatalogError, OLD_CATALOG_PREFIX, ObjectKind, RemotePartition,
-    RemoteSegment, SegmentId, Span,
+    CATALOG_NAME, Catalog, CatalogError, OLD_CATALOG_PREFIX, RemotePartition, RemoteSegment,
+    SegmentId,
 };
 use crate::inspect::words::plural;
-use crate::internals::parallel;
 use crate::tiered::objects::{ObjectError, Objects};
 use crate::units::Offset;
+
+const CLAIM_FIRST: &str = "only the owner of the prefix may write to it. If this directory \
+    replaces the original, run `uringlog remote claim` on it, and repair again";
 
 /// The options of [`repair`].
 pub struct RepairOptions<'a> {
@@ -28,12 +39,16 @@ pub struct RepairOptions<'a> {
     pub directory: PathBuf,
     /// Its bucket, if one is known.
     pub bucket: Option<&'a Bucket>,
+    /// The server's settings.
+    pub config: &'a ServerConfig,
     /// The topics to repair; all if it is empty.
     pub topics: Vec<TopicName>,
     /// The segments that count where the bucket has two histories.
     pub preferred: Vec<SegmentId>,
     /// Whether records may be given up.
     pub accepts_loss: bool,
+    /// Whether the objects that a listing shows as intact are downloaded and checked too.
+    pub rechecks: bool,
 }
 
 /// The result for one partition.
@@ -58,11 +73,33 @@ struct Repair<'a> {
     name: RemotePartition,
 }
 
-/// A listed segment that a server cannot read.
-struct Unusable {
-    span: Span,
-    error: ObjectError,
-    is_log_intact: bool,
+/// The state in which a repair finds a catalog.
+enum Found {
+    /// It is intact, and fits its folder.
+    Own(StoredCatalog),
+    /// It lists the objects of the topic from which the folder is imported.
+    Imported(StoredCatalog),
+    /// It is damaged, or it is missing and the folder evidently lacks records.
+    Unusable,
+    /// It is missing, and only the leader epochs say that the log's first records have expired.
+    /// Epochs that were rebuilt from the local batches say the same.
+    Doubtful,
+    /// The partition needs none.
+    Needless,
+}
+
+/// A catalog under repair, and the listing of the partition that it names.
+struct Draft {
+    stored: StoredCatalog,
+    listing: Vec<Object>,
+    /// Whether the catalog has to be stored even if all its segments are sound.
+    is_new: bool,
+}
+
+/// A listed segment whose `.log` is missing or damaged.
+struct LostLog {
+    base: Offset,
+    fault: ObjectError,
 }
 
 /// Repairs the tiered partitions. A fault in one does not keep the others from their repair.
@@ -70,17 +107,31 @@ struct Unusable {
 /// # Errors
 /// The directory or the store cannot be used.
 pub fn repair(options: &RepairOptions<'_>) -> Result<Vec<Repaired>, RemoteError> {
-    let (stopped, mut all) = (&Stopped::open(&options.directory)?, Vec::new());
-    for folder in &stopped.folders(&options.topics)? {
-        let Some(topic) = stopped.image.topic(folder.key.0.as_str()) else { continue };
+    let stopped = &Stopped::open(&options.directory)?;
+    let mut folders = stopped.folders(&options.topics)?;
+    if let Some(bucket) = options.bucket {
+        folders.extend(lost_folders::create(stopped, bucket, &options.topics)?);
+    }
+    let mut all = Vec::new();
+    for folder in &folders {
+        let mut done = Repaired { partition: folder.name.clone(), ..Repaired::default() };
+        let (topic_name, partition) = folder.key.clone();
+        let Some(topic) = stopped.image.topic(topic_name.as_str()) else {
+            if import::is_pending(folder) {
+                done.faults.push(format!(
+                    "there is no topic {topic_name}; to import the folder, start the server, create \
+                     the topic, and repair again"
+                ));
+                all.push(done);
+            }
+            continue;
+        };
         let has_catalog = folder.path.join(CATALOG_NAME).exists();
         let is_own = topic_id_in(&folder.path).is_none() || is_of_topic(&folder.path, topic.id);
         if !is_own || !(has_catalog || tiered::switch(&topic.overrides).is_some()) {
             continue;
         }
-        let (topic_id, partition) = (topic.id, folder.key.1);
-        let name = RemotePartition { topic: topic.name.clone(), topic_id, partition };
-        let mut done = Repaired { partition: folder.name.clone(), ..Repaired::default() };
+        let name = RemotePartition { topic: topic_name, topic_id: topic.id, partition };
         match (Repair { options, stopped, folder, topic, name }).run(&mut done) {
             Ok(()) => {}
             Err(error @ RemoteError::Store(_)) => return Err(error),
@@ -92,60 +143,114 @@ pub fn repair(options: &RepairOptions<'_>) -> Result<Vec<Repaired>, RemoteError>
     Ok(all)
 }
 
+impl Repaired {
+    /// Whether the repair has found nothing wrong.
+    pub fn is_uneventful(&self) -> bool {
+        self.changes.is_empty() && self.faults.is_empty()
+    }
+}
+
 impl Repair<'_> {
     fn run(&self, done: &mut Repaired) -> Result<(), RemoteError> {
-        let found = match catalog::read(&self.folder.path) {
-            Ok(None) if !self.lacks_catalog()? => return Ok(()),
-            Ok(found) => found.filter(|it| it.catalog.partition.topic_id == self.topic.id),
-            Err(CatalogFault::Refused(error @ CatalogError::Newer(_))) => {
-                return Err(RemoteError::Refused(error.to_string()));
-            }
-            Err(CatalogFault::Refused(_)) => None,
-            Err(fault @ CatalogFault::Unreadable(_)) => {
-                let remedy = "make it readable, or move it away and repair again";
-                return Err(RemoteError::Refused(format!("{fault}; {remedy}")));
-            }
-        };
-        let partition = found.as_ref().map_or(&self.name, |it| &it.catalog.partition).clone();
-        let objects = self.options.bucket.map(|bucket| Objects { bucket, partition: &partition });
-        let listing = self.list(objects)?;
-        let start = self.stopped.log_start(self.folder, self.topic.id)?;
         let report = Report::load(self.folder, self.stopped.is_member)?;
-        let is_rebuilt = found.is_none();
-        let mut stored = match found {
-            Some(stored) => stored,
-            None => self.rebuild(objects, &listing, start, &report)?,
+        let Some(Draft { mut stored, listing, is_new }) = self.draft(&report)? else {
+            return Ok(());
         };
-        stored.catalog.advance_log_start(start);
         let before = stored.catalog.clone();
-        if let Some(objects) = objects {
+        if let Some(source) = self.objects(&before.partition) {
             if self.stopped.is_member {
-                substitutes::replace_missing(objects, &listing, &mut stored)?;
+                substitutes::replace_missing(source, &listing, &mut stored)?;
             }
-            done.faults = self.drop_unusable(objects, &listing, &mut stored)?;
+            if before.partition.topic_id == self.topic.id {
+                self.mend(source, &listing, &mut stored, done)?;
+            } else {
+                self.import(source, &listing, &mut stored, done)?;
+            }
         }
-        if !is_rebuilt && stored.catalog == before {
+        if !is_new && stored.catalog == before {
             return Ok(());
         }
         let lost = report.unreported(losses::gaps(&stored));
-        if let Some(Range { start, end }) = lost.first().filter(|_| !self.options.accepts_loss) {
+        if let Some(Range { start, end }) = lost.first()
+            && !self.options.accepts_loss
+        {
             return Err(RemoteError::Refused(format!(
-                "the bucket has no intact manifest of this log for the offsets {start} to before \
+                "the bucket has no intact segment of this log for the offsets {start} to before \
                  {end}; name the right bucket with --remote, put the objects or the catalog back, \
                  or give those records up with --accept-loss"
             )));
         }
-        done.changes = report.add(objects, &stored, &lost)?;
+        done.changes.extend(report.add(self.objects(&stored.catalog.partition), &stored, &lost)?);
         done.lost = lost;
         done.changes.extend(self.store(&stored)?);
         Ok(())
     }
 
-    fn lacks_catalog(&self) -> Result<bool, RemoteError> {
-        let (path, lines) = (&self.folder.path, self.stopped.lines(self.folder));
-        let is_empty = catalog::first_base(path).map_err(failed(path))?.is_none();
-        Ok((is_empty && !self.stopped.is_member)
-            || tiered::remote_records(path, &self.topic.overrides, lines)?.is_some())
+    fn objects<'a>(&'a self, partition: &'a RemotePartition) -> Option<Objects<'a>> {
+        self.options.bucket.map(|bucket| Objects { bucket, partition })
+    }
+
+    /// Returns `None` if the partition needs no catalog.
+    fn draft(&self, report: &Report<'_>) -> Result<Option<Draft>, RemoteError> {
+        let start = self.stopped.log_start(self.folder, self.topic.id)?;
+        match self.find_catalog(start)? {
+            Found::Own(mut stored) => {
+                let listing = self.list(self.objects(&stored.catalog.partition))?;
+                stored.catalog.advance_log_start(start);
+                Ok(Some(Draft { stored, listing, is_new: false }))
+            }
+            Found::Imported(stored) => {
+                let listing = self.list(self.objects(&stored.catalog.partition))?;
+                Ok(Some(Draft { stored, listing, is_new: true }))
+            }
+            Found::Unusable => {
+                let listing = self.list(self.objects(&self.name))?;
+                let stored = self.rebuild(&listing, start, report)?;
+                Ok(Some(Draft { stored, listing, is_new: true }))
+            }
+            Found::Doubtful => {
+                let Some(bucket) = self.options.bucket else { return Ok(None) };
+                let listing = bucket.list(&self.name.prefix())?;
+                let stored = self.rebuild(&listing, start, report)?;
+                // Segments that do not reach the local ones are the leftovers of retention.
+                let last = stored.evicted().last();
+                let is_adjacent = last.is_some_and(|span| span.end == stored.local_base);
+                Ok(is_adjacent.then_some(Draft { stored, listing, is_new: true }))
+            }
+            Found::Needless => Ok(None),
+        }
+    }
+
+    fn find_catalog(&self, start: Offset) -> Result<Found, RemoteError> {
+        let path = &self.folder.path;
+        if let Some(stored) = import::catalog(self.folder, &self.name) {
+            return Ok(Found::Imported(stored));
+        }
+        match catalog::read(path) {
+            Ok(Some(stored)) if stored.catalog.partition.topic_id == self.topic.id => {
+                return Ok(Found::Own(stored));
+            }
+            Err(CatalogFault::Refused(error @ CatalogError::Newer(_))) => {
+                return Err(RemoteError::Refused(error.to_string()));
+            }
+            Ok(Some(_)) | Err(CatalogFault::Refused(_)) => return Ok(Found::Unusable),
+            Err(fault @ CatalogFault::Unreadable(_)) => {
+                let remedy = "make it readable, or move it away and repair again";
+                return Err(RemoteError::Refused(format!("{fault}; {remedy}")));
+            }
+            Ok(None) => {}
+        }
+        let lines = self.stopped.lines(self.folder);
+        if tiered::remote_records(path, &self.topic.overrides, lines)?.is_some() {
+            return Ok(Found::Unusable);
+        }
+        Ok(match catalog::first_base(path).map_err(failed(path))? {
+            // The checkpoint of an emptied replica may still be that of its old log.
+            _ if self.stopped.is_member => Found::Needless,
+            None => Found::Unusable,
+            Some(first) if start < first => Found::Doubtful,
+            Some(_) => Found::Needless,
+        })
     }
 
     /// A wrong endpoint, or a wrong or forgotten `--remote`, must not pass for a total loss.
@@ -170,45 +275,161 @@ impl Repair<'_> {
 
     fn rebuild(
         &self,
-        objects: Option<Objects<'_>>,
         listing: &[Object],
         start: Offset,
         report: &Report<'_>,
     ) -> Result<StoredCatalog, RemoteError> {
         let preferred = &self.options.preferred;
         let evidence = Evidence::collect(self.folder, listing, preferred, self.stopped.is_member)?;
-        let chain = match objects {
-            Some(objects) => rebuild::chain(objects, listing, &evidence, start, report)?,
-            None => Vec::new(),
+        let empty = Catalog::new(self.name.clone(), start);
+        let Some(objects) = self.objects(&self.name) else {
+            return Ok(rebuild::catalog(empty, &[], &evidence));
         };
-        Ok(rebuild::catalog(Catalog::new(self.name.clone(), start), &chain, &evidence))
+        let end = evidence.local_base.unwrap_or(Offset::MAX);
+        let chain = rebuild::chain(objects, listing, &evidence, start, report)?;
+        let stored = rebuild::catalog(empty.clone(), &chain, &evidence);
+
+        let mut gaps = losses::gaps(&stored);
+        gaps.push(start..stored.catalog.log_start);
+        gaps.push(stored.local_base..end);
+        gaps.retain(|gap| !gap.is_empty());
+        let gaps = report.unreported(gaps);
+        let candidates = orphans::candidates(listing, &chain, &gaps);
+        if candidates.is_empty() {
+            return Ok(stored);
+        }
+        let mut manifests = rebuild::manifests(objects, listing, end)?;
+        orphans::describe(objects, listing, &candidates, &self.folder.path, &mut manifests)?;
+        let chain = rebuild::link(objects, manifests, &evidence, start, report)?;
+        Ok(rebuild::catalog(empty, &chain, &evidence))
     }
 
-    /// Returns a line for each unusable segment that stays.
-    fn drop_unusable(
+    /// Completes the segments whose `.log` is intact, and drops the others if that is accepted.
+    fn mend(
         &self,
         objects: Objects<'_>,
         listing: &[Object],
         stored: &mut StoredCatalog,
-    ) -> Result<Vec<String>, RemoteError> {
-        // Only a download finds damage that the store itself has not noticed.
-        let listing = (!self.options.accepts_loss).then_some(listing);
-        let spans = Vec::from_iter(stored.evicted()).into_iter();
-        let checked = parallel::try_map(spans, READS_MAX, |it| check(objects, listing, it))?;
-        let (mut faults, mut dropped) = (Vec::new(), Vec::new());
-        for Unusable { span, error, is_log_intact } in checked.into_iter().flatten() {
-            if is_log_intact {
-                faults.push(format!("{error}; `uringlog remote download` gets its records back"));
-            } else if self.options.accepts_loss {
-                dropped.push(span.segment.base);
-            } else {
-                faults.push(format!("{error}; {RESTORE_OR_ACCEPT}"));
+        done: &mut Repaired,
+    ) -> Result<(), RemoteError> {
+        let mut spans = Vec::from_iter(stored.evicted());
+        let states = survey::run(objects, listing, &spans, self.options.rechecks)?;
+        let epochs = stored.catalog.epochs.clone();
+        let rewriter = self.rewriter(objects, objects, listing, &epochs);
+        let mut lost = Vec::new();
+        for (number, health) in states.into_iter().enumerate() {
+            let old = spans[number].segment;
+            let fault = match health {
+                Health::Sound => continue,
+                Health::Lost(fault) => {
+                    lost.push(LostLog { base: old.base, fault });
+                    continue;
+                }
+                Health::Incomplete(fault) => fault,
+            };
+            if !self.stopped.may_write(objects.bucket)? {
+                done.faults.push(format!("{fault}, and can be rebuilt, but {CLAIM_FIRST}"));
+                continue;
+            }
+            match rewriter.rewrite(&spans[..number], &old) {
+                Ok(new) => {
+                    spans[number].segment = new;
+                    replace_segment(&mut stored.catalog, new);
+                    done.changes.push(format!("{fault}, so segment {} was rebuilt", old.base));
+                }
+                Err(RemoteError::Damaged(fault)) => lost.push(LostLog { base: old.base, fault }),
+                Err(error @ RemoteError::Store(_)) => return Err(error),
+                Err(error) => done.faults.push(format!("{fault}, and its rebuild failed: {error}")),
             }
         }
-        if !dropped.is_empty() {
-            drop_segments(stored, &dropped);
+        if self.options.accepts_loss {
+            drop_lost(stored, &lost);
+        } else {
+            done.faults.extend(lost.iter().map(|log| self.advice(log)));
         }
-        Ok(faults)
+        Ok(())
+    }
+
+    /// Copies the segments to the prefix of the new topic, because those of the old one are deleted
+    /// with it.
+    fn import(
+        &self,
+        source: Objects<'_>,
+        listing: &[Object],
+        stored: &mut StoredCatalog,
+        done: &mut Repaired,
+    ) -> Result<(), RemoteError> {
+        let spans = Vec::from_iter(stored.evicted());
+        let from = source.partition.prefix();
+        if !spans.is_empty() && !self.stopped.may_write(source.bucket)? {
+            let reason = format!("the objects in {from} have to be copied, but {CLAIM_FIRST}");
+            return Err(RemoteError::Refused(reason));
+        }
+        let states = survey::run(source, listing, &spans, false)?;
+        let target = Objects { partition: &self.name, ..source };
+        let copies = source.bucket.list(&self.name.prefix())?;
+        let epochs = stored.catalog.epochs.clone();
+        let rewriter = self.rewriter(source, target, &copies, &epochs);
+        let mut lost = Vec::new();
+        for (number, health) in states.into_iter().enumerate() {
+            let old = &spans[number].segment;
+            let copied = match health {
+                Health::Lost(fault) => Err(RemoteError::Damaged(fault)),
+                Health::Sound | Health::Incomplete(_) => rewriter.rewrite(&spans[..number], old),
+            };
+            match copied {
+                Ok(new) => replace_segment(&mut stored.catalog, new),
+                Err(RemoteError::Damaged(fault)) if self.options.accepts_loss => {
+                    lost.push(LostLog { base: old.base, fault });
+                }
+                Err(RemoteError::Damaged(fault)) => {
+                    return Err(RemoteError::Refused(format!(
+                        "{fault}; copy the imported topic's objects to this prefix, or give the \
+                         records up with --accept-loss"
+                    )));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        drop_lost(stored, &lost);
+        stored.catalog.partition = self.name.clone();
+        let count = plural(stored.catalog.segments.len(), "segment");
+        done.changes.push(format!("copied {count} from {from} to {}", self.name.prefix()));
+        if tiered::switch(&self.topic.overrides).is_none() {
+            done.changes.push(format!(
+                "the topic is not tiered, so its objects never expire; after the start, run \
+                 `uringlog topic alter {} -c remote.storage.enable=true`",
+                self.name.topic
+            ));
+        }
+        Ok(())
+    }
+
+    fn rewriter<'a>(
+        &'a self,
+        source: Objects<'a>,
+        target: Objects<'a>,
+        target_listing: &'a [Object],
+        epochs: &'a [EpochStart],
+    ) -> Rewriter<'a> {
+        Rewriter {
+            source,
+            target,
+            target_listing,
+            folder: &self.folder.path,
+            config: TopicConfigs::new(self.options.config).resolve(&self.topic.overrides),
+            epochs,
+            broker: self.stopped.broker,
+        }
+    }
+
+    fn advice(&self, log: &LostLog) -> String {
+        let recheck = if self.options.rechecks { " --recheck" } else { "" };
+        format!(
+            "{}; put the object back, or give its records up with `uringlog remote repair \
+             --accept-loss{recheck} --topic {}` on this directory",
+            log.fault, self.name.topic
+        )
     }
 
     /// Returns a line for each change.
@@ -236,26 +457,15 @@ impl Repair<'_> {
     }
 }
 
-/// A server needs the `.log`, and of the `.indexes` only the block table.
-fn check(
-    objects: Objects<'_>,
-    listing: Option<&[Object]>,
-    span: Span,
-) -> Result<Option<Unusable>, RemoteError> {
-    let segment = &span.segment;
-    if listing.is_some_and(|it| objects.check_listed(segment, it).is_ok()) {
-        return Ok(None);
-    }
-    let attempt = || {
-        let log = objects.read(segment, ObjectKind::Log, RANGE_BYTES, &mut |_| {});
-        log.map_err(|error| (error, false))?;
-        objects.block_table(segment).map_err(|error| (error, true))
-    };
-    // One wrong answer of the store is no reason to give records up.
-    match attempt().or_else(|_| attempt()) {
-        Ok(_) => Ok(None),
-        Err((ObjectError::Store(error), _)) => Err(error.into()),
-        Err((error, is_log_intact)) => Ok(Some(Unusable { span, error, is_log_intact })),
+/// Replaces the segment that has the same base offset.
+fn replace_segment(catalog: &mut Catalog, new: RemoteSegment) {
+    let found = catalog.segments.binary_search_by_key(&new.base, |segment| segment.base);
+    catalog.segments[found.expect("the spans come from this catalog")] = new;
+}
+
+fn drop_lost(stored: &mut StoredCatalog, lost: &[LostLog]) {
+    if !lost.is_empty() {
+        drop_segments(stored, &Vec::from_iter(lost.iter().map(|log| log.base)));
     }
 }
 

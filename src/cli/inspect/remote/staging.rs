@@ -10,7 +10,7 @@ use md5::{Digest, Md5};
 
 use super::directory::remove;
 use super::side_files::SideFiles;
-use super::{RANGE_BYTES, RESTORE_OR_ACCEPT, RemoteError, failed};
+use super::{RANGE_BYTES, RemoteError, failed};
 use crate::broker::files::directory::sync_directory;
 use crate::disk::log_file::open_regular;
 use crate::disk::plain::set_modified;
@@ -47,7 +47,7 @@ pub(super) fn fetch_log(
     let outcome = match read {
         Ok(()) => written.and_then(|()| file.sync_all()).map_err(failed(&path)),
         Err(ObjectError::Store(error)) => Err(error.into()),
-        Err(damage) => Err(RemoteError::Refused(format!("{damage}; {RESTORE_OR_ACCEPT}"))),
+        Err(damage) => Err(RemoteError::Damaged(damage)),
     };
     // After a failed sync the page cache would pass the next run's check.
     outcome.inspect_err(|_| drop(remove(&path)))
@@ -126,13 +126,16 @@ fn create(path: &Path) -> Result<File, RemoteError> {
 
 /// Whether a file equals the segment's `.log` object.
 pub(super) fn has_bytes_of(path: &Path, segment: &RemoteSegment) -> io::Result<bool> {
-    let (mut file, length) = open_regular(path)?;
-    if length != segment.size.0 {
-        return Ok(false);
-    }
-    let (mut md5, mut buffer) = (Md5::new(), vec![0; usize_of(RANGE_BYTES.min(length))]);
+    let (file, length) = open_regular(path)?;
+    Ok(length == segment.size.0 && md5_of(&file)?.starts_with(&segment.id.log))
+}
+
+/// The MD5 of a file that has just been opened.
+pub(super) fn md5_of(mut file: &File) -> io::Result<[u8; 16]> {
+    let mut md5 = Md5::new();
+    let mut buffer = vec![0; usize_of(RANGE_BYTES.min(file.metadata()?.len()))];
     while let count @ 1.. = file.read(&mut buffer)? {
         md5.update(&buffer[..count]);
     }
-    Ok(md5.finalize().starts_with(&segment.id.log))
+    Ok(md5.finalize().into())
 }

@@ -10,7 +10,7 @@ use crate::broker::files::catalog::{self, StoredCatalog};
 use crate::bucket::{Bucket, BucketError, Object};
 use crate::format::remote::{CATALOG_NAME, ObjectKind, ObjectName, RemoteSegment};
 use crate::inspect::progress;
-use crate::inspect::remote::{RANGE_BYTES, READS_MAX, RESTORE_OR_ACCEPT};
+use crate::inspect::remote::{RANGE_BYTES, READS_MAX, RESTORE_OR_RECHECK};
 use crate::inspect::words::plural;
 use crate::internals::parallel;
 use crate::tiered::objects::{Damage, ObjectError, Objects};
@@ -115,14 +115,15 @@ fn remedy(kind: ObjectKind, is_local: bool) -> &'static str {
             "the disk still has its records; delete the object if it exists, and the server \
              uploads it again before it evicts them"
         }
-        ObjectKind::Log => RESTORE_OR_ACCEPT,
+        ObjectKind::Log => RESTORE_OR_RECHECK,
         ObjectKind::Indexes => {
-            "put the object back, or stop the server and run `uringlog remote download`, which \
-             does not need it"
+            "stop the server and run `uringlog remote repair`, which rebuilds it; if that finds no \
+             fault, add --recheck and --topic"
         }
         ObjectKind::Manifest => {
-            "reads do not need it, but new replicas and a rebuild of the catalog do; put the \
-             object back, or stop the server and run `uringlog remote download`"
+            "reads do not need it, but new replicas and a rebuild of the catalog do; stop the \
+             server and run `uringlog remote repair`, which rebuilds it; if that finds no fault, \
+             add --recheck and --topic"
         }
     }
 }

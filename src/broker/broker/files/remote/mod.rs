@@ -12,6 +12,8 @@ pub(crate) mod ownership;
 
 mod claim;
 
+mod permission;
+
 pub(crate) mod deletions;
 
 use std::io::ErrorKind;
@@ -22,6 +24,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 pub use claim::claim;
+pub use permission::may_write;
 
 use crate::broker::files::directory::{replace, subdirectories};
 use crate::bucket::{Bucket, Location};

@@ -34,9 +34,10 @@ const POLL_EVERY: Duration = Duration::from_millis(50);
 
 const LOG_REMEDY: &str = "check --remote and the endpoint, or put the object back. To give up its \
     records instead, stop the server and run `uringlog remote repair --accept-loss` on its \
-    directory";
+    directory; if that finds no fault, add --recheck and --topic";
 const TABLE_REMEDY: &str = "check --remote and the endpoint, or put the object back. Otherwise \
-    stop the server and run `uringlog remote download` on its directory, which needs only the .log";
+    stop the server and run `uringlog remote repair` on its directory, which rebuilds the object; \
+    if that finds no fault, add --recheck and --topic";
 
 /// The state of all reads from the bucket.
 pub(super) struct Downloads {

@@ -4,10 +4,11 @@ use std::ops::Range;
 use std::path::Path;
 
 use super::error::{BackupError, failed};
+use super::manifest::Manifest;
 use super::source::{Partition, SmallFile};
 use super::{Job, inventory};
 use crate::broker::files::checkpoints::{PartitionKey, PartitionReport};
-use crate::broker::files::directory::topic_id_in;
+use crate::broker::files::directory::{sync_directory, topic_id_in};
 use crate::broker::files::foreign_start::noted_start;
 use crate::broker::files::{catalog, remote, remote_guard, tiered};
 use crate::bucket::Location;
@@ -114,14 +115,27 @@ pub fn keep_true_start(job: &Job<'_>, partition: &mut Partition) {
 }
 
 /// Removes the leader epochs of a tiered folder without a catalog, if they cover only its local
-/// batches. Recovery rebuilds lost epochs in that way. A server would conclude that the records from
-/// `log_start` on have expired, and delete their objects.
+/// batches. Recovery rebuilds lost epochs in that way. A server would conclude that the records
+/// from `log_start` on have expired, and delete their objects.
 pub fn drop_misleading_epochs(folder: &Path, log_start: Offset) -> Result<(), BackupError> {
     let first = catalog::first_base(folder).map_err(failed("read", folder))?.unwrap_or_default();
     let lacks_records = log_start < first && !folder.join(CATALOG_NAME).exists();
     let path = folder.join(EPOCHS_NAME);
     if lacks_records && path.exists() && noted_start(folder).is_none_or(|noted| first <= noted) {
         std::fs::remove_file(&path).map_err(failed("remove", &path))?;
+        sync_directory(folder)?;
+    }
+    Ok(())
+}
+
+/// Applies [`drop_misleading_epochs`] to the copy of a backup, which an earlier release may have
+/// written.
+pub fn drop_all_misleading_epochs(root: &Path, manifest: &Manifest) -> Result<(), BackupError> {
+    for (name, entry) in &manifest.partitions {
+        let folder = root.join(name);
+        if entry.remote.is_some() && folder.is_dir() {
+            drop_misleading_epochs(&folder, Offset(entry.log_start))?;
+        }
     }
     Ok(())
 }

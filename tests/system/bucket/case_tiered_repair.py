@@ -98,8 +98,8 @@ def an_intact_log_is_not_given_up_with_a_lost_one(trial):
     server = stopped(evict(fill_with_transactions(TieredServer(trial).start())))
     trial.store.delete(server.objects("indexes")[0])
     trial.store.delete(server.objects("log")[2])
-    run = remote(trial, "repair", server, "--accept-loss")
-    run.ends(1, "remote download", "transactions from offset 2 on")
+    run = trial.run("remote", "repair", server.data, "--accept-loss")
+    run.ends(0, "segment 0 was rebuilt", "transactions from offset 2 on")
     equal(losses(server), [(8, 13)])
     remote(trial, "download", server).ends(0)
     equal(server.bases(), [0, 4, 13, 18])
@@ -109,8 +109,7 @@ def an_intact_log_is_not_given_up_with_a_lost_one(trial):
 def an_intact_log_is_not_given_up_for_its_indexes(trial):
     server = stopped(tiered.evicted(trial))
     trial.store.delete(server.objects("indexes")[1])
-    remote(trial, "repair", server, "--accept-loss").ends(1, "remote download", "0 changed")
-    remote(trial, "download", server).ends(0)
+    trial.run("remote", "repair", server.data, "--accept-loss").ends(0, "1 changed, 0 with losses")
     equal(server.start().read_all(), records(0, 13))
 
 

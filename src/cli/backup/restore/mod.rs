@@ -148,6 +148,9 @@ fn from_directory(options: &RestoreOptions) -> Result<Restored, RestoreError> {
     let unfinished = target.begin(root.metadata().map_err(failed("read", root))?.mode())?;
     damage.extend(job.copy(&listing, unfinished.path())?);
     job.refuse(&damage)?;
+    if let Some(manifest) = job.manifest {
+        super::tiered::drop_all_misleading_epochs(unfinished.path(), manifest)?;
+    }
     // A server that has run on the backup has changed the settings. Lost ones keep their checksum,
     // so that the first start is refused.
     let has_catalogs = manifest.as_ref().is_some_and(Manifest::has_catalogs);

@@ -1,4 +1,4 @@
-//! A `.log` object that a repair has downloaded, in order to derive the other objects or to copy it.
+//! A `.log` object that a repair has downloaded, to derive the other objects or to copy it.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};

@@ -1,21 +1,27 @@
-//! Creates the folders that a standalone server has lost, if the bucket has their records.
+//! Prepares an empty folder for each one that a standalone server has lost, if the bucket has its
+//! records.
 
 use std::collections::HashSet;
 use std::fs;
+use std::path::Path;
 
-use super::directory::{Folder, Stopped};
+use super::directory::{Folder, Stopped, remove};
 use super::{RemoteError, failed};
 use crate::broker::files::directory::{folder_in, subdirectories, sync_directory, topic_id_in};
+use crate::broker::files::log_files::LogFiles;
 use crate::broker::files::tiered;
 use crate::bucket::Bucket;
-use crate::format::names::{PartitionDirectory, TopicName};
-use crate::format::remote::RemotePartition;
+use crate::format::checkpoint::EPOCHS_NAME;
+use crate::format::loss_report;
+use crate::format::names::{FileKind, PartitionDirectory, SegmentFile, TopicName};
+use crate::format::remote::{CATALOG_NAME, RemotePartition};
 use crate::inspect::convert::root::give_to_owner;
-use crate::units::{PartitionId, TopicId};
+use crate::shard::journals::are_journals_retired;
+use crate::units::{Offset, PartitionId, TopicId};
 
 /// Returns the new folders of these topics, or of all if none is named. A server refuses such an
 /// empty folder until it has a catalog. A replica in a cluster is refilled by its leader instead.
-pub(super) fn create(
+pub(super) fn prepare(
     stopped: &Stopped,
     bucket: &Bucket,
     topics: &[TopicName],
@@ -34,20 +40,48 @@ pub(super) fn create(
         for partition in topic.partitions() {
             let key = (topic.name.clone(), partition);
             let path = folder_in(root, &key);
-            if path.symlink_metadata().is_ok() || present.contains(&(topic.id, partition)) {
+            let is_gone =
+                path.symlink_metadata().is_err() && !present.contains(&(topic.id, partition));
+            if !is_gone && !is_unused_replacement(stopped, &path, topic.id) {
                 continue;
             }
             let name = RemotePartition { topic: topic.name.clone(), topic_id: topic.id, partition };
             if bucket.list_first(&name.prefix(), 1)?.is_empty() {
                 continue;
             }
-            fs::create_dir(&path).map_err(failed(&path))?;
-            give_to_owner(&path).map_err(failed(&path))?;
-            sync_directory(root)?;
-            created.push(Folder { key, name: name.to_string(), path });
+            if is_gone {
+                fs::create_dir(&path).map_err(failed(&path))?;
+                give_to_owner(&path).map_err(failed(&path))?;
+                sync_directory(root)?;
+                created.push(Folder { key, name: name.to_string(), path });
+            } else {
+                remove_empty_log(&path)?;
+            }
         }
     }
     Ok(created)
+}
+
+/// Whether a server has begun a new log in place of a lost one, and has written nothing to it.
+/// After a kill, the journal may have records that the segment lacks.
+fn is_unused_replacement(stopped: &Stopped, folder: &Path, topic: TopicId) -> bool {
+    let has_loss = folder.join(loss_report::FILE_NAME).exists();
+    if !has_loss || folder.join(CATALOG_NAME).exists() || topic_id_in(folder) != Some(topic) {
+        return false;
+    }
+    let Ok(files) = LogFiles::list(folder) else { return false };
+    let [(Offset(0), log)] = files.segments.as_slice() else { return false };
+    let is_empty = log.metadata().is_ok_and(|found| found.len() == 0);
+    is_empty && are_journals_retired(stopped.root.path(), stopped.root.id()).unwrap_or(false)
+}
+
+/// The `.log` goes last, so that a second run still recognises the folder.
+fn remove_empty_log(folder: &Path) -> Result<(), RemoteError> {
+    remove(&folder.join(EPOCHS_NAME))?;
+    for kind in [FileKind::Index, FileKind::TimeIndex, FileKind::Log] {
+        remove(&folder.join(SegmentFile::new(Offset(0), kind).to_string()))?;
+    }
+    Ok(sync_directory(folder)?)
 }
 
 /// The partitions that have a folder under any name. A renamed folder has more than the bucket.

@@ -25,6 +25,8 @@ mod orphans;
 
 mod survey;
 
+mod mending;
+
 mod rewrite;
 
 mod fetched_log;

@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use serde_json::json;
 
+use super::takeover::Advice;
 use super::{args, output};
 use crate::backup::restore::{self, Listed, RestoreError, RestoreOptions, Restored};
 use crate::backup::{self, BackupError, BackupOptions, Dependency, SourceState, Summary};
@@ -90,14 +91,16 @@ pub fn restore(options: &args::Restore, out: &mut impl Write) -> Result<(), Rest
         return Ok(());
     };
     let began = Instant::now();
-    let restored = restore::run(&RestoreOptions {
+    let mut restored = restore::run(&RestoreOptions {
         backup: options.backup.clone(),
         number: options.number,
         directory: directory.clone(),
-        config,
+        config: config.clone(),
         allows_damage: options.allow_damage,
         shows_progress: !options.quiet,
     })?;
+    let advice = Advice::after_restore(directory, options.config.as_deref(), config.as_ref());
+    restored.warnings.extend(advice.warnings);
     restored.warnings.iter().for_each(|it| output::say(&format!("warning: {it}")));
     let seconds = began.elapsed().as_secs_f64();
     let text = if options.json {
@@ -110,6 +113,7 @@ pub fn restore(options: &args::Restore, out: &mut impl Write) -> Result<(), Rest
             "retention": restored.settings.retention,
             "access": restored.settings.access,
             "remote": restored.tiered.as_ref().and_then(url),
+            "newer_records": advice.newer_records,
             "seconds": seconds,
             "warnings": restored.warnings,
         });

@@ -14,6 +14,8 @@ pub mod backup;
 
 pub mod remote;
 
+mod takeover;
+
 pub mod doctor;
 
 pub mod command;

@@ -1,4 +1,4 @@
-//! `uringlog remote claim`, `download` and `repair`: find the bucket, and print the result.
+//! The `uringlog remote` commands: find the bucket, and print the result.
 
 use std::io::Write;
 use std::path::Path;
@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::args::Verify;
 use super::args::remote::{Remote, Target};
 use super::args::serve::sources_of_environment;
+use super::takeover::{self, Advice};
 use super::{backup, output};
 use crate::broker::files::remote::{claim, location};
 use crate::bucket::{Bucket, Location};
@@ -15,6 +16,7 @@ use crate::config::ServerConfig;
 use crate::format::names::TopicName;
 use crate::format::properties;
 use crate::inspect::places::root_of;
+use crate::inspect::remote::takeover::{TakeoverOptions, take_over};
 use crate::inspect::remote::{
     DownloadOptions, Downloaded, RemoteError, RepairOptions, Repaired, download, repair,
 };
@@ -25,8 +27,10 @@ use crate::inspect::words::plural;
 /// # Errors
 /// One line with the cause and the remedy.
 pub fn run(command: &Remote, out: &mut impl Write) -> Result<(), String> {
-    let (Remote::Claim(target) | Remote::Download { target, .. } | Remote::Repair { target, .. }) =
-        command;
+    let (Remote::Claim(target)
+    | Remote::Download { target, .. }
+    | Remote::Repair { target, .. }
+    | Remote::TakeOver { target, .. }) = command;
     let Target { dir, remote, config, json: is_json } = target;
     let config = &load_config(config.as_deref())?;
     let bucket = open_bucket(dir, remote.as_deref(), config)?;
@@ -38,8 +42,23 @@ pub fn run(command: &Remote, out: &mut impl Write) -> Result<(), String> {
     };
     match command.clone() {
         Remote::Claim(_) => {
-            let line = claim(dir, bucket.ok_or_else(|| RemoteError::NoBucket.to_string())?)?;
-            show(vec![line.clone()], json!({"message": line}));
+            let bucket = bucket.ok_or_else(|| RemoteError::NoBucket.to_string())?;
+            let line = claim(dir, bucket)?;
+            let advice = Advice::new(dir, target.config.as_deref(), bucket);
+            advice.warnings.iter().for_each(|line| output::say(&format!("warning: {line}")));
+            let Advice { newer_records, warnings } = advice;
+            let json =
+                json!({"message": line, "newer_records": newer_records, "warnings": warnings});
+            show(vec![line], json);
+        }
+        Remote::TakeOver { topic: topics, accept_loss: accepts_loss, .. } => {
+            let bucket = bucket.ok_or_else(|| RemoteError::NoBucket.to_string())?;
+            let options = TakeoverOptions { directory, bucket, config, topics, accepts_loss };
+            let done = take_over(&options).map_err(|error| error.to_string())?;
+            show(takeover::lines(&done), takeover::json(&done));
+            if !done.faults.is_empty() {
+                return Err("some records are not taken over; see above".to_owned());
+            }
         }
         Remote::Download { topic: topics, quiet, .. } => {
             let options =

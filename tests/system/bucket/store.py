@@ -55,8 +55,8 @@ class Store(Node):
             response = link.getresponse()
             return Response(response.status, response.getheaders(), response.read())
 
-    def ask(self, method, key="", query=None, body=b""):
-        path = quote(f"/{BUCKET}/{key}" if key else f"/{BUCKET}")
+    def ask(self, method, key="", query=None, body=b"", bucket=BUCKET):
+        path = quote(f"/{bucket}/{key}" if key else f"/{bucket}")
         pairs = sorted((query or {}).items())
         query = "&".join(f"{name}={quote(value, safe='')}" for name, value in pairs)
         headers = signed_headers(self.address, (method, path, query), body)

@@ -10,6 +10,8 @@ mod target;
 
 mod remote;
 
+mod tiered_prefix;
+
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read};
 use std::os::unix::fs::{FileExt, MetadataExt};

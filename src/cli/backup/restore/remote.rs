@@ -10,7 +10,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
 use super::target::{Target, WORK_NAME};
-use super::{NOT_COPIED, RestoreError, RestoreOptions, Restored};
+use super::{NOT_COPIED, RestoreError, RestoreOptions, Restored, tiered_prefix};
 use crate::backup::copy::Copied;
 use crate::backup::error::{BackupError, failed};
 use crate::backup::folder::{self, Assembled};
@@ -104,6 +104,7 @@ pub fn run(options: &RestoreOptions, location: &Location) -> Result<Restored, Re
             Err(BackupError::Damaged(text)) => return Err(RestoreError::DamagedObject(text)),
             closed => closed?,
         };
+    let doubt = tiered_prefix::follow_copy(&stage, &repository.bucket, options.config.as_ref())?;
     destination::give_away(&stage, &access)?;
     let bytes = super::list(&stage)?.bytes;
     for name in files::names(&stage)?.iter().filter(|it| !NOT_COPIED.contains(&it.as_str())) {
@@ -119,7 +120,7 @@ pub fn run(options: &RestoreOptions, location: &Location) -> Result<Restored, Re
         bytes,
         tiered: Dependency::of_restored(&options.directory, list.manifest.has_catalogs()),
         settings: list.settings,
-        warnings: damage.into_values().chain(repairs).collect(),
+        warnings: damage.into_values().chain(repairs).chain(doubt).collect(),
     })
 }
 

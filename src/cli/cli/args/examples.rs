@@ -14,6 +14,8 @@ const EXAMPLES: &[&str] = &[
     "uringlog restore s3://backups/edge-1 data",
     "uringlog restore /mnt/backup/uringlog /var/lib/uringlog/data",
     "uringlog remote claim /var/lib/uringlog/data",
+    "uringlog remote take-over /var/lib/uringlog/data",
+    "uringlog remote take-over data --topic flights",
     "uringlog remote download /var/lib/uringlog/data",
     "uringlog remote download data --topic flights --config uringlog.toml",
     "uringlog remote repair /var/lib/uringlog/data",

@@ -16,6 +16,25 @@ pub enum Remote {
     /// Only the owner uploads and deletes objects. The previous owner then only reads, so claim the
     /// bucket only if that server is gone for good. The directory's server may be running.
     Claim(Target),
+    /// Add the bucket's records that are newer than a restored backup to their partitions.
+    ///
+    /// Run this on a standalone server's directory before the server takes new records, which would
+    /// get the same offsets. The records stay in the bucket, which the command never changes. It
+    /// aborts the transactions whose markers the bucket lacks. Consumer offsets and topic configs
+    /// stay those of the backup. The exit status is 1 if a partition cannot be taken over.
+    #[command(alias = "takeover")]
+    TakeOver {
+        /// The directory and its bucket.
+        #[command(flatten)]
+        target: Target,
+        /// Also bring back this topic, which the directory lacks, with unlimited retention; may be
+        /// repeated.
+        #[arg(long, short, value_name = "NAME", value_parser = parse_topic, value_delimiter = ',')]
+        topic: Vec<TopicName>,
+        /// Take a partition over even if that gives up records on the disk that the bucket lacks.
+        #[arg(long)]
+        accept_loss: bool,
+    },
     /// Bring the records that are only in the bucket back to the disk.
     ///
     /// Stop the server first. The command checks the free space, never changes the bucket, and can
@@ -53,7 +72,7 @@ pub enum Remote {
     },
 }
 
-/// The arguments that the three commands share.
+/// The arguments that these commands share.
 #[derive(Clone, PartialEq, Debug, Args)]
 pub struct Target {
     /// The server's data directory.

@@ -77,7 +77,10 @@ pub(super) fn enter(command: &Command) -> Result<(), WrongDirectory> {
         Command::Recover(recover) => enter_as_owner(Purpose::Recover, &recover.dir),
         Command::Repair(repair) => enter_for_repair(repair),
         Command::Remote(
-            Remote::Claim(target) | Remote::Download { target, .. } | Remote::Repair { target, .. },
+            Remote::Claim(target)
+            | Remote::Download { target, .. }
+            | Remote::Repair { target, .. }
+            | Remote::TakeOver { target, .. },
         ) => enter_as_owner(Purpose::Remote, &target.dir),
         // These two give each copy the owner of its original.
         Command::Backup(backup) => {

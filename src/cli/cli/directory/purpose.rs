@@ -14,7 +14,7 @@ pub enum Purpose {
     Join,
     Recover,
     RepairInPlace,
-    /// `remote claim`, `download` and `repair`.
+    /// `remote claim`, `take-over`, `download` and `repair`.
     Remote,
     Found,
     Seed,

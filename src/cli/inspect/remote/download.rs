@@ -13,7 +13,7 @@ use indicatif::{HumanBytes, ProgressBar};
 
 use super::directory::{Folder, Stopped};
 use super::side_files::SideFiles;
-use super::{READS_MAX, RemoteError, failed, local_damage, staging, switch_off};
+use super::{READS_MAX, RemoteError, failed, local_damage, metadata_log, staging};
 use crate::broker::files::catalog::{self, StoredCatalog};
 use crate::broker::files::{remote_guard, tiered};
 use crate::bucket::Bucket;
@@ -249,7 +249,7 @@ impl Partition {
 
 /// Journals name positions in segments, and a standalone server's metadata log must have no torn
 /// end. `recover` claims no clean stop for a member.
-fn check_recovered(stopped: &Stopped) -> Result<(), RemoteError> {
+pub(super) fn check_recovered(stopped: &Stopped) -> Result<(), RemoteError> {
     let root = &stopped.root;
     let are_retired = are_journals_retired(root.path(), root.id()).unwrap_or(false);
     if are_retired && (root.was_clean || stopped.is_member) {
@@ -315,7 +315,7 @@ fn end_tiering(
         }
     }
     if !done.switched_off.is_empty() {
-        switch_off::run(root, &done.switched_off)?;
+        metadata_log::switch_off(root, &done.switched_off)?;
     }
     remote_guard::update(root)?;
     done.is_ready_for_kafka = done.still_tiered.is_empty() && !remote_guard::exists(root);

@@ -1,4 +1,4 @@
-//! `uringlog remote download` and `uringlog remote repair`. Both change a stopped data directory,
+//! `uringlog remote download`, `repair` and `take-over`. They change a stopped data directory,
 //! and only read the bucket. After a kill the directory can be served, and a second run finishes.
 
 mod directory;
@@ -11,7 +11,9 @@ mod staging;
 
 mod side_files;
 
-mod switch_off;
+mod metadata_log;
+
+pub mod takeover;
 
 mod repair;
 

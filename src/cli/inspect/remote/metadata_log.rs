@@ -1,4 +1,4 @@
-//! Removes `remote.storage.enable` from topics of a standalone server that has stopped in order.
+//! Changes the metadata of a standalone server that has stopped in order.
 //!
 //! The records go into a new segment of the metadata log. One rename adds it, so no kill leaves a
 //! torn end, and the stop stays a clean one.
@@ -24,17 +24,26 @@ use crate::units::ByteCount;
 /// Keeps a batch far below the size that a controller reads.
 const BATCH_RECORDS_MAX: usize = 1000;
 
-/// `topics` must not be empty.
-pub(super) fn run(root: &Path, topics: &[TopicName]) -> Result<(), RemoteError> {
+/// Removes `remote.storage.enable` from the topics, of which there must be at least one.
+pub(super) fn switch_off(root: &Path, topics: &[TopicName]) -> Result<(), RemoteError> {
+    let removal = |topic: &TopicName| MetadataRecord::Config {
+        resource: ConfigResource::Topic(topic.clone()),
+        name: "remote.storage.enable".to_owned(),
+        value: None,
+    };
+    append(root, &Vec::from_iter(topics.iter().map(removal)))
+}
+
+/// Appends all records or none. `records` must not be empty.
+pub(super) fn append(root: &Path, records: &[MetadataRecord]) -> Result<(), RemoteError> {
     let folder = metadata_folder(root);
     let SnapshotId { end: base, epoch } = log_end(&folder)?;
-    let (mut bytes, mut next, time) = (Vec::new(), base, now());
-    for group in topics.chunks(BATCH_RECORDS_MAX) {
+    let time = now();
+    let mut bytes = Vec::new();
+    let mut next = base;
+    for group in records.chunks(BATCH_RECORDS_MAX) {
         let mut builder = BatchBuilder::new(Codec::None);
-        for topic in group {
-            let resource = ConfigResource::Topic(topic.clone());
-            let name = "remote.storage.enable".to_owned();
-            let record = MetadataRecord::Config { resource, name, value: None };
+        for record in group {
             builder.push(&NewRecord::value(time, &record.encode()));
         }
         let mut batch = builder.build();
@@ -45,7 +54,7 @@ pub(super) fn run(root: &Path, topics: &[TopicName]) -> Result<(), RemoteError> 
     let path = |kind| folder.join(SegmentFile::new(base, kind).to_string());
     root::write(&path(FileKind::Index), &[], PUBLIC)?;
     // A closed time index ends with the largest timestamp, which the first batch has already.
-    let last = u32::try_from(topics.len().min(BATCH_RECORDS_MAX) - 1).expect("a batch is small");
+    let last = u32::try_from(records.len().min(BATCH_RECORDS_MAX) - 1).expect("a batch is small");
     let closing = TimeEntry { timestamp: time.0, relative_offset: last };
     root::write(&path(FileKind::TimeIndex), &closing.encode(), PUBLIC)?;
     Ok(root::write(&path(FileKind::Log), &bytes, PUBLIC)?)

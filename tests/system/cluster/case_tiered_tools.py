@@ -61,3 +61,21 @@ def a_restored_member_serves_its_backup_and_uploads_after_a_claim(scene, node, o
     command(node, "remote", "claim")
     scene.wait_until_evicted(20, node)
     assert values_at(node, topic, 21) == values
+
+
+@tiered_case()
+def a_restored_member_takes_over_newer_records_once_it_is_standalone(scene, node, other):
+    topic, values = scene.create(node, other), scene.fill(0, 13)
+    scene.wait_until_evicted(12, node, other)
+    done = lib.run([*node.wrapper, node.binary, "backup", node.data, tiering.URL])
+    assert done.returncode == 0, done
+    values += scene.fill(13, 21)
+    scene.wait_until_evicted(20, node, other)
+    other.stop()
+    node.stop()
+    shutil.rmtree(node.data)
+    done = lib.run([*node.wrapper, node.binary, "restore", tiering.URL, node.data])
+    assert b"7 records newer" in done.stderr and b"cannot take them over" in done.stderr, done
+    command(node, "cluster", "leave", "--accept-loss")
+    command(node, "remote", "take-over")
+    assert values_at(make_standalone(node).start(), topic, 20) == values[:20]

@@ -9,7 +9,7 @@ use super::remote_settings::{
 use super::source::{Given, Origin};
 use super::{ConfigFault, Notes, ServerConfig, Sources, Value};
 use crate::bucket::configured::{
-    Configured, ENDPOINT, INSTANCE_ROLE, KEYS, KEYS_FILE, Keys, PATH_STYLE, REGION,
+    Configured, ENCRYPTION, ENDPOINT, INSTANCE_ROLE, KEYS, KEYS_FILE, Keys, PATH_STYLE, REGION,
 };
 use crate::bucket::{Bucket, BucketError, Location};
 use crate::tiered::TierOptions;
@@ -28,8 +28,8 @@ impl ServerConfig {
     /// # Errors
     /// As [`Bucket::open`].
     pub fn open_bucket(&self, location: &Location) -> Result<Bucket, BucketError> {
-        let names =
-            [ENDPOINT, REGION, PATH_STYLE, KEYS_FILE, INSTANCE_ROLE].into_iter().chain(KEYS);
+        let names = [ENDPOINT, REGION, PATH_STYLE, KEYS_FILE, INSTANCE_ROLE, ENCRYPTION];
+        let names = names.into_iter().chain(KEYS);
         let config = self.clone();
         let configured = Configured {
             values: names.filter_map(|name| Some((name, self.nonempty(name)?))).collect(),

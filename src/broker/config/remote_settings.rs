@@ -4,7 +4,9 @@ use super::refusals::{Rule, unless};
 use super::server_settings::of;
 use super::table::{LOCAL_RETENTION, Setting};
 use super::value::Kind;
-use crate::bucket::configured::{ENDPOINT, INSTANCE_ROLE, KEYS, KEYS_FILE, PATH_STYLE, REGION};
+use crate::bucket::configured::{
+    ENCRYPTION, ENDPOINT, INSTANCE_ROLE, KEYS, KEYS_FILE, PATH_STYLE, REGION,
+};
 
 pub(super) const LOCATION: &str = "uringlog.remote";
 pub(super) const ENABLE: &str = "remote.log.storage.system.enable";
@@ -68,6 +70,13 @@ pub(super) const REMOTE: &[Setting] = &[
         Kind::Boolean,
         Some("false"),
         "Gets keys from the EC2 instance metadata service if no other source has any.",
+    ),
+    of(
+        ENCRYPTION,
+        Kind::Text,
+        None,
+        "Sends the header `x-amz-server-side-encryption` with each upload: `AES256`, `aws:kms` or \
+         `aws:kms:dsse`.",
     ),
     of(
         ENABLE,

@@ -104,7 +104,13 @@ mod tests {
         for base in 0..4000_i64 {
             for kind in ObjectKind::ALL.iter().skip(usize::from(base == 1001)) {
                 let key = format!("p/{base:020}-{}.{}", SegmentId::default(), kind.extension());
-                candidates.add(Object { key, bytes: 1, modified_ms: -base, md5: None });
+                candidates.add(Object {
+                    key,
+                    bytes: 1,
+                    modified_ms: -base,
+                    md5: None,
+                    is_archived: false,
+                });
             }
         }
         assert_eq!(candidates.incomplete.len(), 1);

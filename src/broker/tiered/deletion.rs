@@ -115,7 +115,7 @@ mod tests {
         let names = [(0, "indexes"), (0, "log"), (0, "log.copy"), (4, "log"), (8, "indexes")];
         let listing = names.map(|(base, kind)| {
             let key = format!("p/{base:020}-{}.{kind}", "A".repeat(22));
-            Object { key, bytes: 1, modified_ms: 5, md5: None }
+            Object { key, bytes: 1, modified_ms: 5, md5: None, is_archived: false }
         });
         let found = |end, is_all, keys| {
             let expired = Expired { end: Offset(end), is_all, ..Expired::default() };

@@ -19,6 +19,8 @@ pub const KEYS: [&str; 3] = [
 pub const KEYS_FILE: &str = "rsm.config.storage.aws.credentials.file";
 /// Whether the instance metadata service may be asked for keys.
 pub const INSTANCE_ROLE: &str = "uringlog.remote.instance.role";
+/// The value of the header `x-amz-server-side-encryption` in each upload.
+pub const ENCRYPTION: &str = "uringlog.remote.server.side.encryption";
 
 /// The values of [`KEYS`].
 pub type Keys = [Option<String>; 3];

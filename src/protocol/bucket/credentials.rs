@@ -8,7 +8,8 @@ use std::time::SystemTime;
 use rusty_s3::Credentials;
 
 use super::configured::{KEYS, KEYS_FILE, Keys};
-use super::environment::{Environment, INSTANCE_ROLE_VARIABLE, Settings};
+use super::environment::{Environment, Setting, Settings};
+use super::error::{Failure, SettingError};
 use super::instance_role::InstanceRole;
 use super::keys_file;
 use super::profile::unquoted;
@@ -36,29 +37,52 @@ enum Source {
 }
 
 impl Provider {
-    pub fn find(settings: &Settings<'_>) -> Result<Provider, String> {
-        match (static_keys(settings, KEYS)?, settings.first(&[KEYS_FILE])) {
-            (Some(_), Some(_)) => {
-                Err(format!("{} and {KEYS_FILE} are both set; keep one", KEYS[0]))
-            }
+    pub fn find(settings: &Settings<'_>) -> Result<Provider, SettingError> {
+        let keys = static_keys(settings, KEYS)?;
+        match (keys, settings.first(&[KEYS_FILE])) {
+            (Some(_), Some(_)) => Err(SettingError::TwoSourcesOfKeys),
             (Some(keys), None) => {
                 let name = format!("{} and {}", KEYS[0], KEYS[1]);
                 Ok(Provider { name, source: Source::Configured { last_read: Mutex::new(keys) } })
             }
-            (None, Some(file)) => {
-                let path = settings.environment.path(file.value);
-                let keys = keys_in(&path).map_err(|why| format!("{KEYS_FILE}: {why}"))?;
-                let name = format!("the file {}", path.display());
-                Ok(Provider {
-                    name,
-                    source: Source::KeysFile { path, last_read: Mutex::new(keys) },
-                })
-            }
+            (None, Some(file)) => Provider::of_keys_file(settings.environment.path(file.value)),
             (None, None) => Provider::of_aws_tools(settings),
         }
     }
 
-    fn of_aws_tools(settings: &Settings<'_>) -> Result<Provider, String> {
+    /// The keys for a request that starts now. A session whose keys were `rejected` is replaced.
+    pub fn keys(
+        &self,
+        environment: &Environment,
+        rejected: Option<&Credentials>,
+    ) -> Result<Credentials, Failure> {
+        match &self.source {
+            Source::Configured { last_read } => {
+                let read = match &environment.configured.reread_keys {
+                    Some(reread) if rejected.is_some() => complete(&reread()),
+                    Some(_) | None => None,
+                };
+                Ok(newest(last_read, read))
+            }
+            Source::KeysFile { path, last_read } => Ok(newest(last_read, keys_in(path).ok())),
+            Source::Variables(keys) => Ok(keys.clone()),
+            Source::WebIdentity { identity, session } => {
+                session_keys(session, rejected, &|old| identity.renewed(old, SystemTime::now()))
+            }
+            Source::Files { last_read } => Ok(newest(last_read, profile_keys(environment))),
+            Source::InstanceRole { role, session } => {
+                session_keys(session, rejected, &|old| role.renewed(old, SystemTime::now()))
+            }
+        }
+    }
+
+    fn of_keys_file(path: PathBuf) -> Result<Provider, SettingError> {
+        let keys = keys_in(&path).map_err(|error| SettingError::KeysFile(Box::new(error)))?;
+        let name = format!("the file {}", path.display());
+        Ok(Provider { name, source: Source::KeysFile { path, last_read: Mutex::new(keys) } })
+    }
+
+    fn of_aws_tools(settings: &Settings<'_>) -> Result<Provider, SettingError> {
         if let Some(keys) = static_keys(settings, VARIABLES)? {
             let name = match keys.token() {
                 Some(_) => "AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN",
@@ -72,21 +96,14 @@ impl Provider {
         }
         let token_file = ["AWS_WEB_IDENTITY_TOKEN_FILE", "web_identity_token_file"];
         if let Some(file) = settings.first(&token_file) {
-            // Messages name the file, so a JWT in its place must not get that far.
-            if file.value.starts_with("eyJ") {
-                return Err(format!("{} holds a token; name the token's file", file.name));
-            }
-            let file = settings.environment.path(file.value);
-            let name = format!("the web identity in {}", file.display());
-            let identity = Box::new(WebIdentity::new(settings, file)?);
-            let source = Source::WebIdentity { identity, session: Mutex::new(None) };
-            return Ok(Provider { name, source });
+            return Provider::of_web_identity(settings, file);
         }
-        let name =
+        let profile =
             format!("the profile {:?} in {}", settings.profile_name, settings.keys_file.display());
         refuse_unsupported(settings, &["sso_session", "sso_start_url"], "SSO")?;
         if let Some(keys) = static_keys(settings, PROFILE_NAMES)? {
-            return Ok(Provider { name, source: Source::Files { last_read: Mutex::new(keys) } });
+            let source = Source::Files { last_read: Mutex::new(keys) };
+            return Ok(Provider { name: profile, source });
         }
         refuse_unsupported(settings, &["login_session"], "SSO")?;
         refuse_unsupported(settings, &["credential_process"], "running a program")?;
@@ -95,46 +112,39 @@ impl Provider {
             let source = Source::InstanceRole { role: Box::new(role), session: Mutex::new(None) };
             return Ok(Provider { name, source });
         }
-        if let Err(error) = settings.keys_file.try_exists() {
-            return Err(format!("cannot read {name}: {error}; set HOME to this user's directory"));
+        match settings.keys_file.try_exists() {
+            Ok(_) => Err(SettingError::NoCredentials { profile }),
+            Err(error) => Err(SettingError::UnreadableProfile { profile, error }),
         }
-        Err(format!(
-            "no credentials were found, and the metadata service of an instance or container is \
-             not asked; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or add keys to {name}, or \
-             on EC2 set {INSTANCE_ROLE_VARIABLE}=true"
-        ))
     }
 
-    /// The keys for a request that starts now. A session whose keys were `rejected` is replaced.
-    pub fn keys(
-        &self,
-        environment: &Environment,
-        rejected: Option<&Credentials>,
-    ) -> Result<Credentials, String> {
-        let renew = |session: &Mutex<Option<Session>>, renewed: &dyn Fn(_) -> Result<_, String>| {
-            let mut session = session.lock().unwrap_or_else(PoisonError::into_inner);
-            let usable = session.take().filter(|it| Some(&it.keys) != rejected);
-            Ok(session.insert(renewed(usable)?).keys.clone())
-        };
-        match &self.source {
-            Source::Configured { last_read } => {
-                let reread = rejected.and(environment.configured.reread_keys.as_ref());
-                Ok(newest(last_read, reread.and_then(|it| complete(&it()))))
-            }
-            Source::KeysFile { path, last_read } => Ok(newest(last_read, keys_in(path).ok())),
-            Source::Variables(keys) => Ok(keys.clone()),
-            Source::WebIdentity { identity, session } => {
-                renew(session, &|it| identity.renewed(it, SystemTime::now()))
-            }
-            Source::Files { last_read } => {
-                let read = environment.settings().and_then(|it| static_keys(&it, PROFILE_NAMES));
-                Ok(newest(last_read, read.ok().flatten()))
-            }
-            Source::InstanceRole { role, session } => {
-                renew(session, &|it| role.renewed(it, SystemTime::now()))
-            }
+    fn of_web_identity(
+        settings: &Settings<'_>,
+        token_file: Setting<'_>,
+    ) -> Result<Provider, SettingError> {
+        // Messages name the file, so a JWT in its place must not get that far.
+        if token_file.value.starts_with("eyJ") {
+            return Err(SettingError::TokenForFile { name: token_file.name });
         }
+        let path = settings.environment.path(token_file.value);
+        let name = format!("the web identity in {}", path.display());
+        let identity = Box::new(WebIdentity::new(settings, path)?);
+        Ok(Provider { name, source: Source::WebIdentity { identity, session: Mutex::new(None) } })
     }
+}
+
+/// The lock is held during a renewal, so that only one thread asks for new keys.
+fn session_keys(
+    session: &Mutex<Option<Session>>,
+    rejected: Option<&Credentials>,
+    renew: &dyn Fn(Option<Session>) -> Result<Session, Failure>,
+) -> Result<Credentials, Failure> {
+    let mut session = session.lock().unwrap_or_else(PoisonError::into_inner);
+    let usable = session.take().filter(|old| Some(&old.keys) != rejected);
+    let renewed = renew(usable)?;
+    let keys = renewed.keys.clone();
+    *session = Some(renewed);
+    Ok(keys)
 }
 
 /// A file that is being rewritten has no keys for a moment, and the last ones then stay in use.
@@ -146,40 +156,52 @@ fn newest(last_read: &Mutex<Credentials>, read: Option<Credentials>) -> Credenti
     keys.clone()
 }
 
-fn keys_in(path: &Path) -> Result<Credentials, String> {
-    complete(&keys_file::read(path)?).ok_or_else(|| {
-        format!(
-            "{} lacks a key; write the lines AWS_ACCESS_KEY_ID=ID and AWS_SECRET_ACCESS_KEY=SECRET",
-            path.display()
-        )
-    })
+fn profile_keys(environment: &Environment) -> Option<Credentials> {
+    let settings = environment.settings().ok()?;
+    static_keys(&settings, PROFILE_NAMES).ok()?
+}
+
+fn keys_in(path: &Path) -> Result<Credentials, SettingError> {
+    let keys = keys_file::read(path)?;
+    complete(&keys).ok_or_else(|| SettingError::IncompleteKeys(path.to_owned()))
 }
 
 fn complete(keys: &Keys) -> Option<Credentials> {
-    match keys.each_ref().map(|it| it.as_deref().map(unquoted)) {
-        [id, secret, Some(token)] => Some(Credentials::new_with_token(id?, secret?, token)),
-        [id, secret, None] => Some(Credentials::new(id?, secret?)),
-    }
+    let [id, secret, token] = keys.each_ref().map(|key| key.as_deref().map(unquoted));
+    Some(credentials(id?, secret?, token))
 }
 
 /// `names` are those of the key id, the secret and the session token.
-fn static_keys(settings: &Settings<'_>, names: [&str; 3]) -> Result<Option<Credentials>, String> {
-    match names.map(|name| settings.first(&[name])) {
-        [Some(id), Some(secret), Some(token)] => {
-            Ok(Some(Credentials::new_with_token(id.value, secret.value, token.value)))
+fn static_keys(
+    settings: &Settings<'_>,
+    names: [&'static str; 3],
+) -> Result<Option<Credentials>, SettingError> {
+    let [id, secret, token] = names.map(|name| settings.first(&[name]));
+    let token = token.map(|token| token.value);
+    match (id, secret) {
+        (Some(id), Some(secret)) => Ok(Some(credentials(id.value, secret.value, token))),
+        (Some(id), None) => Err(SettingError::Unpaired { name: id.name, missing: names[1] }),
+        (None, Some(secret)) => {
+            Err(SettingError::Unpaired { name: secret.name, missing: names[0] })
         }
-        [Some(id), Some(secret), None] => Ok(Some(Credentials::new(id.value, secret.value))),
-        [Some(id), None, _] => Err(format!("{} is set without {}; set both", id.name, names[1])),
-        [None, Some(it), _] => Err(format!("{} is set without {}; set both", it.name, names[0])),
-        [None, None, _] => Ok(None),
+        (None, None) => Ok(None),
     }
 }
 
-fn refuse_unsupported(settings: &Settings<'_>, names: &[&str], method: &str) -> Result<(), String> {
-    let Some(setting) = settings.first(names) else { return Ok(()) };
-    Err(format!(
-        "{}: {method} is not supported; set the variables that 'aws configure export-credentials \
-         --format env' prints",
-        setting.name
-    ))
+fn credentials(id: &str, secret: &str, token: Option<&str>) -> Credentials {
+    match token {
+        Some(token) => Credentials::new_with_token(id, secret, token),
+        None => Credentials::new(id, secret),
+    }
+}
+
+fn refuse_unsupported(
+    settings: &Settings<'_>,
+    names: &[&str],
+    method: &'static str,
+) -> Result<(), SettingError> {
+    match settings.first(names) {
+        Some(setting) => Err(SettingError::UnsupportedLogin { name: setting.name, method }),
+        None => Ok(()),
+    }
 }

@@ -6,7 +6,8 @@ use rusty_s3::UrlStyle;
 use url::Url;
 
 use super::configured::{ENDPOINT, PATH_STYLE, REGION};
-use super::environment::Settings;
+use super::environment::{Setting, Settings};
+use super::error::SettingError;
 
 const REGION_DEFAULT: &str = "us-east-1";
 const REGION_BYTES_MAX: usize = 63;
@@ -21,25 +22,12 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    pub fn read(settings: &Settings<'_>, bucket: &str) -> Result<Endpoint, String> {
-        let custom = custom_url(settings, "s3")?;
-        // AWS's wildcard certificate does not cover a name with dots.
-        let fits_host = bucket.chars().all(|it| matches!(it, 'a'..='z' | '0'..='9' | '-'));
-        let style = match settings.first(&[PATH_STYLE, "s3.addressing_style", "addressing_style"]) {
-            Some(it) if it.name == PATH_STYLE && it.value == "true" => UrlStyle::Path,
-            // As in Java's SDK, `false` cannot put the bucket's name before an IP address.
-            Some(it) if it.name == PATH_STYLE => {
-                let has_domain = custom.as_ref().is_none_or(|it| it.domain().is_some());
-                if has_domain && fits_host { UrlStyle::VirtualHost } else { UrlStyle::Path }
-            }
-            Some(it) if it.value.eq_ignore_ascii_case("path") => UrlStyle::Path,
-            Some(it) if it.value.eq_ignore_ascii_case("virtual") => UrlStyle::VirtualHost,
-            Some(it) if !it.value.eq_ignore_ascii_case("auto") => {
-                return Err(format!("{} is unknown; write path, virtual or auto", it.name));
-            }
-            _ if custom.is_none() && fits_host => UrlStyle::VirtualHost,
-            _ => UrlStyle::Path,
+    pub fn read(settings: &Settings<'_>, bucket: &str) -> Result<Endpoint, SettingError> {
+        let custom = match settings.first(&[ENDPOINT]) {
+            Some(setting) => Some(parse_url(setting)?),
+            None => custom_url(settings, "s3")?,
         };
+        let style = style(settings, custom.as_ref(), bucket)?;
         Endpoint::new(custom, style, bucket, region(settings)?)
     }
 
@@ -65,11 +53,15 @@ impl Endpoint {
         style: UrlStyle,
         name: &str,
         region: &str,
-    ) -> Result<Endpoint, String> {
-        let url = custom.clone().map_or_else(|| aws_url("s3", region), Ok)?;
-        let bucket = rusty_s3::Bucket::new(url, style, name.to_owned(), region.to_owned());
-        let why = "the bucket and the endpoint make no host name; set addressing_style = path";
-        Ok(Endpoint { custom, style, bucket: bucket.map_err(|_| why)? })
+    ) -> Result<Endpoint, SettingError> {
+        let url = match &custom {
+            Some(url) => url.clone(),
+            None => aws_url("s3", region)?,
+        };
+        match rusty_s3::Bucket::new(url, style, name.to_owned(), region.to_owned()) {
+            Ok(bucket) => Ok(Endpoint { custom, style, bucket }),
+            Err(_) => Err(SettingError::NoHostName),
+        }
     }
 }
 
@@ -85,12 +77,15 @@ impl fmt::Display for Endpoint {
 
 /// The name that sets the store's endpoint alone, for remedies.
 pub fn url_setting(settings: &Settings<'_>) -> &'static str {
-    settings.first(&[ENDPOINT]).map_or("AWS_ENDPOINT_URL_S3", |_| ENDPOINT)
+    if settings.first(&[ENDPOINT]).is_some() { ENDPOINT } else { "AWS_ENDPOINT_URL_S3" }
 }
 
 /// The endpoint that exchanges a web identity for keys.
-pub fn sts_url(settings: &Settings<'_>) -> Result<Url, String> {
-    custom_url(settings, "sts")?.map_or_else(|| aws_url("sts", region(settings)?), Ok)
+pub fn sts_url(settings: &Settings<'_>) -> Result<Url, SettingError> {
+    match custom_url(settings, "sts")? {
+        Some(url) => Ok(url),
+        None => aws_url("sts", region(settings)?),
+    }
 }
 
 /// The scheme, host and port: the part of a URL that a message may show.
@@ -102,54 +97,85 @@ pub fn origin(url: &Url) -> String {
 /// and keep their scheme.
 pub fn may_follow(from: &Url, to: &Url) -> bool {
     let is_aws = |url: &Url| {
-        url.scheme() == "https" && url.domain().is_some_and(|it| it.ends_with(".amazonaws.com"))
+        url.scheme() == "https"
+            && url.domain().is_some_and(|domain| domain.ends_with(".amazonaws.com"))
     };
     let is_same_store = from.host() == to.host() || (is_aws(from) && is_aws(to));
     is_same_store && from.scheme() == to.scheme() && !has_login(to)
 }
 
-fn custom_url(settings: &Settings<'_>, service: &str) -> Result<Option<Url>, String> {
+fn style(
+    settings: &Settings<'_>,
+    custom: Option<&Url>,
+    bucket: &str,
+) -> Result<UrlStyle, SettingError> {
+    // AWS's wildcard certificate does not cover a name with dots.
+    let fits_host = bucket.chars().all(|letter| matches!(letter, 'a'..='z' | '0'..='9' | '-'));
+    let suits_aws_host = custom.is_none() && fits_host;
+    let is_in_host = if let Some(path_style) = settings.first(&[PATH_STYLE]) {
+        // As in Java's SDK, `false` cannot put the bucket's name before an IP address.
+        let has_domain = custom.is_none_or(|url| url.domain().is_some());
+        path_style.value != "true" && has_domain && fits_host
+    } else if let Some(setting) = settings.first(&["s3.addressing_style", "addressing_style"]) {
+        match setting.value.to_ascii_lowercase().as_str() {
+            "path" => false,
+            "virtual" => true,
+            "auto" => suits_aws_host,
+            _ => {
+                let choices = "path, virtual or auto";
+                return Err(SettingError::UnknownValue { name: setting.name, choices });
+            }
+        }
+    } else {
+        suits_aws_host
+    };
+    Ok(if is_in_host { UrlStyle::VirtualHost } else { UrlStyle::Path })
+}
+
+/// The endpoint that the variables or the profile of the AWS tools name for a service.
+fn custom_url(settings: &Settings<'_>, service: &str) -> Result<Option<Url>, SettingError> {
+    let flag = |name: &str| {
+        let variable = format!("AWS_{}", name.to_ascii_uppercase());
+        settings.first_if_true(&[&variable, name])
+    };
     let variable = format!("AWS_ENDPOINT_URL_{}", service.to_ascii_uppercase());
     let nested = format!("{service}.endpoint_url");
-    let flag = |name: &str| {
-        let found = settings.first(&[&format!("AWS_{}", name.to_ascii_uppercase()), name]);
-        found.filter(|it| it.value.eq_ignore_ascii_case("true")).map(|it| it.name)
-    };
-    let setting = settings.first(&[&variable, "AWS_ENDPOINT_URL", &nested, "endpoint_url"]);
-    let setting = setting.filter(|_| flag("ignore_configured_endpoint_urls").is_none());
-    let Some(setting) = settings.first(&[ENDPOINT]).filter(|_| service == "s3").or(setting) else {
-        return match flag("use_fips_endpoint").or_else(|| flag("use_dualstack_endpoint")) {
-            Some(name) => Err(format!("{name} is not supported; set {variable} to that endpoint")),
-            None => Ok(None),
-        };
-    };
-    let name = setting.name;
-    match Url::parse(setting.value) {
-        Ok(url) if has_login(&url) || url.query().is_some() || url.path().contains('@') => {
-            Err(format!(
-                "{name} takes no keys or options; remove them, and set AWS_ACCESS_KEY_ID and \
-                 AWS_SECRET_ACCESS_KEY"
-            ))
-        }
-        Ok(url) if matches!(url.scheme(), "http" | "https") => Ok(Some(url)),
-        _ => Err(format!("{name} is no valid URL; write https://HOST:PORT or http://HOST:PORT")),
+    let names = [variable.as_str(), "AWS_ENDPOINT_URL", nested.as_str(), "endpoint_url"];
+    let is_ignored = flag("ignore_configured_endpoint_urls").is_some();
+    if !is_ignored && let Some(setting) = settings.first(&names) {
+        return parse_url(setting).map(Some);
+    }
+    match flag("use_fips_endpoint").or_else(|| flag("use_dualstack_endpoint")) {
+        Some(setting) => Err(SettingError::UnsupportedEndpoint { name: setting.name, variable }),
+        None => Ok(None),
     }
 }
 
-fn aws_url(service: &str, region: &str) -> Result<Url, String> {
+fn parse_url(setting: Setting<'_>) -> Result<Url, SettingError> {
+    let Setting { name, value } = setting;
+    match Url::parse(value) {
+        Ok(url) if has_login(&url) || url.query().is_some() || url.path().contains('@') => {
+            Err(SettingError::UrlWithKeys { name })
+        }
+        Ok(url) if matches!(url.scheme(), "http" | "https") => Ok(url),
+        _ => Err(SettingError::InvalidUrl { name, form: "https://HOST:PORT or http://HOST:PORT" }),
+    }
+}
+
+fn aws_url(service: &str, region: &str) -> Result<Url, SettingError> {
     let domain = match region.split('-').next() {
         Some("cn") => "amazonaws.com.cn",
         Some("eusc") => "amazonaws.eu",
         _ => "amazonaws.com",
     };
     let url = Url::parse(&format!("https://{service}.{region}.{domain}"));
-    url.map_err(|_| format!("AWS has no region {region}; change AWS_REGION"))
+    url.map_err(|_| SettingError::UnknownRegion(region.to_owned()))
 }
 
-fn region<'a>(settings: &'a Settings<'_>) -> Result<&'a str, String> {
+fn region<'a>(settings: &'a Settings<'_>) -> Result<&'a str, SettingError> {
     match settings.first(&[REGION, "AWS_REGION", "AWS_DEFAULT_REGION", "region"]) {
-        Some(it) if is_region(it.value) => Ok(it.value),
-        Some(it) => Err(format!("{} is no region; write one such as eu-west-1", it.name)),
+        Some(setting) if is_region(setting.value) => Ok(setting.value),
+        Some(setting) => Err(SettingError::InvalidRegion { name: setting.name }),
         None => Ok(REGION_DEFAULT),
     }
 }
@@ -157,7 +183,7 @@ fn region<'a>(settings: &'a Settings<'_>) -> Result<&'a str, String> {
 /// A region becomes a part of a host name, so it must not be able to name another domain.
 fn is_region(text: &str) -> bool {
     (1..=REGION_BYTES_MAX).contains(&text.len())
-        && text.chars().all(|it| it.is_ascii_alphanumeric() || "-_".contains(it))
+        && text.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_".contains(letter))
 }
 
 fn has_login(url: &Url) -> bool {

@@ -9,8 +9,9 @@ use url::Url;
 use super::configured::INSTANCE_ROLE;
 use super::endpoint::origin;
 use super::environment::{INSTANCE_ROLE_VARIABLE, Settings};
+use super::error::{Failure, FailureKind, SettingError};
 use super::refusal::Refusal;
-use super::retry::{Failure, FailureKind, Retries};
+use super::retry::Retries;
 use super::session::Session;
 use super::transport::{Answer, ERROR_BYTES_MAX, Outgoing, Payload, Transport};
 
@@ -29,25 +30,25 @@ pub struct InstanceRole {
 
 impl InstanceRole {
     /// Returns `None` unless the operator has allowed the metadata service. Sends nothing.
-    pub fn find(settings: &Settings<'_>) -> Result<Option<InstanceRole>, String> {
+    pub fn find(settings: &Settings<'_>) -> Result<Option<InstanceRole>, SettingError> {
         let Some(switch) = settings.first(&[INSTANCE_ROLE, INSTANCE_ROLE_VARIABLE]) else {
             return Ok(None);
         };
         match switch.value.to_ascii_lowercase().as_str() {
             "true" => {}
             "false" => return Ok(None),
-            _ => return Err(format!("{} must be true or false", switch.name)),
+            _ => {
+                let expected = "true or false";
+                return Err(SettingError::Malformed { name: switch.name, expected });
+            }
         }
-        let disabled = settings.first(&["AWS_EC2_METADATA_DISABLED"]);
-        if let Some(it) = disabled.filter(|it| it.value.eq_ignore_ascii_case("true")) {
-            return Err(format!("{} contradicts {}; remove one of them", it.name, switch.name));
+        if let Some(disabled) = settings.first_if_true(&["AWS_EC2_METADATA_DISABLED"]) {
+            return Err(SettingError::Contradiction { name: disabled.name, other: switch.name });
         }
-        let given = settings.first(&[ENDPOINT, "ec2_metadata_service_endpoint"]);
-        let url = Url::parse(given.map_or(ENDPOINT_DEFAULT, |it| it.value)).ok();
-        let url = url.filter(|it| matches!(it.scheme(), "http" | "https"));
-        let url = url.ok_or_else(|| format!("{ENDPOINT} is no valid URL; write http://HOST"))?;
+        let url = service_url(settings)?;
         let mut transport = Transport::new(settings, &url, ENDPOINT)?;
-        (transport.variable, transport.silence_max) = (ENDPOINT, SILENCE_MAX);
+        transport.variable = ENDPOINT;
+        transport.silence_max = SILENCE_MAX;
         Ok(Some(InstanceRole { url, transport, retries: Retries::read(settings)? }))
     }
 
@@ -56,7 +57,7 @@ impl InstanceRole {
     }
 
     /// See [`Session::renewed`].
-    pub fn renewed(&self, session: Option<Session>, now: SystemTime) -> Result<Session, String> {
+    pub fn renewed(&self, session: Option<Session>, now: SystemTime) -> Result<Session, Failure> {
         Session::renewed(session, now, &self.retries, &|| self.fetch(now))
     }
 
@@ -77,20 +78,20 @@ impl InstanceRole {
             body: (method == Method::PUT).then_some(Payload::Bytes(&[])),
             method,
             url: &url,
-            header: Some(header),
+            headers: &[header],
             answer_bytes_max: ERROR_BYTES_MAX,
             is_timeout_final: false,
         };
         match self.transport.exchange(&request) {
             Ok(answer) if answer.status == 200 => Ok(answer),
             Ok(answer) => Err(self.refusal(&answer)),
-            Err(Failure { kind: kind @ FailureKind::Timeout, .. }) => {
+            Err(Failure { kind: FailureKind::Timeout, .. }) => {
                 let why = format!(
                     "the metadata service at {} does not answer; in a container, raise the \
                      instance's metadata hop limit to 2",
                     self.origin()
                 );
-                Err(Failure { kind, why })
+                Err(Failure::new(FailureKind::Timeout, why))
             }
             Err(failure) => Err(failure),
         }
@@ -104,14 +105,25 @@ impl InstanceRole {
             self.origin(),
             answer.status
         );
-        Failure { kind: Refusal::read(answer).kind(), why }
+        Failure::new(Refusal::read(answer).kind(), why)
+    }
+}
+
+fn service_url(settings: &Settings<'_>) -> Result<Url, SettingError> {
+    let given = settings.first(&[ENDPOINT, "ec2_metadata_service_endpoint"]);
+    let text = given.map_or(ENDPOINT_DEFAULT, |setting| setting.value);
+    match Url::parse(text) {
+        Ok(url) if matches!(url.scheme(), "http" | "https") => Ok(url),
+        _ => Err(SettingError::InvalidUrl { name: ENDPOINT.to_owned(), form: "http://HOST" }),
     }
 }
 
 fn read_session(answer: &Answer, now: SystemTime) -> Option<Session> {
     let document: serde_json::Value = serde_json::from_slice(&answer.body).ok()?;
     let field = |name: &str| document[name].as_str();
-    let (id, secret) = (field("AccessKeyId")?, field("SecretAccessKey")?);
+    let id = field("AccessKeyId")?;
+    let secret = field("SecretAccessKey")?;
     let keys = Credentials::new_with_token(id, secret, field("Token")?);
-    Some(Session::issued(keys, field("Expiration")?.parse().ok()?, answer, now))
+    let expiry = field("Expiration")?.parse().ok()?;
+    Some(Session::issued(keys, expiry, answer, now))
 }

@@ -4,29 +4,38 @@
 use std::path::Path;
 
 use super::configured::{KEYS, Keys};
+use super::error::SettingError;
 use super::profile::{read_text, unquoted, without_comment};
 
-pub fn read(path: &Path) -> Result<Keys, String> {
-    parse(&read_text(path)?)
-        .ok_or_else(|| format!("{} has several sets of keys; keep one", path.display()))
+pub fn read(path: &Path) -> Result<Keys, SettingError> {
+    let text = read_text(path)?;
+    parse(&text).ok_or_else(|| SettingError::SeveralKeys(path.to_owned()))
 }
 
+/// Returns `None` if the text sets a key twice.
 fn parse(text: &str) -> Option<Keys> {
     let mut keys = Keys::default();
-    let lines = text.split(['\r', '\n']).map(|it| without_comment(it.trim()));
-    for (name, value) in lines.filter_map(|it| it.split_once(['=', ':'])) {
-        let name = name.trim().to_ascii_lowercase().replace('_', ".");
-        let is_meant = |it: &&str| name.ends_with(it.trim_start_matches("rsm.config.storage."));
+    for line in text.split(['\r', '\n']) {
+        let line = without_comment(line.trim());
+        let Some((name, value)) = line.split_once(['=', ':']) else { continue };
+        let Some(index) = index_of(name) else { continue };
         // Java escapes the `=` at the end of a session token when it writes properties.
         let value = unquoted(value).replace("\\=", "=");
-        if let Some(at) = KEYS.iter().position(is_meant)
-            && !value.is_empty()
-            && keys[at].replace(value).is_some()
-        {
+        if value.is_empty() {
+            continue;
+        }
+        if keys[index].is_some() {
             return None;
         }
+        keys[index] = Some(value);
     }
     Some(keys)
+}
+
+/// The place in [`KEYS`] of the key that a line's name stands for.
+fn index_of(name: &str) -> Option<usize> {
+    let name = name.trim().to_ascii_lowercase().replace('_', ".");
+    KEYS.iter().position(|key| name.ends_with(key.trim_start_matches("rsm.config.storage.")))
 }
 
 #[cfg(test)]

@@ -5,12 +5,16 @@ use std::collections::{BTreeMap, HashSet};
 use percent_encoding::percent_decode_str;
 use roxmltree::Node;
 
-use super::retry::Failure;
+use super::error::Failure;
 use super::xml;
 
 const OBJECTS_MAX: usize = 10_000_000;
 /// S3 sends empty pages while it passes over delete markers, but not without end.
 const EMPTY_PAGES_MAX: usize = 10_000;
+
+/// The storage classes whose objects must be restored before a read. `GLACIER_IR`, and the class
+/// `ARCHIVE` of Google's store, are read at once.
+const ARCHIVE_CLASSES: [&str; 2] = ["GLACIER", "DEEP_ARCHIVE"];
 
 const REMEDY: &str = "check that the endpoint is an S3 store that supports ListObjectsV2";
 
@@ -25,6 +29,8 @@ pub struct Object {
     pub modified_ms: i64,
     /// The ETag, if it has the form of an MD5. With some kinds of encryption it is none.
     pub md5: Option<[u8; 16]>,
+    /// Whether its storage class is an archive, from which the store does not serve it.
+    pub is_archived: bool,
 }
 
 pub struct Page {
@@ -44,23 +50,20 @@ pub struct Listing {
 impl Page {
     /// Each key must start with `prefix`, and loses the first `root_bytes` of it.
     pub fn parse(body: &[u8], prefix: &str, root_bytes: usize) -> Result<Page, Failure> {
-        let why = |fault: &str| format!("the store's listing {fault}; {REMEDY}");
-        let refuse = |fault| Failure::permanent(why(fault));
-        let document = xml::parse(body);
-        let document = document.ok_or_else(|| Failure::transient(why("is no complete XML")))?;
-        let root = document.root_element();
-        let is_truncated = xml::text(root, "IsTruncated").map(|it| it.trim().to_ascii_lowercase());
-        let next_token = match (is_truncated.as_deref(), xml::text(root, "NextContinuationToken")) {
-            (Some("false"), _) => None,
-            (_, Some(token)) => Some(token.to_owned()),
-            (_, None) => return Err(refuse("has neither an end nor a continuation token")),
+        let Some(document) = xml::parse(body) else {
+            return Err(Failure::transient(explain("is no complete XML")));
         };
+        let root = document.root_element();
+        let next_token = next_token(root)?;
         let is_encoded = xml::text(root, "EncodingType") == Some("url");
         let mut objects = Vec::new();
-        for entry in root.children().filter(|it| xml::is_named(*it, "Contents")) {
-            let object = read_entry(entry).ok_or_else(|| refuse("has an incomplete entry"))?;
-            let key = decoded(&object.key, is_encoded, prefix);
-            let key = key.ok_or_else(|| refuse("has a key outside the prefix"))?;
+        for entry in root.children().filter(|child| xml::is_named(*child, "Contents")) {
+            let Some(object) = read_entry(entry) else {
+                return Err(Failure::permanent(explain("has an incomplete entry")));
+            };
+            let Some(key) = decoded(&object.key, is_encoded, prefix) else {
+                return Err(Failure::permanent(explain("has a key outside the prefix")));
+            };
             let is_folder_marker = key.ends_with('/') && object.bytes == 0;
             if !is_folder_marker {
                 objects.push(Object { key: key[root_bytes..].to_owned(), ..object });
@@ -72,18 +75,29 @@ impl Page {
 
 impl Listing {
     /// Adds a page, and returns the token of the next one.
-    pub fn add(&mut self, page: Page) -> Result<Option<String>, String> {
-        let before = self.count();
-        self.objects.extend(page.objects.into_iter().map(|it| (it.key.clone(), it)));
-        self.empty_pages += usize::from(self.count() == before);
+    pub fn add(&mut self, page: Page) -> Result<Option<String>, Failure> {
+        let count_before = self.count();
+        for object in page.objects {
+            self.objects.insert(object.key.clone(), object);
+        }
+        if self.count() == count_before {
+            self.empty_pages += 1;
+        }
         if OBJECTS_MAX < self.count() {
-            return Err(format!("there are more than {OBJECTS_MAX} objects; use another prefix"));
+            let why = format!("there are more than {OBJECTS_MAX} objects; use another prefix");
+            return Err(Failure::permanent(why));
         }
         let Some(token) = page.next_token else { return Ok(None) };
-        if !self.tokens.insert(token.clone()) || EMPTY_PAGES_MAX < self.empty_pages {
-            return Err(format!("the store's listing repeats itself and does not end; {REMEDY}"));
+        let is_new = self.tokens.insert(token.clone());
+        if !is_new || EMPTY_PAGES_MAX < self.empty_pages {
+            return Err(Failure::permanent(explain("repeats itself and does not end")));
         }
         Ok(Some(token))
+    }
+
+    /// Whether this key is among the objects that have not been taken.
+    pub fn contains(&self, key: &str) -> bool {
+        self.objects.contains_key(key)
     }
 
     pub fn count(&self) -> usize {
@@ -97,14 +111,32 @@ impl Listing {
     }
 }
 
+fn explain(fault: &str) -> String {
+    format!("the store's listing {fault}; {REMEDY}")
+}
+
+fn next_token(page: Node<'_, '_>) -> Result<Option<String>, Failure> {
+    let is_truncated = xml::text(page, "IsTruncated").unwrap_or_default();
+    if is_truncated.trim().eq_ignore_ascii_case("false") {
+        return Ok(None);
+    }
+    match xml::text(page, "NextContinuationToken") {
+        Some(token) => Ok(Some(token.to_owned())),
+        None => Err(Failure::permanent(explain("has neither an end nor a continuation token"))),
+    }
+}
+
 fn read_entry(entry: Node<'_, '_>) -> Option<Object> {
-    let modified: jiff::Timestamp = xml::text(entry, "LastModified")?.trim().parse().ok()?;
-    let etag = xml::text(entry, "ETag").unwrap_or_default().trim().trim_matches('"');
+    let field = |name| xml::text(entry, name).map(str::trim);
+    let modified: jiff::Timestamp = field("LastModified")?.parse().ok()?;
+    let etag = field("ETag").unwrap_or_default().trim_matches('"');
+    let class = field("StorageClass").unwrap_or_default();
     Some(Object {
         key: xml::text(entry, "Key")?.to_owned(),
-        bytes: xml::text(entry, "Size")?.trim().parse().ok()?,
+        bytes: field("Size")?.parse().ok()?,
         modified_ms: modified.as_millisecond(),
         md5: u128::from_str_radix(etag, 16).ok().map(u128::to_be_bytes),
+        is_archived: ARCHIVE_CLASSES.contains(&class),
     })
 }
 

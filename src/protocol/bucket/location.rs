@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::Path;
 
-use super::BucketError;
+use super::error::{BucketError, Cause};
 
 /// S3 allows keys of 1,024 bytes; the rest is left for the names under the prefix.
 const PREFIX_BYTES_MAX: usize = 512;
@@ -21,28 +21,50 @@ pub struct Location {
     root: String,
 }
 
+/// The fault of an argument that looks like a URL.
+#[derive(Debug, thiserror::Error)]
+enum UrlError {
+    #[error("write the s3:// URL in UTF-8")]
+    NotUtf8,
+    #[error(
+        "two slashes must follow s3:; write s3://BUCKET/PREFIX, or put ./ before the name of a \
+         directory"
+    )]
+    NoSlashes,
+    #[error("write a directory as a path, without file://")]
+    FileScheme,
+    #[error("{0}:// is not supported; {remedy}", remedy = OTHER_STORE)]
+    OtherScheme(String),
+    #[error("s3:// names no bucket; write s3://BUCKET/PREFIX")]
+    NoBucket,
+    #[error("the bucket name after s3:// is empty; write s3://BUCKET/PREFIX")]
+    EmptyBucket,
+    #[error(
+        "an s3:// URL takes no keys or options; write s3://BUCKET/PREFIX, and set \
+         AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+    )]
+    KeysOrOptions,
+    #[error(
+        "s3:// is not followed by a valid bucket name (three or more letters, digits, dots and \
+         hyphens); {remedy}", remedy = OTHER_STORE
+    )]
+    InvalidBucket,
+    #[error("s3://{bucket}: the prefix has . or .. as a part; write it without them")]
+    RelativePrefix { bucket: String },
+    #[error("s3://{bucket}: the prefix has a control character; remove it")]
+    ControlCharacter { bucket: String },
+    #[error("s3://{bucket}: the prefix has more than {} bytes; shorten it", PREFIX_BYTES_MAX)]
+    LongPrefix { bucket: String },
+}
+
 impl Location {
     /// The location that an argument names, or `None` for an ordinary path.
     ///
     /// # Errors
     /// The argument looks like a URL, but is no valid `s3://` URL.
     pub fn of(path: &Path) -> Result<Option<Location>, BucketError> {
-        let text = path.to_string_lossy();
-        let text = text.trim_start_matches('\u{feff}').trim_start().trim_end_matches(['\r', '\n']);
-        let Some((scheme, rest)) = text.split_once(':') else { return Ok(None) };
-        let is_scheme = scheme.starts_with(|it: char| it.is_ascii_alphabetic())
-            && scheme.chars().all(|it| it.is_ascii_alphanumeric() || it == '+');
-        let why = match (scheme.to_ascii_lowercase().as_str(), rest.strip_prefix("//")) {
-            ("s3", Some(_)) if path.to_str().is_none() => "write the s3:// URL in UTF-8".to_owned(),
-            ("s3", Some(rest)) => return Location::parse(rest).map(Some).map_err(BucketError),
-            ("s3", None) => "two slashes must follow s3:; write s3://BUCKET/PREFIX, or put ./ \
-                             before the name of a directory"
-                .to_owned(),
-            ("file", Some(_)) => "write a directory as a path, without file://".to_owned(),
-            (_, Some(_)) if is_scheme => format!("{scheme}:// is not supported; {OTHER_STORE}"),
-            _ => return Ok(None),
-        };
-        Err(BucketError(why))
+        Location::of_argument(path)
+            .map_err(|error| BucketError::new(Cause::Other, &error.to_string()))
     }
 
     /// The bucket's name.
@@ -54,33 +76,48 @@ impl Location {
         &self.root
     }
 
-    fn parse(text: &str) -> Result<Location, String> {
-        let mut parts = text.split('/').filter(|it| !it.is_empty());
-        let bucket = parts.next().ok_or("s3:// names no bucket; write s3://BUCKET/PREFIX")?;
-        let root = String::from_iter(parts.flat_map(|it| [it, "/"]));
-        let has_login = bucket.contains([':', '@']) && text.contains('@');
-        let has_query = text.split_once('?').is_some_and(|it| it.1.contains('='));
+    fn of_argument(path: &Path) -> Result<Option<Location>, UrlError> {
+        let text = path.to_string_lossy();
+        let text = text.trim_start_matches('\u{feff}').trim_start();
+        let text = text.trim_end_matches(['\r', '\n']);
+        let Some((scheme, rest)) = text.split_once(':') else { return Ok(None) };
+        match (scheme.to_ascii_lowercase().as_str(), rest.strip_prefix("//")) {
+            ("s3", Some(_)) if path.to_str().is_none() => Err(UrlError::NotUtf8),
+            ("s3", Some(rest)) => Location::parse(rest).map(Some),
+            ("s3", None) => Err(UrlError::NoSlashes),
+            ("file", Some(_)) => Err(UrlError::FileScheme),
+            (_, Some(_)) if is_scheme(scheme) => Err(UrlError::OtherScheme(scheme.to_owned())),
+            _ => Ok(None),
+        }
+    }
+
+    /// Reads the text after `s3://`.
+    fn parse(text: &str) -> Result<Location, UrlError> {
+        let mut parts = text.split('/').filter(|part| !part.is_empty());
+        let bucket = parts.next().ok_or(UrlError::NoBucket)?.to_owned();
         // With `s3://$BUCKET/prefix` and an empty variable, the prefix must not become the bucket.
-        Err(if text.starts_with('/') {
-            "the bucket name after s3:// is empty; write s3://BUCKET/PREFIX".to_owned()
-        } else if has_login || has_query {
-            "an s3:// URL takes no keys or options; write s3://BUCKET/PREFIX, and set \
-             AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
-                .to_owned()
-        } else if !is_bucket_name(bucket) {
-            format!(
-                "s3:// is not followed by a valid bucket name (three or more letters, digits, dots \
-                 and hyphens); {OTHER_STORE}"
-            )
-        } else if root.split('/').any(|it| matches!(it, "." | "..")) {
-            format!("s3://{bucket}: the prefix has . or .. as a part; write it without them")
-        } else if root.contains(char::is_control) {
-            format!("s3://{bucket}: the prefix has a control character; remove it")
-        } else if PREFIX_BYTES_MAX + 1 < root.len() {
-            format!("s3://{bucket}: the prefix has more than {PREFIX_BYTES_MAX} bytes; shorten it")
-        } else {
-            return Ok(Location { bucket: bucket.to_owned(), root });
-        })
+        if text.starts_with('/') {
+            return Err(UrlError::EmptyBucket);
+        }
+        let has_login = bucket.contains([':', '@']) && text.contains('@');
+        let has_query = text.split_once('?').is_some_and(|(_, query)| query.contains('='));
+        if has_login || has_query {
+            return Err(UrlError::KeysOrOptions);
+        }
+        if !is_bucket_name(&bucket) {
+            return Err(UrlError::InvalidBucket);
+        }
+        let root = String::from_iter(parts.flat_map(|part| [part, "/"]));
+        if root.split('/').any(|part| matches!(part, "." | "..")) {
+            return Err(UrlError::RelativePrefix { bucket });
+        }
+        if root.contains(char::is_control) {
+            return Err(UrlError::ControlCharacter { bucket });
+        }
+        if PREFIX_BYTES_MAX + 1 < root.len() {
+            return Err(UrlError::LongPrefix { bucket });
+        }
+        Ok(Location { bucket, root })
     }
 }
 
@@ -93,12 +130,17 @@ impl fmt::Display for Location {
     }
 }
 
+fn is_scheme(text: &str) -> bool {
+    text.starts_with(|letter: char| letter.is_ascii_alphabetic())
+        && text.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '+')
+}
+
 fn is_bucket_name(name: &str) -> bool {
-    let is_plain = |it: char| it.is_ascii_alphanumeric();
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric();
     (3..=NAME_BYTES_MAX).contains(&name.len())
         && name.starts_with(is_plain)
         && name.ends_with(is_plain)
-        && name.chars().all(|it| is_plain(it) || ".-_".contains(it))
+        && name.chars().all(|letter| is_plain(letter) || ".-_".contains(letter))
 }
 
 #[cfg(test)]
@@ -114,7 +156,7 @@ mod tests {
             ("s3://logs/", Some("s3://logs")),
             ("S3://logs//a b//é+@/\r", Some("s3://logs/a b/é+@")),
         ] {
-            let found = Location::of(Path::new(text)).expect(text).map(|it| it.to_string());
+            let found = Location::of(Path::new(text)).expect(text).map(|found| found.to_string());
             assert_eq!(found.as_deref(), expected);
         }
     }

@@ -4,6 +4,8 @@
 //!
 //! This module is not a stable interface.
 
+mod error;
+
 mod location;
 
 mod profile;
@@ -15,6 +17,8 @@ mod keys_file;
 mod environment;
 
 mod endpoint;
+
+mod encryption;
 
 mod xml;
 
@@ -32,6 +36,8 @@ mod instance_role;
 
 mod credentials;
 
+mod request;
+
 mod client;
 
 mod listing;
@@ -45,21 +51,18 @@ use std::ops::Range;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use md5::{Digest, Md5};
 
-use client::{Action, Client};
+use client::Client;
 use configured::Configured;
 use environment::Environment;
+use error::{Cause, Failure};
 use listing::{Listing, Page};
-use retry::Failure;
+use request::Action;
+use transport::Payload;
 
+pub use error::BucketError;
 pub use listing::Object;
 pub use location::Location;
 pub use transport::FileBody;
-use transport::Payload;
-
-/// One line with the location, the cause and the remedy. It holds no key, token or signed URL.
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct BucketError(String);
 
 /// The objects under one [`Location`]. Keys are relative to its prefix. Each request is repeated
 /// after a transient failure, and threads share the connections.
@@ -95,6 +98,17 @@ impl Bucket {
         self.client.endpoint().to_string()
     }
 
+    /// The bucket's unsigned URL, which tells buckets of one name in different stores apart.
+    pub fn address(&self) -> String {
+        self.client.endpoint().url("").into()
+    }
+
+    /// The time in milliseconds since the epoch, on the clock that the store's last answer has
+    /// shown. It is exact to about a second.
+    pub fn store_time_ms(&self) -> i64 {
+        self.client.store_seconds() * 1000
+    }
+
     /// Names the variable or the file that the credentials come from.
     pub fn credentials_source(&self) -> &str {
         self.client.credentials_source()
@@ -128,7 +142,7 @@ impl Bucket {
     /// As [`Bucket::get`].
     pub fn get_range(&self, key: &str, range: Range<u64>) -> Result<Option<Vec<u8>>, BucketError> {
         let action = Action::Range { at: range.start, bytes: range.end - range.start };
-        self.client.send(&self.full_key(key)?, action, &Ok).map_err(|why| self.error(key, &why))
+        self.send(key, action)
     }
 
     /// An object's bytes, or `None` if the store says that the key does not exist. A longer object
@@ -137,8 +151,7 @@ impl Bucket {
     /// # Errors
     /// The store refused, or no attempt got a complete answer.
     pub fn get(&self, key: &str, bytes_max: u64) -> Result<Option<Vec<u8>>, BucketError> {
-        let sent = self.client.send(&self.full_key(key)?, Action::Get { bytes_max }, &Ok);
-        sent.map_err(|why| self.error(key, &why))
+        self.send(key, Action::Get { bytes_max })
     }
 
     /// All objects whose keys start with `prefix`, sorted by key and without folder markers.
@@ -154,8 +167,11 @@ impl Bucket {
     /// # Errors
     /// The listing could not be read.
     pub fn list_first(&self, prefix: &str, count: usize) -> Result<Vec<Object>, BucketError> {
-        let listing = self.list_until(prefix, &mut |it| count <= it.count());
-        Ok(listing.map_err(|why| self.error(prefix, &why))?.take_objects())
+        let is_enough = &mut |listing: &mut Listing| count <= listing.count();
+        match self.list_until(&self.location, prefix, is_enough) {
+            Ok(mut listing) => Ok(listing.take_objects()),
+            Err(failure) => Err(self.error(prefix, &failure)),
+        }
     }
 
     /// Like [`Bucket::list`], but holds only one page at a time. An object may come twice.
@@ -163,20 +179,22 @@ impl Bucket {
     /// # Errors
     /// The listing could not be read.
     pub fn list_each(&self, prefix: &str, take: &mut dyn FnMut(Object)) -> Result<(), BucketError> {
-        let listing = self.list_until(prefix, &mut |listing| {
+        let take_page = &mut |listing: &mut Listing| {
             listing.take_objects().into_iter().for_each(&mut *take);
             false
-        });
-        listing.map(drop).map_err(|why| self.error(prefix, &why))
+        };
+        match self.list_until(&self.location, prefix, take_page) {
+            Ok(_) => Ok(()),
+            Err(failure) => Err(self.error(prefix, &failure)),
+        }
     }
 
     /// Whether the store confirms that a key does not exist at a location in the same bucket.
     pub fn lacks(&self, location: &Location, key: &str) -> bool {
-        let (full_key, action) =
-            (format!("{}{key}", location.root()), Action::Get { bytes_max: 0 });
-        location.bucket() == self.location.bucket()
-            && self.full_key(key).is_ok()
-            && self.client.send(&full_key, action, &Ok) == Ok(None)
+        if location.bucket() != self.location.bucket() {
+            return false;
+        }
+        matches!(self.send_at(location, key, Action::Get { bytes_max: 0 }), Ok(None))
     }
 
     /// The key of any object under the location that is no folder marker.
@@ -184,7 +202,8 @@ impl Bucket {
     /// # Errors
     /// The listing could not be read.
     pub fn first_key(&self) -> Result<Option<String>, BucketError> {
-        Ok(self.list_first("", 1)?.into_iter().next().map(|it| it.key))
+        let objects = self.list_first("", 1)?;
+        Ok(objects.into_iter().next().map(|object| object.key))
     }
 
     /// Deletes an object, if it exists.
@@ -192,53 +211,83 @@ impl Bucket {
     /// # Errors
     /// The store did not confirm the deletion.
     pub fn delete(&self, key: &str) -> Result<(), BucketError> {
-        let sent = self.client.send(&self.full_key(key)?, Action::Delete, &|_| Ok(()));
-        sent.map_err(|why| self.error(key, &why))
+        self.send(key, Action::Delete)?;
+        Ok(())
     }
 
     fn open_in(location: &Location, environment: Environment) -> Result<Bucket, BucketError> {
-        let client = Client::new(location.bucket(), environment);
-        let client = client.map_err(|why| BucketError(one_line(&format!("{location}: {why}"))))?;
-        Ok(Bucket { location: location.clone(), client })
+        match Client::new(location.bucket(), environment) {
+            Ok(client) => Ok(Bucket { location: location.clone(), client }),
+            Err(error) => Err(BucketError::new(Cause::Other, &format!("{location}: {error}"))),
+        }
     }
 
     fn put_payload(&self, key: &str, body: Payload<'_>, md5: [u8; 16]) -> Result<(), BucketError> {
-        let action = Action::Put { body, md5: &BASE64_STANDARD.encode(md5) };
-        let sent = self.client.send(&self.full_key(key)?, action, &|_| Ok(()));
-        sent.map_err(|why| self.error(key, &why))
+        let md5 = BASE64_STANDARD.encode(md5);
+        self.send(key, Action::Put { body, md5: &md5 })?;
+        Ok(())
+    }
+
+    fn send(&self, key: &str, action: Action<'_>) -> Result<Option<Vec<u8>>, BucketError> {
+        self.send_at(&self.location, key, action).map_err(|failure| self.error(key, &failure))
+    }
+
+    /// Sends a request for one object, and returns its body, or `None` for an absent key.
+    fn send_at(
+        &self,
+        location: &Location,
+        key: &str,
+        action: Action<'_>,
+    ) -> Result<Option<Vec<u8>>, Failure> {
+        // A URL resolves `.` and `..`, so a request for such a key would reach another object.
+        if key.is_empty() || key.split('/').any(|part| matches!(part, "." | "..")) {
+            let why = "no URL can name this key; remove it with another tool";
+            return Err(Failure::permanent(why.to_owned()));
+        }
+        let full_key = format!("{}{key}", location.root());
+        let outcome = self.client.send(&full_key, action, &Ok);
+        // Some stores deny an absent key to credentials that may list only their own prefix.
+        let is_denied = outcome.as_ref().is_err_and(|failure| failure.cause == Cause::Denied);
+        if is_denied && action.allows_absence() && self.listing_lacks(location, key) {
+            return Ok(None);
+        }
+        outcome
+    }
+
+    /// Whether a complete listing shows that a key does not exist.
+    fn listing_lacks(&self, location: &Location, key: &str) -> bool {
+        match self.list_until(location, key, &mut |_| false) {
+            Ok(listing) => !listing.contains(key),
+            Err(_) => false,
+        }
     }
 
     fn list_until(
         &self,
+        location: &Location,
         prefix: &str,
         is_enough: &mut dyn FnMut(&mut Listing) -> bool,
-    ) -> Result<Listing, String> {
-        let root = self.location.root();
+    ) -> Result<Listing, Failure> {
+        let root = location.root();
         let prefix = format!("{root}{prefix}");
-        let parse = |body: Option<Vec<u8>>| -> Result<Page, Failure> {
-            Page::parse(&body.unwrap_or_default(), &prefix, root.len())
-        };
-        let (mut listing, mut token) = (Listing::default(), None);
+        let parse =
+            |body: Option<Vec<u8>>| Page::parse(&body.unwrap_or_default(), &prefix, root.len());
+        let mut listing = Listing::default();
+        let mut token: Option<String> = None;
         loop {
             let action = Action::List { prefix: &prefix, token: token.as_deref() };
-            token = listing.add(self.client.send("", action, &parse)?)?;
+            let page = self.client.send("", action, &parse)?;
+            token = listing.add(page)?;
             if is_enough(&mut listing) || token.is_none() {
                 return Ok(listing);
             }
         }
     }
 
-    /// A URL resolves `.` and `..`, so a request for such a key would reach another object.
-    fn full_key(&self, key: &str) -> Result<String, BucketError> {
-        if key.is_empty() || key.split('/').any(|it| matches!(it, "." | "..")) {
-            return Err(self.error(key, "no URL can name this key; remove it with another tool"));
-        }
-        Ok(format!("{}{key}", self.location.root()))
-    }
-
-    fn error(&self, key: &str, why: &str) -> BucketError {
+    fn error(&self, key: &str, failure: &Failure) -> BucketError {
         let slash = if key.is_empty() { "" } else { "/" };
-        BucketError(one_line(&format!("{}{slash}{key}: {why}", self.location)))
+        let message = format!("{}{slash}{key}: {}", self.location, failure.why);
+        BucketError::new(failure.cause, &message)
     }
 }
 
@@ -246,8 +295,4 @@ impl fmt::Debug for Bucket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Bucket").field("location", &self.location).finish_non_exhaustive()
     }
-}
-
-fn one_line(text: &str) -> String {
-    text.replace(char::is_control, "\u{fffd}")
 }

@@ -3,28 +3,35 @@
 use std::collections::HashMap;
 use std::path::Path;
 
+use super::error::SettingError;
 use crate::security::read_file;
 
 /// A section's values by lower-case name. A value that is nested under `s3 =` is named `s3.NAME`.
 pub type Section = HashMap<String, String>;
 
+/// A name without a value, such as `s3 =`. The lines with a deeper indent are nested under it.
+struct Parent {
+    indent: usize,
+    name: String,
+}
+
 /// A file's sections by name. `[profile x]` and `[x]` are one section, named `x`.
-pub fn read_sections(path: &Path) -> Result<HashMap<String, Section>, String> {
+pub fn read_sections(path: &Path) -> Result<HashMap<String, Section>, SettingError> {
     if !path.exists() || path == Path::new("/dev/null") {
         return Ok(HashMap::new());
     }
-    parse(&read_text(path)?).map_err(|line| {
-        format!("line {line} of {} is not NAME = VALUE in a [section]; correct it", path.display())
-    })
+    let text = read_text(path)?;
+    parse(&text).map_err(|line| SettingError::Syntax { path: path.to_owned(), line })
 }
 
 /// A small file's text, from UTF-8 or from the UTF-16 that PowerShell writes.
-pub fn read_text(path: &Path) -> Result<String, String> {
-    let bytes = read_file(path)?;
+pub fn read_text(path: &Path) -> Result<String, SettingError> {
+    let bytes = read_file(path).map_err(SettingError::UnreadableFile)?;
     let Some(wide) = bytes.strip_prefix(b"\xff\xfe") else {
         return Ok(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').to_owned());
     };
-    let units = wide.as_chunks().0.iter().map(|it| u16::from_le_bytes(*it));
+    let (pairs, _) = wide.as_chunks();
+    let units = pairs.iter().copied().map(u16::from_le_bytes);
     Ok(String::from_utf16_lossy(&Vec::from_iter(units)))
 }
 
@@ -39,7 +46,7 @@ pub fn unquoted(value: &str) -> &str {
 fn parse(text: &str) -> Result<HashMap<String, Section>, usize> {
     let mut sections = HashMap::<String, Section>::new();
     let mut section = None;
-    let mut parent: Option<(usize, String)> = None;
+    let mut parent: Option<Parent> = None;
     for (number, line) in (1_usize..).zip(text.lines()) {
         let indent = line.len() - line.trim_start().len();
         let line = without_comment(line.trim());
@@ -47,37 +54,46 @@ fn parse(text: &str) -> Result<HashMap<String, Section>, usize> {
             continue;
         }
         if let Some(header) = line.strip_prefix('[') {
-            let header = header.split_once(']').ok_or(number)?.0;
-            let header = Vec::from_iter(header.split_whitespace()).join(" ");
-            let name = unquoted(header.strip_prefix("profile ").unwrap_or(&header));
-            section = Some(sections.entry(name.to_owned()).or_default());
+            let name = section_name(header).ok_or(number)?;
+            section = Some(sections.entry(name).or_default());
             parent = None;
             continue;
         }
         let (name, value) = line.split_once(['=', ':']).ok_or(number)?;
-        let (name, value) = (name.trim().to_ascii_lowercase(), unquoted(value));
-        parent = parent.filter(|(outer, _)| *outer < indent);
-        let name = match (&parent, value) {
-            (_, "") => {
-                parent.get_or_insert((indent, name));
-                continue;
-            }
-            (Some((_, parent)), _) => format!("{parent}.{name}"),
-            (None, _) => name,
-        };
+        let mut name = name.trim().to_ascii_lowercase();
+        let value = unquoted(value);
+        parent = parent.filter(|parent| parent.indent < indent);
+        if value.is_empty() {
+            parent.get_or_insert(Parent { indent, name });
+            continue;
+        }
+        if let Some(parent) = &parent {
+            name = format!("{}.{name}", parent.name);
+        }
         section.as_mut().ok_or(number)?.insert(name, value.to_owned());
     }
     Ok(sections)
 }
 
+/// Reads the rest of a line that begins with `[`.
+fn section_name(header: &str) -> Option<String> {
+    let (inside, _) = header.split_once(']')?;
+    let words = Vec::from_iter(inside.split_whitespace()).join(" ");
+    let name = words.strip_prefix("profile ").unwrap_or(&words);
+    Some(unquoted(name).to_owned())
+}
+
 /// A comment starts a line or follows a value and white space. A secret may start with `#`.
 pub fn without_comment(line: &str) -> &str {
-    let mut before_marks = line.match_indices(['#', ';']).map(|(at, _)| &line[..at]);
-    let value = line.split_once(['=', ':']).map_or("", |it| it.1).trim_start();
-    let found = before_marks.find(|before| {
-        let rest = &line[before.len()..];
-        let starts_value = rest.len() == value.len() && !rest[1..].starts_with(' ');
-        before.is_empty() || (before.ends_with([' ', '\t']) && !starts_value)
-    });
-    found.unwrap_or(line)
+    let (_, value) = line.split_once(['=', ':']).unwrap_or_default();
+    let value_at = line.len() - value.trim_start().len();
+    for (at, _) in line.match_indices(['#', ';']) {
+        let before = &line[..at];
+        let follows_space = before.ends_with([' ', '\t']);
+        let starts_value = at == value_at && !line[at + 1..].starts_with(' ');
+        if before.is_empty() || (follows_space && !starts_value) {
+            return before;
+        }
+    }
+    line
 }

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use super::retry::FailureKind;
+use super::configured::ENCRYPTION;
+use super::environment::ENCRYPTION_VARIABLE;
+use super::error::{Cause, Failure, FailureKind};
 use super::transport::{Answer, ERROR_BYTES_MAX};
 use super::xml;
 use crate::security::quoted;
@@ -13,6 +15,21 @@ const SHARED_BYTES_MAX: usize = 10;
 /// A longer word of a store's text may be a signature or an encoded secret.
 const WORD_BYTES_MAX: usize = 39;
 const TEXT_BYTES_MAX: usize = 1000;
+
+const TRANSIENT_CODES: [&str; 12] = [
+    "BadDigest",
+    "IDPCommunicationError",
+    "IncompleteBody",
+    "InternalError",
+    "OperationAborted",
+    "RequestLimitExceeded",
+    "RequestThrottled",
+    "RequestTimeout",
+    "ServiceUnavailable",
+    "SlowDown",
+    "Throttling",
+    "ThrottlingException",
+];
 
 /// An answer that is no success. Its texts are the store's, and may repeat our credentials.
 pub struct Refusal {
@@ -34,19 +51,41 @@ pub struct Context<'a> {
     /// The source of the credentials.
     pub source: &'a str,
     pub secrets: &'a [&'a str],
+    /// Whether the request is an upload that does not ask for encryption.
+    pub lacks_encryption: bool,
+}
+
+/// The meaning of a refusal. Stores differ in the codes and statuses that they use for each.
+#[derive(Clone, Copy)]
+enum Reason {
+    UnknownKeyId,
+    WrongSecret,
+    InvalidToken,
+    NoBucket,
+    BucketTakenForObject,
+    InvalidBucketName,
+    Archived,
+    WrongClock,
+    WrongRegion,
+    TooLarge,
+    Full,
+    Denied,
+    Overloaded,
+    NotS3,
+    Unknown,
 }
 
 impl Refusal {
     pub fn read(answer: &Answer) -> Refusal {
         let is_small = u64_of(answer.body.len()) <= ERROR_BYTES_MAX;
-        let document = is_small.then(|| xml::parse(&answer.body)).flatten();
-        let root = document.as_ref().map(|it| it.root_element());
-        let root = root.filter(|it| matches!(it.tag_name().name(), "Error" | "ErrorResponse"));
+        let document = if is_small { xml::parse(&answer.body) } else { None };
+        let root = document.as_ref().map(|document| document.root_element());
+        let root = root.filter(|root| matches!(root.tag_name().name(), "Error" | "ErrorResponse"));
         let field = |name| xml::text(root?, name).map(str::trim);
         let message = field("Message").unwrap_or_default();
-        let expected = || message.split_once("expecting '")?.1.split('\'').next();
-        let region = answer.header("x-amz-bucket-region").or(field("Region")).or_else(expected);
-        let seconds = answer.header("retry-after").and_then(|it| it.parse().ok());
+        let named_region = answer.header("x-amz-bucket-region").or(field("Region"));
+        let region = named_region.or_else(|| expected_region(message));
+        let seconds = answer.header("retry-after").and_then(|text| text.parse().ok());
         Refusal {
             status: answer.status,
             code: field("Code").unwrap_or_default().to_owned(),
@@ -57,24 +96,11 @@ impl Refusal {
     }
 
     pub fn kind(&self) -> FailureKind {
-        const TRANSIENT_CODES: [&str; 12] = [
-            "BadDigest",
-            "IDPCommunicationError",
-            "IncompleteBody",
-            "InternalError",
-            "OperationAborted",
-            "RequestLimitExceeded",
-            "RequestThrottled",
-            "RequestTimeout",
-            "ServiceUnavailable",
-            "SlowDown",
-            "Throttling",
-            "ThrottlingException",
-        ];
         let is_transient = matches!(self.status, 408 | 429 | 499 | 500 | 502..=504 | 509 | 520..);
-        match is_transient || TRANSIENT_CODES.contains(&self.code.as_str()) {
-            true => FailureKind::Transient(self.retry_after),
-            false => FailureKind::Permanent,
+        if is_transient || TRANSIENT_CODES.contains(&self.code.as_str()) {
+            FailureKind::Transient(self.retry_after)
+        } else {
+            FailureKind::Permanent
         }
     }
 
@@ -96,85 +122,128 @@ impl Refusal {
         detail
     }
 
-    /// The cause and the remedy.
-    pub fn explain(&self, context: &Context<'_>) -> String {
-        let Context { origin, variable, permission, source, secrets } = *context;
-        let say = |cause: &str, remedy: &str| {
-            format!("{origin} {cause} ({}); {remedy}", self.detail(secrets))
+    /// The failure of the request, with the cause and the remedy.
+    pub fn explain(&self, context: &Context<'_>) -> Failure {
+        let reason = self.reason();
+        let cause = match reason {
+            Reason::Full => Cause::Full,
+            Reason::Archived => Cause::Archived,
+            Reason::Denied if self.status == 403 => Cause::Denied,
+            _ => Cause::Other,
         };
-        let check_keys = format!("check the credentials from {source}");
-        let not_s3 = || {
-            let remedy = format!(
-                "set {variable} to the scheme and port of the S3 API, not of a web console"
-            );
-            say("does not answer as an S3 store", &remedy)
-        };
-        match (self.code.as_str(), self.status) {
-            ("InvalidAccessKeyId", _) => {
-                say("does not know the access key id", &format!("{check_keys}, and {variable}"))
+        let why = format!(
+            "{} {} ({}); {}",
+            context.origin,
+            reason.predicate(context),
+            self.detail(context.secrets),
+            reason.remedy(context)
+        );
+        Failure { kind: self.kind(), cause, why }
+    }
+
+    fn reason(&self) -> Reason {
+        match self.code.as_str() {
+            "InvalidAccessKeyId" => Reason::UnknownKeyId,
+            "SignatureDoesNotMatch" => Reason::WrongSecret,
+            "ExpiredToken" | "InvalidToken" | "InvalidTokenId" | "TokenRefreshRequired" => {
+                Reason::InvalidToken
             }
-            ("SignatureDoesNotMatch", _) => say("rejects the secret access key", &check_keys),
-            ("ExpiredToken" | "InvalidToken" | "InvalidTokenId" | "TokenRefreshRequired", _) => {
-                say(
-                    "says that the session token has expired or is invalid",
-                    &format!("renew the credentials from {source}"),
-                )
-            }
-            ("NoSuchBucket", _) => say(
-                "says that the bucket does not exist",
-                &format!("create it, or check its name and {variable}"),
-            ),
-            ("NoSuchKey", _) => say(
-                "takes the bucket for an object",
-                &format!("remove the bucket's name from {variable}"),
-            ),
-            ("InvalidBucketName", _) => {
-                say("rejects the bucket name", "use 3 to 63 small letters, digits and hyphens")
-            }
-            ("InvalidObjectState", _) => say(
-                "has archived the object",
-                "restore it in the store, and exempt the prefix from archiving lifecycle rules",
-            ),
-            ("RequestTimeTooSkewed", _) => say("has another time", "set this host's clock"),
-            (
-                "PermanentRedirect"
-                | "IllegalLocationConstraintException"
-                | "AuthorizationQueryParametersError",
-                _,
-            )
-            | (_, 301) => say(
-                "does not serve the bucket in this region",
-                &format!("set AWS_REGION, or {variable}, to that of the bucket"),
-            ),
-            ("EntityTooLarge", _) | (_, 413) => {
-                say("refuses an upload of this size", "raise the limit of the store or its proxy")
-            }
-            (code, status) if status == 507 || code.contains("Quota") => {
-                say("is full", "free some space in the store, or raise the bucket's quota")
-            }
-            ("AccessDenied", _) | (_, 401 | 403) => {
-                say("denied access", &format!("{check_keys}, and allow them {permission}"))
-            }
-            _ if self.kind() != FailureKind::Permanent => {
-                say("is overloaded or failing", "try again later, or raise AWS_MAX_ATTEMPTS")
-            }
-            ("", _) => not_s3(),
+            "NoSuchBucket" => Reason::NoBucket,
+            "NoSuchKey" => Reason::BucketTakenForObject,
+            "InvalidBucketName" => Reason::InvalidBucketName,
+            "InvalidObjectState" => Reason::Archived,
+            "RequestTimeTooSkewed" => Reason::WrongClock,
+            "PermanentRedirect"
+            | "IllegalLocationConstraintException"
+            | "AuthorizationQueryParametersError" => Reason::WrongRegion,
+            _ if self.status == 301 => Reason::WrongRegion,
+            code if self.status == 413 || code == "EntityTooLarge" => Reason::TooLarge,
+            code if self.status == 507 || code.contains("Quota") => Reason::Full,
+            code if matches!(self.status, 401 | 403) || code == "AccessDenied" => Reason::Denied,
+            _ if self.kind() != FailureKind::Permanent => Reason::Overloaded,
+            "" => Reason::NotS3,
             // MinIO's console has no error code of its own.
-            _ if self.message.contains("API port") => not_s3(),
-            _ => say(&format!("refused {permission}"), "check the bucket's settings in the store"),
+            _ if self.message.contains("API port") => Reason::NotS3,
+            _ => Reason::Unknown,
         }
     }
 }
 
+impl Reason {
+    /// The rest of a sentence whose subject is the store.
+    fn predicate(self, context: &Context<'_>) -> String {
+        let predicate = match self {
+            Reason::UnknownKeyId => "does not know the access key id",
+            Reason::WrongSecret => "rejects the secret access key",
+            Reason::InvalidToken => "says that the session token has expired or is invalid",
+            Reason::NoBucket => "says that the bucket does not exist",
+            Reason::BucketTakenForObject => "takes the bucket for an object",
+            Reason::InvalidBucketName => "rejects the bucket name",
+            Reason::Archived => "has archived the object",
+            Reason::WrongClock => "has another time",
+            Reason::WrongRegion => "does not serve the bucket in this region",
+            Reason::TooLarge => "refuses an upload of this size",
+            Reason::Full => "is full",
+            Reason::Denied => "denied access",
+            Reason::Overloaded => "is overloaded or failing",
+            Reason::NotS3 => "does not answer as an S3 store",
+            Reason::Unknown => return format!("refused {}", context.permission),
+        };
+        predicate.to_owned()
+    }
+
+    fn remedy(self, context: &Context<'_>) -> String {
+        let Context { variable, permission, source, .. } = *context;
+        let check_keys = format!("check the credentials from {source}");
+        match self {
+            Reason::UnknownKeyId => format!("{check_keys}, and {variable}"),
+            Reason::WrongSecret => check_keys,
+            Reason::InvalidToken => format!("renew the credentials from {source}"),
+            Reason::NoBucket => format!("create it, or check its name and {variable}"),
+            Reason::BucketTakenForObject => format!("remove the bucket's name from {variable}"),
+            Reason::InvalidBucketName => "use 3 to 63 small letters, digits and hyphens".into(),
+            Reason::Archived => {
+                "restore it in the store, and exempt the prefix from archiving lifecycle rules"
+                    .into()
+            }
+            Reason::WrongClock => "set this host's clock".into(),
+            Reason::WrongRegion => format!("set AWS_REGION, or {variable}, to that of the bucket"),
+            Reason::TooLarge => "raise the limit of the store or its proxy".into(),
+            Reason::Full => "free some space in the store, or raise the bucket's quota".into(),
+            Reason::Denied if context.lacks_encryption => format!(
+                "{check_keys}, and allow them {permission}. If the bucket's policy demands \
+                 encryption, set {ENCRYPTION} or {ENCRYPTION_VARIABLE}"
+            ),
+            Reason::Denied => format!("{check_keys}, and allow them {permission}"),
+            Reason::Overloaded => "try again later, or raise AWS_MAX_ATTEMPTS".into(),
+            Reason::NotS3 => {
+                format!("set {variable} to the scheme and port of the S3 API, not of a web console")
+            }
+            Reason::Unknown => "check the bucket's settings in the store".into(),
+        }
+    }
+}
+
+/// The region in a message such as "'us-east-1' is wrong; expecting 'eu-west-1'".
+fn expected_region(message: &str) -> Option<&str> {
+    let (_, rest) = message.split_once("expecting '")?;
+    rest.split('\'').next()
+}
+
 fn is_showable(text: &str, secrets: &[&str]) -> bool {
+    if text.is_empty() || TEXT_BYTES_MAX < text.len() {
+        return false;
+    }
     let decoded = percent_encoding::percent_decode_str(text).decode_utf8_lossy();
-    let shares = |secret: &&str| {
-        let length = secret.len().clamp(1, SHARED_BYTES_MAX);
-        let mut parts = [text, &decoded].into_iter().flat_map(|it| it.as_bytes().windows(length));
-        parts.any(|part| secret.as_bytes().windows(length).any(|it| it == part))
-    };
-    (1..=TEXT_BYTES_MAX).contains(&text.len())
-        && !decoded.contains('=')
-        && text.split([' ', ':', '/']).all(|word| word.len() <= WORD_BYTES_MAX)
-        && !secrets.iter().any(shares)
+    let has_parameter = decoded.contains('=');
+    let has_long_word = text.split([' ', ':', '/']).any(|word| WORD_BYTES_MAX < word.len());
+    let has_secret =
+        secrets.iter().any(|secret| has_part_of(text, secret) || has_part_of(&decoded, secret));
+    !(has_parameter || has_long_word || has_secret)
+}
+
+fn has_part_of(text: &str, secret: &str) -> bool {
+    let length = secret.len().clamp(1, SHARED_BYTES_MAX);
+    let mut secret_parts = secret.as_bytes().windows(length);
+    secret_parts.any(|wanted| text.as_bytes().windows(length).any(|part| part == wanted))
 }

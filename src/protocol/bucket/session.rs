@@ -5,7 +5,8 @@ use std::time::{Duration, SystemTime};
 use jiff::Timestamp;
 use rusty_s3::Credentials;
 
-use super::retry::{Failure, Retries};
+use super::error::Failure;
+use super::retry::Retries;
 use super::transport::Answer;
 
 /// Temporary keys. The times are the wall clock's, which also advances while a host is suspended.
@@ -18,8 +19,10 @@ pub struct Session {
 impl Session {
     /// The lifetime is measured on the clock of the `answer`, because ours may be wrong.
     pub fn issued(keys: Credentials, expiry: Timestamp, answer: &Answer, now: SystemTime) -> Self {
-        let seconds = expiry.as_second() - answer.date().unwrap_or_else(Timestamp::now).as_second();
-        Session::new(keys, now, now + Duration::from_secs(seconds.try_into().unwrap_or(0)))
+        let issued_at = answer.date().unwrap_or_else(Timestamp::now);
+        let seconds = expiry.as_second() - issued_at.as_second();
+        let lifetime = Duration::from_secs(seconds.try_into().unwrap_or(0));
+        Session::new(keys, now, now + lifetime)
     }
 
     /// Returns the session, or a new one after half of its lifetime. While `issue` fails, a valid
@@ -29,7 +32,7 @@ impl Session {
         now: SystemTime,
         retries: &Retries,
         issue: &dyn Fn() -> Result<Session, Failure>,
-    ) -> Result<Session, String> {
+    ) -> Result<Session, Failure> {
         match session {
             Some(session) if now < session.renew_at => Ok(session),
             Some(Session { keys, expires_at, .. }) if now < expires_at => {

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -12,9 +13,10 @@ use url::Url;
 
 use super::endpoint::origin;
 use super::environment::Settings;
-use super::retry::{Failure, FailureKind};
+use super::error::{Failure, FailureKind, SettingError};
 use crate::security::http::agent_with;
 use crate::security::tls::TlsSettings;
+use crate::security::unix_seconds;
 use crate::units::{u64_of, usize_of};
 
 /// The size up to which an answer is read as an error document.
@@ -45,7 +47,7 @@ pub struct Transport {
 pub struct Outgoing<'a> {
     pub method: Method,
     pub url: &'a Url,
-    pub header: Option<(&'a str, &'a str)>,
+    pub headers: &'a [(&'a str, &'a str)],
     pub body: Option<Payload<'a>>,
     /// One byte more than this is read, so that the caller can recognize a longer answer.
     pub answer_bytes_max: u64,
@@ -66,13 +68,30 @@ pub struct FileBody<'a> {
     pub file: &'a File,
     /// How many bytes are sent.
     pub bytes: u64,
-    /// Is called with the size of each piece before that is sent, and may sleep.
+    /// A function that gets the size of each piece before that is sent. It may sleep.
     pub pace: &'a dyn Fn(usize),
 }
 
 struct FileReader<'a> {
     body: FileBody<'a>,
     at: u64,
+}
+
+impl Payload<'_> {
+    fn bytes(self) -> u64 {
+        match self {
+            Payload::Bytes(bytes) => u64_of(bytes.len()),
+            Payload::File(file) => file.bytes,
+        }
+    }
+
+    /// The bytes that may still be on their way after the last write has returned.
+    fn buffered_bytes(self) -> u64 {
+        match self {
+            Payload::Bytes(_) => self.bytes(),
+            Payload::File(file) => file.bytes.min(BUFFERED_BYTES_MAX),
+        }
+    }
 }
 
 impl Read for FileReader<'_> {
@@ -98,7 +117,13 @@ impl Answer {
 
     /// The server's clock.
     pub fn date(&self) -> Option<jiff::Timestamp> {
-        jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(self.header("date")?).ok()
+        let parser = jiff::fmt::rfc2822::DateTimeParser::new();
+        parser.parse_timestamp(self.header("date")?).ok()
+    }
+
+    /// The server's clock minus ours.
+    pub fn skew_seconds(&self) -> Option<i64> {
+        Some(self.date()?.as_second() - unix_seconds())
     }
 }
 
@@ -108,16 +133,21 @@ impl Transport {
         settings: &Settings<'_>,
         url: &Url,
         variable: &'static str,
-    ) -> Result<Transport, String> {
-        let bundle = settings.first(&["AWS_CA_BUNDLE", "ca_bundle"]);
-        let file = bundle.as_ref().map(|it| settings.environment.path(it.value));
-        let file = file.as_ref().and_then(|it| it.to_str());
-        let tls = TlsSettings::read(|name| file.filter(|_| name == "ssl.ca.location"));
-        let tls = (url.scheme() == "https").then(|| tls.client()).transpose();
-        let tls = tls.map_err(|error| match bundle {
-            Some(it) => format!("{}: {}; name a PEM file of certificates", it.name, error.why),
-            None => error.to_string(),
-        })?;
+    ) -> Result<Transport, SettingError> {
+        let mut tls = None;
+        if url.scheme() == "https" {
+            let bundle = settings.first(&["AWS_CA_BUNDLE", "ca_bundle"]);
+            let path = bundle.as_ref().map(|bundle| settings.environment.path(bundle.value));
+            let file = path.as_deref().and_then(Path::to_str);
+            let tls_settings =
+                TlsSettings::read(|name| if name == "ssl.ca.location" { file } else { None });
+            let client = tls_settings.client().map_err(|error| match bundle {
+                Some(bundle) => SettingError::Bundle { name: bundle.name, why: error.why },
+                None => SettingError::SystemCertificates(error.to_string()),
+            })?;
+            tls = Some(client);
+        }
+        let is_set = settings.first(&[variable]).is_some();
         let config = Agent::config_builder()
             .accept_encoding("identity")
             .timeout_resolve(Some(SILENCE_MAX))
@@ -126,9 +156,9 @@ impl Transport {
             .max_idle_connections_per_host(IDLE_CONNECTIONS_MAX);
         Ok(Transport {
             agent: agent_with(config, tls),
-            variable: settings.first(&[variable]).map_or("AWS_ENDPOINT_URL", |_| variable),
+            variable: if is_set { variable } else { "AWS_ENDPOINT_URL" },
             silence_max: SILENCE_MAX,
-            is_slow: false.into(),
+            is_slow: AtomicBool::new(false),
         })
     }
 
@@ -142,7 +172,7 @@ impl Transport {
             }
             None => self.send(request, ()),
         };
-        let answer = response.and_then(|it| read(it, request.answer_bytes_max));
+        let answer = response.and_then(|response| read(response, request.answer_bytes_max));
         // A file may take long on any link.
         let is_small = matches!(request.body, Some(Payload::Bytes(_)));
         if answer.is_ok() && is_small && self.silence_max < started.elapsed() {
@@ -159,24 +189,35 @@ impl Transport {
         body: impl AsSendBody,
     ) -> Result<Response<Body>, ureq::Error> {
         let mut builder = Request::builder().method(&request.method).uri(request.url.as_str());
-        let (bytes, buffered) = match request.body {
-            Some(Payload::Bytes(bytes)) => (u64_of(bytes.len()), u64_of(bytes.len())),
-            Some(Payload::File(FileBody { bytes, .. })) => {
-                builder = builder.header("content-length", bytes);
-                (bytes, bytes.min(BUFFERED_BYTES_MAX))
-            }
-            None => (0, 0),
-        };
-        let may_be_slow = request.is_timeout_final || self.is_slow.load(Ordering::Relaxed);
-        let silence = self.silence_max + transfer_time(if may_be_slow { buffered } else { 0 });
-        let upload = Duration::from_secs(bytes / BYTES_PER_SECOND_MIN);
-        let total = 2 * (self.silence_max + upload) + transfer_time(request.answer_bytes_max);
-        if let Some((name, value)) = request.header {
-            builder = builder.header(name, value);
+        if let Some(Payload::File(file)) = request.body {
+            builder = builder.header("content-length", file.bytes);
         }
-        let config = self.agent.configure_request(builder.body(body)?);
-        let config = config.timeout_per_read(Some(silence)).timeout_per_write(Some(silence));
-        self.agent.run(config.timeout_global(Some(total)).build())
+        for (name, value) in request.headers {
+            builder = builder.header(*name, *value);
+        }
+        let silence_max = Some(self.silence_max_of(request));
+        let config = self
+            .agent
+            .configure_request(builder.body(body)?)
+            .timeout_per_read(silence_max)
+            .timeout_per_write(silence_max)
+            .timeout_global(Some(self.duration_max_of(request)));
+        self.agent.run(config.build())
+    }
+
+    fn silence_max_of(&self, request: &Outgoing<'_>) -> Duration {
+        let may_be_slow = request.is_timeout_final || self.is_slow.load(Ordering::Relaxed);
+        if !may_be_slow {
+            return self.silence_max;
+        }
+        let buffered_bytes = request.body.map_or(0, Payload::buffered_bytes);
+        self.silence_max + transfer_time(buffered_bytes)
+    }
+
+    fn duration_max_of(&self, request: &Outgoing<'_>) -> Duration {
+        let sent_bytes = request.body.map_or(0, Payload::bytes);
+        let upload = Duration::from_secs(sent_bytes / BYTES_PER_SECOND_MIN);
+        2 * (self.silence_max + upload) + transfer_time(request.answer_bytes_max)
     }
 
     /// ureq's own messages may quote the URL or the answer, so only the system's are passed on.
@@ -184,26 +225,28 @@ impl Transport {
         use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
         let variable = self.variable;
         let remedy = format!("check the store, the network and {variable}");
-        let unreachable = |cause: &str| Failure {
-            kind: FailureKind::Unreachable,
-            why: format!("cannot reach {origin}: {cause}; {remedy}"),
+        let unreachable = |cause: &str| {
+            let why = format!("cannot reach {origin}: {cause}; {remedy}");
+            Failure::new(FailureKind::Unreachable, why)
         };
         let cut = || Failure::transient(format!("the connection to {origin} was cut; {remedy}"));
         match error {
             ureq::Error::HostNotFound => unreachable("the host is unknown"),
             ureq::Error::ConnectionFailed => unreachable("the connection failed"),
             ureq::Error::Timeout(Timeout::Resolve | Timeout::Connect) => unreachable("timed out"),
-            ureq::Error::Timeout(_) => Failure {
-                kind: FailureKind::Timeout,
-                why: format!("the request to {origin} timed out; {remedy}"),
-            },
-            ureq::Error::Io(error) => match error.get_ref().and_then(|it| it.downcast_ref()) {
-                Some(tls) => tls_failure(tls, origin, variable),
-                None => match error.kind() {
-                    BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof => cut(),
-                    _ => unreachable(&error.to_string()),
-                },
-            },
+            ureq::Error::Timeout(_) => {
+                let why = format!("the request to {origin} timed out; {remedy}");
+                Failure::new(FailureKind::Timeout, why)
+            }
+            ureq::Error::Io(error) => {
+                match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+                    Some(tls) => tls_failure(tls, origin, variable),
+                    None => match error.kind() {
+                        BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof => cut(),
+                        _ => unreachable(&error.to_string()),
+                    },
+                }
+            }
             ureq::Error::BodyStalled | ureq::Error::Decompress(..) => cut(),
             _ => unreachable("the port does not answer in HTTP"),
         }
@@ -222,13 +265,13 @@ fn tls_failure(error: &rustls::Error, origin: &str, variable: &str) -> Failure {
                  PEM file of its issuer, and use one of the certificate's names in {variable}"
             ))
         }
-        _ => Failure {
-            kind: FailureKind::Unreachable,
-            why: format!(
+        _ => {
+            let why = format!(
                 "TLS with {origin} failed ({error}); if the port has no TLS, write http:// in \
                  {variable}"
-            ),
-        },
+            );
+            Failure::new(FailureKind::Unreachable, why)
+        }
     }
 }
 

@@ -9,9 +9,10 @@ use url::Url;
 
 use super::endpoint::{origin, sts_url};
 use super::environment::Settings;
+use super::error::{Failure, SettingError};
 use super::profile::read_text;
 use super::refusal::Refusal;
-use super::retry::{Failure, Retries};
+use super::retry::Retries;
 use super::session::Session;
 use super::transport::{Answer, ERROR_BYTES_MAX, Outgoing, Payload, Transport};
 use super::xml;
@@ -27,15 +28,14 @@ pub struct WebIdentity {
 }
 
 impl WebIdentity {
-    pub fn new(settings: &Settings<'_>, token_file: PathBuf) -> Result<WebIdentity, String> {
-        let role = settings.first(&["AWS_ROLE_ARN", "role_arn"]);
-        let role = role.ok_or("the web identity has no role; set AWS_ROLE_ARN")?.value.to_owned();
+    pub fn new(settings: &Settings<'_>, token_file: PathBuf) -> Result<WebIdentity, SettingError> {
+        let role = settings.first(&["AWS_ROLE_ARN", "role_arn"]).ok_or(SettingError::NoRole)?;
         let session_name = settings.first(&["AWS_ROLE_SESSION_NAME", "role_session_name"]);
         let url = sts_url(settings)?;
         Ok(WebIdentity {
             token_file,
-            role,
-            session_name: session_name.map_or("uringlog", |it| it.value).to_owned(),
+            role: role.value.to_owned(),
+            session_name: session_name.map_or("uringlog", |setting| setting.value).to_owned(),
             transport: Transport::new(settings, &url, "AWS_ENDPOINT_URL_STS")?,
             retries: Retries::read(settings)?,
             url,
@@ -43,7 +43,7 @@ impl WebIdentity {
     }
 
     /// See [`Session::renewed`].
-    pub fn renewed(&self, session: Option<Session>, now: SystemTime) -> Result<Session, String> {
+    pub fn renewed(&self, session: Option<Session>, now: SystemTime) -> Result<Session, Failure> {
         Session::renewed(session, now, &self.retries, &|| self.assume_role(now))
     }
 
@@ -62,29 +62,36 @@ impl WebIdentity {
         let answer = self.transport.exchange(&Outgoing {
             method: Method::POST,
             url: &self.url,
-            header: Some(("content-type", "application/x-www-form-urlencoded")),
+            headers: &[("content-type", "application/x-www-form-urlencoded")],
             body: Some(Payload::Bytes(form.as_bytes())),
             answer_bytes_max: ERROR_BYTES_MAX,
             is_timeout_final: false,
         })?;
-        read_session(&answer, now).ok_or_else(|| {
-            let refusal = Refusal::read(&answer);
-            let why = format!(
-                "{} gave no keys for the web identity ({}); check the token in {}, AWS_ROLE_ARN, \
-                 the role's trust policy and AWS_ENDPOINT_URL_STS",
-                origin(&self.url),
-                refusal.detail(&[token.trim()]),
-                self.token_file.display()
-            );
-            Failure { kind: refusal.kind(), why }
-        })
+        read_session(&answer, now).ok_or_else(|| self.refusal(&answer, token.trim()))
+    }
+
+    fn refusal(&self, answer: &Answer, token: &str) -> Failure {
+        let refusal = Refusal::read(answer);
+        let why = format!(
+            "{} gave no keys for the web identity ({}); check the token in {}, AWS_ROLE_ARN, the \
+             role's trust policy and AWS_ENDPOINT_URL_STS",
+            origin(&self.url),
+            refusal.detail(&[token]),
+            self.token_file.display()
+        );
+        Failure::new(refusal.kind(), why)
     }
 }
 
 fn read_session(answer: &Answer, now: SystemTime) -> Option<Session> {
-    let document = xml::parse(&answer.body).filter(|_| answer.status == 200)?;
+    if answer.status != 200 {
+        return None;
+    }
+    let document = xml::parse(&answer.body)?;
     let field = |name| xml::text(document.root(), name).map(str::trim);
-    let (id, secret) = (field("AccessKeyId")?, field("SecretAccessKey")?);
+    let id = field("AccessKeyId")?;
+    let secret = field("SecretAccessKey")?;
     let keys = Credentials::new_with_token(id, secret, field("SessionToken")?);
-    Some(Session::issued(keys, field("Expiration")?.parse().ok()?, answer, now))
+    let expiry = field("Expiration")?.parse().ok()?;
+    Some(Session::issued(keys, expiry, answer, now))
 }

@@ -4,7 +4,8 @@ use roxmltree::{Document, Node};
 
 /// A complete document. S3 may send white space first, to keep the connection alive.
 pub fn parse(body: &[u8]) -> Option<Document<'_>> {
-    Document::parse(str::from_utf8(body.trim_ascii_start()).ok()?).ok()
+    let text = str::from_utf8(body.trim_ascii_start()).ok()?;
+    Document::parse(text).ok()
 }
 
 pub fn is_named(node: Node<'_, '_>, name: &str) -> bool {
@@ -13,5 +14,5 @@ pub fn is_named(node: Node<'_, '_>, name: &str) -> bool {
 
 /// The text of the first element with this name under `node`, unless that element is empty.
 pub fn text<'a>(node: Node<'a, '_>, name: &str) -> Option<&'a str> {
-    node.descendants().find(|it| is_named(*it, name))?.text()
+    node.descendants().find(|element| is_named(*element, name))?.text()
 }

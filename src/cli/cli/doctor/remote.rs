@@ -42,7 +42,17 @@ fn probe(bucket: &Bucket) -> Result<(), Box<dyn Error>> {
     let read = read_back(bucket, &key);
     let deleted = bucket.delete(&key);
     read?;
-    Ok(deleted?)
+    deleted?;
+    // Backups and servers read keys that may not exist, and some stores deny such a read.
+    let absent = format!("{key}-absent");
+    if bucket.get(&absent, 0)?.is_some() {
+        let why = format!(
+            "{}: the store returned an object that does not exist; name the endpoint of its S3 API",
+            bucket.location()
+        );
+        return Err(why.into());
+    }
+    Ok(())
 }
 
 fn read_back(bucket: &Bucket, key: &str) -> Result<(), Box<dyn Error>> {

@@ -72,6 +72,7 @@ fn a_bad_setting_is_named() {
         (keys, ("AWS_ENDPOINT_URL", "http://a:HIDDEN@a.example"), "takes no keys"),
         (keys, ("AWS_REGION", "a.example/"), "is no region"),
         (keys, ("AWS_MAX_ATTEMPTS", "0"), "at least 1"),
+        (keys, ("URINGLOG_REMOTE_SERVER_SIDE_ENCRYPTION", "yes"), "write AES256"),
         (keys, ("AWS_CA_BUNDLE", "/absent"), "AWS_CA_BUNDLE: "),
         ("", ("AWS_WEB_IDENTITY_TOKEN_FILE", "token"), "set AWS_ROLE_ARN"),
         ("", ("AWS_WEB_IDENTITY_TOKEN_FILE", "eyJHIDDEN"), "holds a token"),

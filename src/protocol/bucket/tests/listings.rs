@@ -27,8 +27,13 @@ fn all_pages_are_read_and_decoded() {
         ("", "a b+&#233;/x+%41&amp;", "x+%41&"),
     ] {
         mock.script(&[page(&[MORE], "a b+é/x", 7), page(&[END, encoding], sent, 7)]);
-        let expected =
-            ["x", key].map(|it| Object { key: it.into(), bytes: 7, modified_ms: 1500, md5: None });
+        let expected = ["x", key].map(|key| Object {
+            key: key.into(),
+            bytes: 7,
+            modified_ms: 1500,
+            md5: None,
+            is_archived: false,
+        });
         assert_eq!(bucket.list("x"), Ok(expected.to_vec()));
         mock.check_requests(&["prefix=a%20b%2B%C3%A9%2Fx&", "continuation-token=a%2B%2F%3D&"]);
     }
@@ -51,5 +56,18 @@ fn a_doubtful_listing_is_an_error() {
     ] {
         mock.script(&[answer.clone(), answer]);
         check_error(mock.bucket(&[]).list(""), expected);
+    }
+}
+
+#[test]
+fn a_denied_key_is_absent_only_if_a_listing_lacks_it() {
+    let mock = Mock::start(None);
+    let bucket = mock.bucket(&[]);
+    let denied = error(403, "", "AccessDenied", "");
+    mock.script(&[denied.clone(), page(&[END], "a b+é/k2", 1)]);
+    assert_eq!(bucket.get("k", 1), Ok(None));
+    for listing in [page(&[END], "a b+é/k", 1), denied.clone()] {
+        mock.script(&[denied.clone(), listing]);
+        check_error(bucket.get("k", 1), "allow them s3:GetObject");
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! uringlog-pins/DESTINATION-NUMBER            the segments that one backup lists
-//! uringlog-pins/DESTINATION-HOLDER.running    all segments, while a backup runs and renews it
+//! uringlog-pins/DESTINATION-RUN-N.running     all segments, while a backup runs and renews it
 //! ```
 //!
 //! `DESTINATION` is a hash of the backups' location. Backups write and delete the pins, and a

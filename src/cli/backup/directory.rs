@@ -10,7 +10,9 @@ use super::inventory::{self, Previous, Staged};
 use super::job::{Job, Setup};
 use super::pool::Pool;
 use super::source::{Source, SourceState};
-use super::{BackupOptions, Summary, THREADS, accept, copy, folder, overlap, reuse, store};
+use super::{
+    BackupOptions, Summary, THREADS, accept, copy, dependencies, folder, overlap, reuse, store,
+};
 use crate::broker::files::member;
 use crate::broker::files::store::is_store;
 use crate::disk::lock::DirectoryLock;
@@ -60,6 +62,7 @@ fn stage(
     };
     let settings = (!is_store).then(|| job.settings());
     partitions.iter().try_for_each(|it| destination.refuse_inside(&it.folder))?;
+    dependencies::check_if_reachable(job, &partitions)?;
     let device = |path: &Path| path.metadata().ok().map(|it| it.dev());
     if state == SourceState::Running && device(&job.options.directory) == device(&job.stage()) {
         job.shared_disk.get_or_init(Mutex::default);

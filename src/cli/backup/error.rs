@@ -165,6 +165,39 @@ pub enum BackupError {
          earlier backup that has them"
     )]
     Damaged(String),
+    /// The bucket does not serve tiered objects that the backup would depend on.
+    #[error(
+        "no backup was made or replaced, because a restored server could not read these tiered \
+         objects:{}\nPut them back, or copy them to a storage class that is no archive. `uringlog \
+         verify --remote` on the source names other remedies. Add --allow-damage to back up \
+         everything else", listed(.0)
+    )]
+    UnreadableObjects(Vec<String>),
+    /// The source is a copy, or a former owner, of the directory that backs up to the destination.
+    #[error(
+        "{directory} is not the owner of {owned}, so it must not replace the owner's backups in \
+         {destination}: name a new prefix. If it is to take the owner's place, run `uringlog \
+         remote claim {directory} --remote {owned}` first"
+    )]
+    NotOwner {
+        /// The source, quoted for a shell.
+        directory: String,
+        /// The prefix that has an owner, quoted for a shell.
+        owned: String,
+        /// The prefix of the backups.
+        destination: String,
+    },
+    /// The store refuses uploads, even after the deletion of old backups.
+    #[error(
+        "{error}. No backup was made (old backups deleted: {deleted}). A run with a lower --keep \
+         deletes old backups also in a full store, provided that the newest one is complete"
+    )]
+    StoreFull {
+        /// The store's refusal.
+        error: BucketError,
+        /// How many old backups the run has deleted.
+        deleted: usize,
+    },
     /// The copy of a killed server's newest files can't be recovered.
     #[error("the server was killed, and a copy of its files cannot be recovered: {0}")]
     Recover(#[from] Box<RecoverError>),

@@ -236,7 +236,7 @@ impl Job<'_> {
     /// Fails the backup, unless the operator has allowed damage. If there is a previous backup, the
     /// failure waits for the comparison, which tells whether that backup has the damaged records.
     pub fn damage(&self, text: String) -> Result<(), BackupError> {
-        if self.options.allows_damage || self.options.accepts_loss {
+        if self.options.tolerates_damage() {
             self.warn(text);
         } else if self.has_backup {
             self.damage.get_or_init(|| text);

@@ -27,6 +27,8 @@ mod source;
 
 mod tiered;
 
+mod dependencies;
+
 mod live;
 
 mod stopped;
@@ -109,6 +111,13 @@ pub struct BackupOptions {
     pub config: Option<ServerConfig>,
     /// Whether progress goes to standard error.
     pub shows_progress: bool,
+}
+
+impl BackupOptions {
+    /// Whether damage is only a warning.
+    fn tolerates_damage(&self) -> bool {
+        self.allows_damage || self.accepts_loss
+    }
 }
 
 /// A finished backup.

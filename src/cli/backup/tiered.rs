@@ -31,8 +31,8 @@ pub struct Dependency {
 pub struct Remote {
     /// The base offsets of the listed segments; `None` if there are none.
     pub bases: Option<Range<u64>>,
-    /// The start of the keys of the oldest segment that only the bucket has.
-    pub oldest: Option<String>,
+    /// The segments that only the bucket has; `None` if there are none.
+    pub evicted: Option<Catalog>,
     /// The catalog, and the producers' state at the first local segment.
     pub files: Vec<SmallFile>,
 }
@@ -65,7 +65,7 @@ pub fn take_catalog(
             partition.log_start = catalog.log_start;
             partition.remote = Remote {
                 bases: Some(oldest.base.0..catalog.end.0),
-                oldest: (catalog.log_start < first).then(|| catalog.partition.stem(oldest)),
+                evicted: evicted(&catalog, first),
                 files: vec![SmallFile { bytes: catalog.encode(), ..file }],
             };
         }
@@ -148,6 +148,16 @@ pub fn add_log_starts(
         };
         report.log_start = Some(start_of(&report.key)).filter(|it| Offset(0) < *it && is_tiered());
     }
+}
+
+/// The part of a catalog that lies before the first local segment.
+fn evicted(catalog: &Catalog, first: Offset) -> Option<Catalog> {
+    if first <= catalog.log_start {
+        return None;
+    }
+    let mut evicted = catalog.clone();
+    evicted.truncate(first);
+    Some(evicted)
 }
 
 /// Applies the checks of a recovery, and drops the segments before `start`.

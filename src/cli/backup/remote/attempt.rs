@@ -16,7 +16,7 @@ use crate::backup::error::BackupError;
 use crate::backup::inventory::{self, Previous, Staged};
 use crate::backup::reuse::{self, Known, Stored};
 use crate::backup::source::{SmallFile, Source};
-use crate::backup::{Job, Summary, THREADS, accept, files, folder, overlap};
+use crate::backup::{Job, Summary, THREADS, accept, dependencies, files, folder, overlap};
 use crate::broker::files::member;
 use crate::format::{loss_report, partition_metadata};
 use crate::internals::parallel;
@@ -29,12 +29,14 @@ pub struct Attempt<'a> {
     pub previous: Option<&'a FileList>,
     pub keep: NonZeroUsize,
     pub pinning: Option<&'a Pinning>,
+    /// See [`FileList::is_of_copy`].
+    pub is_of_copy: bool,
 }
 
 impl Attempt<'_> {
     /// Uploads the new parts, and compares the result with the previous backup.
     pub fn run(&self) -> Result<(Summary, FileList), BackupError> {
-        let Attempt { job, repository, stock, previous, keep, .. } = *self;
+        let Attempt { job, repository, stock, previous, keep, is_of_copy, .. } = *self;
         self.work.clear()?;
         if let Some(previous) = previous {
             self.download_metadata(previous, &self.work.previous(), &|it, why| {
@@ -44,7 +46,10 @@ impl Attempt<'_> {
         let known = Known::of(previous.map(|it| &it.manifest), Path::new(""));
         let Source { state, time, partitions, mut root_files, metadata, checkpointed } =
             job.open_source(&known)?;
-        self.pinning.map_or(Ok(()), |it| it.check_oldest(job, &partitions))?;
+        match self.pinning {
+            Some(pinning) => dependencies::check(job, &partitions, pinning.bucket())?,
+            None => dependencies::check_if_reachable(job, &partitions)?,
+        }
         root_files.extend(SmallFile::read(&job.options.directory, member::FILE_NAME)?);
         let observed = partitions.iter().map(|it| (it.name(), Observed::of(it, job.is_member)));
         let (observed, settings) = (observed.collect(), job.settings());
@@ -53,9 +58,16 @@ impl Attempt<'_> {
         })?;
         let mut summary = job.announce(state, time, &plans);
         let (manifest, folders) = (job.manifest(time, &settings), BTreeMap::new());
-        let allows_damage = job.options.allows_damage || job.options.accepts_loss;
-        let mut list =
-            FileList { version: VERSION, keep, allows_damage, manifest, settings, folders };
+        let allows_damage = job.options.tolerates_damage();
+        let mut list = FileList {
+            version: VERSION,
+            keep,
+            allows_damage,
+            is_of_copy,
+            manifest,
+            settings,
+            folders,
+        };
         uploader::with(&repository.bucket, stock, job.options.rechecks, |uploader| {
             let mut upload = Upload { job, uploader, previous, list: &mut list };
             for plan in plans {

@@ -12,9 +12,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, SystemTime};
 
+use super::heartbeat::Heartbeat;
 use super::pinning::Pinning;
 use super::repository::Repository;
 use crate::backup::error::BackupError;
+use crate::bucket::Object;
 
 const LOCKS: &str = "uringlog-backup/locks/";
 
@@ -27,11 +29,24 @@ const VALID_FOR: Duration = Duration::from_secs(180);
 /// The age from which others ignore a lock. The margin is for requests that are still in flight.
 const EXPIRES_AFTER_MS: i64 = 300_000;
 
+/// The means by which a run that deletes objects excludes other runs.
+pub trait Exclusion: Sync {
+    /// Fails unless this run may delete an object now.
+    fn check(&self) -> Result<(), BackupError>;
+}
+
+/// The exclusion in a full store, which takes no lock: the run lists the locks before each
+/// deletion. Another run that begins meanwhile confirms its parts before it writes its list.
+pub struct Unlocked<'a> {
+    pub repository: &'a Repository,
+    pub holder: &'a str,
+}
+
 pub struct Lease<'a> {
     repository: &'a Repository,
     /// The pin of the running backup is renewed with the lock, and valid as long.
     pinning: Option<&'a Pinning>,
-    key: String,
+    lock: Heartbeat,
     /// When the last renewal began. Unlike an `Instant`, this ages while the host is suspended.
     renewed: Mutex<SystemTime>,
 }
@@ -43,10 +58,11 @@ pub fn hold<T>(
     holder: &str,
     work: impl FnOnce(&Lease<'_>) -> Result<T, BackupError>,
 ) -> Result<T, BackupError> {
-    let (key, renewed) = (format!("{LOCKS}{holder}"), Mutex::new(SystemTime::now()));
-    let lease = &Lease { repository, pinning, key, renewed };
-    lease.put_lock()?;
-    let outcome = lease.refuse_others().and_then(|()| {
+    let lock = Heartbeat::new(&locks_of(holder), "");
+    let renewed = Mutex::new(SystemTime::now());
+    let lease = &Lease { repository, pinning, lock, renewed };
+    let key = lease.put_lock()?;
+    let outcome = lease.refuse_others(holder, &key).and_then(|()| {
         pinning.map_or(Ok(()), Pinning::renew)?;
         thread::scope(|scope| {
             let (_running, ended) = mpsc::channel::<()>();
@@ -60,29 +76,36 @@ pub fn hold<T>(
         })
     });
     // After a failed request the list may still arrive, and its pin must not have lapsed by then.
-    if let Some(pinning) = pinning.filter(|_| !matches!(outcome, Err(BackupError::Bucket(_)))) {
+    // A full store needs the deletions that the pin would delay.
+    let may_arrive = matches!(&outcome, Err(BackupError::Bucket(error)) if !error.is_full());
+    if !may_arrive && let Some(pinning) = pinning {
         pinning.release();
     }
-    // A lock that stays behind expires.
-    let _ = repository.bucket.delete(&lease.key);
+    lease.lock.remove(&repository.bucket);
     outcome
 }
 
-impl Lease<'_> {
+impl Exclusion for Lease<'_> {
     /// Fails if another run may have held the lock at any time since this run took it.
-    pub fn check(&self) -> Result<(), BackupError> {
-        match self.renewed().elapsed().unwrap_or_default() < VALID_FOR {
-            true => Ok(()),
-            false => Err(BackupError::LockExpired(self.repository.bucket.location().clone())),
+    fn check(&self) -> Result<(), BackupError> {
+        if self.renewed().elapsed().unwrap_or_default() < VALID_FOR {
+            return Ok(());
         }
+        Err(BackupError::LockExpired(self.repository.bucket.location().clone()))
     }
+}
 
-    /// Deletes an object, provided that the lock is still valid.
-    pub fn delete(&self, key: &str) -> Result<(), BackupError> {
-        self.check()?;
-        Ok(self.repository.bucket.delete(key)?)
+impl Exclusion for Unlocked<'_> {
+    fn check(&self) -> Result<(), BackupError> {
+        let bucket = &self.repository.bucket;
+        for lock in bucket.list(LOCKS)? {
+            refuse_if_held(self.repository, &lock, self.holder, bucket.store_time_ms())?;
+        }
+        Ok(())
     }
+}
 
+impl Lease<'_> {
     /// Calls `write` with a number above `newest` that no run has claimed, and returns the number.
     pub fn with_number_after(
         &self,
@@ -111,21 +134,19 @@ impl Lease<'_> {
         Ok(())
     }
 
-    fn put_lock(&self) -> Result<(), BackupError> {
+    /// Returns the key of the lock.
+    fn put_lock(&self) -> Result<String, BackupError> {
         let text = format!("held by uringlog backup, process {}\n", std::process::id());
-        Ok(self.repository.bucket.put(&self.key, text.as_bytes())?)
+        Ok(self.lock.renew(&self.repository.bucket, text.as_bytes())?)
     }
 
-    fn refuse_others(&self) -> Result<(), BackupError> {
+    fn refuse_others(&self, holder: &str, key: &str) -> Result<(), BackupError> {
         let bucket = &self.repository.bucket;
         let locks = bucket.list(LOCKS)?;
-        let own = locks.iter().find(|it| it.key == self.key);
-        let own = own.ok_or_else(|| BackupError::NotStored(self.repository.url(&self.key)))?;
-        for other in locks.iter().filter(|it| it.key != self.key && !it.key.ends_with('/')) {
-            let left_ms = EXPIRES_AFTER_MS - (own.modified_ms - other.modified_ms);
-            if 0 < left_ms {
-                return Err(BackupError::Locked(bucket.location().clone(), left_ms / 1000 + 1));
-            }
+        let own = locks.iter().find(|lock| lock.key == key);
+        let own = own.ok_or_else(|| BackupError::NotStored(self.repository.url(key)))?;
+        for other in locks.iter().filter(|lock| lock.key != key) {
+            refuse_if_held(self.repository, other, holder, own.modified_ms)?;
             // An expired lock does no harm if it stays.
             let _ = bucket.delete(&other.key);
         }
@@ -135,4 +156,24 @@ impl Lease<'_> {
     fn renewed(&self) -> MutexGuard<'_, SystemTime> {
         self.renewed.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// The start of the keys of one holder's locks.
+fn locks_of(holder: &str) -> String {
+    format!("{LOCKS}{holder}-")
+}
+
+/// Fails if a lock may belong to a living run. An earlier run of `holder` has ended.
+fn refuse_if_held(
+    repository: &Repository,
+    lock: &Object,
+    holder: &str,
+    store_time_ms: i64,
+) -> Result<(), BackupError> {
+    let is_folder_marker = lock.key.ends_with('/');
+    let left_ms = EXPIRES_AFTER_MS - (store_time_ms - lock.modified_ms);
+    if left_ms <= 0 || is_folder_marker || lock.key.starts_with(&locks_of(holder)) {
+        return Ok(());
+    }
+    Err(BackupError::Locked(repository.bucket.location().clone(), left_ms / 1000 + 1))
 }

@@ -40,6 +40,9 @@ pub struct FileList {
     pub keep: NonZeroUsize,
     /// Whether its run was allowed to back up a damaged source.
     pub allows_damage: bool,
+    /// Whether another directory than its source owned the tiered prefix.
+    #[serde(default)]
+    pub is_of_copy: bool,
     pub manifest: Manifest,
     pub settings: SettingsRecord,
     /// The partitions' folders and [`ROOT`], by name.
@@ -236,6 +239,7 @@ mod tests {
             version: VERSION,
             keep: NonZeroUsize::MIN,
             allows_damage: false,
+            is_of_copy: false,
             manifest: Manifest::new("c", Timestamp(0), lineage),
             settings: SettingsRecord::of_backup(None),
             folders: BTreeMap::from([

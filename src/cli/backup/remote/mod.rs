@@ -4,7 +4,7 @@
 //! PREFIX/uringlog-backup/
 //!     data/FOLDER/FILE.INDEX-HASH    the parts of the files, shared by all backups
 //!     lists/NUMBER.json.zst          one backup's file list, written after its parts
-//!     locks/HOLDER                   present while a backup runs
+//!     locks/HOLDER-RUN-COUNT         present while a backup runs
 //!     claims/NUMBER                  present while a list is written
 //! ```
 //!
@@ -15,9 +15,13 @@ pub mod list;
 
 pub mod repository;
 
+mod heartbeat;
+
 mod lease;
 
 mod pinning;
+
+mod ownership;
 
 mod work;
 
@@ -34,10 +38,12 @@ mod prune;
 use std::num::NonZeroUsize;
 
 use self::attempt::Attempt;
-use self::lease::Lease;
+use self::lease::{Exclusion, Lease, Unlocked};
 use self::list::FileList;
+use self::ownership::Role;
 use self::pinning::Pinning;
-use self::repository::Repository;
+use self::prune::Pruned;
+use self::repository::{ListedParts, Repository};
 use self::uploader::Stock;
 use self::work::WorkFolder;
 use super::comparison::{self, Regression};
@@ -45,17 +51,29 @@ use super::error::BackupError;
 use super::job::Setup;
 use super::{BackupOptions, Summary, accept};
 use crate::broker::files::member;
-use crate::bucket::Location;
+use crate::bucket::{BucketError, Location};
 use crate::format::properties::MetaProperties;
+use crate::inspect::words::plural;
 
-/// A run that holds both locks.
+/// A run that holds the lock of its work folder.
 struct Run<'a> {
     options: &'a BackupOptions,
     identity: &'a MetaProperties,
     repository: &'a Repository,
     work: &'a WorkFolder,
-    lease: &'a Lease<'a>,
     pinning: Option<&'a Pinning>,
+}
+
+/// The backups in a destination that accepts the source.
+struct Existing {
+    /// Oldest first.
+    numbers: Vec<u64>,
+    /// The newest list that can be read.
+    previous: Option<FileList>,
+    /// The warnings about losses that the operator has accepted.
+    accepted: Vec<String>,
+    /// See [`FileList::is_of_copy`].
+    is_source_a_copy: bool,
 }
 
 pub fn run(
@@ -63,17 +81,18 @@ pub fn run(
     identity: &MetaProperties,
     location: &Location,
 ) -> Result<Summary, BackupError> {
-    let repository = &Repository::open(location, options.config.as_ref())?;
-    let work = &WorkFolder::lock(options, location)?;
+    let repository = &Repository::open_for_backup(location, options.config.as_ref())?;
+    let work = &WorkFolder::lock(options, &repository.bucket)?;
     if repository.is_foreign()? {
         return Err(BackupError::Foreign(repository.path()));
     }
-    let opened = Pinning::open(options, location, &work.holder)?;
+    let opened = Pinning::open(options, location)?;
     let pinning = opened.as_ref().ok();
-    let mut summary = lease::hold(repository, pinning, &work.holder, |lease| {
-        let run = Run { options, identity, repository, work, lease, pinning };
-        run.back_up().map_err(|it| work.explain(it))
-    })?;
+    let run = Run { options, identity, repository, work, pinning };
+    let mut summary = match run.back_up_with_lock() {
+        Err(BackupError::Bucket(error)) if error.is_full() => run.back_up_in_full_store(error)?,
+        outcome => outcome?,
+    };
     if let (Err(why), Some(_)) = (&opened, &summary.tiered) {
         summary.warnings.push(format!(
             "the tiered segments of this backup are not protected from deletion ({why}); back up \
@@ -84,47 +103,141 @@ pub fn run(
 }
 
 impl Run<'_> {
-    fn back_up(&self) -> Result<Summary, BackupError> {
-        let Run { options, identity, repository, work, lease, pinning } = *self;
-        let mut numbers = repository.confirmed_numbers()?;
-        let (previous, regressions) = self.previous(&numbers)?;
-        let accepted = accept(options, &repository.path(), regressions)?;
-        let (previous, stock) = (previous.as_ref(), &Stock::new(repository.parts()?));
+    fn back_up_with_lock(&self) -> Result<Summary, BackupError> {
+        lease::hold(self.repository, self.pinning, &self.work.holder, |lease| {
+            self.back_up(lease).map_err(|error| self.work.explain(error))
+        })
+    }
+
+    /// Deletes the backups that `--keep` does not keep, and tries once more.
+    fn back_up_in_full_store(&self, error: BucketError) -> Result<Summary, BackupError> {
+        let Some(Pruned { backups: deleted, .. }) = self.make_room()? else {
+            return Err(BackupError::StoreFull { error, deleted: 0 });
+        };
+        let mut summary = match self.back_up_with_lock() {
+            Err(BackupError::Bucket(error)) if error.is_full() => {
+                return Err(BackupError::StoreFull { error, deleted });
+            }
+            outcome => outcome?,
+        };
+        summary.warnings.push(format!(
+            "the store was full, so the run first deleted {} and all unused data",
+            plural(deleted, "old backup")
+        ));
+        Ok(summary)
+    }
+
+    /// Returns `None` if nothing was deleted. The new backup may still fail, so it does not count
+    /// as one of those to keep.
+    fn make_room(&self) -> Result<Option<Pruned>, BackupError> {
+        let Some(keep) = self.options.keep else { return Ok(None) };
+        let unlocked = Unlocked { repository: self.repository, holder: &self.work.holder };
+        unlocked.check()?;
+        let parts = self.repository.parts()?;
+        let Existing { numbers, previous, .. } = self.admit()?;
+        // If the newest backup is incomplete, an older one may be the only one that is usable.
+        let is_complete = previous.is_some_and(|list| parts.first_unusable(&list).is_none());
+        if !is_complete {
+            return Ok(None);
+        }
+        let pruned = self.prune(&unlocked, &numbers, keep, parts)?;
+        Ok(if pruned.backups + pruned.parts == 0 { None } else { Some(pruned) })
+    }
+
+    fn back_up(&self, lease: &Lease<'_>) -> Result<Summary, BackupError> {
+        let existing = self.admit()?;
         // A run without the option must not delete the backups that an earlier run has kept.
-        let keep = options.keep.or(previous.map(|it| it.keep)).or(NonZeroUsize::new(numbers.len()));
-        let keep = keep.unwrap_or(NonZeroUsize::MIN);
+        let remembered = match &existing.previous {
+            Some(list) => list.keep,
+            None => NonZeroUsize::new(existing.numbers.len()).unwrap_or(NonZeroUsize::MIN),
+        };
+        let keep = self.options.keep.unwrap_or(remembered);
+        let (mut summary, list) = self.upload(lease, &existing, keep)?;
+        let parts = self.repository.parts()?;
+        if let Some(part) = parts.first_unusable(&list) {
+            return Err(BackupError::NotStored(self.repository.url(&part.key)));
+        }
+        let Existing { mut numbers, accepted, .. } = existing;
+        let newest = numbers.last().copied().unwrap_or(0);
+        let number = self.write_list(lease, newest, &list)?;
+        numbers.push(number);
+        summary.warnings.extend(accepted);
+        match self.prune(lease, &numbers, keep, parts) {
+            Ok(pruned) => summary.warnings.extend(pruned.warning),
+            Err(error) => summary.warnings.push(format!("old backups were not deleted: {error}")),
+        }
+        Ok(Summary { number: Some(number), ..summary })
+    }
+
+    /// Applies the refusals that need no copy of the source.
+    fn admit(&self) -> Result<Existing, BackupError> {
+        let Run { options, identity, repository, pinning, .. } = *self;
+        let numbers = repository.confirmed_numbers()?;
+        let (previous, regressions) = self.previous(&numbers)?;
+        let role = Role::find(options, identity, repository, pinning)?;
+        role.admit(options, repository.bucket.location(), &numbers, previous.as_ref())?;
+        let accepted = accept(options, &repository.path(), regressions)?;
+        Ok(Existing { numbers, previous, accepted, is_source_a_copy: role.is_copy() })
+    }
+
+    /// Uploads the parts of the new backup, and returns its list.
+    fn upload(
+        &self,
+        lease: &Lease<'_>,
+        existing: &Existing,
+        keep: NonZeroUsize,
+    ) -> Result<(Summary, FileList), BackupError> {
+        let Run { options, identity, repository, work, pinning } = *self;
+        let previous = existing.previous.as_ref();
+        let is_of_copy = existing.is_source_a_copy;
+        let stock = &Stock::new(repository.parts()?);
         let setup = Setup { options, identity, work: &work.path, has_backup: previous.is_some() };
-        let staged = setup
-            .attempt(|job| Attempt { job, repository, work, stock, previous, keep, pinning }.run());
-        if previous.is_some()
-            && let Err(BackupError::Worse(..) | BackupError::Damaged(_)) = &staged
-        {
+        let staged = setup.attempt(|job| {
+            Attempt { job, repository, work, stock, previous, keep, pinning, is_of_copy }.run()
+        });
+        let is_refused = matches!(staged, Err(BackupError::Worse(..) | BackupError::Damaged(_)));
+        if is_refused && previous.is_some() {
             // A scheduled job would add parts with each refusal. The next backup deletes any rest.
             let added = stock.added().into_iter().collect();
-            let _ = prune::run(repository, lease, &numbers, NonZeroUsize::MAX, added);
+            let _ = prune::run(repository, lease, &existing.numbers, NonZeroUsize::MAX, added);
         }
-        let ((mut summary, list), parts) = (staged?, repository.parts()?);
-        if let Some(part) = list.parts().find(|it| parts.get(&it.key) != Some(&it.bytes)) {
-            return Err(BackupError::NotStored(repository.url(&part.key)));
-        }
-        let newest = numbers.last().copied().unwrap_or(0);
+        staged
+    }
+
+    /// Completes the backup, and returns its number.
+    fn write_list(
+        &self,
+        lease: &Lease<'_>,
+        newest: u64,
+        list: &FileList,
+    ) -> Result<u64, BackupError> {
+        let repository = self.repository;
         // The source was not compared with such a backup.
-        if let Some(missed) = repository.numbers()?.pop().filter(|it| newest < *it) {
+        if let Some(missed) = repository.numbers()?.pop().filter(|last| newest < *last) {
             return Err(BackupError::Unlisted(repository.url(&repository::list_key(missed))));
         }
-        let number = lease.with_number_after(newest, |number| {
-            pinning.map_or(Ok(()), |it| it.add(number, &list))?;
+        lease.with_number_after(newest, |number| {
+            if let Some(pinning) = self.pinning {
+                pinning.add(number, list)?;
+            }
             lease.check()?;
-            repository.write_list(number, &list)
-        })?;
-        numbers.push(number);
-        let pruned = prune::run(repository, lease, &numbers, keep, parts.into_keys().collect());
-        let unpin = || pinning.map_or(Ok(()), |it| it.prune(repository, lease));
-        let pruned = pruned.and_then(|warning| unpin().map(|()| warning));
-        let warning =
-            pruned.unwrap_or_else(|it| Some(format!("old backups were not deleted: {it}")));
-        summary.warnings.extend(accepted.into_iter().chain(warning));
-        Ok(Summary { number: Some(number), ..summary })
+            repository.write_list(number, list)
+        })
+    }
+
+    /// Deletes the backups that are not kept, with their parts and their pins.
+    fn prune(
+        &self,
+        exclusion: &dyn Exclusion,
+        numbers: &[u64],
+        keep: NonZeroUsize,
+        parts: ListedParts,
+    ) -> Result<Pruned, BackupError> {
+        let pruned = prune::run(self.repository, exclusion, numbers, keep, parts.into_keys())?;
+        if let Some(pinning) = self.pinning {
+            pinning.prune(self.repository, exclusion)?;
+        }
+        Ok(pruned)
     }
 
     /// The newest list that can be read, and the reasons against the run that show before the copy.

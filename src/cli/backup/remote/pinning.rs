@@ -1,19 +1,17 @@
 //! Writes and deletes the [pins](crate::tiered::pins) of the backups under one prefix.
 
-use super::lease::Lease;
+use super::heartbeat::Heartbeat;
+use super::lease::Exclusion;
 use super::list::{FileList, hash_of};
 use super::repository::{Repository, list_key, open_bucket};
 use crate::backup::BackupOptions;
 use crate::backup::error::BackupError;
 use crate::backup::manifest::Entry;
-use crate::backup::source::Partition;
-use crate::backup::{Job, THREADS};
 use crate::broker::files::remote;
 use crate::bucket::{Bucket, Location};
 use crate::format::id;
 use crate::format::names::PartitionDirectory;
-use crate::format::remote::{ObjectKind, RemotePartition};
-use crate::internals::parallel;
+use crate::format::remote::RemotePartition;
 use crate::tiered::document;
 use crate::tiered::owner::{self, Owner};
 use crate::tiered::pins::{PREFIX, Pin, RUNNING_SUFFIX};
@@ -26,8 +24,8 @@ pub struct Pinning {
     destination: Option<String>,
     /// The start of the keys of this destination's pins.
     stem: String,
-    /// The key of this run's pin.
-    running: String,
+    /// This run's pin.
+    running: Heartbeat,
 }
 
 impl Pinning {
@@ -36,52 +34,40 @@ impl Pinning {
     pub fn open(
         options: &BackupOptions,
         backups: &Location,
-        holder: &str,
     ) -> Result<Result<Pinning, String>, BackupError> {
         let Some(tiered) = remote::location(&options.directory) else {
             return Ok(Err("the source does not name its bucket".to_owned()));
         };
         let opened = open_bucket(&tiered, options.config.as_ref());
         Ok(match opened.and_then(|it| Ok(Owner::read(&it)?.map(|_| it))) {
-            Ok(Some(bucket)) => Ok(Pinning::new(bucket, backups, holder)),
+            Ok(Some(bucket)) => Ok(Pinning::new(bucket, backups)),
             Ok(None) => Err(format!("this store has no {tiered}/{}", owner::KEY)),
             Err(error) if tiered.bucket() == backups.bucket() => return Err(error.into()),
             Err(error) => Err(error.to_string()),
         })
     }
 
-    fn new(bucket: Bucket, backups: &Location, holder: &str) -> Pinning {
+    fn new(bucket: Bucket, backups: &Location) -> Pinning {
         let destination = (bucket.location() != backups).then(|| backups.to_string());
         let hash = hash_of(destination.as_deref().unwrap_or_default().as_bytes());
         let stem = format!("{PREFIX}{hash:016x}-");
-        Pinning { running: format!("{stem}{holder}{RUNNING_SUFFIX}"), bucket, destination, stem }
+        Pinning { running: Heartbeat::new(&stem, RUNNING_SUFFIX), bucket, destination, stem }
+    }
+
+    /// The source's tiered prefix.
+    pub fn bucket(&self) -> &Bucket {
+        &self.bucket
     }
 
     /// Pins all segments for the next minutes.
     pub fn renew(&self) -> Result<(), BackupError> {
-        Ok(self.bucket.put(&self.running, &[])?)
+        self.running.renew(&self.bucket, &[])?;
+        Ok(())
     }
 
     /// A pin that stays behind expires.
     pub fn release(&self) {
-        let _ = self.bucket.delete(&self.running);
-    }
-
-    /// The owner may have deleted segments that a copy, or a stopped replica, still lists.
-    pub fn check_oldest(&self, job: &Job<'_>, partitions: &[Partition]) -> Result<(), BackupError> {
-        let stems = Vec::from_iter(partitions.iter().filter_map(|it| it.remote.oldest.as_ref()));
-        let check = |stem: &String| {
-            let key = format!("{stem}{}", ObjectKind::Manifest.extension());
-            if self.bucket.get(&key, 0)?.is_none() {
-                job.warn(format!(
-                    "{}/{key} is missing, so the backup may lack the oldest records; run `uringlog \
-                     verify --remote` on the source",
-                    self.bucket.location()
-                ));
-            }
-            Ok::<(), BackupError>(())
-        };
-        parallel::try_map(stems.into_iter(), THREADS, check).map(drop)
+        self.running.remove(&self.bucket);
     }
 
     /// Pins the segments of a backup whose list is about to be written.
@@ -98,15 +84,23 @@ impl Pinning {
     }
 
     /// Deletes the pins of deleted backups and of killed runs.
-    pub fn prune(&self, repository: &Repository, lease: &Lease<'_>) -> Result<(), BackupError> {
-        let (kept, backups) = (repository.numbers()?, &repository.bucket);
-        for key in self.bucket.list(&self.stem)?.into_iter().map(|it| it.key) {
+    pub fn prune(
+        &self,
+        repository: &Repository,
+        exclusion: &dyn Exclusion,
+    ) -> Result<(), BackupError> {
+        let kept = repository.numbers()?;
+        let backups = &repository.bucket;
+        for object in self.bucket.list(&self.stem)? {
+            let key = object.key;
             let is_over = match key[self.stem.len()..].parse() {
-                Ok(it) => !kept.contains(&it) && backups.lacks(backups.location(), &list_key(it)),
-                Err(_) => key.ends_with(RUNNING_SUFFIX) && key != self.running,
+                Ok(number) => {
+                    !kept.contains(&number) && backups.lacks(backups.location(), &list_key(number))
+                }
+                Err(_) => key.ends_with(RUNNING_SUFFIX) && !self.running.is_own(&key),
             };
             if is_over {
-                lease.check()?;
+                exclusion.check()?;
                 self.bucket.delete(&key)?;
             }
         }

@@ -1,11 +1,11 @@
 //! The lists and parts of the backups under one prefix.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::PathBuf;
 
 use super::list::{self, DATA, FileList, LIST_BYTES_MAX, ListError, Part};
 use crate::backup::error::BackupError;
-use crate::bucket::{Bucket, BucketError, Location};
+use crate::bucket::{Bucket, BucketError, Location, Object};
 use crate::config::ServerConfig;
 use crate::sorting::DynSort;
 use crate::tiered::owner::Owner;
@@ -17,6 +17,33 @@ const LIST_SUFFIX: &str = ".json.zst";
 
 pub struct Repository {
     pub bucket: Bucket,
+    on_archived: OnArchived,
+}
+
+/// The outcome of fetching an archived part.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OnArchived {
+    /// A restore must not give up records that the store can bring back.
+    Fail,
+    /// A backup takes the data from its source, as it does for a missing part.
+    CountAsDamage,
+}
+
+/// The parts that a listing shows, by their keys.
+pub struct ListedParts(pub HashMap<String, Object>);
+
+impl ListedParts {
+    /// The first part of a backup that a restore could not download.
+    pub fn first_unusable(&self, list: &FileList) -> Option<Part> {
+        list.parts().find(|part| match self.0.get(&part.key) {
+            Some(object) => object.is_archived || object.bytes != part.bytes,
+            None => true,
+        })
+    }
+
+    pub fn into_keys(self) -> HashSet<String> {
+        self.0.into_keys().collect()
+    }
 }
 
 /// A downloaded part.
@@ -32,7 +59,15 @@ impl Repository {
         location: &Location,
         config: Option<&ServerConfig>,
     ) -> Result<Repository, BackupError> {
-        Ok(Repository { bucket: open_bucket(location, config)? })
+        Ok(Repository { bucket: open_bucket(location, config)?, on_archived: OnArchived::Fail })
+    }
+
+    pub fn open_for_backup(
+        location: &Location,
+        config: Option<&ServerConfig>,
+    ) -> Result<Repository, BackupError> {
+        let bucket = open_bucket(location, config)?;
+        Ok(Repository { bucket, on_archived: OnArchived::CountAsDamage })
     }
 
     /// The location, for the errors that name a destination.
@@ -100,14 +135,24 @@ impl Repository {
         Ok(())
     }
 
-    /// The size of each stored part, by its key.
-    pub fn parts(&self) -> Result<HashMap<String, u64>, BackupError> {
-        let parts = self.bucket.list(DATA)?.into_iter().filter(|it| list::is_part(&it.key));
-        Ok(parts.map(|it| (it.key, it.bytes)).collect())
+    pub fn parts(&self) -> Result<ListedParts, BackupError> {
+        let mut parts = HashMap::new();
+        self.bucket.list_each(DATA, &mut |object| {
+            if list::is_part(&object.key) {
+                parts.insert(object.key.clone(), object);
+            }
+        })?;
+        Ok(ListedParts(parts))
     }
 
     pub fn fetch(&self, part: &Part) -> Result<Fetched, BackupError> {
-        let object = self.bucket.get(&part.key, part.bytes)?;
+        let object = match self.bucket.get(&part.key, part.bytes) {
+            Err(error) if error.is_archived() && self.on_archived == OnArchived::CountAsDamage => {
+                let damage = format!("{} is archived", self.url(&part.key));
+                return Ok(Fetched { bytes: vec![0; usize_of(part.bytes)], damage: Some(damage) });
+            }
+            outcome => outcome?,
+        };
         let fault = match &object {
             None => Some("is missing".to_owned()),
             Some(it) if u64_of(it.len()) < part.bytes => {

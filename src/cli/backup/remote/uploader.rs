@@ -9,6 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 
 use super::list::{self, Content, PART_BYTES, Part};
+use super::repository::ListedParts;
 use crate::backup::THREADS;
 use crate::backup::error::BackupError;
 use crate::bucket::{Bucket, BucketError};
@@ -16,7 +17,7 @@ use crate::units::{u64_of, usize_of};
 
 /// The parts in the bucket, as far as this run knows.
 pub struct Stock {
-    /// The size of each by its key; `None` for a part that was found to be damaged.
+    /// The size of each by its key; `None` for a part that is archived or damaged.
     sizes: Mutex<HashMap<String, Option<u64>>>,
     /// The keys that this run has created.
     added: Mutex<Vec<String>>,
@@ -33,8 +34,12 @@ pub struct Uploader<'a> {
 }
 
 impl Stock {
-    pub fn new(parts: HashMap<String, u64>) -> Stock {
-        let sizes = parts.into_iter().map(|(key, bytes)| (key, Some(bytes))).collect();
+    pub fn new(parts: ListedParts) -> Stock {
+        let mut sizes = HashMap::new();
+        for (key, object) in parts.0 {
+            let size = if object.is_archived { None } else { Some(object.bytes) };
+            sizes.insert(key, size);
+        }
         Stock { sizes: Mutex::new(sizes), added: Mutex::default() }
     }
 

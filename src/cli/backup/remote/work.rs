@@ -12,7 +12,7 @@ use super::list::hash_of;
 use crate::backup::error::{BackupError, failed};
 use crate::backup::job::{SCRATCH_NAME, STAGE_NAME};
 use crate::backup::{BackupOptions, destination, files};
-use crate::bucket::Location;
+use crate::bucket::Bucket;
 
 const PREVIOUS_NAME: &str = "previous";
 
@@ -26,7 +26,7 @@ pub struct WorkFolder {
 }
 
 impl WorkFolder {
-    pub fn lock(options: &BackupOptions, location: &Location) -> Result<WorkFolder, BackupError> {
+    pub fn lock(options: &BackupOptions, bucket: &Bucket) -> Result<WorkFolder, BackupError> {
         let source =
             options.directory.canonicalize().map_err(failed("find", &options.directory))?;
         let given = options.work_parent.clone().unwrap_or_else(|| default_parent(&source));
@@ -35,11 +35,17 @@ impl WorkFolder {
         if parent.starts_with(&source) {
             return Err(BackupError::Nested(source, parent));
         }
-        let (user, url) = (rustix::process::geteuid().as_raw(), location.to_string());
-        let path = parent.join(format!("uringlog-backup-{user}-{:016x}", hash_of(url.as_bytes())));
-        let place = parent.metadata().map(|it| (it.dev(), it.ino())).map_err(unusable)?;
+        let user = rustix::process::geteuid().as_raw();
+        let url = bucket.location().to_string();
+        // Two stores may have a bucket and a prefix of the same name.
+        let destination = hash_of(format!("{} {url}", bucket.address()).as_bytes());
+        let name = format!("uringlog-backup-{user}-{destination:016x}");
+        let path = parent.join(&name);
+        let place = parent.metadata().map_err(unusable)?;
         let boot = fs::read("/proc/sys/kernel/random/boot_id").ok();
-        let holder = format!("{:?}", (boot, rustix::system::uname().nodename(), place, user));
+        let system = rustix::system::uname();
+        // Two addresses may lead to one store, and their runs do not share a folder or its lock.
+        let holder = format!("{:?}", (boot, system.nodename(), place.dev(), place.ino(), name));
         let _lock = destination::lock_folder(&path).map_err(unusable)?;
         let _lock = _lock.ok_or_else(|| BackupError::Busy(url.into()))?;
         Ok(WorkFolder { path, holder: format!("{:016x}", hash_of(holder.as_bytes())), _lock })

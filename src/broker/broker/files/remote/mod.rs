@@ -14,6 +14,8 @@ mod claim;
 
 pub(crate) mod deletions;
 
+mod recognition;
+
 use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -22,6 +24,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 pub use claim::claim;
+pub use recognition::is_owner;
 
 use crate::broker::files::directory::{replace, subdirectories};
 use crate::bucket::{Bucket, Location};

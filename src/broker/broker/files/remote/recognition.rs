@@ -1,0 +1,24 @@
+//! Tells a command whether a directory owns a prefix. Nothing here writes or asks the store.
+
+use std::path::Path;
+
+use super::Root;
+use super::binding::Standing;
+use crate::broker::files::member;
+use crate::tiered::owner::Owner;
+
+/// Whether the directory is the owner that `found` describes. If that object is unreadable, `found`
+/// is `None`, and any directory counts that has been served with a bucket and is no copy.
+///
+/// A renewal writes the directory's file before the object, so the object must be read first.
+pub fn is_owner(root: &Path, cluster_id: &str, found: Option<&Owner>) -> bool {
+    let is_of_owning_cluster = member::is_member(root)
+        && found.is_some_and(|owner| owner.token.is_none() && owner.cluster_id == cluster_id);
+    match Standing::read(Root { path: root, reserve: None }) {
+        Ok(Standing::Bound(binding)) => {
+            is_of_owning_cluster || found.is_none_or(|owner| binding.has_token_of(owner))
+        }
+        Ok(Standing::Fresh) => is_of_owning_cluster,
+        Ok(Standing::Unbound(_)) | Err(_) => false,
+    }
+}

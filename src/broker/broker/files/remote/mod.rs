@@ -16,6 +16,8 @@ mod permission;
 
 pub(crate) mod deletions;
 
+mod recognition;
+
 use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -25,6 +27,7 @@ use serde::{Deserialize, Serialize};
 
 pub use claim::claim;
 pub use permission::may_write;
+pub use recognition::is_owner;
 
 use crate::broker::files::directory::{replace, subdirectories};
 use crate::bucket::{Bucket, Location};

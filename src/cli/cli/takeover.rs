@@ -106,13 +106,7 @@ pub(super) fn lines(done: &Takeover) -> Vec<String> {
             "{partition}: took over {}; the log has the offsets {log_start} to before {log_end}",
             plural(*records, "record")
         ));
-        lines.extend(aborted.iter().map(|transaction| {
-            format!(
-                "{partition}: aborted the transaction of producer {} from offset {} on, because \
-                 the bucket lacks its marker; it may have been committed",
-                transaction.producer_id.0, transaction.first_offset
-            )
-        }));
+        lines.extend(aborted.iter().map(|transaction| format!("{partition}: {transaction}")));
         lines.extend(notes.iter().map(|note| format!("{partition}: {note}")));
     }
     lines.extend(done.notes.iter().cloned());

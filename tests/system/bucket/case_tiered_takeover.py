@@ -194,6 +194,29 @@ def missing_objects_cost_only_their_own_records(trial):
     equal(server.start().read_all(), records(0, 12) + records(20, 24))
 
 
+@case
+def a_log_without_its_manifest_is_given_up_only_on_request(trial):
+    trial.store.delete(with_newer_records(trial).objects("rsm-manifest")[4])
+    server = restored(trial)
+    take_over(trial, server).ends(1, "a .log from offset 16 on", "--accept-loss")
+    take_over(trial, server, "--accept-loss").ends(0, "16 to before 20 are lost")
+
+
+@case
+def the_repair_of_a_lost_folder_shows_no_aborted_or_deleted_record(trial):
+    server = TieredServer(trial).start().create_tiered(configs={"segment.ms": 2**60}).fill(2)
+    server.insist(raw.delete_records, "events", 0, 1)
+    lib.wait_until(lambda: server.ask(raw.coordinator, "writer", 1), "a coordinator")
+    writer = begin_transaction(server, "writer", 2)
+    server.fill(6).insist(raw.end_transaction, "writer", *writer, False)
+    server.wait_until_evicted().stop()
+    shutil.rmtree(server.folder("events"))
+    # This start checkpoints the empty log that it begins in place of the lost one.
+    server.start().stop()
+    trial.run("remote", "repair", server.data).ends(0, "aborted the transaction")
+    equal(server.start().read_all(), records(1, 2) + records(3, 8))
+
+
 @full_case
 def a_killed_takeover_changes_nothing_and_can_be_repeated(trial):
     with_newer_records(trial)
@@ -230,6 +253,8 @@ def a_claim_takes_only_the_prefix_that_was_restored_from(trial):
     trial.run("remote", "claim", server.data).ends(0, f"now owns {url};")
     equal(trial.objects(), before)
     # A server that backs up to a prefix which it has left still needs its current one.
+    trial.run("backup", original.data, url).ends(1)
+    trial.store.delete(f"{trial.prefix}-copy/uringlog-owner")
     trial.run("backup", original.data, url).ends(0)
     again = trial.run("restore", url, trial.work / "again", "--json").json()
     equal(again["remote"], trial.url)

@@ -11,20 +11,21 @@ use std::path::PathBuf;
 use super::directory::{Folder, Stopped};
 use super::evidence::Evidence;
 use super::losses::{self, Report};
+use super::takeover::lost_log;
 use super::{RemoteError, failed, import, lost_folders, orphans, rebuild, substitutes};
 use crate::broker::files::catalog::{self, CatalogFault, StoredCatalog};
 use crate::broker::files::directory::{is_of_topic, topic_id_in};
 use crate::broker::files::{remote, remote_guard, tiered};
 use crate::broker::metadata::image::Topic;
 use crate::bucket::{Bucket, Object};
-use crate::config::ServerConfig;
+use crate::config::{ServerConfig, TopicConfigs};
 use crate::format::names::TopicName;
 use crate::format::remote::{
     CATALOG_NAME, Catalog, CatalogError, OLD_CATALOG_PREFIX, RemotePartition, SegmentId,
 };
 use crate::inspect::words::plural;
 use crate::tiered::objects::Objects;
-use crate::units::Offset;
+use crate::units::{LeaderEpoch, Offset};
 
 /// The options of [`repair`].
 pub struct RepairOptions<'a> {
@@ -169,8 +170,31 @@ impl Repair<'_> {
         }
         done.changes.extend(report.add(self.objects(&stored.catalog.partition), &stored, &lost)?);
         done.lost = lost;
+        done.changes.extend(self.begin_lost_log(&stored.catalog)?);
         done.changes.extend(self.store(&stored)?);
         Ok(())
+    }
+
+    /// The partition's objects, if it is a standalone server's and has no local segment.
+    fn objects_of_lost_log(&self) -> Result<Option<Objects<'_>>, RemoteError> {
+        let path = &self.folder.path;
+        let has_segments = catalog::first_base(path).map_err(failed(path))?.is_some();
+        if has_segments || self.stopped.is_member {
+            return Ok(None);
+        }
+        Ok(self.objects(&self.name))
+    }
+
+    /// Returns a line for each transaction that it aborts.
+    fn begin_lost_log(&self, catalog: &Catalog) -> Result<Vec<String>, RemoteError> {
+        let Some(objects) = self.objects_of_lost_log()? else { return Ok(Vec::new()) };
+        if catalog.segments.is_empty() {
+            return Ok(Vec::new());
+        }
+        let epoch = self.topic.leader_epoch(self.name.partition).unwrap_or(LeaderEpoch(0));
+        let config = TopicConfigs::new(self.options.config).resolve(&self.topic.overrides);
+        let aborted = lost_log::begin(objects, self.folder, catalog, epoch, &config)?;
+        Ok(aborted.iter().map(ToString::to_string).collect())
     }
 
     fn objects<'a>(&'a self, partition: &'a RemotePartition) -> Option<Objects<'a>> {
@@ -192,7 +216,12 @@ impl Repair<'_> {
             }
             Found::Unusable => {
                 let listing = self.list(self.objects(&self.name))?;
-                let stored = self.rebuild(&listing, start, report)?;
+                let mut stored = self.rebuild(&listing, start, report)?;
+                if let Some(objects) = self.objects_of_lost_log()? {
+                    let root = self.stopped.root.path();
+                    let known = lost_log::known_start(root, objects, &stored.catalog)?;
+                    stored.catalog.advance_log_start(known);
+                }
                 Ok(Some(Draft { stored, listing, is_new: true }))
             }
             Found::Doubtful => {

@@ -20,7 +20,7 @@ use crate::log::LogConfig;
 use crate::log::epochs::LeaderEpochs;
 use crate::shard::now;
 use crate::tiered::objects::{ObjectError, Objects};
-use crate::units::{BrokerId, Offset, usize_of};
+use crate::units::{BrokerId, Offset, Timestamp, usize_of};
 
 /// Writes the segments of one partition.
 pub(super) struct Rewriter<'a> {
@@ -72,8 +72,9 @@ impl Rewriter<'_> {
         }
         let key = |kind| self.target.partition.key(&new, kind);
         self.target.bucket.put(&key(ObjectKind::Indexes), &indexes)?;
-        // A rebuild of the catalog takes the newest of two segments with the same records.
-        manifest.uploaded = now();
+        // A rebuild of the catalog takes the newest of two segments with the same records. A
+        // takeover tells histories apart by their times, so the new one stays next to the old.
+        manifest.uploaded = Timestamp(manifest.uploaded.0.saturating_add(1));
         self.target.bucket.put(&key(ObjectKind::Manifest), &manifest.encode())?;
         Ok(RemoteSegment { end: old.end, ..new })
     }
@@ -93,12 +94,14 @@ impl Rewriter<'_> {
         }
         let mut epochs = self.epochs_before(segment.end);
         epochs.truncate_from_start(segment.base);
+        let log_key = self.source.partition.key(segment, ObjectKind::Log);
+        let log = survey::find(self.target_listing, &log_key);
         Ok(Manifest {
             partition: self.source.partition.clone(),
             segment: *segment,
             epochs: epochs.entries().to_vec(),
             broker: self.broker,
-            uploaded: now(),
+            uploaded: log.map_or_else(now, |object| Timestamp(object.modified_ms)),
         })
     }
 

@@ -270,24 +270,29 @@ fn have_same_records(
     Ok(batch.is_some() && batch == objects.batch_from(other, offset)?)
 }
 
-/// The leader epochs in a segment's `.indexes` begin at the log start of the time of its upload.
 fn log_start(
     objects: Objects<'_>,
     local: &LocalLog,
     last: &Manifest,
 ) -> Result<Offset, BucketError> {
-    // The epochs of a log that begins with messages of the old formats say nothing of its start.
-    if Some(local.start) < local.epochs_start {
-        return Ok(local.start);
-    }
-    let read = || objects.index_part(&last.segment, IndexPart::Epochs);
-    let epochs = match read().or_else(|_| read()) {
-        Ok(text) => LeaderEpochs::from_text(&text).unwrap_or_default(),
-        Err(ObjectError::Damaged(..)) => LeaderEpochs::default(),
-        Err(ObjectError::Store(error)) => return Err(error),
-    };
-    Ok(match epochs.entries().first() {
-        Some(first) if first.start < last.segment.end => first.start.max(local.start),
+    // The epochs of a log that begins with messages of the old formats start after the log does,
+    // so only epochs that start later than the folder's show a deletion.
+    Ok(match first_epoch_start(objects, &last.segment)? {
+        Some(start) if local.epochs_start < Some(start) => start.max(local.start),
         Some(_) | None => local.start,
     })
+}
+
+/// The leader epochs in a segment's `.indexes` begin at the log start of the time of its upload.
+pub(super) fn first_epoch_start(
+    objects: Objects<'_>,
+    segment: &RemoteSegment,
+) -> Result<Option<Offset>, BucketError> {
+    let epochs = match objects.index_part(segment, IndexPart::Epochs) {
+        Ok(text) => LeaderEpochs::from_text(&text).unwrap_or_default(),
+        Err(ObjectError::Damaged(..)) => return Ok(None),
+        Err(ObjectError::Store(error)) => return Err(error),
+    };
+    let start = epochs.entries().first().map(|first| first.start);
+    Ok(start.filter(|start| *start < segment.end))
 }

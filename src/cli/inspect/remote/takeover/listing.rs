@@ -7,7 +7,7 @@ use crate::bucket::{Bucket, BucketError};
 use crate::format::id;
 use crate::format::names::TopicName;
 use crate::format::remote::{ObjectKind, ObjectName, RemotePartition};
-use crate::units::{PartitionId, TopicId};
+use crate::units::{Offset, PartitionId, TopicId};
 
 /// The length of a topic id in a key.
 const ID_CHARACTERS: usize = 22;
@@ -44,6 +44,12 @@ impl Listing {
         let logs = names.iter().filter(|name| name.kind == ObjectKind::Log);
         let manifests = logs.map(|log| ObjectName { kind: ObjectKind::Manifest, ..*log });
         manifests.filter(|manifest| names.contains(manifest)).collect()
+    }
+
+    /// The base offsets of the partition's `.log` objects.
+    pub fn log_bases(&self, partition: &RemotePartition) -> impl Iterator<Item = Offset> {
+        let names = self.0.get(partition).into_iter().flat_map(|listed| &listed.names);
+        names.filter(|name| name.kind == ObjectKind::Log).map(|name| name.base)
     }
 
     /// The topics that the image lacks. Of the topics with one name, only the last one counts.

@@ -25,6 +25,8 @@ mod new_folder;
 
 mod metadata;
 
+pub(super) mod lost_log;
+
 use std::path::PathBuf;
 
 pub use producers::Aborted;

@@ -58,6 +58,7 @@ impl NewFolder {
         let stored = StoredCatalog { local_base: catalog.end, catalog };
         let catalog = &stored.catalog;
         let gaps = Report::load(&place, false)?.unreported(losses::gaps(&stored));
+        check_no_log_in_gaps(job, name, &gaps)?;
         let on_disk = local.first_base().max(catalog.log_start)..continuation.local_end.offset;
         let mut notes = notes_on_history(local, continuation, catalog);
         let mut stray = None;
@@ -219,7 +220,7 @@ fn create_beside(old: &Folder) -> Result<Folder, RemoteError> {
 }
 
 /// Writes the segment at `base`, which aborts the open transactions. Returns the log end.
-fn write_segment(
+pub(super) fn write_segment(
     folder: &Folder,
     base: Offset,
     epoch: LeaderEpoch,
@@ -254,4 +255,20 @@ fn write_segment(
     folder.write(&name(FileKind::TxnIndex), &files.transactions)?;
     folder.write(&SegmentFile::new(end, FileKind::Snapshot).to_string(), &files.snapshot)?;
     Ok(end)
+}
+
+/// A `.log` without a usable manifest may be intact, so it is given up only on request.
+fn check_no_log_in_gaps(
+    job: &Job<'_>,
+    name: &RemotePartition,
+    gaps: &[Range<Offset>],
+) -> Result<(), RemoteError> {
+    let mut bases = job.listing.log_bases(name);
+    match bases.find(|base| gaps.iter().any(|gap| gap.start == *base)) {
+        Some(base) if !job.options.accepts_loss => Err(RemoteError::Refused(format!(
+            "the bucket has a .log from offset {base} on, but no manifest that fits this log; put \
+             the manifest back, or give those records up with --accept-loss"
+        ))),
+        Some(_) | None => Ok(()),
+    }
 }

@@ -30,6 +30,17 @@ pub struct Aborted {
     pub first_offset: Offset,
 }
 
+impl std::fmt::Display for Aborted {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(
+            f,
+            "aborted the transaction of producer {} from offset {} on, because the bucket lacks \
+             its marker; it may have been committed",
+            self.producer_id.0, self.first_offset
+        )
+    }
+}
+
 /// The producers with which the local log begins.
 pub(super) struct ProducerState {
     entries: Vec<ProducerEntry>,

@@ -18,6 +18,7 @@ OTHER_KILLS = (
     ("LIST", True, False),
     ("PUT locks", True, False),
     ("GET lists", True, False),
+    ("GET uringlog-owner", True, False),
     ("GET data", True, False),
     ("PUT claims", True, False),
     ("DELETE claims", False, True),

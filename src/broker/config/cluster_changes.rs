@@ -10,7 +10,7 @@ use super::ServerConfig;
 use super::cluster_settings::CORDONED;
 use super::dynamic::{self, ASSIGNMENT_INTERVAL, CLEANER_MEMORY, DynamicError};
 use super::value::{Kind, items};
-use super::{listeners, prefixed, remote_settings, topic};
+use super::{listeners, prefixed, topic};
 
 type Stored = BTreeMap<String, String>;
 
@@ -97,12 +97,10 @@ impl ClusterChange<'_> {
     }
 
     fn is_foreign(&self, name: &str) -> bool {
-        // Only Apache brokers change this rate at run time.
-        name == remote_settings::UPLOAD_RATE
-            || matches!(
-                dynamic::check_one(self.server, name, ""),
-                Err(DynamicError::Unknown { .. } | DynamicError::Unsupported { .. })
-            )
+        matches!(
+            dynamic::check_one(self.server, name, ""),
+            Err(DynamicError::Unknown { .. } | DynamicError::Unsupported { .. })
+        )
     }
 
     fn unverifiable(&self, name: &str) -> String {

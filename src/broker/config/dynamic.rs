@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use super::cluster_changes::is_per_broker;
 use super::cluster_settings::{CORDONED, FOLLOWER_RATE, LEADER_RATE};
 use super::mode::Mode;
+use super::remote_settings::UPLOAD_RATE;
 use super::server_settings::SERVER;
 use super::source::Origin;
 use super::topic_settings::TOPIC;
@@ -132,7 +133,7 @@ pub fn is_dynamic(name: &str) -> bool {
         || [CLEANER_MEMORY, "log.cleaner.backoff.ms", ASSIGNMENT_INTERVAL].contains(&name)
         || base.starts_with("max.connection")
         || base == "connections.max.reauth.ms"
-        || [CORDONED, FOLLOWER_RATE, LEADER_RATE].contains(&name)
+        || [CORDONED, FOLLOWER_RATE, LEADER_RATE, UPLOAD_RATE].contains(&name)
         || ["producer.id.expiration.ms", "transaction.partition.verification.enable"]
             .contains(&name)
 }

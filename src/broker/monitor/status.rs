@@ -273,6 +273,9 @@ fn problems(
 fn warnings(survey: &Survey, member: Option<&Member<'_>>) -> Vec<String> {
     let mut warnings = earlier_settings::warnings(&survey.shared);
     warnings.extend(member.into_iter().flat_map(Member::warnings));
+    if let Some(tier) = &survey.shared.tier {
+        warnings.extend(tier.warnings.sentences());
+    }
     warnings
 }
 

@@ -2,14 +2,20 @@
 //! tiering was switched off and on again uploads the very keys that are being deleted.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::format::remote::RemotePartition;
 use crate::units::Offset;
 
-/// The partitions whose objects are being changed. The lock is never held during I/O.
+/// The changes that are under way, and the events that the deleting task has yet to notice.
 #[derive(Default)]
-pub struct Activity(Mutex<BTreeMap<RemotePartition, Change>>);
+pub struct Activity {
+    /// The partitions whose objects are being changed. The lock is never held during I/O.
+    changes: Mutex<BTreeMap<RemotePartition, Change>>,
+    is_survey_requested: AtomicBool,
+    has_backup_begun: AtomicBool,
+}
 
 /// A change of one partition's objects.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -48,8 +54,28 @@ impl Activity {
         }
     }
 
+    /// Tells the deleting task that a partition may have given up objects.
+    pub fn request_survey(&self) {
+        self.is_survey_requested.store(true, Ordering::Release);
+    }
+
+    /// Whether a survey was requested since the last call.
+    pub fn take_survey_request(&self) -> bool {
+        self.is_survey_requested.swap(false, Ordering::Acquire)
+    }
+
+    /// Tells the deleting task that a backup of this server has begun, which will change the pins.
+    pub fn note_backup(&self) {
+        self.has_backup_begun.store(true, Ordering::Release);
+    }
+
+    /// Whether a backup has begun since the last call.
+    pub fn take_backup_notice(&self) -> bool {
+        self.has_backup_begun.swap(false, Ordering::Acquire)
+    }
+
     fn lock(&self) -> MutexGuard<'_, BTreeMap<RemotePartition, Change>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.changes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,11 +1,13 @@
 //! Finds and deletes the objects that a partition no longer needs.
 
-use std::collections::BTreeMap;
-
 use super::objects::{Damage, ObjectError, Objects};
-use crate::bucket::{BucketError, Object};
+use super::pins::PinnedRange;
+use crate::bucket::BucketError;
 use crate::format::remote::{ObjectKind, ObjectName};
 use crate::units::Offset;
+
+/// The keys that a deletion asks for at a time. One answer of S3 has as many.
+const PAGE_KEYS: usize = 1000;
 
 /// Selects the segments that may be deleted. The default selects none.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
@@ -26,13 +28,22 @@ pub struct Listed {
     objects: usize,
 }
 
-/// The segments at the start of a partition's listing that may have expired.
-#[derive(PartialEq, Eq, Debug)]
-pub struct Candidates {
-    /// The segments, oldest first.
-    pub segments: Vec<Listed>,
-    /// The number of listed keys, if further candidates may follow them.
-    pub cut_after: Option<usize>,
+/// A place in a partition's listing. The default is its start.
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Cursor {
+    /// The listing continues after this key, which lacks the partition's prefix.
+    after: String,
+}
+
+/// The segments in one page of a partition's listing that may have expired, oldest first.
+#[derive(Default, PartialEq, Eq, Debug)]
+pub struct Page {
+    /// The segments that no backup needs.
+    pub free: Vec<Listed>,
+    /// The segments that have to stay.
+    pub pinned: Vec<Listed>,
+    /// `None` if no further segment can have expired.
+    pub next: Option<Cursor>,
 }
 
 impl Expired {
@@ -52,13 +63,36 @@ impl Expired {
         }
     }
 
-    /// Lists about `keys` keys of the partition.
+    /// Lists one page of the partition's keys.
     ///
     /// # Errors
     /// The store did not answer.
-    pub fn candidates(self, objects: Objects<'_>, keys: usize) -> Result<Candidates, BucketError> {
+    pub fn list(
+        self,
+        objects: Objects<'_>,
+        cursor: &Cursor,
+        pinned: &[PinnedRange],
+    ) -> Result<Page, BucketError> {
         let prefix = objects.partition.prefix();
-        Ok(self.among(&objects.bucket.list_first(&prefix, keys)?, &prefix, keys))
+        let listing = objects.bucket.list_after(&prefix, &cursor.after, PAGE_KEYS)?;
+        let names = listing.iter().filter_map(|object| object.key.strip_prefix(&prefix));
+        Ok(self.page(&Vec::from_iter(names), PAGE_KEYS, pinned))
+    }
+
+    /// Whether the segment with this manifest has expired.
+    ///
+    /// # Errors
+    /// The store did not answer, or the manifest is damaged.
+    pub fn selects(self, objects: Objects<'_>, manifest: ObjectName) -> Result<bool, ObjectError> {
+        if self.is_all {
+            return Ok(true);
+        }
+        let end = match objects.manifest(manifest) {
+            Ok(found) => Some(found.segment.end),
+            Err(ObjectError::Damaged(_, Damage::Missing)) => None,
+            Err(error) => return Err(error),
+        };
+        Ok(self.selects_offsets(manifest.base, end))
     }
 
     /// Deletes a candidate if it has expired, its manifest first. Returns the number of objects.
@@ -66,15 +100,7 @@ impl Expired {
     /// # Errors
     /// The store did not answer, or the manifest is damaged.
     pub fn delete(self, objects: Objects<'_>, segment: &Listed) -> Result<usize, ObjectError> {
-        let is_expired = self.is_all
-            || match objects.manifest(segment.name) {
-                Ok(manifest) => manifest.segment.end <= self.end,
-                Err(ObjectError::Damaged(_, Damage::Missing)) => {
-                    segment.name.base < self.incomplete_before
-                }
-                Err(error) => return Err(error),
-            };
-        if !is_expired {
+        if !self.selects(objects, segment.name)? {
             return Ok(0);
         }
         for kind in ObjectKind::ALL.into_iter().rev() {
@@ -84,46 +110,129 @@ impl Expired {
         Ok(segment.objects)
     }
 
-    fn among(self, listing: &[Object], prefix: &str, keys: usize) -> Candidates {
-        let mut segments = BTreeMap::new();
-        let mut cut_after = Some(listing.len()).filter(|it| keys <= *it);
-        for object in listing {
-            let Some(own) = object.key.strip_prefix(prefix).and_then(ObjectName::parse) else {
-                continue;
-            };
-            if !self.is_all && self.end <= own.base {
-                cut_after = None;
+    /// A segment without a manifest has no known `end`.
+    fn selects_offsets(self, base: Offset, end: Option<Offset>) -> bool {
+        match end {
+            Some(end) => end <= self.end,
+            None => base < self.incomplete_before,
+        }
+    }
+
+    /// Divides sorted names into segments. More names may follow if there are `page_keys` of them.
+    fn page(self, mut names: &[&str], page_keys: usize, pinned: &[PinnedRange]) -> Page {
+        let mut page = Page::default();
+        if page_keys <= names.len() {
+            names = without_last_segment(names);
+            page.next = names.last().map(|name| Cursor { after: (*name).to_owned() });
+        }
+        for name in names.iter().filter_map(|name| ObjectName::parse(name)) {
+            if !self.is_all && self.end <= name.base {
+                page.next = None;
                 break;
             }
-            let name = ObjectName { kind: ObjectKind::Manifest, ..own };
-            segments.entry(name.to_string()).or_insert(Listed { name, objects: 0 }).objects += 1;
+            let is_pinned = pinned.iter().any(|range| range.contains(name.base));
+            let segments = if is_pinned { &mut page.pinned } else { &mut page.free };
+            let manifest = ObjectName { kind: ObjectKind::Manifest, ..name };
+            match segments.last_mut() {
+                Some(last) if last.name == manifest => last.objects += 1,
+                Some(_) | None => segments.push(Listed { name: manifest, objects: 1 }),
+            }
         }
-        if cut_after.is_some() {
-            // The listing may end between the objects of this segment.
-            segments.pop_last();
+        if let (Some(next), Some(last)) = (&mut page.next, page.pinned.last()) {
+            for range in pinned.iter().filter(|range| range.contains(last.name.base)) {
+                next.skip_to(Offset(range.bases.end));
+            }
         }
-        Candidates { segments: segments.into_values().collect(), cut_after }
+        page
+    }
+}
+
+impl Cursor {
+    /// Passes over the segments that begin before `base`. The cursor never moves back.
+    fn skip_to(&mut self, base: Offset) {
+        let digits = format!("{:020}", base.0);
+        if self.after < digits {
+            self.after = digits;
+        }
+    }
+}
+
+/// A page may end between the objects of its last segment, which is therefore left to the next one.
+fn without_last_segment<'a, 'b>(names: &'a [&'b str]) -> &'a [&'b str] {
+    let last_stem = names.last().and_then(|name| name.split('.').next());
+    match names.iter().rposition(|name| name.split('.').next() != last_stem) {
+        Some(index) => &names[..=index],
+        None => names,
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::ops::Range;
+
     use super::*;
 
+    const OBJECTS: [(u64, &str); 6] =
+        [(0, "indexes"), (0, "log"), (0, "log.copy"), (4, "log"), (8, "indexes"), (8, "log")];
+
+    fn name(base: u64, kind: &str) -> String {
+        format!("{base:020}-{}.{kind}", "A".repeat(22))
+    }
+
+    fn before(end: u64) -> Expired {
+        Expired { end: Offset(end), ..Expired::default() }
+    }
+
+    fn page(expired: Expired, page_keys: usize, bases: Range<u64>) -> Page {
+        let names = OBJECTS.map(|(base, kind)| name(base, kind));
+        let names = Vec::from_iter(names.iter().map(String::as_str));
+        expired.page(&names, page_keys, &[PinnedRange { key: "pin".to_owned(), bases }])
+    }
+
+    fn bases(segments: &[Listed]) -> Vec<u64> {
+        segments.iter().map(|segment| segment.name.base.0).collect()
+    }
+
     #[test]
-    fn only_whole_segments_before_the_end_are_candidates() {
-        let names = [(0, "indexes"), (0, "log"), (0, "log.copy"), (4, "log"), (8, "indexes")];
-        let listing = names.map(|(base, kind)| {
-            let key = format!("p/{base:020}-{}.{kind}", "A".repeat(22));
-            Object { key, bytes: 1, modified_ms: 5, md5: None }
-        });
-        let found = |end, is_all, keys| {
-            let expired = Expired { end: Offset(end), is_all, ..Expired::default() };
-            let Candidates { segments, cut_after } = expired.among(&listing, "p/", keys);
-            (Vec::from_iter(segments.iter().map(|it| (it.name.base.0, it.objects))), cut_after)
-        };
-        assert_eq!(found(4, false, 5), (vec![(0, 2)], None));
-        assert_eq!(found(9, false, 5), (vec![(0, 2), (4, 1)], Some(5)));
-        assert_eq!(found(0, true, 6), (vec![(0, 2), (4, 1), (8, 1)], None));
+    fn only_segments_before_the_end_are_candidates() {
+        let found = page(before(4), 6, 0..0);
+        assert_eq!(bases(&found.free), [0]);
+        assert_eq!(found.free[0].objects, 2);
+        assert_eq!(found.next, None);
+        let all = page(Expired { is_all: true, ..before(0) }, 7, 0..0);
+        assert_eq!(bases(&all.free), [0, 4, 8]);
+        assert_eq!(all.next, None);
+    }
+
+    #[test]
+    fn a_full_page_continues_after_its_last_whole_segment() {
+        let found = page(before(99), 6, 0..4);
+        assert_eq!(bases(&found.free), [4]);
+        assert_eq!(found.next, Some(Cursor { after: name(4, "log") }));
+    }
+
+    #[test]
+    fn pinned_segments_stay_and_the_rest_of_their_range_is_not_listed() {
+        let found = page(before(99), 6, 4..50);
+        assert_eq!(bases(&found.free), [0]);
+        assert_eq!(bases(&found.pinned), [4]);
+        assert_eq!(found.next, Some(Cursor { after: format!("{:020}", 50) }));
+    }
+
+    #[test]
+    fn a_segment_with_needed_records_has_not_expired() {
+        let expired = Expired { incomplete_before: Offset(4), ..before(6) };
+        assert!(expired.selects_offsets(Offset(0), Some(Offset(6))));
+        assert!(!expired.selects_offsets(Offset(0), Some(Offset(7))));
+        assert!(expired.selects_offsets(Offset(3), None));
+        assert!(!expired.selects_offsets(Offset(4), None));
+    }
+
+    #[test]
+    fn a_segment_goes_only_if_both_selections_have_it() {
+        let all = Expired { is_all: true, ..before(4) };
+        assert_eq!(all.intersection(before(9)), before(4));
+        assert!(!before(9).includes(all));
+        assert!(all.includes(before(4)));
     }
 }

@@ -16,6 +16,8 @@ pub mod owner;
 
 pub mod pins;
 
+pub mod warnings;
+
 pub mod activity;
 
 pub mod deletion;
@@ -40,6 +42,7 @@ use tokio::sync::Semaphore;
 use self::activity::Activity;
 use self::downloads::Downloads;
 use self::status::Status;
+use self::warnings::Warnings;
 use crate::bucket::Bucket;
 use crate::disk::workers::Workers;
 use crate::internals::on;
@@ -61,7 +64,7 @@ pub struct TierOptions {
     pub interval: Duration,
     /// How long objects stay after their records were deleted.
     pub delete_delay: Duration,
-    /// The limit for all uploads together.
+    /// The limit for all uploads together, until [`Tier::set_upload_rate`] changes it.
     pub upload_bytes_per_second: Option<u64>,
     /// The memory for all work with the bucket.
     pub memory_bytes: u64,
@@ -75,6 +78,8 @@ pub struct Tier {
     pub bucket: Bucket,
     /// The counters and the current problems.
     pub status: Status,
+    /// A failed renewal of the token, and the pins that delay deletions.
+    pub warnings: Warnings,
     downloads: Downloads,
     /// The uploads and deletions that are under way.
     pub activity: Activity,
@@ -82,8 +87,13 @@ pub struct Tier {
     pub restarts: Semaphore,
     uploads: Workers,
     requests: Workers,
-    /// The time at which the rate limit allows the next byte.
-    upload_due: Mutex<Instant>,
+    upload_limit: Mutex<UploadLimit>,
+}
+
+struct UploadLimit {
+    bytes_per_second: Option<u64>,
+    /// The time at which the limit allows the next byte.
+    due: Instant,
 }
 
 impl Tier {
@@ -94,12 +104,16 @@ impl Tier {
             options,
             bucket,
             status: Status::default(),
+            warnings: Warnings::default(),
             activity: Activity::default(),
             restarts: Semaphore::new(RESTARTS_MAX),
             downloads: Downloads::new(options.memory_bytes),
             uploads: Workers::new("remote-upload", uploads.min(UPLOADS_MAX)),
             requests: Workers::new("remote-request", (2 * uploads).min(REQUESTS_MAX)),
-            upload_due: Mutex::new(Instant::now()),
+            upload_limit: Mutex::new(UploadLimit {
+                bytes_per_second: options.upload_bytes_per_second,
+                due: Instant::now(),
+            }),
         })
     }
 
@@ -121,14 +135,20 @@ impl Tier {
         on(&self.requests, move || work(&tier)).await
     }
 
+    /// Changes the rate limit, also for the uploads that are running.
+    pub fn set_upload_rate(&self, bytes_per_second: Option<u64>) {
+        let mut limit = self.upload_limit.lock().unwrap_or_else(PoisonError::into_inner);
+        limit.bytes_per_second = bytes_per_second;
+    }
+
     /// Sleeps until the rate limit allows the upload of so many bytes.
     pub fn pace(&self, bytes: usize) {
-        let Some(rate) = self.options.upload_bytes_per_second else { return };
-        let mut due = self.upload_due.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut limit = self.upload_limit.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(rate) = limit.bytes_per_second else { return };
         let now = Instant::now();
-        let wait = due.saturating_duration_since(now);
-        *due = now + wait + Duration::from_nanos(u64_of(bytes) * 1_000_000_000 / rate.max(1));
-        drop(due);
+        let wait = limit.due.saturating_duration_since(now);
+        limit.due = now + wait + Duration::from_nanos(u64_of(bytes) * 1_000_000_000 / rate.max(1));
+        drop(limit);
         std::thread::sleep(wait);
     }
 }

@@ -22,28 +22,39 @@ pub struct Owner {
     pub token: Option<String>,
 }
 
+/// Why the object is not known to have the written content.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum WriteError {
+    /// The store has refused or not answered.
+    #[error(transparent)]
+    Store(#[from] BucketError),
+    /// The object under the prefix with this URL has another content.
+    #[error(
+        "{0}/{KEY} has changed right after it was written; check that no other server uses this \
+         prefix"
+    )]
+    Replaced(String),
+}
+
 impl Owner {
     /// Returns `None` if the prefix has no such object.
     ///
     /// # Errors
     /// The store did not answer.
     pub fn read(bucket: &Bucket) -> Result<Option<Result<Owner, Unreadable>>, BucketError> {
-        Ok(bucket.get(KEY, BYTES_MAX)?.map(|it| document::decode(&it)))
+        let bytes = bucket.get(KEY, BYTES_MAX)?;
+        Ok(bytes.map(|bytes| document::decode(&bytes)))
     }
 
     /// Stores the object, and reads it back, since another server may have done the same.
     ///
     /// # Errors
-    /// One line with the cause and the remedy.
-    pub fn write(&self, bucket: &Bucket) -> Result<(), String> {
-        let read = bucket.put(KEY, &document::encode(self)).and_then(|()| Owner::read(bucket));
-        match read.map_err(|it| it.to_string())? {
+    /// [`WriteError`].
+    pub fn write(&self, bucket: &Bucket) -> Result<(), WriteError> {
+        bucket.put(KEY, &document::encode(self))?;
+        match Owner::read(bucket)? {
             Some(Ok(found)) if found == *self => Ok(()),
-            Some(_) | None => Err(format!(
-                "{}/{KEY} has changed right after it was written; check that no other server uses \
-                 this prefix",
-                bucket.location()
-            )),
+            Some(_) | None => Err(WriteError::Replaced(bucket.location().to_string())),
         }
     }
 }
@@ -53,6 +64,13 @@ impl Owner {
 /// # Errors
 /// The store did not answer.
 pub fn segment_keys(bucket: &Bucket) -> Result<Vec<String>, BucketError> {
-    let keys = bucket.list_first("", SEARCHED_KEYS_MAX)?.into_iter().map(|it| it.key);
-    Ok(keys.filter(|it| it.splitn(3, '/').nth(2).and_then(ObjectName::parse).is_some()).collect())
+    let objects = bucket.list_first("", SEARCHED_KEYS_MAX)?;
+    let keys = objects.into_iter().map(|object| object.key);
+    Ok(keys.filter(|key| is_segment_key(key)).collect())
+}
+
+/// A segment's key has the form `TOPIC/PARTITION/NAME`.
+fn is_segment_key(key: &str) -> bool {
+    let name = key.splitn(3, '/').nth(2);
+    name.and_then(ObjectName::parse).is_some()
 }

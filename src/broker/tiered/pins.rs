@@ -15,9 +15,10 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-use super::document;
-use crate::bucket::{Bucket, Location, Object};
+use super::document::{self, Unreadable};
+use crate::bucket::{Bucket, BucketError, Location, Object};
 use crate::format::remote::RemotePartition;
+use crate::units::Offset;
 
 /// The start of the pins' keys.
 pub const PREFIX: &str = "uringlog-pins/";
@@ -43,73 +44,198 @@ pub struct Pin {
 #[derive(Default)]
 pub struct Pins {
     seen: BTreeMap<String, Seen>,
+    revision: u64,
+}
+
+/// The segments of one partition that a finished backup has pinned.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct PinnedRange {
+    /// The pin's key.
+    pub key: String,
+    /// The base offsets of the segments.
+    pub bases: Range<u64>,
+}
+
+/// Why a server reads the pins.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Purpose {
+    /// It only wants to know whether they have changed.
+    Watching,
+    /// It deletes the segments that they do not keep.
+    Deleting,
+}
+
+/// Why the pins are not known. Nothing may be deleted then.
+#[derive(Debug, thiserror::Error)]
+pub enum PinError {
+    /// The store did not answer.
+    #[error(transparent)]
+    Store(#[from] BucketError),
+    /// The pin with this URL cannot be decoded.
+    #[error(
+        "{0} {1}, so the segments that its backup needs are unknown; take a new backup, then \
+         delete that object"
+    )]
+    Unreadable(String, Unreadable),
 }
 
 struct Seen {
     object: Object,
-    since: Instant,
-    /// `None` for the pin of a running backup.
-    pin: Option<Pin>,
+    holder: Holder,
+    /// Whether the pin has neither expired nor lapsed.
     holds: bool,
+}
+
+enum Holder {
+    Running { unchanged_since: Instant },
+    Finished(Pin),
 }
 
 impl Pins {
     /// Lists the pins, and downloads those that have changed.
     ///
     /// # Errors
-    /// One line with the cause and the remedy. Nothing may be deleted then.
-    pub fn refresh(&mut self, bucket: &Bucket) -> Result<(), String> {
-        let mut listed = bucket.list(PREFIX).map_err(|it| it.to_string())?;
-        // Deletion cannot be undone, so a pin is gone only if a second listing lacks it too.
-        listed.extend(bucket.list(PREFIX).map_err(|it| it.to_string())?);
-        let listed = BTreeMap::from_iter(listed.into_iter().map(|it| (it.key.clone(), it)));
-        self.seen.retain(|key, it| listed.get(key) == Some(&it.object));
+    /// [`PinError`].
+    pub fn refresh(&mut self, bucket: &Bucket, purpose: Purpose) -> Result<(), PinError> {
+        let mut objects = bucket.list(PREFIX)?;
+        if purpose == Purpose::Deleting {
+            // Deletion cannot be undone, so a pin is gone only if a second listing lacks it too.
+            objects.extend(bucket.list(PREFIX)?);
+        }
+        let by_key = objects.into_iter().map(|object| (object.key.clone(), object));
+        let listed = BTreeMap::from_iter(by_key);
+        let count = self.seen.len();
+        self.seen.retain(|key, seen| listed.get(key) == Some(&seen.object));
+        if self.seen.len() < count {
+            self.revision += 1;
+        }
         for (key, object) in listed {
-            if !self.seen.contains_key(&key) {
-                self.seen.extend(Seen::read(bucket, object)?.map(|it| (key, it)));
+            if !self.seen.contains_key(&key)
+                && let Some(holder) = Holder::read(bucket, &key)?
+            {
+                self.seen.insert(key, Seen { object, holder, holds: true });
+                self.revision += 1;
             }
         }
-        // The pins after a destination's oldest backup hold without a request.
-        let mut kept = HashSet::new();
-        for Seen { since, pin, holds, .. } in self.seen.values_mut() {
-            *holds = match &*pin {
-                None => since.elapsed() < RUNNING_EXPIRES_AFTER,
-                Some(pin) => kept.contains(&pin.destination) || !pin.has_lapsed(bucket),
-            };
-            kept.extend(pin.as_ref().filter(|_| *holds).map(|it| it.destination.clone()));
-        }
+        self.judge(Instant::now(), &|pin| pin.has_lapsed(bucket));
         Ok(())
+    }
+
+    /// A number that grows whenever a pin comes, changes, goes, expires or lapses.
+    pub fn revision(&self) -> u64 {
+        self.revision
     }
 
     /// Whether a backup is running, which may list any segment.
     pub fn hold_all(&self) -> bool {
-        self.seen.values().any(|it| it.holds && it.pin.is_none())
+        self.running_keys().next().is_some()
     }
 
-    /// The ranges of a partition's base offsets that finished backups have pinned.
-    pub fn bases(&self, partition: &RemotePartition) -> Vec<Range<u64>> {
-        let (prefix, holding) = (partition.prefix(), self.seen.values().filter(|it| it.holds));
-        holding.filter_map(|it| it.pin.as_ref()?.bases.get(&prefix).cloned()).collect()
+    /// The ranges of a partition that finished backups have pinned.
+    pub fn ranges(&self, partition: &RemotePartition) -> Vec<PinnedRange> {
+        self.ranges_under(&partition.prefix())
+    }
+
+    /// Tells the operator that a finished backup's pin keeps expired segments of these partitions.
+    pub fn explain_finished(
+        &self,
+        prefix: &Location,
+        key: &str,
+        partitions: &[&RemotePartition],
+    ) -> Option<String> {
+        let Holder::Finished(pin) = &self.seen.get(key)?.holder else { return None };
+        let (first, others) = partitions.split_first()?;
+        let names = match others.len() {
+            0 => first.to_string(),
+            count => format!("{first} and {count} more"),
+        };
+        let destination = pin.destination.clone().unwrap_or_else(|| prefix.to_string());
+        Some(format!(
+            "The pin {prefix}/{} delays the deletion of expired objects of {names}, because the \
+             backup {}/{} needs them. They go after that backup. If it was removed by hand, delete \
+             the pin too.",
+            key.escape_debug(),
+            destination.escape_debug(),
+            pin.list.escape_debug()
+        ))
+    }
+
+    /// Tells the operator that running backups delay all deletions. Each key has a sentence.
+    pub fn explain_running(&self, prefix: &Location) -> BTreeMap<String, String> {
+        let explain = |key: &String| {
+            let sentence = format!(
+                "The pin {prefix}/{} delays all deletions while its backup runs. The pin of a \
+                 killed backup expires after five minutes.",
+                key.escape_debug()
+            );
+            (key.clone(), sentence)
+        };
+        self.running_keys().map(explain).collect()
+    }
+
+    /// Decides which pins hold. The pins after a destination's oldest backup hold without a call of
+    /// `has_lapsed`, which costs a request.
+    fn judge(&mut self, now: Instant, has_lapsed: &dyn Fn(&Pin) -> bool) {
+        let mut kept_destinations = HashSet::new();
+        for seen in self.seen.values_mut() {
+            let holds = match &seen.holder {
+                Holder::Running { unchanged_since } => {
+                    now.saturating_duration_since(*unchanged_since) < RUNNING_EXPIRES_AFTER
+                }
+                Holder::Finished(pin) if kept_destinations.contains(&pin.destination) => true,
+                Holder::Finished(pin) if has_lapsed(pin) => false,
+                Holder::Finished(pin) => {
+                    kept_destinations.insert(pin.destination.clone());
+                    true
+                }
+            };
+            if holds != seen.holds {
+                seen.holds = holds;
+                self.revision += 1;
+            }
+        }
+    }
+
+    fn running_keys(&self) -> impl Iterator<Item = &String> {
+        let is_running = |seen: &Seen| seen.holds && matches!(seen.holder, Holder::Running { .. });
+        self.seen.iter().filter(move |(_, seen)| is_running(seen)).map(|(key, _)| key)
+    }
+
+    fn ranges_under(&self, partition_prefix: &str) -> Vec<PinnedRange> {
+        let mut ranges = Vec::new();
+        for (key, seen) in &self.seen {
+            if seen.holds
+                && let Holder::Finished(pin) = &seen.holder
+                && let Some(bases) = pin.bases.get(partition_prefix)
+            {
+                ranges.push(PinnedRange { key: key.clone(), bases: bases.clone() });
+            }
+        }
+        ranges
     }
 }
 
-impl Seen {
+impl PinnedRange {
+    /// Whether the segments with this base offset are pinned.
+    pub fn contains(&self, base: Offset) -> bool {
+        self.bases.contains(&base.0)
+    }
+}
+
+impl Holder {
     /// Returns `None` if a backup has deleted the pin since the listing.
-    fn read(bucket: &Bucket, object: Object) -> Result<Option<Seen>, String> {
-        let (key, mut pin) = (&object.key, None);
-        if !key.ends_with(RUNNING_SUFFIX) {
-            let bytes = bucket.get(key, PIN_BYTES_MAX).map_err(|it| it.to_string())?;
-            let Some(bytes) = bytes else { return Ok(None) };
-            pin = Some(document::decode(&bytes).map_err(|why| {
-                format!(
-                    "{}/{} {why}, so the segments that its backup needs are unknown; take a new \
-                     backup, then delete that object",
-                    bucket.location(),
-                    key.escape_debug()
-                )
-            })?);
+    fn read(bucket: &Bucket, key: &str) -> Result<Option<Holder>, PinError> {
+        if key.ends_with(RUNNING_SUFFIX) {
+            return Ok(Some(Holder::Running { unchanged_since: Instant::now() }));
         }
-        Ok(Some(Seen { object, since: Instant::now(), pin, holds: true }))
+        let Some(bytes) = bucket.get(key, PIN_BYTES_MAX)? else { return Ok(None) };
+        match document::decode(&bytes) {
+            Ok(pin) => Ok(Some(Holder::Finished(pin))),
+            Err(why) => {
+                let url = format!("{}/{}", bucket.location(), key.escape_debug());
+                Err(PinError::Unreadable(url, why))
+            }
+        }
     }
 }
 
@@ -120,6 +246,47 @@ impl Pin {
             Some(url) => Location::of(Path::new(url)).ok().flatten(),
             None => Some(bucket.location().clone()),
         };
-        location.is_some_and(|it| bucket.lacks(&it, &self.list))
+        location.is_some_and(|location| bucket.lacks(&location, &self.list))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn add(pins: &mut Pins, key: &str, holder: Holder) {
+        let object = Object { key: key.to_owned(), bytes: 1, modified_ms: 5, md5: None };
+        pins.seen.insert(key.to_owned(), Seen { object, holder, holds: true });
+    }
+
+    #[test]
+    fn a_running_backup_holds_all_until_its_pin_expires() {
+        let began = Instant::now();
+        let mut pins = Pins::default();
+        add(&mut pins, "a.running", Holder::Running { unchanged_since: began });
+        pins.judge(began + RUNNING_EXPIRES_AFTER / 2, &|_| true);
+        assert!(pins.hold_all());
+        assert_eq!(pins.revision(), 0);
+        pins.judge(began + RUNNING_EXPIRES_AFTER, &|_| true);
+        assert!(!pins.hold_all());
+        assert_eq!(pins.revision(), 1);
+    }
+
+    #[test]
+    fn only_the_pins_of_removed_backups_lapse() {
+        let mut pins = Pins::default();
+        for (key, list) in [("a-1", "gone"), ("a-2", "kept"), ("a-3", "kept"), ("b-1", "gone")] {
+            let pin = Pin {
+                destination: Some(key[..1].to_owned()),
+                list: list.to_owned(),
+                bases: BTreeMap::from([("p/".to_owned(), 0..8)]),
+            };
+            add(&mut pins, key, Holder::Finished(pin));
+        }
+        pins.judge(Instant::now(), &|pin| pin.list == "gone");
+        let keys = Vec::from_iter(pins.ranges_under("p/").into_iter().map(|range| range.key));
+        assert_eq!(keys, ["a-2", "a-3"]);
+        assert_eq!(pins.ranges_under("q/"), []);
+        assert!(!pins.hold_all());
     }
 }

@@ -30,7 +30,7 @@ pub enum Action<'a> {
     Put { body: Payload<'a>, md5: &'a str },
     Get { bytes_max: u64 },
     Range { at: u64, bytes: u64 },
-    List { prefix: &'a str, token: Option<&'a str> },
+    List { prefix: &'a str, after: Option<&'a str>, token: Option<&'a str> },
     Delete,
 }
 
@@ -176,10 +176,11 @@ impl Attempt<'_> {
                 header = Some(("range", range.as_str()));
                 (Method::Get, bytes)
             }
-            Action::List { prefix, token } => {
+            Action::List { prefix, after, token } => {
                 // The signature needs the parameters sorted by name.
                 query.extend(token.map(|it| ("continuation-token", it)));
                 query.extend([("encoding-type", "url"), ("list-type", "2"), ("prefix", prefix)]);
+                query.extend(after.map(|key| ("start-after", key)));
                 (Method::Get, PAGE_BYTES_MAX)
             }
             Action::Delete => (Method::Delete, 0),

@@ -39,6 +39,7 @@ mod listing;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 
@@ -154,7 +155,7 @@ impl Bucket {
     /// # Errors
     /// The listing could not be read.
     pub fn list_first(&self, prefix: &str, count: usize) -> Result<Vec<Object>, BucketError> {
-        let listing = self.list_until(prefix, &mut |it| count <= it.count());
+        let listing = self.list_until(prefix, None, &mut |it| count <= it.count());
         Ok(listing.map_err(|why| self.error(prefix, &why))?.take_objects())
     }
 
@@ -163,11 +164,38 @@ impl Bucket {
     /// # Errors
     /// The listing could not be read.
     pub fn list_each(&self, prefix: &str, take: &mut dyn FnMut(Object)) -> Result<(), BucketError> {
-        let listing = self.list_until(prefix, &mut |listing| {
+        let listing = self.list_until(prefix, None, &mut |listing| {
             listing.take_objects().into_iter().for_each(&mut *take);
             false
         });
         listing.map(drop).map_err(|why| self.error(prefix, &why))
+    }
+
+    /// Like [`Bucket::list_first`], for the keys that sort after `prefix` followed by `after`. A
+    /// store that ignores `start-after` costs more requests, but no more memory.
+    ///
+    /// # Errors
+    /// The listing could not be read.
+    pub fn list_after(
+        &self,
+        prefix: &str,
+        after: &str,
+        count: usize,
+    ) -> Result<Vec<Object>, BucketError> {
+        let last_skipped = format!("{prefix}{after}");
+        let full_key = format!("{}{last_skipped}", self.location.root());
+        let start_after = if after.is_empty() { None } else { Some(full_key.as_str()) };
+        let mut found = BTreeMap::new();
+        let listing = self.list_until(prefix, start_after, &mut |listing| {
+            for object in listing.take_objects() {
+                if last_skipped < object.key {
+                    found.insert(object.key.clone(), object);
+                }
+            }
+            count <= found.len()
+        });
+        listing.map_err(|why| self.error(prefix, &why))?;
+        Ok(found.into_values().collect())
     }
 
     /// Whether the store confirms that a key does not exist at a location in the same bucket.
@@ -211,6 +239,7 @@ impl Bucket {
     fn list_until(
         &self,
         prefix: &str,
+        after: Option<&str>,
         is_enough: &mut dyn FnMut(&mut Listing) -> bool,
     ) -> Result<Listing, String> {
         let root = self.location.root();
@@ -220,7 +249,7 @@ impl Bucket {
         };
         let (mut listing, mut token) = (Listing::default(), None);
         loop {
-            let action = Action::List { prefix: &prefix, token: token.as_deref() };
+            let action = Action::List { prefix: &prefix, after, token: token.as_deref() };
             token = listing.add(self.client.send("", action, &parse)?)?;
             if is_enough(&mut listing) || token.is_none() {
                 return Ok(listing);

@@ -22,13 +22,13 @@ def comes_to(server, *bases):
 
 
 def stays_at(server, *bases):
-    """Checks the segments after the server has begun two more rounds of deletion."""
+    """Checks the segments after three more listings of the pins. A deletion begins with two."""
 
     def listings():
         return sum("uringlog-pins" in it.query.get("prefix", "") for it in server.proxy.requests)
 
     before = listings()
-    server.wait_until(lambda: before + 4 <= listings(), "rounds of deletion")
+    server.wait_until(lambda: before + 3 <= listings(), "rounds of deletion")
     equal(server.remote_bases(), list(bases))
 
 

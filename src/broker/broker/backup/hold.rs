@@ -97,6 +97,9 @@ impl<'a> Hold<'a> {
     pub fn begin(shards: &'a [Mailbox<ShardCommand>]) -> Result<Hold<'a>, HoldError> {
         let (answer, answered) = mpsc::channel();
         send(&shards[0], move |broker| {
+            if let Some(tier) = &broker.shared.tier {
+                tier.activity.note_backup();
+            }
             let broker = broker.clone();
             runtime::spawn(async move { drop(answer.send(broker.hold_controller().await)) });
         })?;

@@ -223,6 +223,11 @@ impl BrokerShard {
     /// Settings that were changed at run time take effect.
     pub(crate) fn set_config(&self, config: ServerConfig) {
         self.engine.core().reconfigure_cleaner(config.cleaner.share(self.shared.shards));
+        if self.shard == 0
+            && let Some(tier) = &self.shared.tier
+        {
+            tier.set_upload_rate(config.tier_options().upload_bytes_per_second);
+        }
         *self.config.borrow_mut() = Arc::new(config);
     }
 

@@ -67,6 +67,11 @@ impl Adoption {
         Ok(())
     }
 
+    /// Whether a follower's pause between two searches is over.
+    pub fn is_search_due(&self, now: Instant) -> bool {
+        self.wait.borrow().as_ref().is_none_or(|wait| wait.not_before <= now)
+    }
+
     /// Looks for the leader's uploads, if a follower has sealed segments that its catalog lacks.
     /// The segments before `due` have outlived the local retention.
     pub async fn follow(&self, job: &Job, due: Offset) -> Result<(), String> {

@@ -1,28 +1,40 @@
-//! Confirms that the server owns its prefix, before it changes an object or evicts a segment.
+//! Confirms that the server owns its prefix, before it changes an object or evicts a segment, and
+//! renews the owner's token.
 
 use std::rc::Rc;
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::broker::files::remote::ownership::Claimant;
+use super::backoff::Backoff;
+use crate::broker::files::remote::ownership::{Claimant, Ownership, OwnershipError, RENEW_EVERY};
 use crate::broker::state::{BrokerShard, Shared};
 use crate::tiered::Tier;
 use crate::tiered::status::Work;
 
 /// All partitions share the outcome of a check for one task interval, and at most for this time.
 const SHARED_FOR_MAX: Duration = Duration::from_secs(1);
-/// An idle owner checks after so many of those periods.
-const IDLE_PERIODS: u32 = 60;
-/// An idle server repeats a failed check after so many of them.
+/// An idle server repeats a failed check or renewal after so many of those periods.
 const RETRY_PERIODS: u32 = 5;
+/// The interval between the checks of an idle owner.
+const IDLE_CHECK_EVERY: Duration = Duration::from_secs(60);
 
-/// Checks from the start on, so that a wrong key or prefix shows before a segment is due.
+/// Checks from the start on, so that a wrong key or prefix shows before a segment is due. Only this
+/// task renews the token, so no upload or deletion waits for a store that refuses the renewal.
 pub(super) async fn watch(broker: Rc<BrokerShard>, tier: Arc<Tier>) {
+    let retry_pause = RETRY_PERIODS * period(&tier);
+    let mut renewal_retry = Backoff::new(retry_pause, RENEW_EVERY);
     loop {
         let began = Instant::now();
-        let periods = check(&broker, &tier).await.map_or(RETRY_PERIODS, |()| IDLE_PERIODS);
-        // The search of a large prefix without an owner must not run all the time.
-        tokio::time::sleep((periods * period(&tier)).max(began.elapsed())).await;
+        let pause = if check(&broker, &tier).await.is_err() {
+            tier.warnings.end_renewal_failure();
+            // The search of a large prefix without an owner must not run all the time.
+            retry_pause.max(began.elapsed())
+        } else if renewal_retry.is_due(Instant::now()) {
+            renew(&broker, &tier, &mut renewal_retry).await
+        } else {
+            IDLE_CHECK_EVERY
+        };
+        tokio::time::sleep(pause).await;
     }
 }
 
@@ -32,24 +44,53 @@ pub(super) async fn check(broker: &BrokerShard, tier: &Arc<Tier>) -> Result<(), 
     tier.request(move |tier| check_blocking(&shared, tier)).await
 }
 
-/// Like [`check`], for a thread of the [`Tier`].
-pub(super) fn check_blocking(shared: &Shared, tier: &Tier) -> Result<(), String> {
-    let log_dir = shared.log_dir();
-    let mut ownership = log_dir.remote.ownership.lock().unwrap_or_else(PoisonError::into_inner);
+fn check_blocking(shared: &Shared, tier: &Tier) -> Result<(), String> {
+    let mut ownership = lock(shared);
     if let Some(outcome) = ownership.recent(period(tier)) {
-        return outcome;
+        return outcome.map_err(|error| error.to_string());
     }
-    let outcome = ownership.check(Claimant {
-        root: log_dir.remote_root(),
-        bucket: &tier.bucket,
-        cluster_id: &shared.cluster_id,
-        is_member: shared.cluster.is_some(),
-    });
+    let outcome = ownership.check(claimant(shared, tier)).map_err(|error| error.to_string());
     match &outcome {
         Ok(()) => tier.status.clear(Work::Ownership, None),
         Err(message) => tier.status.fail(Work::Ownership, None, message),
     }
     outcome
+}
+
+/// Renews the token if that is due. Returns the pause until the next check.
+async fn renew(broker: &BrokerShard, tier: &Arc<Tier>, retry: &mut Backoff) -> Duration {
+    let shared = broker.shared.clone();
+    let Err(error) = tier.request(move |tier| renew_blocking(&shared, tier)).await else {
+        tier.warnings.end_renewal_failure();
+        retry.reset();
+        return IDLE_CHECK_EVERY;
+    };
+    // Another server may have taken the prefix, which is a problem and no mere warning.
+    if check(broker, tier).await.is_ok() {
+        tier.warnings.note_renewal_failure(&error);
+    }
+    retry.postpone(Instant::now()).min(IDLE_CHECK_EVERY)
+}
+
+fn renew_blocking(shared: &Shared, tier: &Tier) -> Result<(), OwnershipError> {
+    let claimant = claimant(shared, tier);
+    let Some(next) = lock(shared).begin_renewal(claimant)? else { return Ok(()) };
+    // The lock is free during this write, which may take all of the client's attempts.
+    let written = next.write(&tier.bucket);
+    lock(shared).end_renewal(claimant, written)
+}
+
+fn claimant<'a>(shared: &'a Shared, tier: &'a Tier) -> Claimant<'a> {
+    Claimant {
+        root: shared.log_dir().remote_root(),
+        bucket: &tier.bucket,
+        cluster_id: &shared.cluster_id,
+        is_member: shared.cluster.is_some(),
+    }
+}
+
+fn lock(shared: &Shared) -> MutexGuard<'_, Ownership> {
+    shared.log_dir().remote.ownership.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn period(tier: &Tier) -> Duration {

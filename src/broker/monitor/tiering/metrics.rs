@@ -35,6 +35,9 @@ impl TieredStorage<'_> {
         out.family("uringlog_remote_problems", help, &works, |work| {
             Some(self.problems.iter().filter(|it| it.work == *work).count())
         });
+        let help = "Pins of backups that keep expired objects from being deleted.";
+        let pins = self.tier.map_or(0, |tier| tier.warnings.delaying_pins());
+        out.single("uringlog_remote_delaying_pins", help, Some(pins));
         let help = "Tiered partitions that are compacted, or on a server without a bucket.";
         let count = self.misconfigured().len();
         out.single("uringlog_remote_misconfigured_partitions", help, Some(count));

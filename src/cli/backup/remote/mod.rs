@@ -29,6 +29,8 @@ pub mod download;
 
 mod attempt;
 
+mod expiry;
+
 mod prune;
 
 use std::num::NonZeroUsize;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashSet};
 use std::num::NonZeroUsize;
 
+use super::expiry::Expiry;
 use super::lease::Lease;
 use super::repository::{Repository, list_key};
 use crate::backup::THREADS;
@@ -17,28 +18,23 @@ pub fn run(
     lease: &Lease<'_>,
     known: &[u64],
     keep: NonZeroUsize,
-    mut parts: HashSet<String>,
+    parts: HashSet<String>,
 ) -> Result<Option<String>, BackupError> {
-    let mut numbers = BTreeSet::from_iter([known, &repository.numbers()?].concat());
-    let (mut kept, mut damaged) = (0, None);
-    while kept < keep.get()
-        && let Some(number) = numbers.pop_last()
-    {
-        let Some(list) = repository.read_list(number)? else {
-            damaged = Some(repository.url(&list_key(number)));
-            continue;
-        };
-        kept += 1;
-        for part in list.parts() {
-            parts.remove(&part.key);
-        }
+    let mut numbers = BTreeSet::from_iter(repository.numbers()?);
+    numbers.extend(known);
+    let expiry = Expiry::decide(numbers, parts, keep, &|number| {
+        let list = repository.read_list(number)?;
+        Ok(list.map(|list| list.parts().map(|part| part.key).collect()))
+    })?;
+    for number in expiry.backups {
+        lease.delete(&list_key(number))?;
     }
-    numbers.iter().try_for_each(|it| lease.delete(&list_key(*it)))?;
-    if let Some(url) = damaged {
-        return Ok(Some(format!(
-            "{url} is damaged, so no space is freed until that backup expires or you delete that \
-             object"
-        )));
-    }
-    parallel::try_map(parts.iter(), THREADS, |it| lease.delete(it)).map(|_| None)
+    parallel::try_map(expiry.parts.iter(), THREADS, |key| lease.delete(key))?;
+    Ok(expiry.damaged.map(|number| {
+        format!(
+            "{} is damaged, so no space is freed until that backup expires or you delete that \
+             object",
+            repository.url(&list_key(number))
+        )
+    }))
 }

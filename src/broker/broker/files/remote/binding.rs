@@ -2,11 +2,11 @@
 //! only in the directory that wrote them, so a copy of the file is worthless.
 
 use std::os::unix::fs::MetadataExt;
-use std::time::UNIX_EPOCH;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
-use super::Root;
+use super::{FileError, Root};
 use crate::format::root_files::{BACKUP_MANIFEST, REMOTE_LOCATION, REMOTE_OWNER};
 use crate::internals::fs;
 use crate::tiered::document;
@@ -37,42 +37,44 @@ pub(super) enum Standing {
 }
 
 impl Standing {
-    pub fn read(root: Root<'_>) -> Result<Standing, String> {
+    pub fn read(root: Root<'_>) -> Result<Standing, FileError> {
         let has = |name| fs::exists(root.path.join(name));
-        Ok(Standing::Unbound(match root.read::<Binding>(REMOTE_OWNER)? {
-            Some(Ok(it)) if it.is_of(&Binding::new(root)?) => return Ok(Standing::Bound(it)),
+        let why = match root.read::<Binding>(REMOTE_OWNER)? {
+            Some(Ok(binding)) if binding.is_of(&Binding::new(root)?) => {
+                return Ok(Standing::Bound(binding));
+            }
             Some(Ok(_)) => "this directory is a copy".to_owned(),
             Some(Err(why)) => format!("{REMOTE_OWNER} {why}"),
             None if has(BACKUP_MANIFEST) => "this directory comes from a backup".to_owned(),
             None if has(REMOTE_LOCATION) => format!("this directory lacks {REMOTE_OWNER}"),
             None => return Ok(Standing::Fresh),
-        }))
+        };
+        Ok(Standing::Unbound(why))
     }
 }
 
 impl Binding {
-    pub fn new(root: Root<'_>) -> Result<Binding, String> {
-        let found = fs::metadata(root.path);
-        let found = found.map_err(|it| format!("cannot read {}: {it}", root.path.display()))?;
-        let birth = found.created().ok().and_then(|it| it.duration_since(UNIX_EPOCH).ok());
-        let birth_ns = birth.and_then(|it| u64::try_from(it.as_nanos()).ok()).filter(|it| 0 < *it);
+    pub fn new(root: Root<'_>) -> Result<Binding, FileError> {
+        let found = fs::metadata(root.path).map_err(|error| FileError::read(root.path, error))?;
+        let birth_ns = found.created().ok().and_then(nanoseconds_of);
         Ok(Binding { inode: found.ino(), birth_ns, tokens: Vec::new() })
     }
 
     pub fn has_token_of(&self, owner: &Owner) -> bool {
-        owner.token.as_ref().is_some_and(|it| self.tokens.contains(it))
+        owner.token.as_ref().is_some_and(|token| self.tokens.contains(token))
     }
 
     /// Adds the token of `next`. The token of `current` stays, however many renewals fail.
     pub fn add(&mut self, next: &Owner, current: Option<&Owner>) {
-        let current = current.and_then(|it| it.token.as_ref());
+        let current = current.and_then(|owner| owner.token.as_ref());
         if TOKENS_MAX <= self.tokens.len() {
-            self.tokens.remove(usize::from(self.tokens.first() == current));
+            let is_oldest_current = self.tokens.first() == current;
+            self.tokens.remove(usize::from(is_oldest_current));
         }
         self.tokens.extend(next.token.clone());
     }
 
-    pub fn write(&self, root: Root<'_>) -> Result<(), String> {
+    pub fn write(&self, root: Root<'_>) -> Result<(), FileError> {
         root.write(REMOTE_OWNER, &document::encode(self))
     }
 
@@ -80,6 +82,13 @@ impl Binding {
         let births = self.birth_ns.zip(directory.birth_ns);
         self.inode == directory.inode && births.is_none_or(|(one, other)| one == other)
     }
+}
+
+/// Some file systems report an unknown time as zero.
+fn nanoseconds_of(time: SystemTime) -> Option<u64> {
+    let since_epoch = time.duration_since(UNIX_EPOCH).ok()?;
+    let nanoseconds = u64::try_from(since_epoch.as_nanos()).ok()?;
+    (0 < nanoseconds).then_some(nanoseconds)
 }
 
 #[cfg(test)]
@@ -93,16 +102,18 @@ mod tests {
     #[test]
     fn the_birth_time_counts_where_it_is_known() {
         let directories = [(2, Some(7)), (2, None), (2, Some(8)), (3, Some(7)), (3, None)];
-        let found = directories.map(|it| binding(2, Some(7)).is_of(&binding(it.0, it.1)));
+        let found =
+            directories.map(|(inode, birth)| binding(2, Some(7)).is_of(&binding(inode, birth)));
         assert_eq!(found, [true, true, false, false, false]);
     }
 
     #[test]
     fn failed_renewals_never_displace_the_token_in_the_bucket() {
-        let owner = |it: usize| Owner { cluster_id: "c".into(), token: Some(it.to_string()) };
+        let owner = |token: usize| Owner { cluster_id: "c".into(), token: Some(token.to_string()) };
         let mut binding = binding(2, None);
-        (0..200).for_each(|it| binding.add(&owner(it), Some(&owner(0))));
-        assert_eq!([0, 1, 199].map(|it| binding.has_token_of(&owner(it))), [true, false, true]);
+        (0..200).for_each(|token| binding.add(&owner(token), Some(&owner(0))));
+        let kept = [0, 1, 199].map(|token| binding.has_token_of(&owner(token)));
+        assert_eq!(kept, [true, false, true]);
         assert_eq!(binding.tokens.len(), TOKENS_MAX);
     }
 }

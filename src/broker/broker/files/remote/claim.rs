@@ -3,11 +3,11 @@
 use std::path::Path;
 
 use super::binding::{Binding, Standing};
-use super::ownership::Claimant;
-use super::{Root, location};
-use crate::broker::files::directory::read_identity;
+use super::ownership::{Claimant, OwnershipError};
+use super::{FileError, Root, location};
+use crate::broker::files::directory::{DirectoryError, read_identity};
 use crate::broker::files::member;
-use crate::bucket::Bucket;
+use crate::bucket::{Bucket, BucketError};
 use crate::format::remote::{MANIFEST_BYTES_MAX, Manifest, ObjectKind};
 use crate::tiered::document::Unreadable;
 use crate::tiered::owner::{self, Owner};
@@ -15,23 +15,59 @@ use crate::tiered::owner::{self, Owner};
 /// So many manifests are tried to tell this program's segments from those of Apache Kafka.
 const MANIFESTS_MAX: usize = 3;
 
+/// Why a directory has not become the owner.
+#[derive(Debug, thiserror::Error)]
+enum ClaimError {
+    #[error(transparent)]
+    Directory(#[from] DirectoryError),
+    #[error(transparent)]
+    File(#[from] FileError),
+    #[error(transparent)]
+    Store(#[from] BucketError),
+    #[error(transparent)]
+    Write(#[from] owner::WriteError),
+    #[error(transparent)]
+    Ownership(#[from] OwnershipError),
+    #[error("{directory} is no data directory: it has no meta.properties")]
+    NoIdentity { directory: String },
+    #[error("{url}/{} {}; use that release", owner::KEY, Unreadable::Newer)]
+    NewerOwner { url: String },
+    #[error(
+        "{url} has the tiered segments of another program, such as Apache Kafka; name another \
+         prefix with --remote"
+    )]
+    OtherProgram { url: String },
+}
+
 /// Claims the prefix, and returns a line for the user. The directory's server may be running.
 ///
 /// # Errors
 /// One line with the cause and the remedy. The prefix of another cluster is refused.
 pub fn claim(root: &Path, bucket: &Bucket) -> Result<String, String> {
-    let (name, url) = (root.display(), bucket.location());
-    let (identity, _) = read_identity(root)
-        .map_err(|it| it.to_string())?
-        .ok_or_else(|| format!("{name} is no data directory: it has no meta.properties"))?;
-    let (is_member, root) = (member::is_member(root), Root { path: root, reserve: None });
+    take_prefix(root, bucket).map_err(|error| error.to_string())
+}
+
+fn take_prefix(path: &Path, bucket: &Bucket) -> Result<String, ClaimError> {
+    let name = path.display();
+    let url = bucket.location();
+    let Some((identity, _)) = read_identity(path)? else {
+        return Err(ClaimError::NoIdentity { directory: name.to_string() });
+    };
+    let is_member = member::is_member(path);
+    let root = Root { path, reserve: None };
     let claimant = Claimant { root, bucket, cluster_id: &identity.cluster_id, is_member };
-    let found = match Owner::read(bucket).map_err(|it| it.to_string())? {
-        Some(Ok(found)) => claimant.refuse_other_cluster(&found).map(|()| Some(found))?,
-        Some(Err(why @ Unreadable::Newer)) => {
-            return Err(format!("{url}/{} {why}; use that release", owner::KEY));
+    let found = match Owner::read(bucket)? {
+        Some(Ok(found)) => {
+            claimant.refuse_other_cluster(&found)?;
+            Some(found)
         }
-        Some(Err(Unreadable::Damaged)) | None => check_unowned(claimant).map(|()| None)?,
+        Some(Err(Unreadable::Newer)) => {
+            return Err(ClaimError::NewerOwner { url: url.to_string() });
+        }
+        Some(Err(Unreadable::Damaged)) | None => {
+            check_unowned(claimant)?;
+            None
+        }
     };
     let mut binding = match Standing::read(root)? {
         Standing::Bound(binding) => binding,
@@ -52,25 +88,21 @@ pub fn claim(root: &Path, bucket: &Bucket) -> Result<String, String> {
 }
 
 /// Refuses a mistyped prefix, and that of Apache Kafka.
-fn check_unowned(claimant: Claimant<'_>) -> Result<(), String> {
+fn check_unowned(claimant: Claimant<'_>) -> Result<(), ClaimError> {
     let bucket = claimant.bucket;
     if location(claimant.root.path).as_ref() == Some(bucket.location()) {
         return Ok(());
     }
-    let keys = owner::segment_keys(bucket).map_err(|it| it.to_string())?;
+    let keys = owner::segment_keys(bucket)?;
     if keys.is_empty() {
-        return claimant.refuse_empty_prefix();
+        return Ok(claimant.refuse_empty_prefix()?);
     }
-    let manifests = keys.iter().filter(|it| it.ends_with(ObjectKind::Manifest.extension()));
+    let manifests = keys.iter().filter(|key| key.ends_with(ObjectKind::Manifest.extension()));
     for key in manifests.take(MANIFESTS_MAX) {
-        let bytes = bucket.get(key, MANIFEST_BYTES_MAX).map_err(|it| it.to_string())?;
-        if bytes.is_some_and(|it| Manifest::decode(&it).is_some()) {
+        let bytes = bucket.get(key, MANIFEST_BYTES_MAX)?;
+        if bytes.is_some_and(|bytes| Manifest::decode(&bytes).is_some()) {
             return Ok(());
         }
     }
-    Err(format!(
-        "{} has the tiered segments of another program, such as Apache Kafka; name another prefix \
-         with --remote",
-        bucket.location()
-    ))
+    Err(ClaimError::OtherProgram { url: bucket.location().to_string() })
 }

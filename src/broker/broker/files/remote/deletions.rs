@@ -6,11 +6,11 @@
 //! of deleted topics in the bucket.
 
 use std::collections::BTreeMap;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-use super::Root;
+use super::{FileError, Root};
 use crate::format::id;
 use crate::format::names::TopicName;
 use crate::format::remote::RemotePartition;
@@ -21,7 +21,7 @@ use crate::tiered::document;
 use crate::units::{Offset, PartitionId, TopicId, usize_of};
 
 /// The delay is divided into so many steps, and a partition keeps one log start for each.
-const STEPS: u64 = 16;
+const STEPS: u32 = 16;
 /// A restart extends a delay by at most this time.
 const UNSAVED_MS_MAX: u64 = 60_000;
 
@@ -74,20 +74,29 @@ struct Entry {
     history: History,
 }
 
+/// The precision with which a delay is kept.
+pub(crate) fn step_of(delay: Duration) -> Duration {
+    delay / STEPS
+}
+
 impl DeletionFile {
-    pub fn read(root: Root<'_>) -> Result<DeletionFile, String> {
-        let found = root.read::<Content>(REMOTE_DELETIONS)?.transpose().inspect_err(|why| {
+    pub fn read(root: Root<'_>) -> Result<DeletionFile, FileError> {
+        let found = root.read::<Content>(REMOTE_DELETIONS)?.transpose();
+        if let Err(why) = &found {
             logger::warn!(
                 "{REMOTE_DELETIONS} {why}, and is written anew; if a tiered topic was deleted \
                  lately, delete its objects by hand"
             );
-        });
+        }
         let is_urgent = found.is_err();
         let Content { now_ms, partitions } = found.ok().flatten().unwrap_or_default();
-        let parse = |it: Entry| {
-            let (topic, partition) = (TopicName::new(&it.topic).ok()?, PartitionId(it.partition));
-            let topic_id = TopicId(id::decode(&it.topic_id).ok()?);
-            Some((RemotePartition { topic, topic_id, partition }, it.history))
+        let parse = |entry: Entry| {
+            let name = RemotePartition {
+                topic: TopicName::new(&entry.topic).ok()?,
+                topic_id: TopicId(id::decode(&entry.topic_id).ok()?),
+                partition: PartitionId(entry.partition),
+            };
+            Some((name, entry.history))
         };
         Ok(DeletionFile {
             partitions: partitions.into_iter().filter_map(parse).collect(),
@@ -114,11 +123,18 @@ impl DeletionFile {
         self.is_urgent |= self.partitions.len() < count;
     }
 
+    /// Whether records or topics were deleted less than the delay ago.
+    pub fn is_delay_running(&self, clock: Clock) -> bool {
+        self.partitions.values().any(|history| history.is_waiting(clock))
+    }
+
     /// Writes the file after an urgent change, and now and then while a delay is running.
-    pub fn save(&mut self, root: Root<'_>, clock: Clock) -> Result<(), String> {
-        let is_waiting = self.partitions.values().any(|it| it.is_waiting(clock));
+    pub fn save(&mut self, root: Root<'_>, clock: Clock) -> Result<(), FileError> {
+        let is_waiting = self.is_delay_running(clock);
         let is_old = clock.step_ms().min(UNSAVED_MS_MAX) <= clock.now_ms - self.saved_ms;
-        if !(self.is_urgent || is_waiting != self.was_waiting || (is_waiting && is_old)) {
+        let has_changed = self.is_urgent || is_waiting != self.was_waiting;
+        let is_due = has_changed || (is_waiting && is_old);
+        if !is_due {
             return Ok(());
         }
         let entry = |(name, history): (&RemotePartition, &History)| Entry {
@@ -130,7 +146,9 @@ impl DeletionFile {
         let partitions = self.partitions.iter().map(entry).collect();
         let content = Content { now_ms: clock.now_ms, partitions };
         root.write(REMOTE_DELETIONS, &document::encode(&content))?;
-        (self.is_urgent, self.saved_ms, self.was_waiting) = (false, clock.now_ms, is_waiting);
+        self.is_urgent = false;
+        self.saved_ms = clock.now_ms;
+        self.was_waiting = is_waiting;
         Ok(())
     }
 }
@@ -139,14 +157,18 @@ impl History {
     /// Notes the current log start. After an unclean election it may be lower than before.
     pub fn note_start(&mut self, Offset(start): Offset, clock: Clock) {
         self.start = self.start.min(start);
-        self.marks.retain(|it| it.start <= start);
-        if self.marks.last().map_or(self.start, |it| it.start) < start {
-            let (step, is_full) = (clock.step_ms(), usize_of(STEPS) < self.marks.len());
-            self.marks.pop_if(|it| is_full || it.at_ms / step == clock.now_ms / step);
+        self.marks.retain(|mark| mark.start <= start);
+        let newest = self.marks.last().map_or(self.start, |mark| mark.start);
+        if newest < start {
+            let step = clock.step_ms();
+            let is_full = usize_of(u64::from(STEPS)) < self.marks.len();
+            self.marks.pop_if(|mark| is_full || mark.at_ms / step == clock.now_ms / step);
             self.marks.push(Mark { at_ms: clock.now_ms, start });
         }
-        let due = self.marks.partition_point(|it| clock.has_passed(it.at_ms));
-        self.start = self.marks.drain(..due).next_back().map_or(self.start, |it| it.start);
+        let due = self.marks.partition_point(|mark| clock.has_passed(mark.at_ms));
+        if let Some(mark) = self.marks.drain(..due).next_back() {
+            self.start = mark.start;
+        }
     }
 
     /// Notes whether all objects are given up. Returns whether that has cancelled a deletion.
@@ -158,14 +180,14 @@ impl History {
 
     /// The segments whose delay has passed.
     pub fn expired(&self, clock: Clock) -> Expired {
-        let (end, is_all) =
-            (Offset(self.start), self.ended_ms.is_some_and(|it| clock.has_passed(it)));
+        let end = Offset(self.start);
+        let is_all = self.ended_ms.is_some_and(|ended_ms| clock.has_passed(ended_ms));
         Expired { end, incomplete_before: end, is_all }
     }
 
     fn is_waiting(&self, clock: Clock) -> bool {
-        let newest = self.marks.last().map(|it| it.at_ms).max(self.ended_ms);
-        newest.is_some_and(|it| !clock.has_passed(it))
+        let newest = self.marks.last().map(|mark| mark.at_ms).max(self.ended_ms);
+        newest.is_some_and(|at_ms| !clock.has_passed(at_ms))
     }
 }
 
@@ -175,7 +197,7 @@ impl Clock {
     }
 
     fn step_ms(self) -> u64 {
-        self.delay_ms.div_ceil(STEPS).max(1)
+        self.delay_ms.div_ceil(u64::from(STEPS)).max(1)
     }
 }
 
@@ -190,16 +212,18 @@ mod tests {
             for now_ms in 0..5000 {
                 let clock = Clock { now_ms, delay_ms };
                 history.note_start(Offset(now_ms), clock);
-                let (end, due) = (history.expired(clock).end.0, now_ms.saturating_sub(delay_ms));
+                let end = history.expired(clock).end.0;
+                let due = now_ms.saturating_sub(delay_ms);
                 assert!(end <= due && due <= end + 2 * clock.step_ms(), "{end} at {now_ms}");
-                assert!(history.marks.len() <= usize_of(STEPS) + 1);
+                assert!(history.marks.len() <= usize_of(u64::from(STEPS)) + 1);
             }
         }
     }
 
     #[test]
     fn records_that_are_needed_again_do_not_expire() {
-        let (mut history, at) = (History::default(), |now_ms| Clock { now_ms, delay_ms: 100 });
+        let mut history = History::default();
+        let at = |now_ms| Clock { now_ms, delay_ms: 100 };
         history.note_start(Offset(8), at(0));
         history.note_end(true, at(0));
         history.note_end(true, at(50));

@@ -14,8 +14,8 @@ mod claim;
 
 pub(crate) mod deletions;
 
-use std::io::ErrorKind;
-use std::path::Path;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use serde::de::DeserializeOwned;
@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 
 pub use claim::claim;
 
-use crate::broker::files::directory::{replace, subdirectories};
+use crate::broker::files::directory::{DirectoryError, replace, subdirectories};
 use crate::bucket::{Bucket, Location};
 use crate::disk::DiskError;
 use crate::disk::reserve::{Need, Reserve};
@@ -41,12 +41,21 @@ pub(crate) struct RemoteFiles {
     pub deletions: Mutex<Option<deletions::DeletionFile>>,
 }
 
-/// The root of a data directory. Everything here blocks, and an error is one line for the user.
+/// The root of a data directory. All its methods block.
 #[derive(Clone, Copy)]
 pub(crate) struct Root<'a> {
     pub path: &'a Path,
     /// The space that a running server holds for a full disk.
     pub reserve: Option<&'a Arc<Reserve>>,
+}
+
+/// Why one of these files cannot be used. The errors are shared, because a check's outcome is kept.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(crate) enum FileError {
+    #[error("cannot read {}: {error}", .path.display())]
+    Read { path: PathBuf, error: Arc<io::Error> },
+    #[error("{0}")]
+    Directory(Arc<DirectoryError>),
 }
 
 /// The content of `uringlog-remote.json`.
@@ -59,55 +68,74 @@ struct LastOwned {
 
 /// The prefix that the directory, or the one that it was copied or restored from, last owned.
 pub fn location(root: &Path) -> Option<Location> {
-    Location::of(Path::new(&Root { path: root, reserve: None }.last_owned()?.url)).ok()?
+    let last = Root { path: root, reserve: None }.last_owned()?;
+    Location::of(Path::new(&last.url)).ok()?
 }
 
 /// The cluster id in the prefix that [`location`] names.
 pub fn last_cluster_id(root: &Path) -> Option<String> {
-    Root { path: root, reserve: None }.last_owned().map(|it| it.cluster_id)
+    let last = Root { path: root, reserve: None }.last_owned()?;
+    Some(last.cluster_id)
+}
+
+impl FileError {
+    fn read(path: &Path, error: io::Error) -> FileError {
+        FileError::Read { path: path.to_owned(), error: Arc::new(error) }
+    }
+
+    fn directory(error: DirectoryError) -> FileError {
+        FileError::Directory(Arc::new(error))
+    }
 }
 
 impl Root<'_> {
     fn last_owned(self) -> Option<LastOwned> {
-        self.read(REMOTE_LOCATION).ok()??.ok()
-    }
-
-    fn note_owned(self, bucket: &Bucket, cluster_id: &str) -> Result<(), String> {
-        let owned = LastOwned { url: bucket.location().to_string(), cluster_id: cluster_id.into() };
-        match self.last_owned().as_ref() == Some(&owned) {
-            true => Ok(()),
-            false => self.write(REMOTE_LOCATION, &document::encode(&owned)),
+        match self.read(REMOTE_LOCATION) {
+            Ok(Some(Ok(last))) => Some(last),
+            Ok(Some(Err(_)) | None) | Err(_) => None,
         }
     }
 
-    fn has_catalogs(self) -> Result<bool, String> {
-        let names = subdirectories(self.path).map_err(|it| it.to_string())?;
+    fn note_owned(self, bucket: &Bucket, cluster_id: &str) -> Result<(), FileError> {
+        let owned = LastOwned { url: bucket.location().to_string(), cluster_id: cluster_id.into() };
+        if self.last_owned().as_ref() == Some(&owned) {
+            return Ok(());
+        }
+        self.write(REMOTE_LOCATION, &document::encode(&owned))
+    }
+
+    fn has_catalogs(self) -> Result<bool, FileError> {
+        let names = subdirectories(self.path).map_err(FileError::directory)?;
         Ok(names.iter().any(|name| {
-            PartitionDirectory::parse(name).is_ok_and(|it| it.state == DirectoryState::Live)
-                && fs::exists(self.path.join(name).join(CATALOG_NAME))
+            let folder = PartitionDirectory::parse(name);
+            let is_live = folder.is_ok_and(|folder| folder.state == DirectoryState::Live);
+            is_live && fs::exists(self.path.join(name).join(CATALOG_NAME))
         }))
     }
 
+    /// Returns `None` if the file does not exist.
     fn read<T: DeserializeOwned>(
         self,
         name: &str,
-    ) -> Result<Option<Result<T, Unreadable>>, String> {
+    ) -> Result<Option<Result<T, Unreadable>>, FileError> {
         let path = self.path.join(name);
         match fs::read(&path) {
             Ok(bytes) => Ok(Some(document::decode(&bytes))),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(format!("cannot read {}: {error}", path.display())),
+            Err(error) => Err(FileError::read(&path, error)),
         }
     }
 
     /// Uploads free a full disk, so the writes that precede them borrow from the reserve.
-    fn write(self, name: &str, bytes: &[u8]) -> Result<(), String> {
+    fn write(self, name: &str, bytes: &[u8]) -> Result<(), FileError> {
         let path = self.path.join(name);
-        let mut loan = self.reserve.map(|it| it.loan(Need::Freeing, "the state of the bucket"));
+        let purpose = "the state of the bucket";
+        let mut loan = self.reserve.map(|reserve| reserve.loan(Need::Freeing, purpose));
         while let Err(error) = replace(&path, bytes) {
             let lacks_space = error.disk_error() == Some(DiskError::NoSpace);
-            if !(lacks_space && loan.as_mut().is_some_and(|it| it.extend())) {
-                return Err(error.to_string());
+            let has_borrowed = lacks_space && loan.as_mut().is_some_and(|loan| loan.extend());
+            if !has_borrowed {
+                return Err(FileError::directory(error));
             }
         }
         Ok(())

@@ -3,23 +3,28 @@
 
 use std::time::{Duration, Instant};
 
-use super::Root;
 use super::binding::{Binding, Standing};
-use crate::bucket::Bucket;
+use super::{FileError, Root};
+use crate::bucket::{Bucket, BucketError};
 use crate::coordinator::group::beyond_end::shell_word;
-use crate::tiered::owner::{self, Owner};
+use crate::tiered::owner::{self, Owner, WriteError};
 use crate::units::TopicId;
 
 /// A snapshot of the disk has the same inode and birth time, and only a new token outdates it.
-const RENEW_EVERY: Duration = Duration::from_secs(600);
+pub(crate) const RENEW_EVERY: Duration = Duration::from_secs(600);
 
 /// A running server's checks.
 #[derive(Default)]
 pub(crate) struct Ownership {
-    /// The object of the current renewal, which keeps its token until it has succeeded.
-    own: Option<Owner>,
+    /// The object of the unfinished renewal. All attempts write the same token.
+    pending: Option<Owner>,
     renewed: Option<Instant>,
-    last: Option<(Instant, Result<(), String>)>,
+    last_check: Option<Check>,
+}
+
+struct Check {
+    at: Instant,
+    outcome: Result<(), OwnershipError>,
 }
 
 /// A directory, and the prefix that it is to own.
@@ -31,46 +36,110 @@ pub(crate) struct Claimant<'a> {
     pub is_member: bool,
 }
 
+/// Why a directory is not known to own its prefix. The text has the cause and the remedy.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(crate) enum OwnershipError {
+    #[error(transparent)]
+    Store(#[from] BucketError),
+    #[error(transparent)]
+    File(#[from] FileError),
+    #[error(transparent)]
+    Write(#[from] WriteError),
+    #[error(
+        "{url} belongs to another cluster ({found}, not {own}); name another prefix with --remote, \
+         or restore a backup of that cluster"
+    )]
+    OtherCluster { url: String, found: String, own: String },
+    #[error(
+        "{url} has none of this directory's tiered segments; {remedy}. If they are lost, stop the \
+         server and run `uringlog remote repair --accept-loss` on its directory"
+    )]
+    EmptyPrefix { url: String, remedy: String },
+    #[error("this server only reads from {url}, because {why}. {remedy}")]
+    NeedsClaim { url: String, why: String, remedy: String },
+}
+
+/// The state of a prefix to which a directory may write.
+struct Admission {
+    /// `None` if the prefix is empty.
+    owner: Option<Owner>,
+    binding: Binding,
+}
+
 impl Ownership {
     /// The outcome of the last check, unless that is older than `age`.
-    pub fn recent(&self, age: Duration) -> Option<Result<(), String>> {
-        self.last.as_ref().filter(|it| it.0.elapsed() < age).map(|it| it.1.clone())
+    pub fn recent(&self, age: Duration) -> Option<Result<(), OwnershipError>> {
+        let check = self.last_check.as_ref()?;
+        (check.at.elapsed() < age).then(|| check.outcome.clone())
     }
 
-    /// Asks the store, takes a prefix without an owner, and renews the token if that is due.
-    pub fn check(&mut self, claimant: Claimant<'_>) -> Result<(), String> {
+    /// Asks the store. It writes there only to take a prefix without an owner.
+    pub fn check(&mut self, claimant: Claimant<'_>) -> Result<(), OwnershipError> {
         let outcome = self.confirm(claimant);
-        self.last = Some((Instant::now(), outcome.clone()));
+        self.last_check = Some(Check { at: Instant::now(), outcome: outcome.clone() });
         outcome
     }
 
-    fn confirm(&mut self, claimant: Claimant<'_>) -> Result<(), String> {
-        let Claimant { root, bucket, cluster_id, .. } = claimant;
+    /// Returns the object to write if a renewal is due. Its token is then durable in the directory.
+    pub fn begin_renewal(
+        &mut self,
+        claimant: Claimant<'_>,
+    ) -> Result<Option<Owner>, OwnershipError> {
+        if self.renewed.is_some_and(|at| at.elapsed() < RENEW_EVERY) {
+            return Ok(None);
+        }
+        let admission = claimant.admit()?;
+        let next = self.prepare(claimant, &admission)?;
+        // A cluster has no token to renew, and an earlier attempt may have lost only its answer.
+        if admission.owner.as_ref() == Some(&next) {
+            self.end_renewal(claimant, Ok(()))?;
+            return Ok(None);
+        }
+        Ok(Some(next))
+    }
+
+    /// Takes the outcome of writing the object. After a failure the next check asks the store.
+    pub fn end_renewal(
+        &mut self,
+        claimant: Claimant<'_>,
+        written: Result<(), WriteError>,
+    ) -> Result<(), OwnershipError> {
+        if let Err(error) = written {
+            self.last_check = None;
+            return Err(error.into());
+        }
+        self.pending = None;
+        self.renewed = Some(Instant::now());
+        Ok(claimant.root.note_owned(claimant.bucket, claimant.cluster_id)?)
+    }
+
+    fn confirm(&mut self, claimant: Claimant<'_>) -> Result<(), OwnershipError> {
+        let root = claimant.root;
         // A copy has to be recognised even if it is made before the store has ever answered.
         if matches!(Standing::read(root)?, Standing::Fresh) {
             Binding::new(root)?.write(root)?;
         }
-        let found = Owner::read(bucket).map_err(|it| it.to_string())?.transpose();
-        let found = found.map_err(|why| claimant.refusal(&format!("{} {why}", owner::KEY)))?;
-        let mut binding = claimant.admit(found.as_ref())?;
-        if self.renewed.take_if(|it| RENEW_EVERY <= it.elapsed()).is_some() {
-            self.own = None;
+        let admission = claimant.admit()?;
+        if let Some(owner) = &admission.owner {
+            return Ok(root.note_owned(claimant.bucket, &owner.cluster_id)?);
         }
-        let own = &*self.own.get_or_insert_with(|| claimant.new_owner());
-        let is_done = self.renewed.is_some() && found.is_some() && !claimant.is_member;
-        if !is_done && found.as_ref() != Some(own) {
-            if own.token.is_some() && !binding.has_token_of(own) {
-                binding.add(own, found.as_ref());
-                match binding.write(root) {
-                    // The renewal waits for the space that uploads free.
-                    Err(_) if found.is_some() => return Ok(()),
-                    written => written?,
-                }
-            }
-            own.write(bucket)?;
+        let first = self.prepare(claimant, &admission)?;
+        self.end_renewal(claimant, first.write(claimant.bucket))
+    }
+
+    /// Chooses the next object, and adds its token to the directory's file.
+    fn prepare(
+        &mut self,
+        claimant: Claimant<'_>,
+        admission: &Admission,
+    ) -> Result<Owner, FileError> {
+        let next = self.pending.get_or_insert_with(|| claimant.new_owner());
+        if next.token.is_some() && !admission.binding.has_token_of(next) {
+            let mut binding = admission.binding.clone();
+            binding.add(next, admission.owner.as_ref());
+            binding.write(claimant.root)?;
         }
-        self.renewed.get_or_insert_with(Instant::now);
-        root.note_owned(bucket, cluster_id)
+        Ok(next.clone())
     }
 }
 
@@ -80,79 +149,93 @@ impl Claimant<'_> {
         Owner { cluster_id: self.cluster_id.to_owned(), token }
     }
 
-    pub(super) fn refuse_other_cluster(self, found: &Owner) -> Result<(), String> {
-        let was_own = || self.root.last_owned().is_some_and(|it| it.cluster_id == found.cluster_id);
-        if found.cluster_id == self.cluster_id || was_own() {
+    pub(super) fn refuse_other_cluster(self, found: &Owner) -> Result<(), OwnershipError> {
+        if found.cluster_id == self.cluster_id {
             return Ok(());
         }
-        Err(format!(
-            "{} belongs to another cluster ({}, not {}); name another prefix with --remote, or \
-             restore a backup of that cluster",
-            self.bucket.location(),
-            found.cluster_id.escape_debug(),
-            self.cluster_id
-        ))
+        if self.root.last_owned().is_some_and(|last| last.cluster_id == found.cluster_id) {
+            return Ok(());
+        }
+        Err(OwnershipError::OtherCluster {
+            url: self.url(),
+            found: found.cluster_id.escape_debug().to_string(),
+            own: self.cluster_id.to_owned(),
+        })
     }
 
     /// Fails if the prefix has no segment, although the directory lists some.
-    pub(super) fn refuse_empty_prefix(self) -> Result<(), String> {
+    pub(super) fn refuse_empty_prefix(self) -> Result<(), OwnershipError> {
         if !self.root.has_catalogs()? {
             return Ok(());
         }
-        let url = self.bucket.location().to_string();
-        let last = self.root.last_owned().map(|it| it.url).filter(|it| *it != url);
-        Err(format!(
-            "{url} has none of this directory's tiered segments; {}. If they are lost, stop the \
-             server and run `uringlog remote repair --accept-loss` on its directory",
-            last.map_or("check --remote and the store's endpoint".to_owned(), |it| {
-                format!("use --remote {it}, or copy all objects from there")
-            })
-        ))
+        let url = self.url();
+        let remedy = match self.root.last_owned() {
+            Some(last) if last.url != url => {
+                format!("use --remote {}, or copy all objects from there", last.url)
+            }
+            Some(_) | None => "check --remote and the store's endpoint".to_owned(),
+        };
+        Err(OwnershipError::EmptyPrefix { url, remedy })
     }
 
-    /// Returns the directory's binding if it may write to a prefix with this owner. A claim writes
-    /// the file before the object, so the file is read after the object.
-    fn admit(self, found: Option<&Owner>) -> Result<Binding, String> {
-        match found {
-            Some(found) => self.refuse_other_cluster(found)?,
-            None if owner::segment_keys(self.bucket).map_err(|it| it.to_string())?.is_empty() => {
-                self.refuse_empty_prefix()?;
-            }
-            None => {
-                return Err(self.refusal(&format!(
-                    "the prefix has tiered segments but no {} (if they are Apache Kafka's, name \
-                     another prefix with --remote)",
-                    owner::KEY
-                )));
-            }
-        }
+    /// Fails unless the directory may write to the prefix. A claim writes the file before the
+    /// object, so the file is read after the object.
+    fn admit(self) -> Result<Admission, OwnershipError> {
+        let owner = self.read_owner()?;
         let binding = match Standing::read(self.root)? {
             Standing::Bound(binding) => binding,
             Standing::Fresh => Binding::new(self.root)?,
             Standing::Unbound(why) => return Err(self.refusal(&why)),
         };
-        match found.filter(|it| !binding.has_token_of(it)) {
-            Some(Owner { token: Some(_), .. }) => {
-                Err(self.refusal("another directory, or a later state of this one, is the owner"))
+        if let Some(found) = &owner
+            && !binding.has_token_of(found)
+        {
+            if found.token.is_some() {
+                let why = "another directory, or a later state of this one, is the owner";
+                return Err(self.refusal(why));
             }
-            Some(found) if *found != self.new_owner() => {
-                Err(self.refusal("the owner is a cluster that this directory has left"))
+            if *found != self.new_owner() {
+                return Err(self.refusal("the owner is a cluster that this directory has left"));
             }
-            Some(_) | None => Ok(binding),
+        }
+        Ok(Admission { owner, binding })
+    }
+
+    /// Returns an owner of this cluster, or `None` for an empty prefix that the directory may take.
+    fn read_owner(self) -> Result<Option<Owner>, OwnershipError> {
+        match Owner::read(self.bucket)? {
+            Some(Ok(found)) => {
+                self.refuse_other_cluster(&found)?;
+                Ok(Some(found))
+            }
+            Some(Err(why)) => Err(self.refusal(&format!("{} {why}", owner::KEY))),
+            None if owner::segment_keys(self.bucket)?.is_empty() => {
+                self.refuse_empty_prefix()?;
+                Ok(None)
+            }
+            None => Err(self.refusal(&format!(
+                "the prefix has tiered segments but no {} (if they are Apache Kafka's, name \
+                 another prefix with --remote)",
+                owner::KEY
+            ))),
         }
     }
 
-    fn refusal(self, why: &str) -> String {
-        let url = self.bucket.location().to_string();
+    fn refusal(self, why: &str) -> OwnershipError {
+        let url = self.url();
         let purpose = match self.is_member {
             true => "To let it write, stop any other cluster with the same id, and",
             false => "To make it the owner in place of any other server,",
         };
-        format!(
-            "this server only reads from {url}, because {why}. {purpose} \
-             run `uringlog remote claim {} --remote {}`",
+        let remedy = format!(
+            "{purpose} run `uringlog remote claim {} --remote {}`",
             shell_word(&self.root.path.to_string_lossy()),
             shell_word(&url)
-        )
+        );
+        OwnershipError::NeedsClaim { url, why: why.to_owned(), remedy }
+    }
+
+    fn url(self) -> String {
+        self.bucket.location().to_string()
     }
 }

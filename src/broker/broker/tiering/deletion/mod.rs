@@ -8,6 +8,10 @@
 //! A backup pins before it fixes its instant, and the pins are read after the survey. So a backup
 //! whose pin a round has missed lists none of that round's segments.
 
+mod error;
+
+mod timers;
+
 mod survey;
 
 mod schedule;
@@ -15,148 +19,298 @@ mod schedule;
 mod sweep;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
+use self::error::DeletionError;
 pub(super) use self::schedule::enter;
+use self::schedule::{Depth, Due};
 use self::sweep::{Outcome, Sweep};
+use self::timers::Timers;
+use super::backoff::Backoff;
 use super::{RETRY_PAUSE_MAX, ownership};
 use crate::broker::state::BrokerShard;
 use crate::format::remote::RemotePartition;
 use crate::tiered::Tier;
 use crate::tiered::deletion::Expired;
-use crate::tiered::pins::Pins;
+use crate::tiered::pins::{PinnedRange, Pins, Purpose};
 use crate::tiered::status::Work;
-
-/// Work that waits for a backup, a folder or a remedy is tried again after so many rounds.
-const THOROUGH_EVERY: u32 = 10;
 
 struct Collector {
     broker: Rc<BrokerShard>,
     tier: Arc<Tier>,
+    timers: Timers,
     pins: Pins,
     /// Each partition's last sweep in this run of the server.
     swept: BTreeMap<RemotePartition, Swept>,
     /// The partitions that have a problem in the status.
     failed: BTreeSet<RemotePartition>,
-    /// The rounds until the next thorough one.
-    countdown: u32,
+    /// Whether a sweep is due, and waits for a running backup.
+    waits_for_backup: bool,
+    /// The version of the image in the last round.
+    image_version: u64,
 }
 
 struct Swept {
     expired: Expired,
-    /// The partition's pins, if they have kept a segment.
-    pinned: Option<Vec<Range<u64>>>,
+    /// The pins that have kept an expired segment.
+    kept_by: Vec<PinnedRange>,
+}
+
+/// A partition that may have segments to delete.
+struct Target {
+    name: RemotePartition,
+    expired: Expired,
 }
 
 /// The task of the first shard.
 pub(super) async fn run(broker: Rc<BrokerShard>, tier: Arc<Tier>) {
-    let (interval, (pins, swept, failed)) = (tier.options.interval, Default::default());
-    let mut collector = Collector { broker, tier: tier.clone(), pins, swept, failed, countdown: 0 };
-    let (mut pause, mut version) = (interval, 0);
+    let mut retry = Backoff::new(tier.options.interval, RETRY_PAUSE_MAX);
+    let mut collector = Collector::new(broker.clone(), tier.clone());
     loop {
-        let current = collector.broker.image().version;
-        // A cluster's version rises twice a second without any change of its topics.
-        let has_changed = version != current && !collector.broker.is_member();
-        let is_thorough = collector.countdown == 0 || has_changed;
-        collector.countdown = if is_thorough { THOROUGH_EVERY } else { collector.countdown } - 1;
-        version = current;
-        match collector.round(is_thorough).await {
-            _ if collector.broker.shared.is_stopping.load(Ordering::Relaxed) => return,
+        let outcome = collector.round().await;
+        if broker.shared.is_stopping.load(Ordering::Relaxed) {
+            return;
+        }
+        let pause = match outcome {
             Ok(()) => {
                 tier.status.clear(Work::Deletion, None);
-                pause = interval;
+                retry.reset();
+                tier.options.interval
             }
-            Err(message) => {
-                tier.status.fail(Work::Deletion, None, &message);
-                (pause, collector.countdown) = (pause.saturating_mul(2).min(RETRY_PAUSE_MAX), 0);
+            Err(error) => {
+                tier.status.fail(Work::Deletion, None, &error.to_string());
+                collector.timers.request_thorough_survey();
+                collector.timers.pins.reset();
+                retry.postpone(Instant::now())
             }
-        }
+        };
         tokio::time::sleep(pause).await;
     }
 }
 
+async fn check_ownership(broker: &BrokerShard, tier: &Arc<Tier>) -> Result<(), DeletionError> {
+    ownership::check(broker, tier).await.map_err(DeletionError::NotOwner)
+}
+
 impl Collector {
-    async fn round(&mut self, is_thorough: bool) -> Result<(), String> {
-        let due = self.due(is_thorough).await?;
-        if due.is_empty() {
+    fn new(broker: Rc<BrokerShard>, tier: Arc<Tier>) -> Collector {
+        Collector {
+            broker,
+            timers: Timers::new(tier.options),
+            tier,
+            pins: Pins::default(),
+            swept: BTreeMap::new(),
+            failed: BTreeSet::new(),
+            waits_for_backup: false,
+            image_version: 0,
+        }
+    }
+
+    async fn round(&mut self) -> Result<(), DeletionError> {
+        self.follow_changes();
+        let looked = self.look_for_released_pins().await;
+        let Some(depth) = self.timers.due_survey(Instant::now()) else { return looked };
+        // The survey starts and cancels delays, which it must do also while the store is away.
+        let targets = self.survey(depth).await?;
+        looked?;
+        let outcome = self.delete(targets).await;
+        self.show_delaying_pins();
+        outcome
+    }
+
+    /// Ends the pauses if something has happened that may free objects.
+    fn follow_changes(&mut self) {
+        if self.tier.activity.take_survey_request() {
+            self.timers.survey.reset();
+        }
+        if self.tier.activity.take_backup_notice() {
+            self.timers.pins.reset();
+        }
+        let version = self.broker.image_version();
+        // A cluster's version rises twice a second without any change of its topics.
+        if version != self.image_version && !self.broker.is_member() {
+            self.timers.request_thorough_survey();
+        }
+        self.image_version = version;
+    }
+
+    fn waits_for_pins(&self) -> bool {
+        self.waits_for_backup || self.swept.values().any(|last| !last.kept_by.is_empty())
+    }
+
+    async fn look_for_released_pins(&mut self) -> Result<(), DeletionError> {
+        if !self.timers.pins.is_due(Instant::now()) {
             return Ok(());
         }
-        ownership::check(&self.broker, &self.tier).await?;
-        let mut pins = std::mem::take(&mut self.pins);
-        let read = self.tier.request(move |it| (pins.refresh(&it.bucket), pins)).await;
-        self.pins = read.1;
-        read.0?;
-        if self.pins.hold_all() {
+        if !self.waits_for_pins() {
+            self.timers.pins.postpone(Instant::now());
             return Ok(());
         }
-        if due.iter().any(|(name, expired)| self.last(name, *expired).is_none()) {
-            let written = self.broker.checkpoint().await;
-            written.map_err(|it| format!("the log starts cannot be saved: {}", it.message))?;
-        }
-        for (name, expired) in due {
-            self.sweep(name, expired).await?;
+        let before = self.pins.revision();
+        self.read_pins(Purpose::Watching).await?;
+        if self.pins.revision() != before {
+            self.timers.request_thorough_survey();
         }
         Ok(())
     }
 
-    /// The partitions that may have segments to delete.
-    async fn due(&mut self, is_thorough: bool) -> Result<Vec<(RemotePartition, Expired)>, String> {
-        let all = schedule::update(&self.broker, &self.tier, is_thorough).await?;
-        // A topic whose tiering is on again gets new objects, which no earlier sweep has covered.
-        self.swept.retain(|name, last| {
-            all.get(name).is_some_and(|now| now.is_none_or(|it| it.includes(last.expired)))
+    async fn read_pins(&mut self, purpose: Purpose) -> Result<(), DeletionError> {
+        let mut pins = std::mem::take(&mut self.pins);
+        let before = pins.revision();
+        let request = self.tier.request(move |tier| {
+            let outcome = pins.refresh(&tier.bucket, purpose);
+            (pins, outcome)
         });
-        let is_over =
-            |name: &RemotePartition| all.get(name).is_none_or(|it| *it == Some(Expired::default()));
+        let (pins, outcome) = request.await;
+        self.pins = pins;
+        outcome?;
+        let has_changed = self.pins.revision() != before;
+        if has_changed {
+            // The pins may have released a partition that this round does not sweep.
+            self.timers.survey.reset();
+        }
+        // A running backup ends soon, and then deletes the pins of older ones.
+        if has_changed || self.pins.hold_all() {
+            self.timers.pins.reset();
+        }
+        self.timers.pins.postpone(Instant::now());
+        Ok(())
+    }
+
+    async fn survey(&mut self, depth: Depth) -> Result<Vec<Target>, DeletionError> {
+        let now = Instant::now();
+        let update = schedule::update(&self.broker, &self.tier, depth).await?;
+        self.timers.note_survey(now, depth, update.is_delay_running);
+        self.forget_outdated(&update.due);
+        let mut targets = Vec::new();
+        for (name, expired) in update.due {
+            let Some(expired) = expired else { continue };
+            let target = Target { name, expired };
+            if self.needs_sweep(&target, depth) {
+                targets.push(target);
+            }
+        }
+        Ok(targets)
+    }
+
+    /// Drops the sweeps and the problems that do not describe their partitions any more.
+    fn forget_outdated(&mut self, due: &Due) {
+        // A topic whose tiering is on again gets new objects, which no earlier sweep has covered.
+        self.swept.retain(|name, last| match due.get(name) {
+            Some(Some(expired)) => expired.includes(last.expired),
+            Some(None) => true,
+            None => false,
+        });
+        let is_over = |name: &RemotePartition| match due.get(name) {
+            Some(Some(expired)) => *expired == Expired::default(),
+            Some(None) => false,
+            None => true,
+        };
         for name in self.failed.extract_if(.., is_over) {
             self.tier.status.clear(Work::Deletion, Some(&name));
         }
-        let is_due = |(name, expired): &(RemotePartition, Expired)| match self.last(name, *expired)
-        {
-            _ if *expired == Expired::default() => false,
-            Some(last) => is_thorough && last.pinned.is_some(),
-            None => is_thorough || !(self.pins.hold_all() || self.failed.contains(name)),
-        };
-        Ok(all.into_iter().filter_map(|(name, it)| Some((name, it?))).filter(is_due).collect())
+    }
+
+    fn needs_sweep(&self, target: &Target, depth: Depth) -> bool {
+        if target.expired == Expired::default() {
+            return false;
+        }
+        match self.last_sweep(target) {
+            Some(last) if last.kept_by.is_empty() => false,
+            Some(last) => {
+                let pinned = self.pins.ranges(&target.name);
+                last.kept_by.iter().any(|range| !pinned.contains(range))
+            }
+            None => depth == Depth::Thorough || !self.failed.contains(&target.name),
+        }
+    }
+
+    async fn delete(&mut self, targets: Vec<Target>) -> Result<(), DeletionError> {
+        if targets.is_empty() {
+            // The target that waits may be a deleted topic, which only a thorough survey finds.
+            self.waits_for_backup &= self.pins.hold_all();
+            return Ok(());
+        }
+        if !self.pins.hold_all() {
+            check_ownership(&self.broker, &self.tier).await?;
+            self.read_pins(Purpose::Deleting).await?;
+        }
+        self.waits_for_backup = self.pins.hold_all();
+        if self.waits_for_backup {
+            return Ok(());
+        }
+        if targets.iter().any(|target| self.last_sweep(target).is_none()) {
+            let written = self.broker.checkpoint().await;
+            written.map_err(|refusal| DeletionError::Checkpoint(refusal.message))?;
+        }
+        for target in targets {
+            self.sweep(target).await?;
+        }
+        Ok(())
     }
 
     /// Fails only for a reason that concerns all partitions.
-    async fn sweep(&mut self, name: RemotePartition, expired: Expired) -> Result<(), String> {
-        let (broker, tier, pinned) = (&*self.broker, &self.tier, self.pins.bases(&name));
+    async fn sweep(&mut self, Target { name, expired }: Target) -> Result<(), DeletionError> {
         // The listing of a deleted topic's partition has to come after its last upload.
-        let is_early = expired.is_all && tier.activity.uploading_from(&name).is_some();
-        if is_early || self.last(&name, expired).and_then(|it| it.pinned.as_ref()) == Some(&pinned)
-        {
+        if expired.is_all && self.tier.activity.uploading_from(&name).is_some() {
+            self.timers.request_thorough_survey();
             return Ok(());
         }
-        let outcome = Sweep { broker, tier, name: &name, expired, pinned: &pinned }.run().await;
+        let pinned = self.pins.ranges(&name);
+        let sweep =
+            Sweep { broker: &self.broker, tier: &self.tier, name: &name, expired, pinned: &pinned };
+        let outcome = sweep.run().await;
         self.swept.remove(&name);
         if outcome.is_ok() && self.failed.remove(&name) {
-            tier.status.clear(Work::Deletion, Some(&name));
+            self.tier.status.clear(Work::Deletion, Some(&name));
         }
         match outcome {
-            Ok(Outcome::Unfinished) => self.countdown = 0,
-            Ok(Outcome::Complete) if expired == survey::ALL => {
-                schedule::forget(broker, tier, name).await?;
+            Ok(Outcome::Unfinished) => self.timers.request_thorough_survey(),
+            Ok(Outcome::Finished { kept_by }) if kept_by.is_empty() && expired == survey::ALL => {
+                schedule::forget(&self.broker, &self.tier, name).await?;
             }
-            Ok(outcome @ (Outcome::Complete | Outcome::Pinned)) => {
-                let pinned = (outcome == Outcome::Pinned).then_some(pinned);
-                self.swept.insert(name, Swept { expired, pinned });
+            Ok(Outcome::Finished { kept_by }) => {
+                if !kept_by.is_empty() {
+                    self.timers.pins.reset();
+                    self.timers.pins.postpone(Instant::now());
+                }
+                self.swept.insert(name, Swept { expired, kept_by });
             }
-            Err(message) => {
-                ownership::check(broker, tier).await?;
-                tier.status.fail(Work::Deletion, Some(&name), &message);
+            Err(error) => {
+                check_ownership(&self.broker, &self.tier).await?;
+                self.tier.status.fail(Work::Deletion, Some(&name), &error.to_string());
                 self.failed.insert(name);
             }
         }
         Ok(())
     }
 
-    /// The partition's last sweep, if that has covered these segments.
-    fn last(&self, name: &RemotePartition, expired: Expired) -> Option<&Swept> {
-        self.swept.get(name).filter(|it| it.expired.includes(expired))
+    /// The partition's last sweep, if that has covered the target's segments.
+    fn last_sweep(&self, target: &Target) -> Option<&Swept> {
+        let last = self.swept.get(&target.name)?;
+        last.expired.includes(target.expired).then_some(last)
+    }
+
+    fn show_delaying_pins(&self) {
+        let mut partitions_by_pin = BTreeMap::<&str, Vec<&RemotePartition>>::new();
+        for (name, last) in &self.swept {
+            for range in &last.kept_by {
+                partitions_by_pin.entry(&range.key).or_default().push(name);
+            }
+        }
+        let location = self.tier.bucket.location();
+        let mut sentences = BTreeMap::new();
+        for (key, partitions) in partitions_by_pin {
+            if let Some(sentence) = self.pins.explain_finished(location, key, &partitions) {
+                sentences.insert(key.to_owned(), sentence);
+            }
+        }
+        if self.waits_for_backup {
+            sentences.extend(self.pins.explain_running(location));
+        }
+        self.tier.warnings.set_delaying_pins(&sentences);
     }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
 use std::sync::{Arc, PoisonError};
 
+use super::error::DeletionError;
 use super::survey::{self, ALL, Finding};
 use crate::broker::files::directory::{subdirectories, topic_id_in};
 use crate::broker::files::remote::deletions::{Clock, DeletionFile};
@@ -19,6 +20,21 @@ use crate::units::TopicId;
 /// Each partition in the file, with the segments that are due. `None` if that is not known now.
 pub(super) type Due = BTreeMap<RemotePartition, Option<Expired>>;
 
+/// The partitions that a survey covers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Depth {
+    OpenPartitions,
+    /// Deleted topics are covered too, which takes a look at the directory's folders.
+    Thorough,
+}
+
+/// The outcome of a survey.
+pub(super) struct Update {
+    pub due: Due,
+    /// Whether the mere passing of time will make more segments due.
+    pub is_delay_running: bool,
+}
+
 /// Enters a partition before its first upload, so that the deletion of its topic finds the objects.
 /// The topic's partitions share that write. A failure holds up no upload, since uploads free a
 /// full disk; [`update`] repeats and reports it.
@@ -27,29 +43,31 @@ pub(in crate::broker::tiering) async fn enter(
     tier: &Arc<Tier>,
     name: &RemotePartition,
 ) {
-    let (name, image) = (name.clone(), broker.image());
+    let name = name.clone();
+    let image = broker.image();
     let entered = with_file(broker, tier, move |file, shared, clock| {
         if file.partitions.contains_key(&name) {
             return Ok(());
         }
         if let Some(topic) = image.topic_by_id(name.topic_id) {
-            survey::of_topic(&image, topic, shared.node).for_each(|it| file.add(it));
+            survey::of_topic(&image, topic, shared.node).for_each(|name| file.add(name));
         }
-        file.save(shared.log_dir().remote_root(), clock)
+        Ok(file.save(shared.log_dir().remote_root(), clock)?)
     });
-    let _ = entered.await;
+    if entered.await.is_err() {
+        tier.activity.request_survey();
+    }
 }
 
-/// Notes the state of all partitions. Deleted topics take a look at the directory's folders, and
-/// are left out unless `is_thorough`.
+/// Notes the state of the partitions in the file.
 pub(super) async fn update(
     broker: &BrokerShard,
     tier: &Arc<Tier>,
-    is_thorough: bool,
-) -> Result<Due, String> {
+    depth: Depth,
+) -> Result<Update, DeletionError> {
     let assigned = survey::assigned(broker);
     let names = with_file(broker, tier, move |file, _, _| {
-        assigned.into_iter().for_each(|it| file.add(it));
+        assigned.into_iter().for_each(|name| file.add(name));
         Ok(Vec::from_iter(file.partitions.keys().cloned()))
     });
     let findings = survey::of(broker, names.await?).await;
@@ -58,13 +76,14 @@ pub(super) async fn update(
         // The new replicas of a partition that has moved away take over its deletions.
         file.retain(|name| {
             let topic = image.topic_by_id(name.topic_id);
-            topic.is_none_or(|it| image.role(it, name.partition, shared.node) != Role::None)
+            topic.is_none_or(|topic| image.role(topic, name.partition, shared.node) != Role::None)
         });
         let mut due = note_open(file, &findings, clock);
-        if is_thorough {
+        if depth == Depth::Thorough {
             due.extend(note_deleted(file, &image, shared.log_dir().path(), clock)?);
         }
-        file.save(shared.log_dir().remote_root(), clock).map(|()| due)
+        file.save(shared.log_dir().remote_root(), clock)?;
+        Ok(Update { due, is_delay_running: file.is_delay_running(clock) })
     })
     .await
 }
@@ -74,7 +93,7 @@ pub(super) async fn forget(
     broker: &BrokerShard,
     tier: &Arc<Tier>,
     name: RemotePartition,
-) -> Result<(), String> {
+) -> Result<(), DeletionError> {
     with_file(broker, tier, move |file, _, _| {
         file.is_urgent |= file.partitions.remove(&name).is_some();
         Ok(())
@@ -105,12 +124,13 @@ fn note_deleted(
     image: &Image,
     root: &Path,
     clock: Clock,
-) -> Result<Due, String> {
+) -> Result<Due, DeletionError> {
     let is_absent = |name: &RemotePartition| image.topic_by_id(name.topic_id).is_none();
-    let absent = file.partitions.keys().filter(|it| is_absent(it));
-    let kept = with_folders(root, &absent.map(|it| (it.topic_id, it.topic.as_str())).collect())?;
+    let absent = file.partitions.keys().filter(|name| is_absent(name));
+    let topics = absent.map(|name| (name.topic_id, name.topic.as_str())).collect();
+    let kept = with_folders(root, &topics)?;
     let mut due = Due::new();
-    for (name, history) in file.partitions.iter_mut().filter(|it| is_absent(it.0)) {
+    for (name, history) in file.partitions.iter_mut().filter(|(name, _)| is_absent(name)) {
         let is_deleted = !kept.contains(&name.topic_id);
         file.is_urgent |= history.note_end(is_deleted, clock);
         due.insert(name.clone(), history.expired(clock).is_all.then_some(ALL));
@@ -119,33 +139,48 @@ fn note_deleted(
 }
 
 /// Those of the topics that may still have a live or stray folder.
-fn with_folders(root: &Path, topics: &BTreeMap<TopicId, &str>) -> Result<HashSet<TopicId>, String> {
+fn with_folders(
+    root: &Path,
+    topics: &BTreeMap<TopicId, &str>,
+) -> Result<HashSet<TopicId>, DeletionError> {
     let mut found = HashSet::new();
     if topics.is_empty() {
         return Ok(found);
     }
-    for folder in subdirectories(root).map_err(|it| it.to_string())? {
+    for folder in subdirectories(root)? {
         let Ok(named) = PartitionDirectory::parse(&folder) else { continue };
         // The name of a stray may have only the start of a long topic name.
-        let alike = topics.iter().filter(|it| it.1.starts_with(named.topic.as_str()));
-        let alike = Vec::from_iter(alike.map(|it| *it.0));
-        if !alike.is_empty() && !matches!(named.state, DirectoryState::Deleted(_)) {
-            found.extend(topic_id_in(&root.join(folder)).map_or(alike, |it| vec![it]));
+        let alike = topics.iter().filter(|(_, topic)| topic.starts_with(named.topic.as_str()));
+        let alike = Vec::from_iter(alike.map(|(id, _)| *id));
+        if alike.is_empty() || matches!(named.state, DirectoryState::Deleted(_)) {
+            continue;
         }
+        let ids = match topic_id_in(&root.join(folder)) {
+            Some(id) => vec![id],
+            None => alike,
+        };
+        found.extend(ids);
     }
     Ok(found)
 }
 
-async fn with_file<T: Send + 'static>(
+async fn with_file<T, F>(
     broker: &BrokerShard,
     tier: &Arc<Tier>,
-    work: impl FnOnce(&mut DeletionFile, &Shared, Clock) -> Result<T, String> + Send + 'static,
-) -> Result<T, String> {
+    work: F,
+) -> Result<T, DeletionError>
+where
+    T: Send + 'static,
+    F: FnOnce(&mut DeletionFile, &Shared, Clock) -> Result<T, DeletionError> + Send + 'static,
+{
     let shared = broker.shared.clone();
     tier.request(move |tier| {
         let log_dir = shared.log_dir();
         let mut slot = log_dir.remote.deletions.lock().unwrap_or_else(PoisonError::into_inner);
-        let file = slot.take().map_or_else(|| DeletionFile::read(log_dir.remote_root()), Ok)?;
+        let file = match slot.take() {
+            Some(file) => file,
+            None => DeletionFile::read(log_dir.remote_root())?,
+        };
         let delay_ms = u64::try_from(tier.options.delete_delay.as_millis()).unwrap_or(u64::MAX);
         let clock = Clock { now_ms: file.now_ms(), delay_ms };
         work(slot.insert(file), &shared, clock)

@@ -30,8 +30,8 @@ pub(super) struct Finding {
 /// The partitions of this broker whose topics have the configs of tiering.
 pub(super) fn assigned(broker: &BrokerShard) -> Vec<RemotePartition> {
     let image = broker.image();
-    let tiered = image.topics().filter(|it| tiering_of(broker, it) != Tiering::Off);
-    tiered.flat_map(|it| of_topic(&image, it, broker.shared.node)).collect()
+    let tiered = image.topics().filter(|topic| tiering_of(broker, topic) != Tiering::Off);
+    tiered.flat_map(|topic| of_topic(&image, topic, broker.shared.node)).collect()
 }
 
 /// The partitions of a topic that have a replica on `node`.
@@ -40,7 +40,8 @@ pub(super) fn of_topic(
     topic: &Topic,
     node: BrokerId,
 ) -> impl Iterator<Item = RemotePartition> {
-    let own = topic.partitions().filter(move |it| image.role(topic, *it, node) != Role::None);
+    let own =
+        topic.partitions().filter(move |number| image.role(topic, *number, node) != Role::None);
     own.map(move |partition| RemotePartition {
         topic: topic.name.clone(),
         topic_id: topic.id,
@@ -53,14 +54,15 @@ pub(super) async fn of(
     broker: &BrokerShard,
     names: Vec<RemotePartition>,
 ) -> BTreeMap<RemotePartition, Finding> {
-    let (mut by_shard, mut findings) = (BTreeMap::<usize, Vec<_>>::new(), BTreeMap::new());
+    let mut by_shard = BTreeMap::<usize, Vec<_>>::new();
     for name in names {
         let shard = broker.location_of(name.topic_id, name.partition).shard;
         by_shard.entry(shard).or_default().push(name);
     }
+    let mut findings = BTreeMap::new();
     for (shard, names) in by_shard {
         let asked = broker.peers.ask(shard, move |broker| {
-            let found = |name| finding(&broker, &name).map(|it| (name, it));
+            let found = |name| finding(&broker, &name).map(|found| (name, found));
             ready(Vec::from_iter(names.into_iter().filter_map(found)))
         });
         findings.extend(asked.await.unwrap_or_default());
@@ -73,29 +75,39 @@ pub(super) async fn unneeded(broker: &BrokerShard, name: &RemotePartition) -> Ex
     if broker.image().topic_by_id(name.topic_id).is_none() {
         return ALL;
     }
-    of(broker, vec![name.clone()]).await.get(name).map(|it| it.unneeded).unwrap_or_default()
+    let findings = of(broker, vec![name.clone()]).await;
+    findings.get(name).map(|found| found.unneeded).unwrap_or_default()
 }
 
 fn finding(broker: &BrokerShard, name: &RemotePartition) -> Option<Finding> {
     let tiering = tiering_of(broker, broker.image().topic_by_id(name.topic_id)?);
     let partition = broker.open_partition(name.topic_id, name.partition)?;
     let uploading = broker.shared.tier.as_ref()?.activity.uploading_from(name);
-    let (log_start, log) = (partition.cursors().log_start, partition.cell().log());
+    let log_start = partition.cursors().log_start;
+    let log = partition.cell().log();
     // A follower may have evicted more than its leader, so in a cluster only the log start counts.
     let gives_up = tiering == Tiering::Deleted && !broker.is_member();
     let has_ended = gives_up && log.catalog().is_none() && uploading.is_none();
     let location = broker.location_of(name.topic_id, name.partition);
     let least_start = match broker.is_member() {
-        true => broker.with_leadership(location, |it| it.isr_log_start(log_start)).flatten(),
+        true => {
+            broker.with_leadership(location, |leader| leader.isr_log_start(log_start)).flatten()
+        }
         false => Some(log_start),
     };
+    let end = match least_start {
+        Some(end) if log.is_catalog_stored() => end,
+        Some(_) | None => {
+            return Some(Finding { log_start, has_ended, unneeded: Expired::default() });
+        }
+    };
     // The segment that contains the log start begins before it, and may lack its manifest.
-    let listed = log.catalog().and_then(|it| it.segments.first()).map(|it| it.base);
-    let local = log.segments().map(|it| it.base).take_while(|it| *it <= log_start).last();
-    let unneeded = least_start.filter(|_| log.is_catalog_stored()).map(|end| Expired {
-        end,
-        incomplete_before: [listed, local, uploading].into_iter().flatten().fold(end, Offset::min),
-        is_all: has_ended,
-    });
-    Some(Finding { log_start, has_ended, unneeded: unneeded.unwrap_or_default() })
+    let first_listed = log.catalog().and_then(|catalog| catalog.segments.first());
+    let listed = first_listed.map(|segment| segment.base);
+    let local_bases = log.segments().map(|segment| segment.base);
+    let local = local_bases.take_while(|base| *base <= log_start).last();
+    let needed_bases = [listed, local, uploading].into_iter().flatten();
+    let incomplete_before = needed_bases.fold(end, Offset::min);
+    let unneeded = Expired { end, incomplete_before, is_all: has_ended };
+    Some(Finding { log_start, has_ended, unneeded })
 }

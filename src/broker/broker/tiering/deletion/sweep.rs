@@ -1,23 +1,22 @@
-//! Deletes the expired segments of one partition, a few at a time.
+//! Deletes the expired segments of one partition. It holds one page of the listing at a time, and
+//! does not list the rest of a range that a backup has pinned.
 
-use std::ops::Range;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
 
-use super::survey;
+use super::error::DeletionError;
+use super::{check_ownership, survey};
 use crate::broker::state::BrokerShard;
-use crate::broker::tiering::ownership;
 use crate::format::remote::RemotePartition;
 use crate::tiered::activity::Change;
-use crate::tiered::deletion::{Candidates, Expired, Listed};
+use crate::tiered::deletion::{Cursor, Expired, Listed};
 use crate::tiered::objects::{ObjectError, Objects};
+use crate::tiered::pins::PinnedRange;
 use crate::tiered::status::count;
 use crate::tiered::{REQUESTS_MAX, Tier};
 use crate::units::u64_of;
 
-/// One page of a listing has so many keys.
-const PAGE_KEYS: usize = 1000;
 /// The other threads stay free for evictions.
 const BATCH_SEGMENTS_MAX: usize = REQUESTS_MAX / 2;
 
@@ -26,65 +25,91 @@ pub(super) struct Sweep<'a> {
     pub tier: &'a Arc<Tier>,
     pub name: &'a RemotePartition,
     pub expired: Expired,
-    /// The base offsets that backups have pinned.
-    pub pinned: &'a [Range<u64>],
+    pub pinned: &'a [PinnedRange],
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// No expired segment is left.
-    Complete,
-    /// Only pinned segments are left.
-    Pinned,
+    /// The only expired segments that are left are those of these pins.
+    Finished { kept_by: Vec<PinnedRange> },
     /// The partition's state has changed, or other partitions are to have their turn.
     Unfinished,
 }
 
+enum Deleted {
+    Objects(usize),
+    /// The partition's state has changed.
+    Interrupted,
+}
+
 impl Sweep<'_> {
-    /// Deletes at most about one page of keys, so that the pins are read again in between.
-    pub async fn run(&self) -> Result<Outcome, String> {
-        let mut keys = PAGE_KEYS;
+    /// Deletes at most one page of keys, so that the pins are read again in between.
+    pub async fn run(&self) -> Result<Outcome, DeletionError> {
+        let expired = self.expired;
+        let mut cursor = Cursor::default();
+        let mut kept_by = Vec::new();
         loop {
-            let expired = self.expired;
-            let listed = self.request(move |objects| expired.candidates(objects, keys)).await;
-            let Candidates { segments, cut_after } = listed.map_err(|it| it.to_string())?;
-            let (pinned, free): (Vec<_>, Vec<_>) = segments
-                .into_iter()
-                .partition(|it| self.pinned.iter().any(|bases| bases.contains(&it.name.base.0)));
-            match (self.delete(&free).await?, cut_after) {
-                (Some(0), Some(listed)) => keys = 2 * listed,
-                (None, _) | (Some(_), Some(_)) => return Ok(Outcome::Unfinished),
-                (Some(_), None) if pinned.is_empty() => return Ok(Outcome::Complete),
-                (Some(_), None) => return Ok(Outcome::Pinned),
+            let pinned = self.pinned.to_vec();
+            let listing = self.request(move |objects| expired.list(objects, &cursor, &pinned));
+            let page = listing.await?;
+            for range in self.pins_that_keep(&page.pinned).await? {
+                if !kept_by.contains(range) {
+                    kept_by.push(range.clone());
+                }
             }
+            let Deleted::Objects(deleted) = self.delete(&page.free).await? else {
+                return Ok(Outcome::Unfinished);
+            };
+            let Some(next) = page.next else { return Ok(Outcome::Finished { kept_by }) };
+            if 0 < deleted {
+                return Ok(Outcome::Unfinished);
+            }
+            cursor = next;
         }
     }
 
-    /// Returns the number of deleted objects, or `None` if the partition's state has changed.
-    async fn delete(&self, segments: &[Listed]) -> Result<Option<usize>, String> {
+    /// The pins of those segments that have expired. The last segment may contain the log start.
+    async fn pins_that_keep(&self, pinned: &[Listed]) -> Result<Vec<&PinnedRange>, DeletionError> {
+        let Some((last, earlier)) = pinned.split_last() else { return Ok(Vec::new()) };
+        let expired = self.expired;
+        let name = last.name;
+        let kept = match self.request(move |objects| expired.selects(objects, name)).await {
+            Ok(true) | Err(ObjectError::Damaged(..)) => pinned,
+            Ok(false) => earlier,
+            Err(ObjectError::Store(error)) => return Err(error.into()),
+        };
+        let keeps =
+            |range: &&PinnedRange| kept.iter().any(|segment| range.contains(segment.name.base));
+        Ok(self.pinned.iter().filter(keeps).collect())
+    }
+
+    async fn delete(&self, segments: &[Listed]) -> Result<Deleted, DeletionError> {
         let Sweep { broker, tier, name, expired, .. } = *self;
-        let (mut deleted, mut damage) = (0, None);
+        let mut deleted = 0;
+        let mut damage = None;
         for batch in segments.chunks(BATCH_SEGMENTS_MAX) {
-            ownership::check(broker, tier).await?;
+            check_ownership(broker, tier).await?;
             let guard = expired.is_all.then(|| tier.activity.begin(name, Change::DeleteAll));
             let is_uploading = matches!(guard, Some(None));
             if is_uploading || !survey::unneeded(broker, name).await.includes(expired) {
-                return Ok(None);
+                return Ok(Deleted::Interrupted);
             }
-            let delete = |it: Listed| self.request(move |objects| expired.delete(objects, &it));
+            let delete =
+                |segment: Listed| self.request(move |objects| expired.delete(objects, &segment));
             let outcomes = join_all(batch.iter().cloned().map(delete)).await;
-            count(&tier.status.deleted_objects, u64_of(outcomes.iter().flatten().sum()));
-            for outcome in outcomes {
-                match outcome {
-                    Ok(objects) => deleted += objects,
-                    Err(ObjectError::Store(error)) => return Err(error.to_string()),
-                    Err(error @ ObjectError::Damaged(..)) => damage = Some(error),
+            let objects: usize = outcomes.iter().flatten().sum();
+            count(&tier.status.deleted_objects, u64_of(objects));
+            deleted += objects;
+            for error in outcomes.into_iter().filter_map(Result::err) {
+                match error {
+                    ObjectError::Store(error) => return Err(error.into()),
+                    ObjectError::Damaged(..) => damage = Some(error),
                 }
             }
         }
-        damage.map_or(Ok(Some(deleted)), |it| {
-            Err(format!("{it}, so the segment's end is unknown; delete that object by hand"))
-        })
+        match damage {
+            Some(error) => Err(DeletionError::DamagedManifest(error)),
+            None => Ok(Deleted::Objects(deleted)),
+        }
     }
 
     async fn request<T: Send + 'static>(
@@ -92,6 +117,7 @@ impl Sweep<'_> {
         work: impl FnOnce(Objects<'_>) -> T + Send + 'static,
     ) -> T {
         let name = self.name.clone();
-        self.tier.request(move |it| work(Objects { bucket: &it.bucket, partition: &name })).await
+        let request = move |tier: &Tier| work(Objects { bucket: &tier.bucket, partition: &name });
+        self.tier.request(request).await
     }
 }

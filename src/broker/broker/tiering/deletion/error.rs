@@ -1,0 +1,28 @@
+//! The reasons why expired objects stay in the bucket.
+
+use crate::broker::files::directory::DirectoryError;
+use crate::broker::files::remote::FileError;
+use crate::bucket::BucketError;
+use crate::tiered::objects::ObjectError;
+use crate::tiered::pins::PinError;
+
+/// The text has the cause and the remedy.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DeletionError {
+    /// The message of the check of the ownership.
+    #[error("{0}")]
+    NotOwner(String),
+    #[error(transparent)]
+    Store(#[from] BucketError),
+    #[error(transparent)]
+    Pin(#[from] PinError),
+    #[error(transparent)]
+    File(#[from] FileError),
+    #[error(transparent)]
+    Directory(#[from] DirectoryError),
+    /// The controller's message.
+    #[error("the log starts cannot be saved: {0}")]
+    Checkpoint(String),
+    #[error("{0}, so the segment's end is unknown; delete that object by hand")]
+    DamagedManifest(ObjectError),
+}

@@ -45,6 +45,7 @@ mod listing;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 
@@ -168,7 +169,7 @@ impl Bucket {
     /// The listing could not be read.
     pub fn list_first(&self, prefix: &str, count: usize) -> Result<Vec<Object>, BucketError> {
         let is_enough = &mut |listing: &mut Listing| count <= listing.count();
-        match self.list_until(&self.location, prefix, is_enough) {
+        match self.list_until(&self.location, prefix, None, is_enough) {
             Ok(mut listing) => Ok(listing.take_objects()),
             Err(failure) => Err(self.error(prefix, &failure)),
         }
@@ -183,10 +184,37 @@ impl Bucket {
             listing.take_objects().into_iter().for_each(&mut *take);
             false
         };
-        match self.list_until(&self.location, prefix, take_page) {
+        match self.list_until(&self.location, prefix, None, take_page) {
             Ok(_) => Ok(()),
             Err(failure) => Err(self.error(prefix, &failure)),
         }
+    }
+
+    /// Like [`Bucket::list_first`], for the keys that sort after `prefix` followed by `after`. A
+    /// store that ignores `start-after` costs more requests, but no more memory.
+    ///
+    /// # Errors
+    /// The listing could not be read.
+    pub fn list_after(
+        &self,
+        prefix: &str,
+        after: &str,
+        count: usize,
+    ) -> Result<Vec<Object>, BucketError> {
+        let last_skipped = format!("{prefix}{after}");
+        let full_key = format!("{}{last_skipped}", self.location.root());
+        let start_after = if after.is_empty() { None } else { Some(full_key.as_str()) };
+        let mut found = BTreeMap::new();
+        let listing = self.list_until(&self.location, prefix, start_after, &mut |listing| {
+            for object in listing.take_objects() {
+                if last_skipped < object.key {
+                    found.insert(object.key.clone(), object);
+                }
+            }
+            count <= found.len()
+        });
+        listing.map_err(|why| self.error(prefix, &why))?;
+        Ok(found.into_values().collect())
     }
 
     /// Whether the store confirms that a key does not exist at a location in the same bucket.
@@ -256,7 +284,7 @@ impl Bucket {
 
     /// Whether a complete listing shows that a key does not exist.
     fn listing_lacks(&self, location: &Location, key: &str) -> bool {
-        match self.list_until(location, key, &mut |_| false) {
+        match self.list_until(location, key, None, &mut |_| false) {
             Ok(listing) => !listing.contains(key),
             Err(_) => false,
         }
@@ -266,6 +294,7 @@ impl Bucket {
         &self,
         location: &Location,
         prefix: &str,
+        after: Option<&str>,
         is_enough: &mut dyn FnMut(&mut Listing) -> bool,
     ) -> Result<Listing, Failure> {
         let root = location.root();
@@ -275,7 +304,7 @@ impl Bucket {
         let mut listing = Listing::default();
         let mut token: Option<String> = None;
         loop {
-            let action = Action::List { prefix: &prefix, token: token.as_deref() };
+            let action = Action::List { prefix: &prefix, after, token: token.as_deref() };
             let page = self.client.send("", action, &parse)?;
             token = listing.add(page)?;
             if is_enough(&mut listing) || token.is_none() {

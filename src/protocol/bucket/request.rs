@@ -23,7 +23,7 @@ pub enum Action<'a> {
     Put { body: Payload<'a>, md5: &'a str },
     Get { bytes_max: u64 },
     Range { at: u64, bytes: u64 },
-    List { prefix: &'a str, token: Option<&'a str> },
+    List { prefix: &'a str, after: Option<&'a str>, token: Option<&'a str> },
     Delete,
 }
 
@@ -57,11 +57,14 @@ impl Attempt<'_> {
                 range = format!("bytes={at}-{}", at + bytes - 1);
                 headers.push(("range", range.as_str()));
             }
-            Action::List { prefix, token } => {
+            Action::List { prefix, after, token } => {
                 if let Some(token) = token {
                     query.push(("continuation-token", token));
                 }
                 query.extend([("encoding-type", "url"), ("list-type", "2"), ("prefix", prefix)]);
+                if let Some(key) = after {
+                    query.push(("start-after", key));
+                }
             }
             Action::Get { .. } | Action::Delete => {}
         }

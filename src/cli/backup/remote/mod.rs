@@ -36,6 +36,7 @@ mod attempt;
 mod prune;
 
 use std::num::NonZeroUsize;
+use std::path::Path;
 
 use self::attempt::Attempt;
 use self::lease::{Exclusion, Lease, Unlocked};
@@ -49,8 +50,9 @@ use self::work::WorkFolder;
 use super::comparison::{self, Regression};
 use super::error::BackupError;
 use super::job::Setup;
-use super::{BackupOptions, Summary, accept};
-use crate::broker::files::member;
+use super::reuse::Known;
+use super::{BackupOptions, Summary, accept, dependencies};
+use crate::broker::files::{member, remote};
 use crate::bucket::{BucketError, Location};
 use crate::format::properties::MetaProperties;
 use crate::inspect::words::plural;
@@ -116,6 +118,8 @@ impl Run<'_> {
         };
         let mut summary = match self.back_up_with_lock() {
             Err(BackupError::Bucket(error)) if error.is_full() => {
+                // The parts of this attempt would keep the store full for the server too.
+                let _ = self.make_room();
                 return Err(BackupError::StoreFull { error, deleted });
             }
             outcome => outcome?,
@@ -140,8 +144,25 @@ impl Run<'_> {
         if !is_complete {
             return Ok(None);
         }
+        self.check_tiered_objects()?;
         let pruned = self.prune(&unlocked, &numbers, keep, parts)?;
         Ok(if pruned.backups + pruned.parts == 0 { None } else { Some(pruned) })
+    }
+
+    /// An older backup may have the only readable copy of a segment that has left the disk since.
+    fn check_tiered_objects(&self) -> Result<(), BackupError> {
+        let Run { options, identity, work, pinning, .. } = *self;
+        if remote::location(&options.directory).is_none() {
+            return Ok(());
+        }
+        work.clear()?;
+        let setup = Setup { options, identity, work: &work.path, has_backup: true };
+        let job = &setup.job();
+        let source = job.open_source(&Known::of(None, Path::new("")))?;
+        match pinning {
+            Some(pinning) => dependencies::check(job, &source.partitions, pinning.bucket()),
+            None => dependencies::check_if_reachable(job, &source.partitions),
+        }
     }
 
     fn back_up(&self, lease: &Lease<'_>) -> Result<Summary, BackupError> {

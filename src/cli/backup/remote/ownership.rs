@@ -7,28 +7,27 @@ use super::pinning::Pinning;
 use super::repository::Repository;
 use crate::backup::BackupOptions;
 use crate::backup::error::BackupError;
-use crate::broker::files::remote::is_owner;
+use crate::broker::files::remote::{self, is_owner};
 use crate::bucket::Location;
 use crate::coordinator::group::beyond_end::shell_word;
 use crate::format::properties::MetaProperties;
 use crate::tiered::owner::Owner;
 
 /// The source's relation to the tiered prefix.
-#[derive(Clone, Copy)]
-pub enum Role<'a> {
+pub enum Role {
     /// The source owns the prefix, or no owner is known.
     Original,
     /// Another directory owns the destination, or the tiered prefix that the source names.
-    Copy { owned: &'a Location },
+    Copy { owned: Location },
 }
 
-impl<'a> Role<'a> {
+impl Role {
     pub fn find(
         options: &BackupOptions,
         identity: &MetaProperties,
-        repository: &'a Repository,
-        pinning: Option<&'a Pinning>,
-    ) -> Result<Role<'a>, BackupError> {
+        repository: &Repository,
+        pinning: Option<&Pinning>,
+    ) -> Result<Role, BackupError> {
         let destination = &repository.bucket;
         let tiered = pinning.map(Pinning::bucket);
         let apart = tiered.filter(|bucket| bucket.location() != destination.location());
@@ -41,20 +40,27 @@ impl<'a> Role<'a> {
                 continue;
             }
             if !is_owner(&options.directory, &identity.cluster_id, found.as_ref().ok()) {
-                return Ok(Role::Copy { owned: bucket.location() });
+                return Ok(Role::Copy { owned: bucket.location().clone() });
             }
+        }
+        // Where the tiered prefix is out of reach, the directory itself may show that it is a copy.
+        if pinning.is_none()
+            && let Some(owned) = remote::location(&options.directory)
+            && !is_owner(&options.directory, &identity.cluster_id, None)
+        {
+            return Ok(Role::Copy { owned });
         }
         Ok(Role::Original)
     }
 
-    pub fn is_copy(self) -> bool {
+    pub fn is_copy(&self) -> bool {
         matches!(self, Role::Copy { .. })
     }
 
     /// A copy may back up only to a prefix without an owner that is new, or whose newest readable
     /// backup, `previous`, is that of a copy too.
     pub fn admit(
-        self,
+        &self,
         options: &BackupOptions,
         destination: &Location,
         numbers: &[u64],

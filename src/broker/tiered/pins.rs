@@ -255,7 +255,8 @@ mod tests {
     use super::*;
 
     fn add(pins: &mut Pins, key: &str, holder: Holder) {
-        let object = Object { key: key.to_owned(), bytes: 1, modified_ms: 5, md5: None, is_archived: false };
+        let object =
+            Object { key: key.to_owned(), bytes: 1, modified_ms: 5, md5: None, is_archived: false };
         pins.seen.insert(key.to_owned(), Seen { object, holder, holds: true });
     }
 

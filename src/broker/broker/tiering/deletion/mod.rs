@@ -117,6 +117,9 @@ impl Collector {
         let targets = self.survey(depth).await?;
         looked?;
         let outcome = self.delete(targets).await;
+        if !self.failed.is_empty() {
+            self.timers.request_retry();
+        }
         self.show_delaying_pins();
         outcome
     }

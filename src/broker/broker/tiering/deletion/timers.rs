@@ -21,8 +21,8 @@ pub(super) struct Timers {
     pub pins: Backoff,
     /// The next survey that also looks at deleted topics and repeats failed sweeps.
     thorough: Backoff,
-    /// Unless the last survey was thorough, a thorough one follows as soon as it may.
-    last_depth: Depth,
+    /// Whether a thorough survey follows as soon as it may, even if nothing changes.
+    needs_thorough: bool,
     /// The next survey while a delay runs, so that it ends on time.
     delay_step: Backoff,
 }
@@ -35,7 +35,7 @@ impl Timers {
             survey: Backoff::new(options.interval, SURVEY_PAUSE_MAX),
             pins: Backoff::new(retry_pause, PINS_PAUSE_MAX),
             thorough: Backoff::new(retry_pause, retry_pause),
-            last_depth: Depth::Thorough,
+            needs_thorough: false,
             delay_step: Backoff::new(step, step),
         }
     }
@@ -45,14 +45,14 @@ impl Timers {
         let is_step_due = self.delay_step.is_postponed() && self.delay_step.is_due(now);
         let is_due = is_step_due || self.survey.is_due(now);
         if self.thorough.is_due(now) {
-            (is_due || self.last_depth != Depth::Thorough).then_some(Depth::Thorough)
+            (is_due || self.needs_thorough).then_some(Depth::Thorough)
         } else {
             is_due.then_some(Depth::OpenPartitions)
         }
     }
 
     pub fn note_survey(&mut self, now: Instant, depth: Depth, is_delay_running: bool) {
-        self.last_depth = depth;
+        self.needs_thorough = depth != Depth::Thorough;
         if depth == Depth::Thorough {
             self.thorough.postpone(now);
         }
@@ -64,6 +64,11 @@ impl Timers {
         } else {
             self.delay_step.reset();
         }
+    }
+
+    /// Has the failed sweeps repeated after the usual pause.
+    pub fn request_retry(&mut self) {
+        self.needs_thorough = true;
     }
 
     /// Makes a thorough survey due at once.

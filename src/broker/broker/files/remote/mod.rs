@@ -12,8 +12,6 @@ pub(crate) mod ownership;
 
 mod claim;
 
-mod permission;
-
 pub(crate) mod deletions;
 
 mod recognition;
@@ -26,8 +24,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 pub use claim::claim;
-pub use permission::may_write;
-pub use recognition::is_owner;
+pub use recognition::{is_owner, may_write};
 
 use crate::broker::files::directory::{DirectoryError, replace, subdirectories};
 use crate::bucket::{Bucket, Location};

@@ -1,11 +1,21 @@
-//! Tells a command whether a directory owns a prefix. Nothing here writes or asks the store.
+//! Tells a command whether a directory owns a prefix. Nothing here writes.
 
 use std::path::Path;
 
 use super::Root;
 use super::binding::Standing;
 use crate::broker::files::member;
+use crate::bucket::{Bucket, BucketError};
 use crate::tiered::owner::Owner;
+
+/// Whether the directory at `root`, which has this cluster id, owns the prefix.
+///
+/// # Errors
+/// The store did not answer.
+pub fn may_write(root: &Path, cluster_id: &str, bucket: &Bucket) -> Result<bool, BucketError> {
+    let Some(Ok(owner)) = Owner::read(bucket)? else { return Ok(false) };
+    Ok(is_owner(root, cluster_id, Some(&owner)))
+}
 
 /// Whether the directory is the owner that `found` describes. If that object is unreadable, `found`
 /// is `None`, and any directory counts that has been served with a bucket and is no copy.

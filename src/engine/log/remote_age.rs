@@ -37,7 +37,7 @@ impl PartitionLog {
         Some(Timestamp(due))
     }
 
-    /// Rolls if [`PartitionLog::idle_roll_due`] has come.
+    /// Rolls a log that uploads, if its active segment is older than `segment.ms`.
     pub fn roll_if_old(&mut self, now: Timestamp) {
         if self.idle_roll_due().is_some_and(|due| due <= now) {
             self.roll(now);

@@ -34,8 +34,8 @@ const POLL_EVERY: Duration = Duration::from_millis(50);
 
 const LOG_REMEDY: &str = "check --remote and the endpoint, or put the object back. To give up its \
     records instead, stop the server and run `uringlog remote repair --accept-loss` on its \
-    directory; if that finds no fault, add --recheck and --topic. If they are the partition's oldest \
-    records, `uringlog topic trim` gives them up without a stop";
+    directory; if that finds no fault, add --recheck and --topic. If they are the partition's \
+    oldest records, `uringlog topic trim` gives them up without a stop";
 const TABLE_REMEDY: &str = "check --remote and the endpoint, or put the object back. Otherwise \
     stop the server and run `uringlog remote repair` on its directory, which rebuilds the object; \
     if that finds no fault, add --recheck and --topic";

@@ -179,7 +179,7 @@ impl Objects<'_> {
     }
 }
 
-/// A response may be corrupted on its way, so only a second reading shows that an object is damaged.
+/// A response may be corrupted on its way, so only a second reading shows damage to an object.
 pub(super) fn twice_if_damaged<T>(
     read: impl Fn() -> Result<T, ObjectError>,
 ) -> Result<T, ObjectError> {

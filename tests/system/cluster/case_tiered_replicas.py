@@ -324,7 +324,8 @@ def a_restart_that_keeps_failing_is_repeated_ever_more_slowly(scene, leader, fol
     scene.bucket.store.put(key, bytes(len(scene.bucket.store.get(key))))
     kinds, began = scene.bucket.proxies[follower].kinds, time.monotonic()
     scene.assign(leader, follower)
-    lib.wait_until(lambda: kinds["GET indexes"] >= 5, "five attempts")
+    # Each attempt reads the damaged object twice.
+    lib.wait_until(lambda: kinds["GET indexes"] >= 2 * 5, "five attempts")
     # A slow machine only adds to the pauses.
     assert time.monotonic() - began >= 1 + 2 + 4 + 8
     values += scene.fill(9, 13)

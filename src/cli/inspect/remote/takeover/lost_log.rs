@@ -21,9 +21,11 @@ pub fn known_start(
     catalog: &Catalog,
 ) -> Result<Offset, BucketError> {
     let recorded = Origin::read(root).deleted_before(objects.partition);
-    let Some(last) = catalog.segments.last() else { return Ok(recorded) };
-    // The epochs of a log that begins with messages of the old formats say nothing of its start.
-    if catalog.epochs.first().is_none_or(|first| catalog.log_start < first.start) {
+    let [first, ..] = catalog.segments.as_slice() else { return Ok(recorded) };
+    let last = catalog.segments.last().expect("there is a first one");
+    // Messages of the old formats have no epochs, so a log with those begins before its epochs do.
+    let first_batch = objects.batch_from(first, first.base)?;
+    if first_batch.is_some_and(|header| header.leader_epoch == LeaderEpoch::NONE) {
         return Ok(recorded);
     }
     let uploaded = first_epoch_start(objects, last)?;

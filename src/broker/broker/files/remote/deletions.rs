@@ -229,6 +229,8 @@ mod tests {
         history.note_end(true, at(50));
         assert_eq!(history.expired(at(99)), Expired::default());
         assert!(history.expired(at(100)).is_all);
+        history.note_start(Offset(8), at(100));
+        assert_eq!(history.expired(at(100)).end, Offset(8));
         history.note_start(Offset(0), at(100));
         assert!(history.note_end(false, at(100)));
         assert_eq!(history.expired(at(500)), Expired::default());

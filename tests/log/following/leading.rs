@@ -17,6 +17,7 @@ use uringlog_engine::internals::PartitionInternals;
 
 use super::readers::{ALL, filled, follow, on_engines};
 use super::{Sim, TIERS, assert_equal, copies, feed, leader, reopen, replica, stamped};
+use crate::checklist::fixture::transactional;
 use crate::engine::woken;
 use crate::support::{KILLED, START, batch, config, idempotent};
 
@@ -330,6 +331,21 @@ fn a_subscriber_hears_of_its_end_of_damage_and_of_a_new_epoch() {
         partition.set_damaged_from(None);
         let depose = async || partition.become_follower(LeaderEpoch(10));
         assert!(notifies(&partition, consumer, depose).await);
+    });
+}
+
+#[test]
+fn a_subscriber_hears_of_a_commit_inside_a_transaction_and_of_a_raised_epoch() {
+    on_engines(64, async |engine, _| {
+        let partition = leading(&engine).await;
+        let consumer = ReaderEnd::HighWatermark;
+        partition.append_verified(transactional(3, 0, 1)).expect("it leads");
+        let end = stored(&partition, batch(2, 9, START)).await;
+        partition.limit_high_watermark(Offset(9));
+        let commit = async || partition.limit_high_watermark(end);
+        assert!(notifies(&partition, consumer, commit).await, "the stable offset stays at 8");
+        let raise = async || partition.become_leader(LeaderEpoch(10));
+        assert!(notifies(&partition, consumer, raise).await);
     });
 }
 

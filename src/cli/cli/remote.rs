@@ -173,9 +173,10 @@ fn download_json(done: &Downloaded) -> Value {
 
 fn repair_lines(done: &[Repaired]) -> Vec<String> {
     let mut lines = Vec::new();
-    for Repaired { partition, changes, faults, .. } in done {
+    for Repaired { partition, changes, faults, notes, .. } in done {
         lines.extend(changes.iter().map(|it| format!("{partition}: {it}")));
         lines.extend(faults.iter().map(|it| format!("{partition}: not repaired: {it}")));
+        lines.extend(notes.iter().map(|note| format!("{partition}: {note}")));
     }
     lines.push(format!(
         "{}: {} changed, {} with losses",
@@ -192,6 +193,7 @@ fn repair_json(done: &Repaired) -> Value {
         "partition": done.partition,
         "changes": done.changes,
         "lost": Vec::from_iter(lost),
+        "notes": done.notes,
         "faults": done.faults,
     })
 }

@@ -27,6 +27,13 @@ def downloaded(run):
     return sorted(map(base_of, run.keys("GET log")))
 
 
+def start_new_log(server):
+    """Starts a server that begins a lost log anew at offset 0, as release 0.4.0 does."""
+    for name in ("uringlog-remote.json", "uringlog-remote-deletions.json"):
+        (server.data / name).unlink()
+    return server.start()
+
+
 def with_transactions(trial):
     return stopped(evict(fill_with_transactions(TieredServer(trial).start())))
 
@@ -108,7 +115,7 @@ def a_lost_folder_comes_back_from_its_log_start_on(trial):
 def a_lost_folder_comes_back_after_a_start_without_it(trial):
     server = stopped(tiered.evicted(trial))
     shutil.rmtree(server.folder("events"))
-    equal(server.start().starts(), (0, 0))
+    equal(start_new_log(server).starts(), (0, 0))
     remote(trial, "repair", stopped(server)).ends(0, "3 segments")
     equal(server.start().fill(5).wait_until_evicted().read_all(), records(0, 17))
 

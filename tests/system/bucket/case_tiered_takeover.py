@@ -211,7 +211,7 @@ def the_repair_of_a_lost_folder_shows_no_aborted_or_deleted_record(trial):
     server.fill(6).insist(raw.end_transaction, "writer", *writer, False)
     server.wait_until_evicted().stop()
     shutil.rmtree(server.folder("events"))
-    # This start checkpoints the empty log that it begins in place of the lost one.
+    # This start rewrites the checkpoints without having opened the partition.
     server.start().stop()
     trial.run("remote", "repair", server.data).ends(0, "aborted the transaction")
     equal(server.start().read_all(), records(1, 2) + records(3, 8))

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 
 use crate::broker::background::syncs;
-use crate::broker::control::{folders, log_loader, replicas, roles};
+use crate::broker::control::{folders, log_loader, replicas, roles, tiered_losses};
 use crate::broker::files::checkpoints::Folder;
 use crate::broker::files::directory::{PartitionKey, PartitionReport};
 use crate::broker::files::tiered;
@@ -432,6 +432,7 @@ pub async fn close(broker: &BrokerShard) -> Closed {
             // A tiered folder is as Kafka has left it, and must not keep Kafka from starting.
             match log_loader::remote_records(log_dir, &key, &topic.overrides) {
                 Ok(Some(_)) => untouched += 1,
+                _ if tiered_losses::is_log_lost(log_dir, &key, topic) => {}
                 Ok(None) | Err(_) => closed.failed.push(format!("{}-{number}: {reason}", key.0)),
             }
         }

@@ -10,6 +10,8 @@ mod load_failure;
 
 mod standalone_loader;
 
+mod tiered_losses;
+
 pub mod opener;
 
 mod strays;

@@ -9,8 +9,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::broker::control::leftovers::{self, Arrival};
 use crate::broker::control::load_failure::LoadFailure;
 use crate::broker::control::log_loader::{self, LogLoader, Recovered};
+use crate::broker::control::tiered_losses;
 use crate::broker::files::offset_copies::Confirmed;
-use crate::broker::metadata::image::Image;
+use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::state::replicas::Past;
 use crate::disk::Disk;
 use crate::disk::plain::PlainDisk;
@@ -45,9 +46,8 @@ impl StandaloneLoader {
         }
         let arrival =
             leftovers::arrival(&loader.shared, image, &loader.key, spec.topic_id, is_old)?;
-        if let Some(topic) = image.topic_by_id(spec.topic_id).filter(|_| arrival != Arrival::Create)
-        {
-            loader.refuse_tiered(&topic.overrides)?;
+        if let Some(topic) = image.topic_by_id(spec.topic_id) {
+            self.refuse_unlisted(topic, arrival)?;
         }
         self.adopts.store(arrival == Arrival::Adopt, Ordering::Relaxed);
         if arrival != Arrival::Open {
@@ -74,6 +74,21 @@ impl StandaloneLoader {
             Err(error) => Err(EngineError::from(error).into()),
             Ok(opened) => loader.cut_checkpoints(opened.0.cursors().log_end).map(|()| opened),
         }
+    }
+
+    /// Fails if remote storage may have records that the partition's folder does not list.
+    fn refuse_unlisted(&self, topic: &Topic, arrival: Arrival) -> Result<(), LoadFailure> {
+        let loader = &self.loader;
+        if self.is_old() && tiered_losses::is_log_lost(loader.log_dir(), &loader.key, topic) {
+            return Err(tiered_losses::LOST_LOG.to_owned().into());
+        }
+        if arrival == Arrival::Create {
+            return Ok(());
+        }
+        if arrival == Arrival::Open && loader.past == Past::OfLastRun {
+            tiered_losses::drop_rebuilt_epochs(loader.log_dir(), &loader.key, topic)?;
+        }
+        loader.refuse_tiered(&topic.overrides)
     }
 
     /// Whether the metadata had the partition at the start.

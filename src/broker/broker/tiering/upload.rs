@@ -45,7 +45,7 @@ pub(super) async fn run(job: &Job, adoption: &Adoption) -> Result<(), TieringErr
         check_ownership(job).await?;
         let change = Change::Upload(first.base);
         let Some(_uploading) = job.tier.activity.begin(&job.name, change) else { break };
-        deletion::enter(&job.broker, &job.tier, &job.name).await;
+        deletion::enter(job).await;
         adoption.before_upload(job).await?;
         if round(job).await? == RoundEnd::Outdated {
             break;

@@ -143,7 +143,7 @@ impl Stopped {
         // A start would otherwise take downloaded segments for a restore, and ignore the offsets.
         let (first_segment, clean_bytes) = (Offset(0), ByteCount(u64::MAX));
         let copy = OffsetCopy { topic, log_start, first_segment, first_dirty, clean_bytes };
-        if !copy.is_none() {
+        if !copy.is_none() || old.is_some() {
             folder.write(COPY_NAME, copy.print().as_bytes())?;
         }
         if self.lines(folder).log_start.unwrap_or_default() != log_start {

@@ -99,7 +99,7 @@ impl<'a> Report<'a> {
 }
 
 /// Reads a report, which need not exist, and ends its last line.
-fn read_lines(folder: &Folder, name: &str) -> Result<Vec<u8>, RemoteError> {
+pub(super) fn read_lines(folder: &Folder, name: &str) -> Result<Vec<u8>, RemoteError> {
     let path = folder.path.join(name);
     let mut text = match read_whole(&path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),

@@ -1,5 +1,4 @@
-//! Prepares an empty folder for each one that a standalone server has lost, if the bucket has its
-//! records.
+//! Prepares an empty folder for each one that a standalone server has lost.
 
 use std::collections::HashSet;
 use std::fs;
@@ -20,7 +19,7 @@ use crate::shard::journals::are_journals_retired;
 use crate::units::{Offset, PartitionId, TopicId};
 
 /// Returns the new folders of these topics, or of all if none is named. A server refuses such an
-/// empty folder until it has a catalog. A replica in a cluster is refilled by its leader instead.
+/// empty folder until its repair. A replica in a cluster is refilled by its leader instead.
 pub(super) fn prepare(
     stopped: &Stopped,
     bucket: &Bucket,
@@ -46,15 +45,12 @@ pub(super) fn prepare(
                 continue;
             }
             let name = RemotePartition { topic: topic.name.clone(), topic_id: topic.id, partition };
-            if bucket.list_first(&name.prefix(), 1)?.is_empty() {
-                continue;
-            }
             if is_gone {
                 fs::create_dir(&path).map_err(failed(&path))?;
                 give_to_owner(&path).map_err(failed(&path))?;
                 sync_directory(root)?;
                 created.push(Folder { key, name: name.to_string(), path });
-            } else {
+            } else if !bucket.list_first(&name.prefix(), 1)?.is_empty() {
                 remove_empty_log(&path)?;
             }
         }

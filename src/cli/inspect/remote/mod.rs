@@ -19,6 +19,8 @@ mod repair;
 
 mod lost_folders;
 
+mod unlisted;
+
 mod import;
 
 mod rebuild;

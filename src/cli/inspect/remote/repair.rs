@@ -12,6 +12,7 @@ use super::directory::{Folder, Stopped};
 use super::evidence::Evidence;
 use super::losses::{self, Report};
 use super::takeover::lost_log;
+use super::unlisted::Forgotten;
 use super::{RemoteError, failed, import, lost_folders, orphans, rebuild, substitutes};
 use crate::broker::files::catalog::{self, CatalogFault, StoredCatalog};
 use crate::broker::files::directory::{is_of_topic, topic_id_in};
@@ -19,7 +20,7 @@ use crate::broker::files::{remote, remote_guard, tiered};
 use crate::broker::metadata::image::Topic;
 use crate::bucket::{Bucket, Object};
 use crate::config::{ServerConfig, TopicConfigs};
-use crate::format::names::TopicName;
+use crate::format::names::{FileKind, SegmentFile, TopicName};
 use crate::format::remote::{
     CATALOG_NAME, Catalog, CatalogError, OLD_CATALOG_PREFIX, RemotePartition, SegmentId,
 };
@@ -56,6 +57,8 @@ pub struct Repaired {
     pub lost: Vec<Range<Offset>>,
     /// One line for each fault that remains, with its remedy.
     pub faults: Vec<String>,
+    /// One line for each range of intact records that the log does not list, with the way to them.
+    pub notes: Vec<String>,
 }
 
 /// The repair of one partition.
@@ -120,7 +123,8 @@ pub fn repair(options: &RepairOptions<'_>) -> Result<Vec<Repaired>, RemoteError>
             continue;
         }
         let name = RemotePartition { topic: topic_name, topic_id: topic.id, partition };
-        match (Repair { options, stopped, folder, topic, name }).run(&mut done) {
+        let repair = Repair { options, stopped, folder, topic, name };
+        match repair.run(&mut done).and_then(|()| repair.note_replaced_log(&mut done)) {
             Ok(()) => {}
             Err(error @ RemoteError::Store(_)) => return Err(error),
             Err(error) => done.faults.push(error.to_string()),
@@ -141,7 +145,7 @@ impl Repaired {
 impl Repair<'_> {
     fn run(&self, done: &mut Repaired) -> Result<(), RemoteError> {
         let report = Report::load(self.folder, self.stopped.is_member)?;
-        let Some(Draft { mut stored, listing, is_new }) = self.draft(&report)? else {
+        let Some(Draft { mut stored, listing, is_new }) = self.draft(&report, done)? else {
             return Ok(());
         };
         let before = stored.catalog.clone();
@@ -189,6 +193,8 @@ impl Repair<'_> {
     fn begin_lost_log(&self, catalog: &Catalog) -> Result<Vec<String>, RemoteError> {
         let Some(objects) = self.objects_of_lost_log()? else { return Ok(Vec::new()) };
         if catalog.segments.is_empty() {
+            let first = SegmentFile::new(catalog.end.max(catalog.log_start), FileKind::Log);
+            self.folder.write(&first.to_string(), &[])?;
             return Ok(Vec::new());
         }
         let epoch = self.topic.leader_epoch(self.name.partition).unwrap_or(LeaderEpoch(0));
@@ -197,14 +203,25 @@ impl Repair<'_> {
         Ok(aborted.iter().map(ToString::to_string).collect())
     }
 
-    fn objects<'a>(&'a self, partition: &'a RemotePartition) -> Option<Objects<'a>> {
+    pub(super) fn objects<'a>(&'a self, partition: &'a RemotePartition) -> Option<Objects<'a>> {
         self.options.bucket.map(|bucket| Objects { bucket, partition })
     }
 
     /// Returns `None` if the partition needs no catalog.
-    fn draft(&self, report: &Report<'_>) -> Result<Option<Draft>, RemoteError> {
+    fn draft(
+        &self,
+        report: &Report<'_>,
+        done: &mut Repaired,
+    ) -> Result<Option<Draft>, RemoteError> {
         let start = self.stopped.log_start(self.folder, self.topic.id)?;
-        match self.find_catalog(start)? {
+        let found = self.find_catalog(start)?;
+        if matches!(found, Found::Own(_) | Found::Needless)
+            && let Some(Forgotten { listing, start }) = self.find_forgotten(done)?
+        {
+            let stored = self.rebuild(&listing, start, report)?;
+            return Ok(Some(Draft { stored, listing, is_new: true }));
+        }
+        match found {
             Found::Own(mut stored) => {
                 let listing = self.list(self.objects(&stored.catalog.partition))?;
                 stored.catalog.advance_log_start(start);
@@ -337,6 +354,9 @@ impl Repair<'_> {
             changes.push(format!("no record is only in the bucket, and the log starts at {start}"));
         } else {
             remote_guard::create(self.stopped.root.path())?;
+            if catalog.log_start < self.stopped.log_start(folder, self.topic.id)? {
+                self.stopped.set_log_start(folder, self.topic.id, catalog.log_start)?;
+            }
             folder.write(CATALOG_NAME, &catalog.encode())?;
             let (count, start) = (plural(catalog.segments.len(), "segment"), catalog.log_start);
             changes.push(format!("the new catalog lists {count}, and the log starts at {start}"));

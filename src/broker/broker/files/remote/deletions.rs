@@ -3,9 +3,10 @@
 //!
 //! Times are the milliseconds that servers have run on the directory, so no change of the wall
 //! clock shortens the delay. The loss of the file only restarts the delays, and leaves the objects
-//! of deleted topics in the bucket.
+//! of deleted topics and of logs without a catalog in the bucket.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
@@ -13,8 +14,9 @@ use serde::{Deserialize, Serialize};
 use super::{FileError, Root};
 use crate::format::id;
 use crate::format::names::TopicName;
-use crate::format::remote::RemotePartition;
+use crate::format::remote::{CATALOG_NAME, RemotePartition};
 use crate::format::root_files::REMOTE_DELETIONS;
+use crate::internals::fs;
 use crate::logger;
 use crate::tiered::deletion::Expired;
 use crate::tiered::document;
@@ -45,6 +47,33 @@ pub(crate) struct History {
     marks: Vec<Mark>,
     /// The time at which the topic was deleted, or gave up its objects.
     ended_ms: Option<u64>,
+    #[serde(default)]
+    start_source: StartSource,
+    /// Whether the topic has begun an upload from this directory.
+    #[serde(default)]
+    has_uploads: bool,
+}
+
+/// The evidence that the records before a partition's log start were deleted on purpose.
+#[derive(Serialize, Deserialize, Clone, Copy, Default, PartialEq, Eq, Debug)]
+#[serde(rename_all = "snake_case")]
+enum StartSource {
+    /// The partition has not been open since it entered the file.
+    Unseen,
+    /// The log came with this start, which is its first segment's base, and without a catalog. A
+    /// restored log that has lost its catalog looks like that, so the earlier objects stay.
+    Inherited(u64),
+    /// A catalog has recorded the start, or this directory's server has moved it.
+    #[default]
+    Recorded,
+}
+
+/// The start of an open log.
+#[derive(Clone, Copy)]
+pub(crate) struct LogStart {
+    pub offset: Offset,
+    /// Whether the loss of a catalog would leave the log in the same state.
+    pub is_ambiguous: bool,
 }
 
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
@@ -114,7 +143,20 @@ impl DeletionFile {
 
     pub fn add(&mut self, name: RemotePartition) {
         self.is_urgent |= !self.partitions.contains_key(&name);
-        self.partitions.entry(name).or_default();
+        let unseen = History { start_source: StartSource::Unseen, ..History::default() };
+        self.partitions.entry(name).or_insert(unseen);
+    }
+
+    /// Adds a partition whose topic is about to upload.
+    pub fn add_uploading(&mut self, name: &RemotePartition) {
+        self.add(name.clone());
+        let history = self.partitions.get_mut(name).expect("it was just added");
+        self.is_urgent |= !history.has_uploads;
+        history.has_uploads = true;
+    }
+
+    pub fn has_uploads(&self, name: &RemotePartition) -> bool {
+        self.partitions.get(name).is_some_and(|history| history.has_uploads)
     }
 
     pub fn retain(&mut self, stays: impl Fn(&RemotePartition) -> bool) {
@@ -153,7 +195,34 @@ impl DeletionFile {
     }
 }
 
+/// Whether the log start may be the result of a lost catalog, according to a stopped directory.
+pub fn is_start_inherited(root: &Path, name: &RemotePartition, start: Offset) -> bool {
+    let Ok(file) = DeletionFile::read(Root { path: root, reserve: None }) else { return false };
+    match file.partitions.get(name).map(|history| history.start_source) {
+        Some(StartSource::Inherited(inherited)) => inherited == start.0,
+        Some(StartSource::Recorded) => false,
+        Some(StartSource::Unseen) | None => {
+            !fs::exists(root.join(name.to_string()).join(CATALOG_NAME))
+        }
+    }
+}
+
 impl History {
+    /// Notes where the log start comes from, and returns whether that has changed. A later move of
+    /// the start deletes all earlier records, whether the log has listed them or not.
+    pub fn note_source(&mut self, start: LogStart) -> bool {
+        let before = self.start_source;
+        let inherited = StartSource::Inherited(start.offset.0);
+        let is_inherited =
+            before == inherited || (before == StartSource::Unseen && start.is_ambiguous);
+        self.start_source = if is_inherited { inherited } else { StartSource::Recorded };
+        self.start_source != before
+    }
+
+    pub fn is_start_inherited(&self) -> bool {
+        matches!(self.start_source, StartSource::Inherited(_))
+    }
+
     /// Notes the current log start. After an unclean election it may be lower than before.
     pub fn note_start(&mut self, Offset(start): Offset, clock: Clock) {
         self.start = self.start.min(start);
@@ -218,6 +287,17 @@ mod tests {
                 assert!(history.marks.len() <= usize_of(u64::from(STEPS)) + 1);
             }
         }
+    }
+
+    #[test]
+    fn a_start_is_inherited_only_at_first_sight_and_until_it_moves() {
+        let at = |offset, is_ambiguous| LogStart { offset: Offset(offset), is_ambiguous };
+        let mut history = History { start_source: StartSource::Unseen, ..History::default() };
+        assert!(history.note_source(at(8, true)));
+        assert!(!history.note_source(at(8, false)));
+        assert!(history.is_start_inherited());
+        assert!(history.note_source(at(12, true)));
+        assert!(!history.is_start_inherited());
     }
 
     #[test]

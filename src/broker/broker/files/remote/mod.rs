@@ -24,6 +24,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 pub use claim::claim;
+pub use deletions::is_start_inherited;
 pub use recognition::{is_owner, may_write};
 
 use crate::broker::files::directory::{DirectoryError, replace, subdirectories};

@@ -18,6 +18,8 @@ mod schedule;
 
 mod sweep;
 
+mod unlisted;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -29,6 +31,7 @@ pub(super) use self::schedule::enter;
 use self::schedule::{Depth, Due};
 use self::sweep::{Outcome, Sweep};
 use self::timers::Timers;
+use self::unlisted::Unlisted;
 use super::backoff::Backoff;
 use super::{RETRY_PAUSE_MAX, ownership};
 use crate::broker::state::BrokerShard;
@@ -43,6 +46,7 @@ struct Collector {
     tier: Arc<Tier>,
     timers: Timers,
     pins: Pins,
+    unlisted: Unlisted,
     /// Each partition's last sweep in this run of the server.
     swept: BTreeMap<RemotePartition, Swept>,
     /// The partitions that have a problem in the status.
@@ -102,6 +106,7 @@ impl Collector {
             timers: Timers::new(tier.options),
             tier,
             pins: Pins::default(),
+            unlisted: Unlisted::default(),
             swept: BTreeMap::new(),
             failed: BTreeSet::new(),
             waits_for_backup: false,
@@ -121,7 +126,8 @@ impl Collector {
             self.timers.request_retry();
         }
         self.show_delaying_pins();
-        outcome
+        outcome?;
+        Ok(self.unlisted.report(&self.tier).await?)
     }
 
     /// Ends the pauses if something has happened that may free objects.
@@ -188,6 +194,7 @@ impl Collector {
         let update = schedule::update(&self.broker, &self.tier, depth).await?;
         self.timers.note_survey(now, depth, update.is_delay_running);
         self.forget_outdated(&update.due);
+        self.unlisted.starts = update.inherited;
         let mut targets = Vec::new();
         for (name, expired) in update.due {
             let Some(expired) = expired else { continue };

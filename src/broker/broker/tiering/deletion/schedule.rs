@@ -7,15 +7,16 @@ use std::sync::{Arc, PoisonError};
 use super::error::DeletionError;
 use super::survey::{self, ALL, Finding};
 use crate::broker::files::directory::{subdirectories, topic_id_in};
-use crate::broker::files::remote::deletions::{Clock, DeletionFile};
+use crate::broker::files::remote::deletions::{Clock, DeletionFile, History};
 use crate::broker::metadata::image::Image;
 use crate::broker::metadata::registration::Role;
 use crate::broker::state::{BrokerShard, Shared};
+use crate::broker::tiering::Job;
 use crate::format::names::{DirectoryState, PartitionDirectory};
 use crate::format::remote::RemotePartition;
 use crate::tiered::Tier;
 use crate::tiered::deletion::Expired;
-use crate::units::TopicId;
+use crate::units::{Offset, TopicId};
 
 /// Each partition in the file, with the segments that are due. `None` if that is not known now.
 pub(super) type Due = BTreeMap<RemotePartition, Option<Expired>>;
@@ -33,24 +34,27 @@ pub(super) struct Update {
     pub due: Due,
     /// Whether the mere passing of time will make more segments due.
     pub is_delay_running: bool,
+    /// The log starts before which the objects stay, because nothing shows a deletion.
+    pub inherited: BTreeMap<RemotePartition, Offset>,
 }
 
 /// Enters a partition before its first upload, so that the deletion of its topic finds the objects.
 /// The topic's partitions share that write. A failure holds up no upload, since uploads free a
 /// full disk; [`update`] repeats and reports it.
-pub(in crate::broker::tiering) async fn enter(
-    broker: &BrokerShard,
-    tier: &Arc<Tier>,
-    name: &RemotePartition,
-) {
-    let name = name.clone();
+pub(in crate::broker::tiering) async fn enter(job: &Job) {
+    let Job { broker, tier, .. } = job;
+    let name = job.name.clone();
+    let start = job.look(|log| survey::start_of(broker, log));
     let image = broker.image();
     let entered = with_file(broker, tier, move |file, shared, clock| {
-        if file.partitions.contains_key(&name) {
-            return Ok(());
+        if !file.has_uploads(&name)
+            && let Some(topic) = image.topic_by_id(name.topic_id)
+        {
+            survey::of_topic(&image, topic, shared.node).for_each(|name| file.add_uploading(&name));
         }
-        if let Some(topic) = image.topic_by_id(name.topic_id) {
-            survey::of_topic(&image, topic, shared.node).for_each(|name| file.add(name));
+        // The upload makes a catalog, which hides that the log has come without one.
+        if let Some(history) = file.partitions.get_mut(&name) {
+            file.is_urgent |= history.note_source(start);
         }
         Ok(file.save(shared.log_dir().remote_root(), clock)?)
     });
@@ -83,7 +87,8 @@ pub(super) async fn update(
             due.extend(note_deleted(file, &image, shared.log_dir().path(), clock)?);
         }
         file.save(shared.log_dir().remote_root(), clock)?;
-        Ok(Update { due, is_delay_running: file.is_delay_running(clock) })
+        let inherited = inherited_starts(file, &findings);
+        Ok(Update { due, is_delay_running: file.is_delay_running(clock), inherited })
     })
     .await
 }
@@ -109,13 +114,29 @@ fn note_open(
     let mut due = Due::new();
     for (name, history) in &mut file.partitions {
         let expired = findings.get(name).map(|found| {
-            history.note_start(found.log_start, clock);
+            file.is_urgent |= history.note_source(found.log_start);
+            if !history.is_start_inherited() {
+                history.note_start(found.log_start.offset, clock);
+            }
             file.is_urgent |= history.note_end(found.has_ended, clock);
             history.expired(clock).intersection(found.unneeded)
         });
         due.insert(name.clone(), expired);
     }
     due
+}
+
+fn inherited_starts(
+    file: &DeletionFile,
+    findings: &BTreeMap<RemotePartition, Finding>,
+) -> BTreeMap<RemotePartition, Offset> {
+    let mut starts = BTreeMap::new();
+    for (name, found) in findings {
+        if file.partitions.get(name).is_some_and(History::is_start_inherited) {
+            starts.insert(name.clone(), found.log_start.offset);
+        }
+    }
+    starts
 }
 
 /// The metadata may lack a topic because it is damaged or new. The topic's folders then remain.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::future::ready;
 
+use crate::broker::files::remote::deletions::LogStart;
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::metadata::registration::Role;
 use crate::broker::state::BrokerShard;
@@ -10,6 +11,7 @@ use crate::broker::tiering::tiering_of;
 use crate::config::Tiering;
 use crate::format::remote::RemotePartition;
 use crate::internals::PartitionInternals;
+use crate::log::PartitionLog;
 use crate::tiered::deletion::Expired;
 use crate::units::{BrokerId, Offset};
 
@@ -20,7 +22,7 @@ pub(super) const ALL: Expired =
 /// The state of an open partition.
 #[derive(Clone, Copy)]
 pub(super) struct Finding {
-    pub log_start: Offset,
+    pub log_start: LogStart,
     /// Whether it has given up all its objects.
     pub has_ended: bool,
     /// The segments that this broker may delete.
@@ -79,12 +81,21 @@ pub(super) async fn unneeded(broker: &BrokerShard, name: &RemotePartition) -> Ex
     findings.get(name).map(|found| found.unneeded).unwrap_or_default()
 }
 
+/// Only a standalone server doubts its log start, because a replica gets that from its leader.
+pub(super) fn start_of(broker: &BrokerShard, log: &PartitionLog) -> LogStart {
+    let offset = log.cursors().log_start;
+    let is_first_base = log.segments().next().is_some_and(|first| first.base == offset);
+    let lacks_records = Offset(0) < offset && is_first_base && log.catalog().is_none();
+    LogStart { offset, is_ambiguous: lacks_records && !broker.is_member() }
+}
+
 fn finding(broker: &BrokerShard, name: &RemotePartition) -> Option<Finding> {
     let tiering = tiering_of(broker, broker.image().topic_by_id(name.topic_id)?);
     let partition = broker.open_partition(name.topic_id, name.partition)?;
     let uploading = broker.shared.tier.as_ref()?.activity.uploading_from(name);
     let log_start = partition.cursors().log_start;
     let log = partition.cell().log();
+    let start = start_of(broker, &log);
     // A follower may have evicted more than its leader, so in a cluster only the log start counts.
     let gives_up = tiering == Tiering::Deleted && !broker.is_member();
     let has_ended = gives_up && log.catalog().is_none() && uploading.is_none();
@@ -98,7 +109,7 @@ fn finding(broker: &BrokerShard, name: &RemotePartition) -> Option<Finding> {
     let end = match least_start {
         Some(end) if log.is_catalog_stored() => end,
         Some(_) | None => {
-            return Some(Finding { log_start, has_ended, unneeded: Expired::default() });
+            return Some(Finding { log_start: start, has_ended, unneeded: Expired::default() });
         }
     };
     // The segment that contains the log start begins before it, and may lack its manifest.
@@ -109,5 +120,5 @@ fn finding(broker: &BrokerShard, name: &RemotePartition) -> Option<Finding> {
     let needed_bases = [listed, local, uploading].into_iter().flatten();
     let incomplete_before = needed_bases.fold(end, Offset::min);
     let unneeded = Expired { end, incomplete_before, is_all: has_ended };
-    Some(Finding { log_start, has_ended, unneeded })
+    Some(Finding { log_start: start, has_ended, unneeded })
 }

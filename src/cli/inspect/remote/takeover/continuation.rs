@@ -284,7 +284,7 @@ fn log_start(
 }
 
 /// The leader epochs in a segment's `.indexes` begin at the log start of the time of its upload.
-pub(super) fn first_epoch_start(
+pub fn first_epoch_start(
     objects: Objects<'_>,
     segment: &RemoteSegment,
 ) -> Result<Option<Offset>, BucketError> {

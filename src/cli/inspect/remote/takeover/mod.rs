@@ -15,7 +15,7 @@ mod origin;
 
 mod local_log;
 
-mod continuation;
+pub(super) mod continuation;
 
 mod survey;
 

@@ -32,9 +32,10 @@ impl Unlisted {
             });
             if listing.await? {
                 logger::warn!(
-                    "{name}: the bucket has records before the log start {start}, and nothing shows \
-                     that they were deleted. Their objects stay until the log start moves. To serve \
-                     them again, stop the server and run `uringlog remote repair DIR --topic {}`",
+                    "{name}: the bucket has records before the log start {start}, and nothing \
+                     shows that they were deleted. Their objects stay until the log start moves. \
+                     To serve them again, stop the server and run \
+                     `uringlog remote repair DIR --topic {}`",
                     name.topic
                 );
             }

@@ -173,6 +173,37 @@ def a_full_store_keeps_backups_that_may_be_needed(trial):
     check_kept(source, "deleted: 0")
 
 
+@full_case
+def a_full_store_keeps_the_backup_that_has_a_lost_tiered_segment(trial):
+    server = evicted(trial)
+    trial.backup(server, "--keep", 2)
+    trial.backup(server.fill(4).wait_until_evicted())
+    key = server.objects("log")[3]
+    trial.store.delete(key)
+    trial.try_backup(server, "--keep", 1, rule=full).ends(1, f"{key} is missing")
+    equal([backup["backup"] for backup in trial.listed()], [1, 2])
+
+
+@full_case
+def a_failed_retry_in_a_full_store_removes_its_parts(trial):
+    source, _ = three_backups(trial)
+    source.append(b"new")
+    run = trial.try_backup(source, "--keep", 1, rule=proxy.only(["PUT lists"], FULL))
+    assert run.ends(1, "is full").keys("PUT data")
+    equal(set(trial.objects("data")), trial.try_restore(trial.server()).ends(0).keys("GET data"))
+
+
+@full_case
+def a_copy_is_recognised_without_the_tiered_prefix(trial):
+    original, copy, destination = evicted(trial), TieredServer(trial), f"{trial.url}-apart"
+    trial.run("backup", original.data, destination).ends(0)
+    original.stop()
+    trial.run("restore", destination, copy.data).ends(0)
+    trial.store.delete(f"{trial.prefix}/uringlog-owner")
+    trial.run("backup", copy.data, destination, "--accept-loss").ends(1, "is not the owner")
+    trial.run("backup", original.data, destination).ends(0)
+
+
 @case
 def no_key_is_written_twice(trial):
     server = evicted(trial)

@@ -13,6 +13,9 @@ use crate::coordinator::group::beyond_end::shell_word;
 use crate::inspect::remote::takeover::{Aborted, AbsentTopic, Survey, TakenOver, Takeover, survey};
 use crate::inspect::words::plural;
 
+const STILL_THE_BACKUPS: &str = "Consumer offsets are still the backup's, so groups read these \
+    records again. So are the topics' configs, whose retention applies to these records too.";
+
 /// The result of comparing a directory with its bucket.
 #[derive(Default)]
 pub(super) struct Advice {
@@ -35,7 +38,7 @@ impl Advice {
         };
         match opened {
             Ok(bucket) => Advice::new(directory, config_file, &bucket),
-            Err(error) => Advice::uncounted(&location, &command(directory, None), &error),
+            Err(error) => Advice::uncounted(&location, &command(directory, config_file), &error),
         }
     }
 
@@ -117,17 +120,15 @@ pub(super) fn lines(done: &Takeover) -> Vec<String> {
         plural(done.partitions.len(), "partition")
     ));
     if !done.partitions.is_empty() {
-        lines.push(
-            "Consumer offsets are still the backup's, so groups read these records again. So are \
-             the topics' configs, whose retention applies to these records too."
-                .to_owned(),
-        );
+        lines.push(STILL_THE_BACKUPS.to_owned());
     }
     lines
 }
 
 pub(super) fn json(done: &Takeover) -> Value {
+    let warnings: &[&str] = if done.partitions.is_empty() { &[] } else { &[STILL_THE_BACKUPS] };
     json!({
+        "warnings": warnings,
         "records": records(done),
         "partitions": Vec::from_iter(done.partitions.iter().map(partition_json)),
         "notes": done.notes,

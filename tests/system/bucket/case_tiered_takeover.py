@@ -195,14 +195,6 @@ def missing_objects_cost_only_their_own_records(trial):
 
 
 @case
-def a_log_without_its_manifest_is_given_up_only_on_request(trial):
-    trial.store.delete(with_newer_records(trial).objects("rsm-manifest")[4])
-    server = restored(trial)
-    take_over(trial, server).ends(1, "a .log from offset 16 on", "--accept-loss")
-    take_over(trial, server, "--accept-loss").ends(0, "16 to before 20 are lost")
-
-
-@case
 def the_repair_of_a_lost_folder_shows_no_aborted_or_deleted_record(trial):
     server = TieredServer(trial).start().create_tiered(configs={"segment.ms": 2**60}).fill(2)
     server.insist(raw.delete_records, "events", 0, 1)

@@ -19,9 +19,10 @@ pub enum Remote {
     /// Add the bucket's records that are newer than a restored backup to their partitions.
     ///
     /// Run this on a standalone server's directory before the server takes new records, which would
-    /// get the same offsets. The records stay in the bucket, which the command never changes. It
-    /// aborts the transactions whose markers the bucket lacks. Consumer offsets and topic configs
-    /// stay those of the backup. The exit status is 1 if a partition cannot be taken over.
+    /// get the same offsets. The records stay in the bucket. The command writes there only to
+    /// rebuild a lost manifest or index, which needs a claim. It aborts the transactions whose
+    /// markers the bucket lacks. Consumer offsets and topic configs stay those of the backup. The
+    /// exit status is 1 if a partition cannot be taken over.
     #[command(alias = "takeover")]
     TakeOver {
         /// The directory and its bucket.

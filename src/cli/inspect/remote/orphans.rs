@@ -48,7 +48,7 @@ pub(super) fn describe(
 }
 
 /// The base offset and the checksum of each segment's `.log`.
-fn logs_of(manifests: &[Manifest]) -> BTreeSet<(Offset, [u8; 8])> {
+pub(super) fn logs_of(manifests: &[Manifest]) -> BTreeSet<(Offset, [u8; 8])> {
     let segments = manifests.iter().map(|manifest| &manifest.segment);
     segments.map(|segment| (segment.base, segment.id.log)).collect()
 }

@@ -8,6 +8,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
+use super::bare_logs::Segments;
 use super::listing::Listing;
 use super::local_log::{LocalEnd, LocalLog};
 use super::origin::{BackedUp, Origin};
@@ -16,6 +17,7 @@ use crate::format::remote::{IndexPart, Manifest, RemoteSegment};
 use crate::inspect::remote::{READS_MAX, RemoteError};
 use crate::internals::parallel;
 use crate::log::epochs::LeaderEpochs;
+use crate::sorting::DynSort;
 use crate::tiered::objects::{ObjectError, Objects};
 use crate::units::{LeaderEpoch, Offset, Timestamp};
 
@@ -95,12 +97,15 @@ impl Continuation {
 }
 
 pub(super) fn find(
-    objects: Objects<'_>,
+    segments: Segments<'_>,
     listing: &Listing,
     local: &LocalLog,
     origin: &Origin,
 ) -> Result<Finding, RemoteError> {
-    let manifests = read_manifests(objects, listing, local)?;
+    let objects = segments.objects;
+    let mut manifests = read_manifests(objects, listing, local)?;
+    segments.describe(&listing.logs(objects.partition), local, &mut manifests)?;
+    manifests.dyn_sort_by(|one, other| one.segment.base.cmp(&other.segment.base));
     let ends = manifests.iter().map(|manifest| manifest.segment.end);
     let bucket_end = ends.max().unwrap_or_default();
     // This spares most partitions the reading of their last segment.
@@ -117,7 +122,7 @@ pub(super) fn find(
     let from = local.listed_end().min(end);
     let mut compared = Vec::new();
     for manifest in manifests.into_iter().filter(|manifest| from <= manifest.segment.end) {
-        let relation = compare(objects, local, end, &manifest.segment)?;
+        let relation = compare(segments, local, end, &manifest.segment)?;
         compared.push(Compared { manifest, relation });
     }
     let backed_up = origin.backed_up(objects.partition);
@@ -132,12 +137,12 @@ pub(super) fn find(
         Relation::Unknown => manifest.segment.end <= end || period.contains(&manifest.uploaded),
     });
     let candidates = compared.into_iter().map(|compared| compared.manifest).collect();
-    let Chain { manifests, fork } = chain(objects, candidates, from)?;
+    let Chain { manifests, fork } = chain(segments, candidates, from)?;
     let known_end = end.max(local.start);
-    let Some(last) = manifests.last().filter(|last| known_end < last.segment.end) else {
+    if manifests.last().is_none_or(|last| last.segment.end <= known_end) {
         return Ok(Finding::Nothing);
-    };
-    let log_start = log_start(objects, local, last)?;
+    }
+    let log_start = log_start(objects, local, &manifests)?;
     Ok(Finding::Newer(Continuation { manifests, local_end, log_start, fork, highest_epoch }))
 }
 
@@ -164,7 +169,7 @@ fn read_manifests(
 
 /// Compares the last batch that a segment and the log, which ends at `end`, both have.
 fn compare(
-    objects: Objects<'_>,
+    segments: Segments<'_>,
     local: &LocalLog,
     end: Offset,
     segment: &RemoteSegment,
@@ -177,8 +182,10 @@ fn compare(
         return Ok(Relation::Shares);
     }
     let offset = Offset(segment.end.min(end).0 - 1);
-    let Some(own) = local.batch_from(objects, offset)? else { return Ok(Relation::Unknown) };
-    Ok(match objects.batch_from(segment, offset)? {
+    let Some(own) = local.batch_from(segments.objects, offset)? else {
+        return Ok(Relation::Unknown);
+    };
+    Ok(match segments.batch_from(segment, offset)? {
         Some(uploaded) if uploaded == own => Relation::Shares,
         Some(_) => Relation::Differs,
         None => Relation::Unknown,
@@ -221,10 +228,10 @@ fn period_of_history(
 /// Chains the candidates, which are sorted by base offset, from the offset `end` on. Where two
 /// histories part, the chain follows the later one.
 fn chain(
-    objects: Objects<'_>,
+    segments: Segments<'_>,
     mut candidates: VecDeque<Manifest>,
     mut end: Offset,
-) -> Result<Chain, BucketError> {
+) -> Result<Chain, RemoteError> {
     let mut chain = Chain::default();
     let mut not_before = Timestamp(i64::MIN);
     let mut reaching = Vec::new();
@@ -241,7 +248,7 @@ fn chain(
         let mut shortest = newest;
         let mut has_rival = false;
         for other in &reaching {
-            if !have_same_records(objects, &newest.segment, &other.segment)? {
+            if !have_same_records(segments, &newest.segment, &other.segment)? {
                 has_rival = true;
             } else if other.segment.end < shortest.segment.end {
                 shortest = other;
@@ -258,33 +265,47 @@ fn chain(
 
 /// Compares the last batch that two overlapping segments both have.
 fn have_same_records(
-    objects: Objects<'_>,
+    segments: Segments<'_>,
     one: &RemoteSegment,
     other: &RemoteSegment,
-) -> Result<bool, BucketError> {
+) -> Result<bool, RemoteError> {
     if one.id.log == other.id.log {
         return Ok(true);
     }
     let offset = Offset(one.end.min(other.end).0 - 1);
-    let batch = objects.batch_from(one, offset)?;
-    Ok(batch.is_some() && batch == objects.batch_from(other, offset)?)
+    let batch = segments.batch_from(one, offset)?;
+    Ok(batch.is_some() && batch == segments.batch_from(other, offset)?)
 }
 
 fn log_start(
     objects: Objects<'_>,
     local: &LocalLog,
-    last: &Manifest,
+    manifests: &[Manifest],
 ) -> Result<Offset, BucketError> {
+    let uploaded = manifests.iter().map(|manifest| &manifest.segment);
     // The epochs of a log that begins with messages of the old formats start after the log does,
     // so only epochs that start later than the folder's show a deletion.
-    Ok(match first_epoch_start(objects, &last.segment)? {
+    Ok(match last_known_start(objects, uploaded)? {
         Some(start) if local.epochs_start < Some(start) => start.max(local.start),
         Some(_) | None => local.start,
     })
 }
 
+/// The log start at the upload of the last one of these segments whose `.indexes` tells it.
+pub(super) fn last_known_start<'a>(
+    objects: Objects<'_>,
+    segments: impl DoubleEndedIterator<Item = &'a RemoteSegment>,
+) -> Result<Option<Offset>, BucketError> {
+    for segment in segments.rev() {
+        if let Some(start) = first_epoch_start(objects, segment)? {
+            return Ok(Some(start));
+        }
+    }
+    Ok(None)
+}
+
 /// The leader epochs in a segment's `.indexes` begin at the log start of the time of its upload.
-pub(super) fn first_epoch_start(
+fn first_epoch_start(
     objects: Objects<'_>,
     segment: &RemoteSegment,
 ) -> Result<Option<Offset>, BucketError> {

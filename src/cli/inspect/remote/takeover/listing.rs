@@ -7,7 +7,7 @@ use crate::bucket::{Bucket, BucketError};
 use crate::format::id;
 use crate::format::names::TopicName;
 use crate::format::remote::{ObjectKind, ObjectName, RemotePartition};
-use crate::units::{Offset, PartitionId, TopicId};
+use crate::units::{PartitionId, TopicId};
 
 /// The length of a topic id in a key.
 const ID_CHARACTERS: usize = 22;
@@ -46,10 +46,10 @@ impl Listing {
         manifests.filter(|manifest| names.contains(manifest)).collect()
     }
 
-    /// The base offsets of the partition's `.log` objects.
-    pub fn log_bases(&self, partition: &RemotePartition) -> impl Iterator<Item = Offset> {
+    /// The partition's `.log` objects, by base offset.
+    pub fn logs(&self, partition: &RemotePartition) -> Vec<ObjectName> {
         let names = self.0.get(partition).into_iter().flat_map(|listed| &listed.names);
-        names.filter(|name| name.kind == ObjectKind::Log).map(|name| name.base)
+        names.filter(|name| name.kind == ObjectKind::Log).copied().collect()
     }
 
     /// The topics that the image lacks. Of the topics with one name, only the last one counts.

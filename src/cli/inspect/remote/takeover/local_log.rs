@@ -89,10 +89,7 @@ impl LocalLog {
         offset: Offset,
     ) -> Result<Option<BatchHeader>, RemoteError> {
         if let Some((_, path)) = self.segments.iter().rfind(|(base, _)| *base <= offset) {
-            let mut log = LogFile::open(path)?;
-            let mut at = 0;
-            let mut headers = std::iter::from_fn(|| next_header(&mut log, &mut at));
-            return Ok(headers.find(|header| Some(offset) <= header.last_offset()));
+            return batch_in_file(path, offset);
         }
         let span = self.catalog.as_ref().and_then(|catalog| catalog.spans_from(offset).next());
         match span {
@@ -102,6 +99,17 @@ impl LocalLog {
             Some(_) | None => Ok(None),
         }
     }
+}
+
+/// The header of the first batch in a `.log` that reaches `offset`.
+pub(super) fn batch_in_file(
+    path: &Path,
+    offset: Offset,
+) -> Result<Option<BatchHeader>, RemoteError> {
+    let mut log = LogFile::open(path)?;
+    let mut at = 0;
+    let mut headers = std::iter::from_fn(|| next_header(&mut log, &mut at));
+    Ok(headers.find(|header| Some(offset) <= header.last_offset()))
 }
 
 /// Reads the header at `at`, and moves `at` to the next batch.

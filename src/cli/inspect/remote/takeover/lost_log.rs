@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::continuation::first_epoch_start;
+use super::continuation::last_known_start;
 use super::new_folder::write_segment;
 use super::origin::Origin;
 use super::producers::{Aborted, ProducerState};
@@ -22,13 +22,12 @@ pub fn known_start(
 ) -> Result<Offset, BucketError> {
     let recorded = Origin::read(root).deleted_before(objects.partition);
     let [first, ..] = catalog.segments.as_slice() else { return Ok(recorded) };
-    let last = catalog.segments.last().expect("there is a first one");
     // Messages of the old formats have no epochs, so a log with those begins before its epochs do.
     let first_batch = objects.batch_from(first, first.base)?;
     if first_batch.is_some_and(|header| header.leader_epoch == LeaderEpoch::NONE) {
         return Ok(recorded);
     }
-    let uploaded = first_epoch_start(objects, last)?;
+    let uploaded = last_known_start(objects, catalog.segments.iter())?;
     Ok(recorded.max(uploaded.unwrap_or_default()))
 }
 

@@ -15,11 +15,17 @@ mod origin;
 
 mod local_log;
 
+mod work_folder;
+
+mod bare_logs;
+
 mod continuation;
 
 mod survey;
 
 mod producers;
+
+mod completion;
 
 mod new_folder;
 
@@ -32,6 +38,7 @@ use std::path::PathBuf;
 pub use producers::Aborted;
 pub use survey::{AbsentTopic, Survey, survey};
 
+use self::bare_logs::Segments;
 use self::continuation::Finding;
 use self::listing::Listing;
 use self::local_log::LocalLog;
@@ -198,7 +205,9 @@ impl<'a> Job<'a> {
         let mut local = LocalLog::read(&folder.path, name)?;
         local.start = local.start.max(self.recorded_start(&folder, name)?);
         let objects = Objects { bucket: self.options.bucket, partition: name };
-        let continuation = match continuation::find(objects, &self.listing, &local, &self.origin)? {
+        let segments = Segments { objects, root: &self.options.directory };
+        let finding = continuation::find(segments, &self.listing, &local, &self.origin)?;
+        let continuation = match finding {
             Finding::Nothing => return Ok(None),
             Finding::Reused(reused) => return Err(RemoteError::Refused(reused.to_string())),
             Finding::Newer(continuation) => continuation,

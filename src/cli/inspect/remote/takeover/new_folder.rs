@@ -1,7 +1,7 @@
-//! Builds the folder of a partition whose records are all in the bucket, and puts it in place.
+//! Builds the folder of a partition that continues with the bucket, and puts it in place.
 //!
 //! The folder has the name of a deleted partition until then, so a server removes what a kill
-//! leaves. Its only segment begins after the bucket's records, and has the markers of the aborts.
+//! leaves. Its last segment begins after the bucket's records, and has the markers of the aborts.
 
 use std::fs;
 use std::ops::Range;
@@ -9,9 +9,11 @@ use std::path::PathBuf;
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
+use super::completion::Completion;
 use super::continuation::Continuation;
 use super::local_log::LocalLog;
 use super::producers::{self, ProducerState};
+use super::work_folder::WorkFolder;
 use super::{Job, TakenOver};
 use crate::broker::files::catalog::StoredCatalog;
 use crate::broker::files::directory::{deleted_name, name_aside, sync_directory};
@@ -55,12 +57,31 @@ impl NewFolder {
     ) -> Result<NewFolder, RemoteError> {
         let name = objects.partition;
         let catalog = continued_catalog(name, local, continuation);
-        let stored = StoredCatalog { local_base: catalog.end, catalog };
-        let catalog = &stored.catalog;
+        let end = catalog.end;
+        let mut stored = StoredCatalog { local_base: end, catalog };
         let gaps = Report::load(&place, false)?.unreported(losses::gaps(&stored));
         check_no_log_in_gaps(job, name, &gaps)?;
-        let on_disk = local.first_base().max(catalog.log_start)..continuation.local_end.offset;
-        let mut notes = notes_on_history(local, continuation, catalog);
+        let mut notes = notes_on_history(local, continuation, &stored.catalog);
+        if job.listing.logs(name).iter().any(|log| log.base == end) {
+            notes.push(format!("the .log from offset {end} on is damaged or of another history"));
+        }
+
+        let topic = job.stopped.image.topic_by_id(name.topic_id);
+        let own_epoch = topic.and_then(|topic| topic.leader_epoch(name.partition));
+        let highest = continuation.highest_epoch.max(own_epoch.unwrap_or(LeaderEpoch(0)));
+        let leader_epoch = LeaderEpoch(highest.0.saturating_add(1));
+        let overrides = topic.map(|topic| topic.overrides.clone()).unwrap_or_default();
+        let config = TopicConfigs::new(job.options.config).resolve(&overrides);
+        let mut epochs = epochs_of(&stored.catalog);
+        epochs.assign(leader_epoch, end);
+
+        let folder = create_beside(&place)?;
+        let unfinished = WorkFolder::new(folder.path.clone());
+        let first_local = local.first_base().max(stored.catalog.log_start);
+        let completion = Completion { job, objects, folder: &folder, config: &config };
+        let producers = completion.run(&mut stored.catalog, first_local, &mut notes)?;
+        let catalog = &stored.catalog;
+        let on_disk = first_local..continuation.local_end.offset;
         let mut stray = None;
         if let Some(fault) = first_fault(objects, catalog, &gaps, on_disk)? {
             if !job.options.accepts_loss {
@@ -73,24 +94,10 @@ impl NewFolder {
             notes.push(format!("{fault}, so the old folder is kept as {aside}"));
             stray = Some(place.path.with_file_name(aside));
         }
-
-        let topic = job.stopped.image.topic_by_id(name.topic_id);
-        let own_epoch = topic.and_then(|topic| topic.leader_epoch(name.partition));
-        let highest = continuation.highest_epoch.max(own_epoch.unwrap_or(LeaderEpoch(0)));
-        let leader_epoch = LeaderEpoch(highest.0.saturating_add(1));
-        let overrides = topic.map(|topic| topic.overrides.clone()).unwrap_or_default();
-        let config = TopicConfigs::new(job.options.config).resolve(&overrides);
-
-        let folder = create_beside(&place)?;
-        let producers = ProducerState::read(objects, catalog, &folder.path, &config)?;
-        let log_end = write_segment(&folder, catalog.end, leader_epoch, &producers, &config)?;
-        let mut epochs = epochs_of(catalog);
-        epochs.assign(leader_epoch, catalog.end);
-        folder.write(EPOCHS_NAME, epochs.to_text().as_bytes())?;
-        folder.write(CATALOG_NAME, &catalog.encode())?;
-        let topic_id = partition_metadata::print(name.topic_id);
-        folder.write(partition_metadata::FILE_NAME, topic_id.as_bytes())?;
+        let log_end = write_segment(&folder, end, leader_epoch, &producers, &config)?;
+        write_log_files(&folder, catalog, &epochs)?;
         notes.extend(Report::load(&folder, false)?.add(Some(objects), &stored, &gaps)?);
+        unfinished.keep();
         let result = TakenOver {
             partition: place.name.clone(),
             records: continuation.records(),
@@ -125,6 +132,22 @@ impl NewFolder {
         }
         Ok(self.result)
     }
+}
+
+/// Writes the files that belong to no segment.
+fn write_log_files(
+    folder: &Folder,
+    catalog: &Catalog,
+    epochs: &LeaderEpochs,
+) -> Result<(), RemoteError> {
+    folder.write(EPOCHS_NAME, epochs.to_text().as_bytes())?;
+    if catalog.segments.is_empty() {
+        folder.remove_catalog()?;
+    } else {
+        folder.write(CATALOG_NAME, &catalog.encode())?;
+    }
+    let topic_id = partition_metadata::print(catalog.partition.topic_id);
+    folder.write(partition_metadata::FILE_NAME, topic_id.as_bytes())
 }
 
 fn continued_catalog(
@@ -257,17 +280,17 @@ pub(super) fn write_segment(
     Ok(end)
 }
 
-/// A `.log` without a usable manifest may be intact, so it is given up only on request.
+/// A damaged `.log` may have an intact copy elsewhere, so it is given up only on request.
 fn check_no_log_in_gaps(
     job: &Job<'_>,
     name: &RemotePartition,
     gaps: &[Range<Offset>],
 ) -> Result<(), RemoteError> {
-    let mut bases = job.listing.log_bases(name);
+    let mut bases = job.listing.logs(name).into_iter().map(|log| log.base);
     match bases.find(|base| gaps.iter().any(|gap| gap.start == *base)) {
         Some(base) if !job.options.accepts_loss => Err(RemoteError::Refused(format!(
-            "the bucket has a .log from offset {base} on, but no manifest that fits this log; put \
-             the manifest back, or give those records up with --accept-loss"
+            "the bucket's .log from offset {base} on is damaged or of another history; put the \
+             right object back, or give those records up with --accept-loss"
         ))),
         Some(_) | None => Ok(()),
     }

@@ -49,8 +49,7 @@ pub(super) struct ProducerState {
 }
 
 impl ProducerState {
-    /// Reads the state at the catalog's end. Transactional producers are forgotten, except for
-    /// their open transactions.
+    /// Reads the state at the catalog's end.
     pub fn read(
         objects: Objects<'_>,
         catalog: &Catalog,
@@ -58,7 +57,12 @@ impl ProducerState {
         config: &LogConfig,
     ) -> Result<ProducerState, RemoteError> {
         let snapshot = last_snapshot(objects, catalog, work_folder, config)?;
-        let mut entries = producer_snapshot::decode(&snapshot).unwrap_or_default();
+        Ok(ProducerState::of_snapshot(&snapshot))
+    }
+
+    /// Transactional producers are forgotten, except for their open transactions.
+    pub fn of_snapshot(snapshot: &[u8]) -> ProducerState {
+        let mut entries = producer_snapshot::decode(snapshot).unwrap_or_default();
         let highest_id = entries.iter().map(|entry| entry.producer_id).max();
         entries.retain(|entry| entry.transaction.is_some() || entry.coordinator_epoch < 0);
         for entry in entries.iter_mut().filter(|entry| entry.transaction.is_some()) {
@@ -66,7 +70,7 @@ impl ProducerState {
             entry.coordinator_epoch = FIRST_COORDINATOR_EPOCH;
             entry.batch = None;
         }
-        Ok(ProducerState { entries, highest_id })
+        ProducerState { entries, highest_id }
     }
 
     pub fn snapshot(&self) -> Vec<u8> {
@@ -105,7 +109,7 @@ pub(super) fn markers(
 }
 
 /// Takes the newest intact snapshot, and replays the segments after it.
-fn last_snapshot(
+pub(super) fn last_snapshot(
     objects: Objects<'_>,
     catalog: &Catalog,
     work_folder: &Path,

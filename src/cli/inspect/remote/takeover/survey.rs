@@ -1,8 +1,9 @@
-//! Counts the records that a takeover would add. Nothing is changed, so a server may be running.
+//! Counts the records that a takeover would add. No log is changed, so a server may be running.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use super::bare_logs::Segments;
 use super::continuation::{self, Finding};
 use super::listing::Listing;
 use super::local_log::LocalLog;
@@ -62,8 +63,8 @@ pub fn survey(root: &Path, bucket: &Bucket) -> Result<Survey, RemoteError> {
             None if is_absent && !image.was_deleted(name.topic_id) => Ok(LocalLog::default()),
             Some(_) | None => continue,
         };
-        let objects = Objects { bucket, partition: name };
-        match local.and_then(|local| continuation::find(objects, &listing, &local, &origin)) {
+        let segments = Segments { objects: Objects { bucket, partition: name }, root };
+        match local.and_then(|local| continuation::find(segments, &listing, &local, &origin)) {
             Ok(Finding::Nothing) => {}
             Ok(Finding::Newer(newer)) if is_absent => {
                 *absent_records.entry(&name.topic).or_default() += newer.records();
@@ -77,7 +78,10 @@ pub fn survey(root: &Path, bucket: &Bucket) -> Result<Survey, RemoteError> {
             }
             Ok(Finding::Reused(reused)) => survey.faults.push(format!("{name}: {reused}")),
             Err(error @ RemoteError::Store(_)) => return Err(error),
-            Err(error) => survey.faults.push(format!("{name}: {error}")),
+            Err(error) => survey.faults.push(format!(
+                "{name}: cannot count the records that are newer than the backup: {error}. Run \
+                 `uringlog remote take-over` before their offsets are used again"
+            )),
         }
     }
     newer_topics.dedup();

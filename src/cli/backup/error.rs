@@ -11,6 +11,7 @@ use crate::bucket::{BucketError, Location};
 use crate::config::ConfigError;
 use crate::log::OpenError;
 use crate::server::RecoverError;
+use crate::tiered::owner;
 
 /// Entries of a list that a message names; the others are counted.
 const LISTED_MAX: usize = 10;
@@ -186,6 +187,34 @@ pub enum BackupError {
         owned: String,
         /// The prefix of the backups.
         destination: String,
+    },
+    /// The destination has the backups of the owner of another tiered prefix than the source's.
+    #[error(
+        "the source is not the owner of {owned}, so it must not replace the owner's backups in \
+         {destination}: name a new prefix. If the source has moved away from {owned}, and no \
+         server uses that prefix any more, delete the object {owned}/{} and run the command again",
+        owner::KEY
+    )]
+    OtherPrefix {
+        /// The prefix of the backups.
+        destination: String,
+        /// The tiered prefix that the newest backup names.
+        owned: String,
+    },
+    /// The destination may have the backups of the owner of another tiered prefix.
+    #[error(
+        "the backups in {destination} are those of a server with the tiered prefix {owned}, whose \
+         owner cannot be checked: {error}. If that server still runs, name a new prefix. If the \
+         source has taken its place, one run with --accept-loss continues its backups, and loses \
+         for good what only the replaced ones have"
+    )]
+    UnknownOwner {
+        /// The prefix of the backups.
+        destination: String,
+        /// The tiered prefix that the newest backup names.
+        owned: String,
+        /// The failed request to that prefix.
+        error: BucketError,
     },
     /// The store refuses uploads, even after the deletion of old backups.
     #[error(

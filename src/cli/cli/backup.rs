@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use serde_json::json;
 
+use super::remote::why_claim_needs_remote;
 use super::takeover::Advice;
 use super::{args, output};
 use crate::backup::restore::{self, Listed, RestoreError, RestoreOptions, Restored};
@@ -101,6 +102,7 @@ pub fn restore(options: &args::Restore, out: &mut impl Write) -> Result<(), Rest
     })?;
     let advice = Advice::after_restore(directory, options.config.as_deref(), config.as_ref());
     restored.warnings.extend(advice.warnings);
+    restored.warnings.extend(why_claim_needs_remote(directory, options.config.as_deref()));
     restored.warnings.iter().for_each(|it| output::say(&format!("warning: {it}")));
     let seconds = began.elapsed().as_secs_f64();
     let text = if options.json {

@@ -10,9 +10,10 @@ use super::args::remote::{Remote, Target};
 use super::args::serve::sources_of_environment;
 use super::takeover::{self, Advice};
 use super::{backup, output};
-use crate::broker::files::remote::{claim, location};
+use crate::broker::files::remote::{claim, copied_backups, location};
 use crate::bucket::{Bucket, Location};
 use crate::config::ServerConfig;
+use crate::coordinator::group::beyond_end::shell_word;
 use crate::format::names::TopicName;
 use crate::format::properties;
 use crate::inspect::places::root_of;
@@ -43,7 +44,7 @@ pub fn run(command: &Remote, out: &mut impl Write) -> Result<(), String> {
     match command.clone() {
         Remote::Claim(_) => {
             let bucket = bucket.ok_or_else(|| RemoteError::NoBucket.to_string())?;
-            let line = claim(dir, bucket)?;
+            let line = claim_prefix(target, bucket)?;
             let advice = Advice::new(dir, target.config.as_deref(), bucket);
             advice.warnings.iter().for_each(|line| output::say(&format!("warning: {line}")));
             let Advice { newer_records, warnings } = advice;
@@ -89,6 +90,34 @@ pub fn run(command: &Remote, out: &mut impl Write) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+fn claim_prefix(target: &Target, bucket: &Bucket) -> Result<String, String> {
+    if target.remote.is_none()
+        && let Some(refusal) = why_claim_needs_remote(&target.dir, target.config.as_deref())
+    {
+        return Err(refusal);
+    }
+    claim(&target.dir, bucket)
+}
+
+/// Explains why a claim has to name its prefix, if the directory comes from copied backups.
+pub(super) fn why_claim_needs_remote(root: &Path, config_file: Option<&Path>) -> Option<String> {
+    let backups = copied_backups(root)?;
+    let tiered = location(root)?.to_string();
+    let word = |path: &Path| shell_word(&path.to_string_lossy());
+    let option = config_file.map(|file| format!(" --config {}", word(file)));
+    Some(format!(
+        "{} comes from a copy of backups in {}, and no copy of their tiered prefix was found, so a \
+         claim must name its prefix. To take {tiered} from its server, which then only reads, run \
+         `uringlog remote claim {} --remote {}{}`. To leave that server alone, copy the prefix and \
+         name the copy",
+        root.display(),
+        backups.escape_debug(),
+        word(root),
+        shell_word(&tiered),
+        option.unwrap_or_default(),
+    ))
 }
 
 /// The bucket that `verify` is to check, if it is to check one.

@@ -20,6 +20,7 @@ pub struct BucketError {
 pub enum Cause {
     Full,
     Archived,
+    NoBucket,
     /// Some stores also deny the access to a key that does not exist.
     Denied,
     Other,
@@ -126,6 +127,11 @@ impl BucketError {
     /// Whether the object exists, but is in an archive from which the store does not serve it.
     pub fn is_archived(&self) -> bool {
         self.cause == Cause::Archived
+    }
+
+    /// Whether the store says that the bucket does not exist.
+    pub fn is_bucket_missing(&self) -> bool {
+        self.cause == Cause::NoBucket
     }
 
     pub(super) fn new(cause: Cause, message: &str) -> BucketError {

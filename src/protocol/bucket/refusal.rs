@@ -128,6 +128,7 @@ impl Refusal {
         let cause = match reason {
             Reason::Full => Cause::Full,
             Reason::Archived => Cause::Archived,
+            Reason::NoBucket => Cause::NoBucket,
             Reason::Denied if self.status == 403 => Cause::Denied,
             _ => Cause::Other,
         };

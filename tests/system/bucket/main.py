@@ -4,7 +4,7 @@ import shutil
 import tempfile
 from pathlib import Path
 
-from system.bucket import benchmark, sample, tiered_sample
+from system.bucket import benchmark, copy_sample, sample, tiered_sample
 from system.bucket.proxy import Proxy
 from system.bucket.store import Store
 from system.bucket.trial import Trial
@@ -16,6 +16,7 @@ def options():
     parser.add_argument("--store", choices=("minio", "rclone"), default="minio")
     parser.add_argument("--sample", type=Path, metavar="FILE", help="only write a new sample")
     parser.add_argument("--tiered", action="store_true", help="make --sample one of tiered storage")
+    parser.add_argument("--copy", action="store_true", help="make --sample the backup of a copy")
     parser.add_argument("--benchmark", action="store_true", help="only compare speeds with rclone")
     add = parser.add_argument_group("sizes of the benchmark and of the largest case").add_argument
     add("--total-mb", type=int, default=2000, help="the size of the topic (2000)")
@@ -28,6 +29,8 @@ def options():
 def chosen_cases(arguments):
     if arguments.sample:
         make = tiered_sample.make if arguments.tiered else sample.make
+        if arguments.copy:
+            make = copy_sample.make
         return {"sample": lambda trial: make(trial, arguments.sample)}
     if arguments.benchmark:
         return {"benchmark": benchmark.run}

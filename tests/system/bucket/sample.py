@@ -22,6 +22,10 @@ def make(trial, path):
     source.fill()
     equal(source.stop(), 0)
     trial.backup(source)
+    pack(trial, path)
+
+
+def pack(trial, path):
     with zstandard.open(path, "wb") as file, tarfile.open(fileobj=file, mode="w|") as archive:
         for key, (size, _) in sorted(trial.objects().items()):
             entry = tarfile.TarInfo(key.removeprefix(f"{trial.prefix}/"))
@@ -29,7 +33,7 @@ def make(trial, path):
             archive.addfile(entry, io.BytesIO(trial.store.get(key)))
 
 
-def upload(trial):
-    with zstandard.open(PATH) as file, tarfile.open(fileobj=file, mode="r|") as archive:
+def upload(trial, path=PATH):
+    with zstandard.open(path) as file, tarfile.open(fileobj=file, mode="r|") as archive:
         for entry in archive:
             trial.store.put(f"{trial.prefix}/{entry.name}", archive.extractfile(entry).read())

@@ -8,7 +8,7 @@ from contextlib import closing
 
 from system.bucket.proxy import Hold, Proxy
 from system.bucket.source import FIRST_DAY_MS, Server
-from system.bucket.store import ACCESS_KEY, REGION, SECRET_KEY
+from system.bucket.store import ACCESS_KEY, BUCKET, REGION, SECRET_KEY
 from system.bucket.trial import SECRETS
 from system.support import fetching, lib, raw, record_batch
 from system.support.cases import equal
@@ -193,6 +193,14 @@ def evicted(trial, *settings, count=13, **flags):
     segments 0, 4 and 8 are only in the bucket, and offset 12 is only on the disk."""
     server = TieredServer(trial, *settings, **flags).start()
     return server.create_tiered().fill(count).wait_until_evicted()
+
+
+def copy_objects(trial, target, folder="", source=None):
+    """Copies a folder of the prefix `source`, by default the trial's, and returns the new URL."""
+    source = source or trial.prefix
+    for key in trial.store.objects(f"{source}/{folder}"):
+        trial.store.put(target + key.removeprefix(source), trial.store.get(key))
+    return f"s3://{BUCKET}/{target}"
 
 
 def base_of(key):

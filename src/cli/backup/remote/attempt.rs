@@ -64,6 +64,7 @@ impl Attempt<'_> {
             keep,
             allows_damage,
             is_of_copy,
+            destination: Some(repository.bucket.location().to_string()),
             manifest,
             settings,
             folders,

@@ -13,9 +13,12 @@ use twox_hash::XxHash3_64;
 use crate::backup::error::BackupError;
 use crate::backup::files;
 use crate::backup::manifest::{Manifest, Piece, TIERED_VERSION};
+use crate::broker::files::remote;
 use crate::broker::files::settings_record::SettingsRecord;
+use crate::bucket::Location;
 use crate::format::names::PartitionDirectory;
 use crate::format::properties::{self, MetaProperties};
+use crate::format::root_files::REMOTE_LOCATION;
 use crate::units::u64_of;
 
 /// A list with catalogs has [`TIERED_VERSION`] instead.
@@ -43,6 +46,9 @@ pub struct FileList {
     /// Whether another directory than its source owned the tiered prefix.
     #[serde(default)]
     pub is_of_copy: bool,
+    /// The URL that its run wrote to. A list in any other place is a copy. Older lists lack it.
+    #[serde(default)]
+    pub destination: Option<String>,
     pub manifest: Manifest,
     pub settings: SettingsRecord,
     /// The partitions' folders and [`ROOT`], by name.
@@ -124,6 +130,11 @@ impl FileList {
     /// The source's `meta.properties`. A decoded list always has it.
     pub fn identity(&self) -> Option<MetaProperties> {
         properties::parse(&self.file(ROOT, properties::FILE_NAME)?.inline()?).ok()
+    }
+
+    /// The tiered prefix that the source named.
+    pub fn tiered_prefix(&self) -> Option<Location> {
+        remote::location_in(&self.file(ROOT, REMOTE_LOCATION)?.inline()?)
     }
 
     pub fn file(&self, folder: &str, name: &str) -> Option<&File> {
@@ -240,6 +251,7 @@ mod tests {
             keep: NonZeroUsize::MIN,
             allows_damage: false,
             is_of_copy: false,
+            destination: None,
             manifest: Manifest::new("c", Timestamp(0), lineage),
             settings: SettingsRecord::of_backup(None),
             folders: BTreeMap::from([

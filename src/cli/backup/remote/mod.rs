@@ -19,7 +19,7 @@ mod heartbeat;
 
 mod lease;
 
-mod pinning;
+pub mod pinning;
 
 mod ownership;
 
@@ -197,6 +197,9 @@ impl Run<'_> {
         let (previous, regressions) = self.previous(&numbers)?;
         let role = Role::find(options, identity, repository, pinning)?;
         role.admit(options, repository.bucket.location(), &numbers, previous.as_ref())?;
+        if let Some(previous) = &previous {
+            ownership::refuse_other_prefix(options, identity, repository, previous)?;
+        }
         let accepted = accept(options, &repository.path(), regressions)?;
         Ok(Existing { numbers, previous, accepted, is_source_a_copy: role.is_copy() })
     }

@@ -3,12 +3,12 @@
 //! looks like one that the original has deleted.
 
 use super::list::FileList;
-use super::pinning::Pinning;
-use super::repository::Repository;
+use super::pinning::{Pinning, has_pins};
+use super::repository::{Repository, open_bucket};
 use crate::backup::BackupOptions;
 use crate::backup::error::BackupError;
 use crate::broker::files::remote::{self, is_owner};
-use crate::bucket::Location;
+use crate::bucket::{BucketError, Location};
 use crate::coordinator::group::beyond_end::shell_word;
 use crate::format::properties::MetaProperties;
 use crate::tiered::owner::Owner;
@@ -77,4 +77,65 @@ impl Role {
             destination: destination.to_string(),
         })
     }
+}
+
+/// Refuses a source with another tiered prefix than that of the newest backup, `previous`, while
+/// the backup's prefix has another owner. Such a source may well own a copy of that prefix.
+pub fn refuse_other_prefix(
+    options: &BackupOptions,
+    identity: &MetaProperties,
+    repository: &Repository,
+    previous: &FileList,
+) -> Result<(), BackupError> {
+    let destination = repository.bucket.location();
+    let Some(named) = previous.tiered_prefix() else { return Ok(()) };
+    // `Role` has checked the owners of the source's prefix and of the destination.
+    let own = remote::location(&options.directory);
+    if own.is_some_and(|own| own == named || own == *destination) || named == *destination {
+        return Ok(());
+    }
+    // The owner loses nothing if copied backups, or the backups of a copy, are replaced.
+    let is_copied =
+        previous.destination.as_ref().is_some_and(|url| *url != destination.to_string());
+    if is_copied || previous.is_of_copy {
+        return Ok(());
+    }
+    match is_of_other_owner(options, identity, &named, destination, previous) {
+        Ok(false) => Ok(()),
+        Ok(true) => Err(BackupError::OtherPrefix {
+            destination: destination.to_string(),
+            owned: named.to_string(),
+        }),
+        Err(error) if error.is_bucket_missing() || options.accepts_loss => Ok(()),
+        Err(error) => Err(BackupError::UnknownOwner {
+            destination: destination.to_string(),
+            owned: named.to_string(),
+            error,
+        }),
+    }
+}
+
+/// Whether another directory of this cluster owns `named`, and has its backups in `destination`.
+fn is_of_other_owner(
+    options: &BackupOptions,
+    identity: &MetaProperties,
+    named: &Location,
+    destination: &Location,
+    previous: &FileList,
+) -> Result<bool, BucketError> {
+    let tiered = open_bucket(named, options.config.as_ref())?;
+    let has_other_owner = match Owner::read(&tiered)? {
+        None => false,
+        // An unreadable object does not show that the source is the owner.
+        Some(Err(_)) => true,
+        Some(Ok(owner)) => {
+            owner.cluster_id == identity.cluster_id
+                && !is_owner(&options.directory, &identity.cluster_id, Some(&owner))
+        }
+    };
+    if has_other_owner && previous.destination.is_none() {
+        // Only the pins tell whether such a list was written to its place, or copied there.
+        return has_pins(&tiered, destination);
+    }
+    Ok(has_other_owner)
 }

@@ -8,7 +8,7 @@ use crate::backup::BackupOptions;
 use crate::backup::error::BackupError;
 use crate::backup::manifest::Entry;
 use crate::broker::files::remote;
-use crate::bucket::{Bucket, Location};
+use crate::bucket::{Bucket, BucketError, Location};
 use crate::format::id;
 use crate::format::names::PartitionDirectory;
 use crate::format::remote::RemotePartition;
@@ -49,8 +49,7 @@ impl Pinning {
 
     fn new(bucket: Bucket, backups: &Location) -> Pinning {
         let destination = (bucket.location() != backups).then(|| backups.to_string());
-        let hash = hash_of(destination.as_deref().unwrap_or_default().as_bytes());
-        let stem = format!("{PREFIX}{hash:016x}-");
+        let stem = stem_of(destination.as_deref().unwrap_or_default());
         Pinning { running: Heartbeat::new(&stem, RUNNING_SUFFIX), bucket, destination, stem }
     }
 
@@ -106,4 +105,14 @@ impl Pinning {
         }
         Ok(())
     }
+}
+
+/// Whether a backup to `backups`, which is another prefix, has left a pin in the `tiered` prefix.
+pub fn has_pins(tiered: &Bucket, backups: &Location) -> Result<bool, BucketError> {
+    let pins = tiered.list_first(&stem_of(&backups.to_string()), 1)?;
+    Ok(!pins.is_empty())
+}
+
+fn stem_of(destination: &str) -> String {
+    format!("{PREFIX}{:016x}-", hash_of(destination.as_bytes()))
 }

@@ -104,7 +104,8 @@ pub fn run(options: &RestoreOptions, location: &Location) -> Result<Restored, Re
             Err(BackupError::Damaged(text)) => return Err(RestoreError::DamagedObject(text)),
             closed => closed?,
         };
-    let doubt = tiered_prefix::follow_copy(&stage, &repository.bucket, options.config.as_ref())?;
+    let config = options.config.as_ref();
+    let doubt = tiered_prefix::follow_copy(&stage, &repository.bucket, &list, config)?;
     destination::give_away(&stage, &access)?;
     let bytes = super::list(&stage)?.bytes;
     for name in files::names(&stage)?.iter().filter(|it| !NOT_COPIED.contains(&it.as_str())) {

@@ -14,7 +14,8 @@ pub enum Remote {
     /// Make a restored or copied directory the owner of its bucket.
     ///
     /// Only the owner uploads and deletes objects. The previous owner then only reads, so claim the
-    /// bucket only if that server is gone for good. The directory's server may be running.
+    /// bucket only if that server is gone for good. The directory's server may be running. After a
+    /// restore from backups that were copied without their tiered prefix, --remote is required.
     Claim(Target),
     /// Add the bucket's records that are newer than a restored backup to their partitions.
     ///

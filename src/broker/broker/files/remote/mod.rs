@@ -16,6 +16,8 @@ pub(crate) mod deletions;
 
 mod recognition;
 
+mod restored_copy;
+
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -25,6 +27,7 @@ use serde::{Deserialize, Serialize};
 
 pub use claim::claim;
 pub use recognition::{is_owner, may_write};
+pub use restored_copy::{RestoredCopy, copied_backups};
 
 use crate::broker::files::directory::{DirectoryError, replace, subdirectories};
 use crate::bucket::{Bucket, Location};
@@ -67,18 +70,33 @@ struct LastOwned {
     url: String,
     /// The cluster id in the prefix. The founding of a cluster may give the directory another.
     cluster_id: String,
+    /// The URL of copied backups that the directory was restored from, if `url` was not copied with
+    /// them. The field goes when the directory becomes an owner.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    copied_backups: Option<String>,
 }
 
 /// The prefix that the directory, or the one that it was copied or restored from, last owned.
 pub fn location(root: &Path) -> Option<Location> {
     let last = Root { path: root, reserve: None }.last_owned()?;
-    Location::of(Path::new(&last.url)).ok()?
+    last.location()
 }
 
 /// The cluster id in the prefix that [`location`] names.
 pub fn last_cluster_id(root: &Path) -> Option<String> {
     let last = Root { path: root, reserve: None }.last_owned()?;
     Some(last.cluster_id)
+}
+
+/// The prefix that these bytes of `uringlog-remote.json` name.
+pub fn location_in(file: &[u8]) -> Option<Location> {
+    document::decode::<LastOwned>(file).ok()?.location()
+}
+
+impl LastOwned {
+    fn location(&self) -> Option<Location> {
+        Location::of(Path::new(&self.url)).ok()?
+    }
 }
 
 impl FileError {
@@ -100,7 +118,11 @@ impl Root<'_> {
     }
 
     fn note_owned(self, bucket: &Bucket, cluster_id: &str) -> Result<(), FileError> {
-        let owned = LastOwned { url: bucket.location().to_string(), cluster_id: cluster_id.into() };
+        let owned = LastOwned {
+            url: bucket.location().to_string(),
+            cluster_id: cluster_id.into(),
+            copied_backups: None,
+        };
         if self.last_owned().as_ref() == Some(&owned) {
             return Ok(());
         }

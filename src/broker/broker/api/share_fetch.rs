@@ -6,11 +6,13 @@
 //! - A client that is over its byte rate acquires nothing, and so uses no attempts up.
 
 mod records;
+mod turns;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use self::records::FetchOptions;
 use super::caller::Caller;
 use super::leader_hints::Hints;
 use crate::broker::authorization::Resource;
@@ -19,11 +21,11 @@ use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::{Location, UNRESPONSIVE};
 use crate::config::MemoryUse;
 use crate::coordinator::share::{
-    AcknowledgeError, Acknowledgement, Acknowledgements, NamedPartition, Session, SessionError,
-    SessionKey, SessionLimits,
+    AcknowledgeError, Acknowledgement, Acknowledgements, Continued, NamedPartition, Session,
+    SessionError, SessionKey, SessionLimits,
 };
 use crate::format::acl::Operation;
-use crate::net::{Answer, AnswerPart, ConnectionInfo};
+use crate::net::{Answer, AnswerPart, AnswerParts, ConnectionInfo};
 use crate::wire::error::ErrorCode;
 use crate::wire::frame::RequestHeader;
 use crate::wire::share_fetch::{ShareAnswer, ShareLimits, ShareRequest};
@@ -60,36 +62,49 @@ pub async fn answer(
     request: ShareRequest,
 ) -> Answer {
     broker.served().await;
-    let (broker, header) = (&broker, &header);
+    let broker = &broker;
+    let header = &header;
     let caller = Caller::new(broker, &connection, header.api_key);
-    let begun = check(broker, caller, &request).and_then(|key| {
-        let continued = continue_session(broker, &connection, &key, &request);
-        let (session, added) = continued.map_err(|error| session_error(broker, error))?;
-        let (answer, batches) = Default::default();
-        Ok(Call { broker, header, caller, key, session, added, answer, batches })
-    });
-    match begun {
-        Ok(call) => call.run(request).await,
-        Err(code) => {
-            // Clients repeat this request without a pause.
-            if code == ErrorCode::ShareSessionLimitReached {
-                let pause =
-                    tokio::time::sleep(patience(broker, request.limits.unwrap_or_default()));
-                broker.stopping.unless_closing(pause).await;
-            }
-            join(header, &ShareAnswer { error: Some(code), ..Default::default() }, Batches::new())
-        }
+    let code = match begin(broker, header, caller, &request) {
+        Ok(call) => return call.run(request).await,
+        Err(code) => code,
+    };
+    // Clients repeat this request without a pause.
+    if code == ErrorCode::ShareSessionLimitReached {
+        let pause = patience(broker, request.limits.unwrap_or_default());
+        broker.stopping.unless_closing(tokio::time::sleep(pause)).await;
     }
+    let refusal = ShareAnswer { error: Some(code), ..Default::default() };
+    join(header, &refusal, Batches::new())
 }
 
+/// Checks a request, and continues its session.
+fn begin<'a>(
+    broker: &'a Rc<BrokerShard>,
+    header: &'a RequestHeader,
+    caller: Caller<'a>,
+    request: &ShareRequest,
+) -> Result<Call<'a>, ErrorCode> {
+    let key = check(broker, caller, request)?;
+    let continued = continue_session(broker, caller.connection, &key, request);
+    let Continued { session, added } = continued.map_err(|error| session_error(broker, error))?;
+    let answer = ShareAnswer::default();
+    Ok(Call { broker, header, caller, key, session, added, answer, batches: Batches::new() })
+}
+
+/// Puts each partition's batches into the gap that the encoded answer leaves for them.
 fn join(header: &RequestHeader, answer: &ShareAnswer, batches: Batches) -> Answer {
+    let pieces = match answer.encode(header) {
+        Ok(pieces) => pieces,
+        Err(error) => return Answer::Close(error.to_string()),
+    };
     let mut batches = batches.into_values();
-    let parts =
-        |piece| [AnswerPart::Bytes(piece)].into_iter().chain(batches.next().unwrap_or_default());
-    match answer.encode(header) {
-        Ok(pieces) => Answer::Parts(pieces.into_iter().flat_map(parts).collect()),
-        Err(error) => Answer::Close(error.to_string()),
+    let mut parts = AnswerParts::new();
+    for piece in pieces {
+        parts.push(AnswerPart::Bytes(piece));
+        parts.extend(batches.next().unwrap_or_default());
     }
+    Answer::Parts(parts)
 }
 
 fn check(
@@ -103,38 +118,44 @@ fn check(
     let group = request.group.clone().ok_or(ErrorCode::InvalidRequest)?;
     caller.check(Operation::Read, Resource::Group(&group))?;
     let member = request.member.clone().unwrap_or_default();
+    let is_member_valid = (1..=MEMBER_ID_LENGTH_MAX).contains(&member.encode_utf16().count());
+    let has_limits = request.limits.is_some_and(|limits| limits != ShareLimits::default());
     let opens = request.limits.is_some() && request.epoch == OPENING_EPOCH;
-    let is_invalid = !(1..=MEMBER_ID_LENGTH_MAX).contains(&member.encode_utf16().count())
-        || (request.is_renewal && request.limits.is_some_and(|it| it != ShareLimits::default()))
-        || (opens && request.partitions.values().any(|it| !it.is_empty()));
-    if is_invalid { Err(ErrorCode::InvalidRequest) } else { Ok(SessionKey { group, member }) }
+    if !is_member_valid || (request.is_renewal && has_limits) || (opens && acknowledges(request)) {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    Ok(SessionKey { group, member })
 }
 
-/// Returns the session, and the partitions that the request adds to it.
+fn acknowledges(request: &ShareRequest) -> bool {
+    request.partitions.values().any(|acknowledgements| !acknowledgements.is_empty())
+}
+
 fn continue_session(
     broker: &BrokerShard,
     connection: &ConnectionInfo,
     key: &SessionKey,
     request: &ShareRequest,
-) -> Result<(Session, Vec<NamedPartition>), SessionError> {
-    let (config, is_fetch) = (broker.config(), request.limits.is_some());
+) -> Result<Continued, SessionError> {
+    let memory = &broker.shared.config.memory;
     let limits = SessionLimits {
-        sessions: config.coordinators.shares.sessions_max,
-        partitions: broker
-            .shared
-            .config
-            .memory
-            .limit(MemoryUse::ShareSessionPartitions, SESSION_PARTITIONS_MAX),
+        sessions: broker.config().coordinators.shares.sessions_max,
+        partitions: memory.limit(MemoryUse::ShareSessionPartitions, SESSION_PARTITIONS_MAX),
     };
-    let named = Vec::from_iter(request.partitions.keys().copied().filter(|_| is_fetch));
+    let is_fetch = request.limits.is_some();
+    let named = if is_fetch { request.partitions.keys().copied().collect() } else { Vec::new() };
     let mut sessions = broker.shared.share_sessions();
     match request.epoch {
         OPENING_EPOCH if is_fetch => {
-            Ok((sessions.open(key, &mut connection.token(), named[..].into(), limits)?, named))
+            let session = sessions.open(key, &mut connection.token(), named[..].into(), limits)?;
+            Ok(Continued { session, added: named })
         }
         OPENING_EPOCH => Err(SessionError::WrongEpoch),
-        CLOSING_EPOCH => Ok((sessions.close(key).ok_or(SessionError::NotFound)?, Vec::new())),
-        epoch => sessions.advance(key, epoch, (&named, &request.forgotten), limits),
+        CLOSING_EPOCH => {
+            let session = sessions.close(key).ok_or(SessionError::NotFound)?;
+            Ok(Continued { session, added: Vec::new() })
+        }
+        epoch => sessions.advance(key, epoch, &named, &request.forgotten, limits),
     }
 }
 
@@ -166,14 +187,14 @@ impl Call<'_> {
         let member = Member::new(broker, self.key.clone(), self.session.number);
         self.answer.lock_duration_ms = member.config.lock_duration_ms;
         let began = tokio::time::Instant::now();
-        if request.limits.is_none() || request.partitions.values().any(|it| !it.is_empty()) {
+        if request.limits.is_none() || acknowledges(&request) {
             self.acknowledge(&member, request.partitions, request.is_renewal).await;
         }
         if request.epoch == CLOSING_EPOCH {
             member.release(broker.clone()).await;
         } else if let Some(limits) = request.limits {
-            let (deadline, is_exact) = (began + patience(broker, limits), request.is_exact);
-            self.fetch(records::Asked { limits, deadline, is_exact, epoch: request.epoch }).await;
+            let deadline = began + patience(broker, limits);
+            self.fetch(FetchOptions { limits, deadline, is_exact: request.is_exact }).await;
         }
         Hints::of(broker, connection).for_shares(broker, &mut self.answer);
         join(header, &self.answer, self.batches)
@@ -186,36 +207,51 @@ impl Call<'_> {
         is_renewal: bool,
     ) {
         let mut by_shard = vec![Vec::new(); self.broker.shared.shards];
-        for (name, all) in named {
-            let is_empty = all.is_empty();
-            match (self.locate(name), Acknowledgements::new(all, is_renewal)) {
-                (Ok(_) | Err(ErrorCode::NotLeaderOrFollower), _) if is_empty => {
-                    self.confirm(name, Ok(()))
-                }
-                (Ok(location), Some(all)) => by_shard[location.shard].push((location, all)),
-                (Err(code @ ErrorCode::UnknownTopicId), _) | (Err(code), Some(_)) => {
-                    self.confirm(name, Err(Unconfirmed::Failed(code)));
-                }
-                (_, None) => {
-                    self.confirm(name, Err(Unconfirmed::Failed(ErrorCode::InvalidRequest)))
-                }
+        for (name, ranges) in named {
+            match self.check_acknowledgements(name, ranges, is_renewal) {
+                Ok(Some((location, checked))) => by_shard[location.shard].push((location, checked)),
+                Ok(None) => self.confirm(name, Ok(())),
+                Err(code) => self.confirm(name, Err(Unconfirmed::Failed(code))),
             }
         }
-        let parts = by_shard.into_iter().enumerate().filter(|(_, all)| !all.is_empty());
-        let asked = Vec::from_iter(parts.map(|(shard, all)| {
-            let (names, member) =
-                (Vec::from_iter(all.iter().map(|it| name_of(it.0))), member.clone());
-            (names, self.broker.peers.ask(shard, move |broker| member.acknowledge(&broker, all)))
-        }));
-        for (names, asked) in asked {
-            let mut outcomes = asked.await.unwrap_or_default().into_iter();
+
+        // All shards are asked before any is awaited, so that their writes overlap.
+        let mut calls = Vec::new();
+        for (shard, partitions) in by_shard.into_iter().enumerate() {
+            if partitions.is_empty() {
+                continue;
+            }
+            let names: Vec<_> = partitions.iter().map(|(location, _)| name_of(*location)).collect();
+            let member = member.clone();
+            let call = move |broker: Rc<BrokerShard>| member.acknowledge(&broker, partitions);
+            calls.push((names, self.broker.peers.ask(shard, call)));
+        }
+        for (names, call) in calls {
+            let mut outcomes = call.await.unwrap_or_default().into_iter();
             for name in names {
-                self.confirm(
-                    name,
-                    outcomes.next().unwrap_or(Err(Unconfirmed::Failed(UNRESPONSIVE))),
-                );
+                let outcome = outcomes.next().unwrap_or(Err(Unconfirmed::Failed(UNRESPONSIVE)));
+                self.confirm(name, outcome);
             }
         }
+    }
+
+    /// Returns `None` if the request names the partition without acknowledging anything.
+    fn check_acknowledgements(
+        &self,
+        name: NamedPartition,
+        ranges: Vec<Acknowledgement>,
+        is_renewal: bool,
+    ) -> Result<Option<(Location, Acknowledgements)>, ErrorCode> {
+        let location = self.locate(name);
+        if ranges.is_empty() && matches!(location, Ok(_) | Err(ErrorCode::NotLeaderOrFollower)) {
+            return Ok(None);
+        }
+        // Kafka reports an unknown topic before invalid ranges, and all other errors after them.
+        if matches!(location, Err(ErrorCode::UnknownTopicId)) {
+            return Err(ErrorCode::UnknownTopicId);
+        }
+        let checked = Acknowledgements::new(ranges, is_renewal).ok_or(ErrorCode::InvalidRequest)?;
+        Ok(Some((location?, checked)))
     }
 
     fn confirm(&mut self, name: NamedPartition, outcome: Result<(), Unconfirmed>) {
@@ -238,7 +274,7 @@ impl Call<'_> {
             Err(Unconfirmed::NotLoaded) => (ErrorCode::UnknownTopicOrPartition, None),
         };
         answer.acknowledge_error = Some(code);
-        answer.acknowledge_message = cause.map(|it| it.to_string());
+        answer.acknowledge_message = cause.map(|cause| cause.to_string());
     }
 
     /// The location of a partition that the caller may read, and that this broker leads.

@@ -31,4 +31,4 @@ mod partition;
 pub use partition::{Demand, Outcomes, Owner, SPAN_MAX, SharePartition};
 
 mod sessions;
-pub use sessions::{Session, SessionError, SessionKey, SessionLimits, ShareSessions};
+pub use sessions::{Continued, Session, SessionError, SessionKey, SessionLimits, ShareSessions};

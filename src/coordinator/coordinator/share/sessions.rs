@@ -26,8 +26,19 @@ pub struct Session {
     pub number: u64,
     /// The partitions to fetch, in ascending order.
     pub partitions: Arc<[NamedPartition]>,
+    /// The partition that gave the session's latest records. The next fetch begins behind it.
+    pub last_served: Option<NamedPartition>,
     connection: u64,
     next_epoch: i32,
+}
+
+/// A session after it has taken a request.
+#[derive(Debug)]
+pub struct Continued {
+    /// A copy of the session.
+    pub session: Session,
+    /// The partitions that the request has added, in ascending order.
+    pub added: Vec<NamedPartition>,
 }
 
 /// Why a request does not fit the sessions.
@@ -70,7 +81,16 @@ impl ShareSessions {
 
     /// Whether the session with this number has neither ended nor been replaced.
     pub fn is_open(&self, key: &SessionKey, number: u64) -> bool {
-        self.by_key.get(key).is_some_and(|it| it.number == number)
+        self.by_key.get(key).is_some_and(|session| session.number == number)
+    }
+
+    /// Stores [`Session::last_served`] of a copy, unless its session has ended.
+    pub fn note_last_served(&mut self, key: &SessionKey, copy: &Session) {
+        if let Some(session) = self.by_key.get_mut(key)
+            && session.number == copy.number
+        {
+            session.last_served = copy.last_served;
+        }
     }
 
     /// Opens or replaces a session. A connection gets its `token` with its first session.
@@ -86,11 +106,13 @@ impl ShareSessions {
     ) -> Result<Session, SessionError> {
         self.check_room(key, &partitions, limits)?;
         self.last_number += 1;
-        let (number, connection) = (self.last_number, *token.get_or_insert(self.last_number));
-        Ok(self.replace(key, Session { number, partitions, connection, next_epoch: 1 }))
+        let number = self.last_number;
+        let connection = *token.get_or_insert(number);
+        let session = Session { number, partitions, last_served: None, connection, next_epoch: 1 };
+        Ok(self.replace(key, session))
     }
 
-    /// Takes a session's next request. Returns the session, and the partitions that are new to it.
+    /// Takes a session's next request.
     ///
     /// # Errors
     /// [`SessionError`], and nothing has changed.
@@ -98,26 +120,29 @@ impl ShareSessions {
         &mut self,
         key: &SessionKey,
         epoch: i32,
-        (named, forgotten): (&[NamedPartition], &[NamedPartition]),
+        named: &[NamedPartition],
+        forgotten: &[NamedPartition],
         limits: SessionLimits,
-    ) -> Result<(Session, Vec<NamedPartition>), SessionError> {
+    ) -> Result<Continued, SessionError> {
         let session = self.by_key.get_mut(key).ok_or(SessionError::NotFound)?;
         if session.next_epoch != epoch {
             return Err(SessionError::WrongEpoch);
         }
         let next_epoch = epoch.checked_add(1).unwrap_or(1);
-        let added = named.iter().filter(|it| session.partitions.binary_search(it).is_err());
+        let added = named.iter().filter(|name| session.partitions.binary_search(name).is_err());
         let added = Vec::from_iter(added.copied());
         if added.is_empty() && forgotten.is_empty() {
             session.next_epoch = next_epoch;
-            return Ok((session.clone(), added));
+            return Ok(Continued { session: session.clone(), added });
         }
         let mut partitions = BTreeSet::new();
         partitions.extend(session.partitions.iter().chain(&added).copied());
-        forgotten.iter().for_each(|it| _ = partitions.remove(it));
+        for name in forgotten {
+            partitions.remove(name);
+        }
         let next = Session { partitions: partitions.into_iter().collect(), next_epoch, ..*session };
         self.check_room(key, &next.partitions, limits)?;
-        Ok((self.replace(key, next), added))
+        Ok(Continued { session: self.replace(key, next), added })
     }
 
     /// Ends a session.
@@ -132,7 +157,9 @@ impl ShareSessions {
     pub fn close_connection(&mut self, token: u64) -> Vec<(SessionKey, u64)> {
         let own = self.by_connection.range((token, 0)..=(token, u64::MAX));
         let own = Vec::from_iter(own.map(|((_, number), key)| (key.clone(), *number)));
-        own.iter().for_each(|(key, _)| drop(self.close(key)));
+        for (key, _) in &own {
+            self.close(key);
+        }
         own
     }
 
@@ -142,7 +169,7 @@ impl ShareSessions {
         partitions: &[NamedPartition],
         limits: SessionLimits,
     ) -> Result<(), SessionError> {
-        let before = self.by_key.get(key).map(|it| weight(key, &it.partitions));
+        let before = self.by_key.get(key).map(|session| weight(key, &session.partitions));
         if before.is_none() && limits.sessions <= self.count() {
             return Err(SessionError::TooManySessions);
         }
@@ -192,8 +219,8 @@ mod tests {
             (ShareSessions::default(), [0, 1, 2].map(|it| (TopicId::ZERO, it)));
         sessions.open(&key("a"), &mut None, Arc::new([b]), LIMITS).expect("there is room");
         let mut advance = |epoch, named: &[_], forgotten: &[_]| {
-            let advanced = sessions.advance(&key("a"), epoch, (named, forgotten), LIMITS);
-            advanced.map(|(session, added)| (session.partitions.to_vec(), added))
+            let advanced = sessions.advance(&key("a"), epoch, named, forgotten, LIMITS);
+            advanced.map(|Continued { session, added }| (session.partitions.to_vec(), added))
         };
         assert_eq!(advance(2, &[c], &[]), Err(SessionError::WrongEpoch));
         assert_eq!(advance(1, &[a, c], &[]), Err(SessionError::TooManyPartitions));

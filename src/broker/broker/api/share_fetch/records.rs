@@ -2,13 +2,13 @@
 //! afterwards, so the shards are visited one after the other. The request waits on all at once.
 
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::select_all;
 use tokio::time::{Instant, sleep_until};
 
+use super::turns::{ShardPartitions, in_turn};
 use super::{Call, name_of};
 use crate::broker::api::throttle;
 use crate::broker::authorization::Resource;
@@ -17,10 +17,10 @@ use crate::broker::shares::acknowledge::Member;
 use crate::broker::shares::fetch::{Delivery, Fetcher, Wanted};
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::UNRESPONSIVE;
-use crate::coordinator::share::{Demand, SPAN_MAX};
+use crate::coordinator::share::{Demand, NamedPartition, SPAN_MAX};
 use crate::format::acl::Operation;
 use crate::net::AnswerPart;
-use crate::units::{byte_count, u64_of, usize_of};
+use crate::units::byte_count;
 use crate::wire::share_fetch::ShareLimits;
 
 /// A waiting request looks at its connection, rights and settings at least at this interval.
@@ -32,67 +32,66 @@ const POLL_PAUSE: Duration = Duration::from_millis(50);
 const LOAD_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The fields of a request that concern its fetch.
-pub(super) struct Asked {
+pub(super) struct FetchOptions {
     pub limits: ShareLimits,
     pub deadline: Instant,
+    /// Whether the limit of records may split a batch.
     pub is_exact: bool,
-    pub epoch: i32,
-}
-
-/// The partitions of a session that one shard leads.
-struct Part {
-    shard: usize,
-    wanted: Arc<[Wanted]>,
-    is_loading: bool,
 }
 
 impl Call<'_> {
-    pub(super) async fn fetch(&mut self, asked: Asked) {
-        let (broker, count) = (self.broker, self.session.partitions.len());
-        let mut bytes_min = u64::try_from(asked.limits.bytes_min).ok().filter(|it| 1 < *it);
-        while let Some(mut fetcher) = self.fetcher(&asked) {
+    pub(super) async fn fetch(&mut self, options: FetchOptions) {
+        let broker = self.broker;
+        let partition_count = self.session.partitions.len();
+        // Any batch satisfies a minimum of one byte, so only a larger one needs measuring.
+        let mut bytes_min = match u64::try_from(options.limits.bytes_min) {
+            Ok(bytes @ 2..) => bytes,
+            _ => 0,
+        };
+        while let Some(mut fetcher) = self.fetcher(&options) {
             // A request that takes nothing still has its new partitions loaded.
             let takes_nothing = fetcher.demand.records_left == 0;
             if takes_nothing && self.added.is_empty() {
                 return;
             }
             if fetcher.demand.config.has_dead_letters {
-                return self.refuse_dead_letters(asked.deadline).await;
+                return self.refuse_dead_letters(options.deadline).await;
             }
-            let room = broker.fetch_memory.room_to_read(count).await;
-            let (mut parts, now) = (self.parts(asked.epoch), Instant::now());
-            let lacked =
-                bytes_min.filter(|_| now < asked.deadline).unwrap_or(0).min(fetcher.bytes_left);
-            fetcher.bytes_lacking = lacked;
-            for part in &mut parts {
-                self.visit(&mut fetcher, part).await;
+
+            let room = broker.fetch_memory.room_to_read(partition_count).await;
+            let mut visits = self.visits();
+            let now = Instant::now();
+            let bytes_to_find =
+                if now < options.deadline { bytes_min.min(fetcher.bytes_left) } else { 0 };
+            fetcher.bytes_lacking = bytes_to_find;
+            for visit in &mut visits {
+                self.visit(&mut fetcher, visit).await;
             }
             drop(room);
-            let is_loading = parts.iter().any(|it| it.is_loading);
-            let has_error = self.answer.partitions.values().any(|it| it.error.is_some());
-            let deadline = asked.deadline + if is_loading { LOAD_WAIT_MAX } else { Duration::ZERO };
-            let is_over = deadline <= now || parts.is_empty() || (has_error && !is_loading);
-            if fetcher.demand.has_records || takes_nothing || (is_over && lacked == 0) {
-                let bytes = self.answer.records_length().0;
-                throttle::delivered(broker, self.header, bytes, self.caller.connection);
-                return;
+
+            let is_loading = visits.iter().any(|visit| visit.is_loading);
+            let has_error = self.answer.partitions.values().any(|answer| answer.error.is_some());
+            let deadline =
+                if is_loading { options.deadline + LOAD_WAIT_MAX } else { options.deadline };
+            let is_over = deadline <= now || visits.is_empty() || (has_error && !is_loading);
+            let has_only_measured = bytes_to_find != 0;
+            if fetcher.demand.has_records || takes_nothing || (is_over && !has_only_measured) {
+                return self.finish_fetch();
             }
-            if lacked != 0 && (is_over || fetcher.bytes_lacking == 0) {
-                bytes_min = None;
+            if has_only_measured && (is_over || fetcher.bytes_lacking == 0) {
+                bytes_min = 0;
                 continue;
             }
-            let room = broker
-                .fetch_memory
-                .room_to_wait(count)
-                .filter(|_| fetcher.bytes_lacking == lacked && !has_error);
-            let waiting = match room {
-                Some(_) => {
-                    wait(broker, fetcher, parts, deadline.min(now + LOOK_EVERY)).boxed_local()
-                }
-                None => {
-                    drop(parts);
-                    sleep_until(deadline.min(now + POLL_PAUSE)).boxed_local()
-                }
+
+            // Bytes that are too few, and errors, would end a wait at once.
+            let must_poll = fetcher.bytes_lacking < bytes_to_find || has_error;
+            let room = broker.fetch_memory.room_to_wait(partition_count);
+            let room = if must_poll { None } else { room };
+            let waiting = if room.is_some() {
+                wait(broker, fetcher, visits, deadline.min(now + LOOK_EVERY)).boxed_local()
+            } else {
+                drop(visits);
+                sleep_until(deadline.min(now + POLL_PAUSE)).boxed_local()
             };
             if broker.stopping.unless_closing(waiting).await.is_none() {
                 return;
@@ -100,32 +99,47 @@ impl Call<'_> {
         }
     }
 
+    /// Charges the client's quota, and remembers which partition had the last turn.
+    fn finish_fetch(&self) {
+        let bytes = self.answer.records_length().0;
+        throttle::delivered(self.broker, self.header, bytes, self.caller.connection);
+        if !self.batches.is_empty() {
+            self.broker.shared.share_sessions().note_last_served(&self.key, &self.session);
+        }
+    }
+
     /// Returns `None` once the member can no longer acknowledge the records that it would get.
-    fn fetcher(&mut self, Asked { limits, is_exact, .. }: &Asked) -> Option<Fetcher> {
-        let (broker, number) = (self.broker, self.session.number);
-        let is_open = broker.shared.share_sessions().is_open(&self.key, number);
+    fn fetcher(&mut self, options: &FetchOptions) -> Option<Fetcher> {
+        let broker = self.broker;
+        let connection = self.caller.connection;
+        let is_open = broker.shared.share_sessions().is_open(&self.key, self.session.number);
         let may_read = self.caller.may(Operation::Read, Resource::Group(&self.key.group));
-        let Member { owner, config, .. } = Member::new(broker, self.key.clone(), number);
-        self.answer.lock_duration_ms = config.lock_duration_ms;
-        let (header, connection) = (self.header, self.caller.connection);
-        let quota = throttle::bytes_at_once(broker, CONSUMER_BYTE_RATE, header, connection);
-        let bytes_max = u64::try_from(limits.bytes_max.min(quota.unwrap_or(i32::MAX))).unwrap_or(0);
-        let mut records_left =
-            u64::try_from(limits.records_max).ok().filter(|_| bytes_max != 0).unwrap_or(0);
-        let wait_ms = throttle::delivered(broker, header, 0, connection);
+        let member = Member::new(broker, self.key.clone(), self.session.number);
+        self.answer.lock_duration_ms = member.config.lock_duration_ms;
+
+        let quota = throttle::bytes_at_once(broker, CONSUMER_BYTE_RATE, self.header, connection);
+        let bytes_max = options.limits.bytes_max.min(quota.unwrap_or(i32::MAX));
+        let bytes_max = u64::try_from(bytes_max).unwrap_or(0);
+        let records_max = u64::try_from(options.limits.records_max).unwrap_or(0);
+        let mut records_left = if bytes_max == 0 { 0 } else { records_max };
+        let wait_ms = throttle::delivered(broker, self.header, 0, connection);
         if wait_ms != 0 && records_left != 0 {
             // A client that fetches ahead still holds locks, which must outlast the pause.
-            let wait_ms = wait_ms.min(u64::from(config.lock_duration_ms.unsigned_abs()) / 4);
-            (self.answer.throttle_ms, records_left) = (throttle::mute(connection, wait_ms), 0);
+            let lock_ms = u64::from(member.config.lock_duration_ms.unsigned_abs());
+            self.answer.throttle_ms = throttle::mute(connection, wait_ms.min(lock_ms / 4));
+            records_left = 0;
         }
-        let is_there = is_open && !connection.has_hung_up();
-        (is_there && may_read && !broker.stopping.is_paused()).then(|| Fetcher {
+
+        if !is_open || connection.has_hung_up() || !may_read || broker.stopping.is_paused() {
+            return None;
+        }
+        Some(Fetcher {
             session: self.key.clone(),
             demand: Demand {
-                owner,
-                config,
+                owner: member.owner,
+                config: member.config,
                 records_left,
-                is_exact: *is_exact,
+                is_exact: options.is_exact,
                 has_records: false,
                 span_max: SPAN_MAX,
             },
@@ -135,55 +149,63 @@ impl Call<'_> {
         })
     }
 
-    /// Splits the session's partitions by shards. Each request begins with another partition, so
-    /// that none waits for ever behind busy ones.
-    fn parts(&mut self, epoch: i32) -> Vec<Part> {
-        let (all, added) = (self.session.partitions.clone(), std::mem::take(&mut self.added));
-        // A hash keeps a client's rhythm of fetches and acknowledgements from skipping partitions.
-        let turn = crc32c::crc32c_append(epoch.cast_unsigned(), &self.session.number.to_be_bytes());
-        let (last, first) = all.split_at(usize_of(u64::from(turn) % u64_of(all.len().max(1))));
-        let (mut by_shard, mut order) = (vec![Vec::new(); self.broker.shared.shards], Vec::new());
-        for name in first.iter().chain(last) {
-            let (located, is_new) = (self.locate(*name), added.binary_search(name).is_ok());
-            if is_new || located.is_err() {
-                self.answer.partitions.entry(*name).or_default().error = located.err();
+    /// Plans the visits to the session's partitions. New and unavailable ones enter the answer.
+    fn visits(&mut self) -> Vec<ShardPartitions> {
+        let added = std::mem::take(&mut self.added);
+        let mut located = Vec::new();
+        for &name in self.session.partitions.iter() {
+            let location = self.locate(name);
+            let is_new = added.binary_search(&name).is_ok();
+            if is_new || location.is_err() {
+                self.answer.partitions.entry(name).or_default().error = location.err();
             }
-            if let Ok(location) = located {
-                order.extend(by_shard[location.shard].is_empty().then_some(location.shard));
-                by_shard[location.shard].push(Wanted { location, is_new });
+            if let Ok(location) = location {
+                located.push(Wanted { location, is_new });
             }
         }
-        self.caller.connection.wants(order.iter().copied());
-        let part =
-            |shard: usize| Part { shard, wanted: by_shard[shard][..].into(), is_loading: false };
-        order.into_iter().map(part).collect()
+        let visits = in_turn(located, &self.session);
+        self.caller.connection.wants(visits.iter().map(|visit| visit.shard));
+        visits
     }
 
-    async fn visit(&mut self, fetcher: &mut Fetcher, part: &mut Part) {
-        if fetcher.demand.records_left == 0 && part.wanted.iter().all(|it| !it.is_new) {
+    async fn visit(&mut self, fetcher: &mut Fetcher, visit: &mut ShardPartitions) {
+        let has_new = visit.partitions.iter().any(|partition| partition.is_new);
+        if fetcher.demand.records_left == 0 && !has_new {
             return;
         }
-        let (mut sent, wanted) =
-            (Fetcher { has_met_loading: false, ..fetcher.clone() }, part.wanted.clone());
-        let call = move |broker| async move { (sent.visit(&broker, &wanted).await, sent) };
-        let outcomes = match self.broker.peers.ask(part.shard, call).await {
-            Ok((outcomes, left)) => {
-                (part.is_loading, *fetcher) = (left.has_met_loading, left);
-                outcomes
-            }
-            Err(_) => part.wanted.iter().map(|it| (it.location, Err(UNRESPONSIVE))).collect(),
+        let mut sent = Fetcher { has_met_loading: false, ..fetcher.clone() };
+        let partitions = visit.partitions.clone();
+        let call = move |broker| async move {
+            let outcomes = sent.visit(&broker, &partitions).await;
+            (outcomes, sent)
         };
+        let Ok((outcomes, returned)) = self.broker.peers.ask(visit.shard, call).await else {
+            for partition in visit.partitions.iter() {
+                let name = name_of(partition.location);
+                self.answer.partitions.entry(name).or_default().error = Some(UNRESPONSIVE);
+            }
+            return;
+        };
+        visit.is_loading = returned.has_met_loading;
+        *fetcher = returned;
         for (location, outcome) in outcomes {
-            let answer = self.answer.partitions.entry(name_of(location)).or_default();
-            answer.error = outcome.as_ref().err().copied();
-            if let Ok(Delivery { acquired, batches }) = outcome {
-                let parts =
-                    Vec::from_iter(batches.into_iter().map(|it| it.receive(&self.broker.engine)));
-                answer.records_length = byte_count(parts.iter().map(AnswerPart::length).sum());
-                answer.acquired = acquired;
-                self.batches.insert(name_of(location), parts);
+            let name = name_of(location);
+            match outcome {
+                Ok(delivery) => self.deliver(name, delivery),
+                Err(code) => self.answer.partitions.entry(name).or_default().error = Some(code),
             }
         }
+    }
+
+    fn deliver(&mut self, name: NamedPartition, delivery: Delivery) {
+        let batches = delivery.batches.into_iter();
+        let parts: Vec<_> = batches.map(|batch| batch.receive(&self.broker.engine)).collect();
+        let answer = self.answer.partitions.entry(name).or_default();
+        answer.error = None;
+        answer.records_length = byte_count(parts.iter().map(AnswerPart::length).sum());
+        answer.acquired = delivery.acquired;
+        self.batches.insert(name, parts);
+        self.session.last_served = Some(name);
     }
 
     /// Records that this broker archived would be missing from the dead-letter topic.
@@ -199,17 +221,24 @@ impl Call<'_> {
     }
 }
 
-async fn wait(broker: &Rc<BrokerShard>, fetcher: Fetcher, parts: Vec<Part>, deadline: Instant) {
+/// Waits until one of the shards may have records, or until the deadline.
+async fn wait(
+    broker: &Rc<BrokerShard>,
+    fetcher: Fetcher,
+    visits: Vec<ShardPartitions>,
+    deadline: Instant,
+) {
     // A wait that ends at once must not keep the shard from its other work.
     tokio::task::coop::consume_budget().await;
-    let waits = parts.into_iter().map(|Part { shard, wanted, is_loading }| {
+    let waits = visits.into_iter().map(|ShardPartitions { shard, partitions, is_loading }| {
         let fetcher = Fetcher { has_met_loading: is_loading, ..fetcher.clone() };
         let call = move |broker: Rc<BrokerShard>| async move {
-            fetcher.wait(&broker, &wanted, deadline).await
+            fetcher.wait(&broker, &partitions, deadline).await
         };
-        match shard == broker.shard {
-            true => call(broker.clone()).boxed_local(),
-            false => broker.peers.ask_while_wanted(shard, call).map(drop).boxed_local(),
+        if shard == broker.shard {
+            call(broker.clone()).boxed_local()
+        } else {
+            broker.peers.ask_while_wanted(shard, call).map(drop).boxed_local()
         }
     });
     select_all(waits).await;

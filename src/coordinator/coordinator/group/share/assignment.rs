@@ -1,21 +1,23 @@
 //! Assigns the initialized partitions to the members that subscribe to them.
 //!
-//! The assignment is not sticky: locks outlive assignments, so moving a partition costs little.
+//! Topics with the same subscribers form a pool, which [`balance`] spreads as a whole.
 
 use std::collections::BTreeMap;
 
+use crate::coordinator::group::share::balance::{Subscriber, balance};
 use crate::coordinator::group::share::group::ShareGroup;
 use crate::coordinator::group::share::transition::Transition;
 use crate::coordinator::group::topics::Topics;
+use crate::coordinator::share::NamedPartition;
 use crate::format::group_records::{ShareAssignment, ShareGroupRecord, TargetEpoch};
+use crate::units::TopicId;
 
 impl Transition<'_> {
     /// Brings the targets of all members up to date.
     pub fn assign(&mut self) {
+        let targets = targets(self.group, self.topics);
         let mut changes = Vec::new();
-        for ((id, member), target) in
-            self.group.members.iter().zip(targets(self.group, self.topics))
-        {
+        for ((id, member), target) in self.group.members.iter().zip(targets) {
             if member.target.as_ref() != Some(&target) {
                 changes.push(ShareGroupRecord::Target(id.clone(), Some(target)));
             }
@@ -24,7 +26,9 @@ impl Transition<'_> {
         if (is_epoch_used && !changes.is_empty()) || self.group.hash != self.hash() {
             self.raise_epoch();
         }
-        changes.into_iter().for_each(|it| self.write(it));
+        for change in changes {
+            self.write(change);
+        }
         if self.group.target_epoch != self.group.epoch {
             let target = TargetEpoch { epoch: self.group.epoch, timestamp: self.now };
             self.write(ShareGroupRecord::TargetEpoch(Some(target)));
@@ -33,24 +37,89 @@ impl Transition<'_> {
     }
 }
 
-/// The targets in the order of the members. For each topic, subscribers and partitions are paired
-/// round-robin until each of both has had a turn.
+/// The topics that have the same subscribers.
+struct Pool {
+    /// The positions of the subscribers among the group's members.
+    members: Vec<usize>,
+    /// The initialized partitions, in ascending order.
+    partitions: Vec<NamedPartition>,
+}
+
+/// The targets in the order of the members.
 fn targets(group: &ShareGroup, topics: &dyn Topics) -> Vec<ShareAssignment> {
-    let mut subscribers = BTreeMap::<&str, Vec<usize>>::new();
-    for (at, member) in group.members.values().enumerate() {
-        for name in &member.subscription.topics {
-            subscribers.entry(name).or_default().push(at);
+    let pools = pools(group, topics);
+    let mut previous = previous_targets(group, &pools);
+    let mut targets = vec![Vec::new(); group.members.len()];
+    for (pool_number, pool) in pools.iter().enumerate() {
+        let mut subscribers = Vec::new();
+        for &member in &pool.members {
+            let previous = previous[member].remove(&pool_number).unwrap_or_default();
+            subscribers.push(Subscriber { previous, load_elsewhere: targets[member].len() });
+        }
+        let assigned = balance(&pool.partitions, &subscribers);
+        for (&member, partitions) in pool.members.iter().zip(assigned) {
+            targets[member].extend(partitions);
         }
     }
-    let mut targets = vec![ShareAssignment::new(); group.members.len()];
+    targets.into_iter().map(by_topic).collect()
+}
+
+/// The pools with the fewest subscribers come first, so that the others can even out their load.
+fn pools(group: &ShareGroup, topics: &dyn Topics) -> Vec<Pool> {
+    let mut subscribers = BTreeMap::<&str, Vec<usize>>::new();
+    for (position, member) in group.members.values().enumerate() {
+        for name in &member.subscription.topics {
+            subscribers.entry(name).or_default().push(position);
+        }
+    }
+    let mut by_members = BTreeMap::<Vec<usize>, Vec<NamedPartition>>::new();
     for (name, members) in subscribers {
         let Some((id, count)) = topics.by_name(name) else { continue };
         let Some(topic) = group.topics.get(&id) else { continue };
-        let partitions = Vec::from_iter(topic.initialized.range(0..count.cast_signed()).copied());
-        for (member, first) in members.iter().zip((0..partitions.len()).cycle()) {
-            let own = partitions[first..].iter().step_by(members.len());
-            targets[*member].push((id, own.copied().collect()));
+        let initialized = topic.initialized.range(0..count.cast_signed());
+        let partitions = by_members.entry(members).or_default();
+        partitions.extend(initialized.map(|&index| (id, index)));
+    }
+    let mut pools = Vec::new();
+    for (members, mut partitions) in by_members {
+        partitions.sort_unstable();
+        pools.push(Pool { members, partitions });
+    }
+    pools.sort_by_key(|pool| pool.members.len());
+    pools
+}
+
+/// The partitions of each member's current target, by the number of their pool.
+fn previous_targets(
+    group: &ShareGroup,
+    pools: &[Pool],
+) -> Vec<BTreeMap<usize, Vec<NamedPartition>>> {
+    let mut pool_of_topic = BTreeMap::<TopicId, usize>::new();
+    for (pool_number, pool) in pools.iter().enumerate() {
+        pool_of_topic.extend(pool.partitions.iter().map(|&(topic, _)| (topic, pool_number)));
+    }
+    let mut targets = Vec::new();
+    for member in group.members.values() {
+        let mut by_pool = BTreeMap::<usize, Vec<NamedPartition>>::new();
+        for (topic, indexes) in member.target.iter().flatten() {
+            if let Some(&pool_number) = pool_of_topic.get(topic) {
+                let partitions = by_pool.entry(pool_number).or_default();
+                partitions.extend(indexes.iter().map(|&index| (*topic, index)));
+            }
         }
+        targets.push(by_pool);
     }
     targets
+}
+
+fn by_topic(mut partitions: Vec<NamedPartition>) -> ShareAssignment {
+    partitions.sort_unstable();
+    let mut assignment = ShareAssignment::new();
+    for (topic, index) in partitions {
+        match assignment.last_mut() {
+            Some((last_topic, indexes)) if *last_topic == topic => indexes.push(index),
+            _ => assignment.push((topic, vec![index])),
+        }
+    }
+    assignment
 }

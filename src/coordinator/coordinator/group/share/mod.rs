@@ -15,6 +15,8 @@ mod limits;
 
 mod transition;
 
+mod balance;
+
 mod assignment;
 
 mod heartbeat;

@@ -121,13 +121,13 @@ fn members_ask_often_until_their_partitions_are_initialized() {
 }
 
 #[test]
-fn partitions_and_members_are_paired_round_robin() {
+fn every_partition_gets_the_same_number_of_members() {
     for (partitions, expected) in
-        [(4, [vec![0, 3], vec![1], vec![2]]), (2, [vec![0], vec![1], vec![0]])]
+        [(4, [vec![0, 1], vec![2], vec![3]]), (2, [vec![0, 1], vec![1], vec![0]])]
     {
         let mut world = joining(partitions);
         world.finish(&[]);
-        let mut join_all = || ["a", "b", "c"].map(|it| world.share_join(it).expect("it joins"));
+        let mut join_all = || ["a", "b", "c"].map(|id| world.share_join(id).expect("it joins"));
         join_all();
         assert_eq!(join_all(), expected);
     }

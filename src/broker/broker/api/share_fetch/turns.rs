@@ -1,0 +1,44 @@
+//! Orders the partitions of a ShareFetch so that they take turns.
+//!
+//! A fetch takes records from the first partitions that have some. It therefore begins behind the
+//! partition that served its session last. The partitions are sorted by shard, so that a fetch
+//! calls each shard once, and the first one at most twice.
+
+use std::sync::Arc;
+
+use super::name_of;
+use crate::broker::shares::fetch::Wanted;
+use crate::coordinator::share::Session;
+use crate::units::{u64_of, usize_of};
+
+/// Neighbouring partitions that one shard leads.
+pub(super) struct ShardPartitions {
+    pub shard: usize,
+    pub partitions: Arc<[Wanted]>,
+    /// Whether the last visit met a share-partition that is being loaded.
+    pub is_loading: bool,
+}
+
+/// Splits the partitions into the visits of one fetch.
+pub(super) fn in_turn(mut partitions: Vec<Wanted>, session: &Session) -> Vec<ShardPartitions> {
+    partitions.sort_by_key(|partition| partition.location.shard);
+    let first = first_turn(&partitions, session);
+    partitions.rotate_left(first);
+    let by_shard = partitions.chunk_by(|left, right| left.location.shard == right.location.shard);
+    let visit = |partitions: &[Wanted]| ShardPartitions {
+        shard: partitions[0].location.shard,
+        partitions: partitions.into(),
+        is_loading: false,
+    };
+    by_shard.map(visit).collect()
+}
+
+fn first_turn(partitions: &[Wanted], session: &Session) -> usize {
+    let served_last = |partition: &Wanted| Some(name_of(partition.location)) == session.last_served;
+    if let Some(position) = partitions.iter().position(served_last) {
+        return position + 1;
+    }
+    // Short sessions would all read the first partition. A hash spreads them whatever their rhythm.
+    let hash = crc32c::crc32c(&session.number.to_be_bytes());
+    usize_of(u64::from(hash) % u64_of(partitions.len().max(1)))
+}

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use super::args::clients::{AssignorChoice, ProtocolChoice};
 use super::args::{self, Cluster, Command, CommandLine, Config};
 use super::command::{self, CommandError};
-use super::consume::share::ShareOptions;
+use super::consume::share::{ExecOptions, ShareOptions};
 use super::consume::{Start, Style};
 use super::{
     Version, acl, bench, cluster, cluster_image, config, config_check, consume, denial, directory,
@@ -265,8 +265,14 @@ async fn consume(consume: args::Consume) -> Result<(), CommandError> {
         group: group.map(|id| consume::GroupOptions { id, protocol, instance, shows_lag }),
     };
     let Some(group) = consume.share else { return consume::run(&options, io::stdout()).await };
-    let (has_from, has_isolation) = (consume.has_from, consume.has_isolation);
-    consume::share::run(&options, &ShareOptions { group, has_from, has_isolation }).await
+    let exec = consume.exec.map(|command| ExecOptions {
+        command,
+        jobs_max: consume.jobs.map_or(1, usize::from),
+        time_limit: consume.job_timeout,
+    });
+    let has_from = consume.has_from;
+    let has_isolation = consume.has_isolation;
+    consume::share::run(&options, &ShareOptions { group, has_from, has_isolation, exec }).await
 }
 
 /// How to be a member; some ways of sharing out partitions belong to one of the protocols only.

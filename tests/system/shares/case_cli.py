@@ -6,6 +6,7 @@ import select
 import signal
 import subprocess
 
+from system.shares.checks import counts, wait_until_stored
 from system.support import lib, sharing
 from system.support.cases import case, equal, full_case
 
@@ -79,14 +80,12 @@ def a_record_that_the_reader_leaves_in_the_pipe_loses_only_one_attempt(trial):
 
 
 @case
-def a_worker_warns_when_its_reader_leaves_the_same_record_again(trial):
-    queue = trial.common().queue(1)
-    session = queue.session()
-    session.settle(session.take(1), sharing.RELEASE)
-    broken = worker(trial, queue, "--follow")
-    await_output(broken)
-    broken.stdout.close()
-    assert b"is unread after 2 deliveries" in broken.stderr.read()
+def a_pipe_gets_one_record_at_a_time_however_fast_it_was_read(trial):
+    queue = trial.common().queue(300)
+    fast = worker(trial, queue, "--follow")
+    equal([read_line(fast) for _ in range(200)], list(range(200)))
+    await_output(fast)
+    equal(counts(queue.session().take(99)), [(offset, 1) for offset in range(201, 300)])
 
 
 @case
@@ -165,23 +164,22 @@ def workers_print_each_record_of_compressed_batches_once(trial):
 
 
 @full_case
-def a_slow_worker_holds_one_record_and_a_signal_gives_it_back(trial):
+def a_signal_gives_back_the_record_that_has_just_been_written(trial):
     for number, status in ((signal.SIGINT, 0), (signal.SIGTERM, 0), (signal.SIGKILL, -9)):
-        queue = trial.common().queue(50)
+        queue = trial.common().queue(5)
         slow = worker(trial, queue, "--follow")
         equal([read_line(slow) for _ in range(3)], [0, 1, 2])
         await_output(slow)
-        equal(consume(queue, 46), list(range(4, 50)))
-        lib.wait_until(lambda queue=queue: describe(queue)["lag"] == 1, "the acceptances")
+        lib.wait_until(lambda queue=queue: queue.stored()[0] == 3, "the acceptances")
         slow.send_signal(number)
         equal(slow.wait(lib.DEADLINE_S), status)
-        equal(consume(queue, 1), [3])
+        equal(sorted(counts(queue.session().take(2))), [(3, 2), (4, 1)])
         equal(len(sharing.describe(queue.server.ask, queue.group).Members), int(status != 0))
 
 
 @full_case
 def a_written_record_does_not_block_the_window_and_is_named_if_unread(trial):
-    queue = trial.common().queue(300, record_lock_duration_ms=8000, partition_max_record_locks=100)
+    queue = trial.common().queue(300, partition_max_record_locks=100)
     stuck = worker(trial, queue)
     await_output(stuck)
     equal(consume(queue, 299), list(range(1, 300)))
@@ -191,26 +189,13 @@ def a_written_record_does_not_block_the_window_and_is_named_if_unread(trial):
 
 
 @full_case
-def the_lock_of_a_partly_written_record_is_renewed(trial):
-    queue = trial.common().queue(record_lock_duration_ms=8000)
+def a_partly_written_record_does_not_block_the_window_and_arrives_whole(trial):
+    queue = trial.common().queue()
     queue.server.append(queue.partition, [LARGER_THAN_A_PIPE, b"later"])
     slow = worker(trial, queue, "-n", "1")
-    await_output(slow)
-    # A lock that was taken later times out first.
-    session = queue.session()
-    equal([(it.offset, it.count) for it in session.take(2)], [(1, 1), (1, 2)])
+    wait_until_stored(queue, 1)
     assert slow.communicate(timeout=lib.DEADLINE_S) == (LARGER_THAN_A_PIPE + b"\n", b"")
-    equal(describe(queue)["lag"], 1)
-
-
-@full_case
-def a_record_in_the_pipe_stays_locked_while_it_hinders_nobody(trial):
-    queue = trial.common().queue(2, record_lock_duration_ms=8000)
-    slow, session = worker(trial, queue), queue.session()
-    await_output(slow)
-    equal([(it.offset, it.count) for it in session.take(2)], [(1, 1), (1, 2)])
-    slow.stdout.close()
-    equal((slow.wait(lib.DEADLINE_S), consume(queue, 1)), (0, [0]))
+    equal((slow.returncode, describe(queue)["lag"]), (0, 1))
 
 
 @full_case

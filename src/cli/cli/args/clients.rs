@@ -3,11 +3,13 @@
 use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
+use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::structure::Structure;
 use super::{BATCH_BYTES_MAX, Bootstrap, parse_pair};
+use crate::cli::consume::share::JOBS_MAX;
 use crate::cli::consume::{From, Start, Until};
 use crate::cli::output::{ColourChoice, Output};
 use crate::cli::produce::Wait;
@@ -15,6 +17,7 @@ use crate::cli::record_format::{self, RecordFormat};
 use crate::client::Isolation;
 use crate::format::batch;
 use crate::format::names::TopicName;
+use crate::query::time::Span;
 use crate::units::PartitionId;
 
 /// Where to find a server, and how to show what it says.
@@ -344,6 +347,11 @@ impl std::convert::From<Codec> for batch::Codec {
     }
 }
 
+/// The options that make no sense with jobs. Each option of jobs names them all, because clap does
+/// not require an option that conflicts with a given one.
+const NOT_WITH_JOBS: [&str; 8] =
+    ["group", "protocol", "assignor", "instance", "lag", "format", "with", "json"];
+
 /// `uringlog consume`.
 #[derive(Clone, PartialEq, Debug, Args)]
 pub struct Consume {
@@ -413,8 +421,9 @@ pub struct Consume {
     pub lag: bool,
     /// Take records from this share group, a queue in which each record goes to one worker.
     ///
-    /// A record is accepted after it has been written out; otherwise it is delivered again. Without
-    /// --follow, the command ends when no record is available.
+    /// With --exec, a record is accepted when its job succeeds. Otherwise it is accepted when it
+    /// has been written out, even if the program that reads it then fails. Without --follow, the
+    /// command ends when no record is available.
     ///
     /// A new group skips the records that a topic already has. To read them, first run `uringlog
     /// group reset GROUP --share --topic TOPIC --to-earliest --execute`.
@@ -422,6 +431,27 @@ pub struct Consume {
           conflicts_with_all = ["group", "protocol", "assignor", "instance", "lag"],
           value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub share: Option<String>,
+    /// Run this command with sh -c for each record of --share, and accept the record on status 0.
+    ///
+    /// The value is on standard input. The environment has URINGLOG_TOPIC, URINGLOG_PARTITION,
+    /// URINGLOG_OFFSET, URINGLOG_ATTEMPT and URINGLOG_KEY. A key that is not UTF-8 or has a NUL is
+    /// in URINGLOG_KEY_BASE64 instead, and one above 64 KiB is in the file that URINGLOG_KEY_FILE
+    /// names.
+    ///
+    /// Status 65 rejects the record, so it does not come again. Statuses 126 and 127 release it and
+    /// end the worker. Any other status releases it after a pause, which begins at 1 s and doubles
+    /// with each attempt. After SIGINT or SIGTERM, running jobs have 25 s to finish.
+    #[arg(long, value_name = "COMMAND", requires = "share", conflicts_with_all = NOT_WITH_JOBS,
+          value_parser = parse_command)]
+    pub exec: Option<String>,
+    /// Run up to this many jobs of --exec at once [default: 1].
+    #[arg(long, value_name = "N", requires = "exec", conflicts_with_all = NOT_WITH_JOBS,
+          value_parser = clap::value_parser!(u16).range(1..=i64::from(JOBS_MAX)))]
+    pub jobs: Option<u16>,
+    /// End a job of --exec after this time, and count it as failed: 90s, 15m [default: no limit].
+    #[arg(long, value_name = "DURATION", requires = "exec", conflicts_with_all = NOT_WITH_JOBS,
+          value_parser = parse_time_limit)]
+    pub job_timeout: Option<Duration>,
     /// Whether a starting point was typed together with --share.
     #[arg(skip)]
     pub has_from: bool,
@@ -515,6 +545,21 @@ fn parse_separator(text: &str) -> Result<Box<[u8]>, String> {
 
 pub(super) fn parse_topic(text: &str) -> Result<TopicName, String> {
     TopicName::new(text).map_err(|error| error.to_string())
+}
+
+fn parse_command(text: &str) -> Result<String, String> {
+    if text.trim().is_empty() {
+        return Err("an empty command would accept every record".to_owned());
+    }
+    Ok(text.to_owned())
+}
+
+fn parse_time_limit(text: &str) -> Result<Duration, String> {
+    let Span(ms) = text.parse()?;
+    match u64::try_from(ms) {
+        Ok(0) | Err(_) => Err("a job needs some time; for no limit, omit the option".to_owned()),
+        Ok(ms) => Ok(Duration::from_millis(ms)),
+    }
 }
 
 fn parse_from(text: &str) -> Result<From, String> {

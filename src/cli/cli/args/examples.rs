@@ -51,7 +51,7 @@ const EXAMPLES: &[&str] = &[
     "uringlog consume flights --from -5  # the last five records",
     "uringlog consume flights --from 15m --follow --with key,offset",
     "uringlog consume flights --group departures --json",
-    "uringlog consume flights --share workers --follow  # one worker of a queue",
+    "uringlog consume flights --share workers --follow --exec ./handle-job",
     "uringlog offsets flights --at 1h",
     "uringlog config describe topic/flights --all",
     "uringlog config set topic/flights retention.ms=-1  # keep for ever",

@@ -108,7 +108,10 @@ pub(super) fn for_each_record(
         for record in RecordsIter::new(&header, &payload) {
             let record = record.map_err(|error| wrong(chunk, &error))?;
             let offset = header.base_offset.saturating_add(i64::from(record.offset_delta));
-            if offset >= chunk.cursor.next && chunk.cursor.end.is_none_or(|end| offset < end) {
+            if chunk.cursor.end.is_some_and(|end| end <= offset) {
+                break;
+            }
+            if offset >= chunk.cursor.next {
                 each(offset, record)?;
             }
         }

@@ -8,16 +8,14 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use super::session::Session;
+use super::session::{Session, SessionId};
 use super::{ShareMember, check};
 use crate::client::{Client, ClientError, Topic};
 use crate::sorting::DynSort;
 use crate::units::TopicId;
 use crate::wire::error::ErrorCode;
-use crate::wire::share_client::{Acknowledgement, AcquiredPartition, FetchAnswer, PartitionKey};
+use crate::wire::share_client::{Acknowledgement, AcquiredPartition, PartitionKey};
 
-/// The time that all leaders together wait for records, after a poll without any.
-const POLL_WAIT: Duration = Duration::from_millis(500);
 /// The interval between looks for new partitions.
 const METADATA_AGE_MAX: Duration = Duration::from_secs(5);
 
@@ -30,6 +28,7 @@ pub struct ShareConsumer {
     initialized: BTreeSet<PartitionKey>,
     /// The leader that was asked last is at the end.
     leaders: Vec<Leader>,
+    sessions_opened: u64,
     refresh_at: Instant,
     is_idle: bool,
     failing_since: Option<Instant>,
@@ -53,6 +52,7 @@ pub enum Polled {
 
 /// Offsets that one leader has locked for the member.
 pub struct Acquired {
+    pub session: SessionId,
     pub lock_duration: Duration,
     pub partitions: Vec<AcquiredPartition>,
 }
@@ -68,6 +68,7 @@ impl ShareConsumer {
             topics: Vec::new(),
             initialized: BTreeSet::new(),
             leaders: Vec::new(),
+            sessions_opened: 0,
             refresh_at: Instant::now(),
             is_idle: false,
             failing_since: None,
@@ -75,18 +76,24 @@ impl ShareConsumer {
     }
 
     pub fn topic_name(&self, id: TopicId) -> &str {
-        self.topics.iter().find(|it| it.id == id).map_or("", |it| &it.name)
+        self.topics.iter().find(|topic| topic.id == id).map_or("", |topic| &topic.name)
     }
 
-    /// Acquires at most `records_max` offsets, which must be acknowledged before the next poll. A
-    /// transient error is returned only when it has lasted for the client's time-out.
-    pub async fn poll(&mut self, records_max: usize) -> Result<Polled, ClientError> {
+    /// Acquires at most `records_max` offsets. After a poll without records, all leaders together
+    /// wait up to `wait`. A transient error is returned only when it has lasted for the client's
+    /// time-out.
+    pub async fn poll(
+        &mut self,
+        records_max: usize,
+        wait: Duration,
+    ) -> Result<Polled, ClientError> {
         let mut errors = Vec::new();
         if self.refresh_at <= Instant::now() {
             self.refresh_at = Instant::now() + METADATA_AGE_MAX;
             self.refresh(&mut errors).await?;
         }
-        let acquired = self.ask_leaders(records_max, &mut errors).await;
+        let wait = if self.is_idle { wait } else { Duration::ZERO };
+        let acquired = self.ask_leaders(records_max, wait, &mut errors).await;
         self.is_idle = acquired.is_none();
         let error = errors.into_iter().min_by_key(is_transient);
         let since = self.failing_since.take().unwrap_or_else(Instant::now);
@@ -107,15 +114,14 @@ impl ShareConsumer {
         }
     }
 
-    /// Acknowledges offsets of the last poll. It is not retried: locks end with their session.
+    /// Acknowledges offsets that this session has acquired. It is not retried, because locks end
+    /// with their session.
     pub async fn acknowledge(
         &mut self,
+        id: SessionId,
         mut ranges: Vec<Acknowledgement>,
     ) -> Result<(), ClientError> {
-        if ranges.is_empty() {
-            return Ok(());
-        }
-        ranges.dyn_sort_by_key(|it| (it.key, it.first));
+        ranges.dyn_sort_by_key(|range| (range.key, range.first));
         ranges.dedup_by(|next, run| {
             let continues = (next.key, next.verdict) == (run.key, run.verdict)
                 && run.last.checked_add(1) == Some(next.first);
@@ -124,15 +130,24 @@ impl ShareConsumer {
             }
             continues
         });
-        let leader = self.leaders.last_mut().expect("the last poll has acquired the offsets");
-        let session = leader.session.as_mut().expect("only a poll ends a session");
         let limit = self.client.options().timeout;
-        timeout(limit, session.acknowledge(&ranges)).await.map_err(|_| silence(leader.id, limit))?
+        for leader in &mut self.leaders {
+            let Some(session) = leader.session.as_mut().filter(|session| session.id == id) else {
+                continue;
+            };
+            if let Ok(answered) = timeout(limit, session.acknowledge(&ranges)).await {
+                return answered;
+            }
+            // Each further request to a silent leader would wait as long.
+            leader.abandon_session();
+            return Err(silence(leader.id, limit));
+        }
+        Err(session_ended(&self.group))
     }
 
     /// Releases all records that have not been acknowledged.
     pub async fn close(self) {
-        for session in self.leaders.iter().rev().filter_map(|it| it.session.as_ref()) {
+        for session in self.leaders.iter().rev().filter_map(|leader| leader.session.as_ref()) {
             session.close().await;
         }
     }
@@ -140,29 +155,35 @@ impl ShareConsumer {
     async fn ask_leaders(
         &mut self,
         records_max: usize,
+        wait: Duration,
         errors: &mut Vec<ClientError>,
     ) -> Option<Acquired> {
         let count = u32::try_from(self.leaders.len()).unwrap_or(u32::MAX);
         let limit = self.client.options().timeout;
         for _ in 0..count {
-            let wait = if self.is_idle { POLL_WAIT / count } else { Duration::ZERO };
-            let fetched = timeout(limit, self.fetch_from_first(records_max, wait)).await;
+            let fetched = timeout(limit, self.fetch_from_first(records_max, wait / count)).await;
             let fetched = fetched.unwrap_or_else(|_| Err(silence(self.leaders[0].id, limit)));
-            if let Some(session) = self.leaders[0].session.take_if(|_| fetched.is_err()) {
-                session.abandon();
+            if fetched.is_err() {
+                self.leaders[0].abandon_session();
             }
             self.leaders.rotate_left(1);
-            let Ok(mut answer) = fetched.map_err(|error| errors.push(error)) else { continue };
-            for failed in answer.partitions.iter().filter(|it| it.status.code != 0) {
-                let (topic, index) = (self.topic_name(failed.key.topic), failed.key.index);
+            let mut acquired = match fetched {
+                Ok(acquired) => acquired,
+                Err(error) => {
+                    errors.push(error);
+                    continue;
+                }
+            };
+            for failed in acquired.partitions.iter().filter(|partition| partition.status.code != 0)
+            {
+                let topic = self.topic_name(failed.key.topic);
+                let index = failed.key.index;
                 let action = format!("fetch from partition {index} of topic {topic:?} for");
                 errors.extend(check(&failed.status, &action, &self.group).err());
             }
-            answer.partitions.retain(|it| !it.ranges.is_empty());
-            if !answer.partitions.is_empty() {
-                let lock_ms = u64::try_from(answer.lock_duration_ms).unwrap_or(0);
-                let lock_duration = Duration::from_millis(lock_ms);
-                return Some(Acquired { lock_duration, partitions: answer.partitions });
+            acquired.partitions.retain(|partition| !partition.ranges.is_empty());
+            if !acquired.partitions.is_empty() {
+                return Some(acquired);
             }
         }
         None
@@ -172,35 +193,42 @@ impl ShareConsumer {
         &mut self,
         records_max: usize,
         wait: Duration,
-    ) -> Result<FetchAnswer, ClientError> {
+    ) -> Result<Acquired, ClientError> {
         let Leader { id, partitions, session } = &mut self.leaders[0];
         let session = match session {
             Some(session) => session,
             None => {
                 let connection = self.client.broker(*id).await?;
-                session.insert(Session::new(connection, &self.group, &self.member))
+                self.sessions_opened += 1;
+                let session_id = SessionId(self.sessions_opened);
+                session.insert(Session::new(session_id, connection, &self.group, &self.member))
             }
         };
-        session.fetch(partitions, records_max, wait).await
+        let answer = session.fetch(partitions, records_max, wait).await?;
+        let lock_ms = u64::try_from(answer.lock_duration_ms).unwrap_or(0);
+        let lock_duration = Duration::from_millis(lock_ms);
+        Ok(Acquired { session: session.id, lock_duration, partitions: answer.partitions })
     }
 
     /// Finds the leaders, and notes in `errors` why a topic or partition cannot be read yet.
     async fn refresh(&mut self, errors: &mut Vec<ClientError>) -> Result<(), ClientError> {
         let names = Vec::from_iter(self.names.iter().map(String::as_str));
         let cluster = self.client.metadata(Some(&names)).await?;
-        let (mut led, mut has_asked) = (BTreeMap::<i32, Vec<PartitionKey>>::new(), false);
+        let mut led = BTreeMap::<i32, Vec<PartitionKey>>::new();
+        let mut has_asked = false;
         for topic in &cluster.topics {
             let what = || format!("look for topic {:?}", topic.name);
             errors.extend(ClientError::check(topic.error_code, what).err());
             for partition in &topic.partitions {
                 let key = PartitionKey { topic: topic.id, index: partition.index };
-                if !self.initialized.contains(&key) && !std::mem::replace(&mut has_asked, true) {
+                if !self.initialized.contains(&key) && !has_asked {
+                    has_asked = true;
                     let offsets = self.client.share_offsets(&self.group).await?;
-                    self.initialized.extend(offsets.iter().map(|it| it.key));
+                    self.initialized.extend(offsets.iter().map(|offset| offset.key));
                 }
                 if !self.initialized.contains(&key) {
                     errors.push(uninitialized(&topic.name));
-                } else if cluster.brokers.iter().any(|it| it.id == partition.leader) {
+                } else if cluster.brokers.iter().any(|broker| broker.id == partition.leader) {
                     led.entry(partition.leader).or_default().push(key);
                 } else {
                     let topic = topic.name.clone();
@@ -214,20 +242,28 @@ impl ShareConsumer {
     }
 
     fn set_leaders(&mut self, mut led: BTreeMap<i32, Vec<PartitionKey>>) {
-        led.values_mut().for_each(|it| it.dyn_sort());
+        led.values_mut().for_each(|partitions| partitions.dyn_sort());
         let is_first = self.leaders.is_empty();
-        for leader in std::mem::take(&mut self.leaders) {
+        for mut leader in std::mem::take(&mut self.leaders) {
             match led.remove(&leader.id) {
                 Some(partitions) => self.leaders.push(Leader { partitions, ..leader }),
-                None => leader.session.into_iter().for_each(Session::abandon),
+                None => leader.abandon_session(),
             }
         }
         let new = led.into_iter().map(|(id, partitions)| Leader { id, partitions, session: None });
         self.leaders.extend(new);
         // Runs that take one record each must not all begin with the same leader.
         let random = usize::from(uuid::Uuid::new_v4().as_bytes()[0]);
-        if let Some(first) = random.checked_rem(self.leaders.len()).filter(|_| is_first) {
+        if is_first && let Some(first) = random.checked_rem(self.leaders.len()) {
             self.leaders.rotate_left(first);
+        }
+    }
+}
+
+impl Leader {
+    fn abandon_session(&mut self) {
+        if let Some(session) = self.session.take() {
+            session.abandon();
         }
     }
 }
@@ -241,11 +277,19 @@ fn is_transient(error: &ClientError) -> bool {
         // Kafka answers so when it has failed to load a share-partition.
         ErrorCode::UnknownServerError,
     ];
-    error.is_retriable() || error.code().is_some_and(|it| codes.contains(&it))
+    error.is_retriable() || error.code().is_some_and(|code| codes.contains(&code))
 }
 
 fn silence(broker: i32, after: Duration) -> ClientError {
     ClientError::Timeout { what: format!("asking broker {broker}"), after, last: String::new() }
+}
+
+fn session_ended(group: &str) -> ClientError {
+    ClientError::Refused {
+        what: format!("acknowledge records of share group {group:?}"),
+        code: ErrorCode::ShareSessionNotFound.to_wire(),
+        message: "their locks have ended with the connection to their leader".to_owned(),
+    }
 }
 
 fn uninitialized(topic: &str) -> ClientError {

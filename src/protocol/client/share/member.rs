@@ -45,7 +45,8 @@ impl ShareMember {
             match self.beat(self.epoch, "stay in").await {
                 Ok(interval) => pause = (pause * 2).min(interval).max(PAUSE_MIN),
                 Err(error) if self.epoch != JOINING && dropped.contains(&error.code()) => {
-                    (self.epoch, pause) = (JOINING, PAUSE_MIN);
+                    self.epoch = JOINING;
+                    pause = PAUSE_MIN;
                 }
                 Err(error) => return error,
             }
@@ -59,7 +60,8 @@ impl ShareMember {
 
     /// Sends one heartbeat, and returns the interval that the coordinator asks for.
     async fn beat(&mut self, epoch: i32, action: &str) -> Result<Duration, ClientError> {
-        let (client, group) = (&self.client, self.group.as_str());
+        let client = &self.client;
+        let group = self.group.as_str();
         let request = &Heartbeat { group, member: &self.id, epoch, topics: &self.topics };
         let attempt = move || async move {
             let answer = call(&client.try_coordinator(group).await?, request).await?;

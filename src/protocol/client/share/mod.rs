@@ -11,6 +11,7 @@ mod consumer;
 pub(super) use admin::describe_one;
 pub use consumer::{Acquired, Polled, ShareConsumer};
 pub use member::ShareMember;
+pub use session::SessionId;
 
 use super::connection::{Connection, Encoded};
 use super::error::ClientError;

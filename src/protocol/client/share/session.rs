@@ -13,7 +13,12 @@ use crate::wire::share_client::{
 const FETCH_BYTES_MAX: i32 = 1 << 20;
 const CLOSING: i32 = -1;
 
+/// Tells a consumer's sessions apart. A record's lock ends with the session that has acquired it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub struct SessionId(pub(super) u64);
+
 pub(super) struct Session {
+    pub(super) id: SessionId,
     connection: Connection,
     group: String,
     member: String,
@@ -24,9 +29,10 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub(super) fn new(connection: Connection, group: &str, member: &str) -> Session {
-        let (group, member) = (group.to_owned(), member.to_owned());
-        Session { connection, group, member, epoch: 0, partitions: Vec::new() }
+    pub(super) fn new(id: SessionId, connection: Connection, group: &str, member: &str) -> Session {
+        let group = group.to_owned();
+        let member = member.to_owned();
+        Session { id, connection, group, member, epoch: 0, partitions: Vec::new() }
     }
 
     /// Acquires records of the `wanted` partitions, which are sorted.
@@ -83,5 +89,5 @@ impl Session {
 }
 
 fn without(all: &[PartitionKey], sorted: &[PartitionKey]) -> Vec<PartitionKey> {
-    all.iter().filter(|it| sorted.binary_search(it).is_err()).copied().collect()
+    all.iter().filter(|key| sorted.binary_search(key).is_err()).copied().collect()
 }

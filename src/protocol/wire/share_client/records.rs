@@ -131,6 +131,7 @@ pub enum Verdict {
     Gap,
     Accept,
     Release,
+    Reject,
     Renew,
 }
 
@@ -191,6 +192,7 @@ fn encode_range(writer: &mut Writer, range: &Acknowledgement) {
         Verdict::Gap => 0,
         Verdict::Accept => 1,
         Verdict::Release => 2,
+        Verdict::Reject => 3,
         Verdict::Renew => 4,
     });
 }

@@ -1,32 +1,46 @@
 //! `uringlog consume --share`: one of several workers that take records from a queue.
 //!
-//! A record is accepted only after it has been written. Every acquisition uses up one of a record's
-//! few delivery attempts, so a worker acquires no more than its output is about to take.
+//! A worker either runs a command for each record or prints it. Every acquisition uses up one of a
+//! record's few delivery attempts, so a worker acquires only records that it can begin at once.
 
 mod start;
 
+mod stop;
+
+mod delivery;
+
+mod queue;
+
 mod sink;
 
-mod portion;
+mod process;
 
-mod worker;
+mod outcome;
 
-use std::cell::Cell;
-use std::sync::Arc;
+mod runner;
+
+mod printer;
+
+use std::pin::pin;
 use std::time::Duration;
 
 use tokio::time::timeout;
 
-use self::sink::Sink;
-use self::worker::Worker;
+use self::printer::Printer;
+use self::queue::Queue;
+use self::runner::Runner;
+use self::stop::Stop;
 use super::ConsumeOptions;
 use crate::cli::command::{CommandError, Interrupt};
 use crate::cli::group::share::advised;
 use crate::cli::{output, topic};
 use crate::client::Client;
 use crate::client::share::{ShareConsumer, ShareMember};
+use crate::tasks;
 
-/// After a signal, the output has this long to take the records that are already acquired.
+/// Jobs that one worker runs at once. Each takes a thread and up to two file descriptors.
+pub const JOBS_MAX: u16 = 256;
+/// After a signal, a fetch or a write that has begun has this long to end.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(3);
 /// The wait for the last acknowledgement, and again for leaving the group.
 const CLOSE_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -40,42 +54,83 @@ pub struct ShareOptions {
     pub has_from: bool,
     /// Whether an isolation level was typed.
     pub has_isolation: bool,
+    /// The jobs to run. Without them, the records are printed.
+    pub exec: Option<ExecOptions>,
 }
 
-/// Prints the group's records to standard output.
+/// The job that a worker runs for each record.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ExecOptions {
+    /// The command for `sh -c`.
+    pub command: String,
+    /// The number of jobs that run at once, from 1 to [`JOBS_MAX`].
+    pub jobs_max: usize,
+    /// The time after which a job is ended and has failed.
+    pub time_limit: Option<Duration>,
+}
+
+enum Worker<'a> {
+    Runner(Box<Runner<'a>>),
+    Printer(Box<Printer>),
+}
+
+/// Runs a job for each of the group's records, or prints them to standard output.
 ///
 /// # Errors
 /// [`CommandError`], also if the broker has not confirmed the last acceptance.
 pub async fn run(options: &ConsumeOptions, share: &ShareOptions) -> Result<(), CommandError> {
-    let sink = Arc::new(Sink::of_standard_output().map_err(CommandError::Output)?);
-    let (client, group) = (&options.server.connect().await?, share.group.as_str());
-    let mut member = ShareMember::new(client.clone(), group, &options.topics);
+    let stop = Stop::new();
+    let worker = match &share.exec {
+        Some(exec) => Worker::Runner(Box::new(Runner::new(exec, stop.clone())?)),
+        None => Worker::Printer(Box::new(Printer::new()?)),
+    };
+    let client = &options.server.connect().await?;
+    let mut member = ShareMember::new(client.clone(), &share.group, &options.topics);
     let consumer = ShareConsumer::new(client.sibling(client.options().clone()).await?, &member);
-    let portion = Arc::default();
-    let mut worker =
-        Worker { client, options, group, consumer, sink, portion, is_unconfirmed: false };
-    let (mut interrupt, is_stopping) = (Interrupt::install()?, Cell::new(false));
-    let working = async {
-        join(client, options, share, &mut member).await?;
-        tokio::select! {
-            worked = worker.work(&is_stopping) => worked,
-            error = member.keep_alive() => Err(error.into()),
-        }
+    let mut queue = Queue::new(client, options, &share.group, consumer);
+    stop_on_signal(stop.clone())?;
+    let joined = tokio::select! {
+        joined = join(client, options, share, &mut member) => Some(joined),
+        () = stop.after(STOP_WAIT_MAX) => None,
     };
-    let stopping = async {
+    let worked = match joined {
+        Some(Ok(())) => work(worker, &mut queue, &mut member, &stop).await,
+        Some(Err(error)) => Err(error),
+        None => Ok(()),
+    };
+    let _ = timeout(CLOSE_WAIT_MAX, async { tokio::join!(queue.close(), member.leave()) }).await;
+    worked.map_err(|error| advised(error, &share.group))
+}
+
+fn stop_on_signal(stop: Stop) -> Result<(), CommandError> {
+    let mut interrupt = Interrupt::install()?;
+    tasks::spawn(async move {
         interrupt.wait().await;
-        is_stopping.set(true);
-        tokio::time::sleep(STOP_WAIT_MAX).await;
+        stop.request();
+    });
+    Ok(())
+}
+
+/// Lets the worker work while the member sends heartbeats. Their failure stops it as a signal does.
+async fn work(
+    worker: Worker<'_>,
+    queue: &mut Queue<'_>,
+    member: &mut ShareMember,
+    stop: &Stop,
+) -> Result<(), CommandError> {
+    let mut working = pin!(async {
+        match worker {
+            Worker::Runner(runner) => runner.work(queue).await,
+            Worker::Printer(printer) => printer.work(queue, stop).await,
+        }
+    });
+    let error = tokio::select! {
+        worked = &mut working => return worked,
+        error = member.keep_alive() => error,
     };
-    let worked = tokio::select! {
-        worked = working => worked,
-        () = stopping => Ok(()),
-    };
-    let _ = timeout(CLOSE_WAIT_MAX, worker.finish()).await;
-    let (settled, consumer) = (worker.check_settled(), worker.consumer);
-    let _ = timeout(CLOSE_WAIT_MAX, async { tokio::join!(consumer.close(), member.leave()) }).await;
-    // A broken pipe counts as success, so it must not hide an unsettled record.
-    settled.and(worked.map_err(|error| advised(error, group)))
+    stop.request();
+    working.await?;
+    Err(error.into())
 }
 
 async fn join(

@@ -1,7 +1,7 @@
 //! Standard output without a buffer, and the state of the program that reads it through a pipe.
 
 use std::fs::{File, FileType};
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::FileTypeExt;
 
@@ -17,12 +17,13 @@ const PAUSE_NS_MAX: i64 = 20_000_000;
 pub(super) struct Sink {
     file: File,
     kind: FileType,
+    is_terminal: bool,
 }
 
 impl Sink {
     pub(super) fn of_standard_output() -> io::Result<Sink> {
         let file = File::from(io::stdout().as_fd().try_clone_to_owned()?);
-        Ok(Sink { kind: file.metadata()?.file_type(), file })
+        Ok(Sink { kind: file.metadata()?.file_type(), is_terminal: file.is_terminal(), file })
     }
 
     /// Fails if a write is known to fail, so that no record loses a delivery attempt to it.
@@ -40,6 +41,16 @@ impl Sink {
             }
         }
         (&self.file).write(&[]).map(drop)
+    }
+
+    /// Whether the reader of a pipe or socket has left.
+    pub(super) fn is_abandoned(&self) -> bool {
+        self.check().is_err_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
+    }
+
+    /// Whether a write may have to wait for another program or for a person.
+    pub(super) fn has_reader(&self) -> bool {
+        self.kind.is_fifo() || self.kind.is_socket() || self.is_terminal
     }
 
     pub(super) fn write(&self, bytes: &[u8]) -> io::Result<()> {

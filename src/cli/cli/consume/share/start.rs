@@ -11,6 +11,7 @@ use crate::client::{Asker, Client, Isolation, TopicPartition, timestamp};
 
 const RESET: &str = "share.auto.offset.reset";
 const ISOLATION: &str = "share.isolation.level";
+const DELIVERY_LIMIT: &str = "share.delivery.count.limit";
 
 /// Refuses options that a share group cannot follow, or that contradict its settings.
 pub(super) async fn check_options(
@@ -66,16 +67,17 @@ pub(super) async fn hint_of_skipping(
     mut partitions: Vec<TopicPartition>,
 ) -> Option<String> {
     let offsets = client.share_offsets(group).await.ok()?;
-    let started = offsets.iter().filter(|it| it.start.is_some() || it.status.code != 0);
-    let started = BTreeSet::from_iter(started.map(|it| &*it.topic));
-    partitions.retain(|it| !started.contains(it.topic.as_str()));
-    if partitions.is_empty() || setting(client, group, RESET).await.is_some_and(|it| it != "latest")
+    let started = offsets.iter().filter(|offset| offset.start.is_some() || offset.status.code != 0);
+    let started = BTreeSet::from_iter(started.map(|offset| &*offset.topic));
+    partitions.retain(|partition| !started.contains(partition.topic.as_str()));
+    if partitions.is_empty()
+        || setting(client, group, RESET).await.is_some_and(|reset| reset != "latest")
     {
         return None;
     }
     let look = |target| client.try_lookup_offsets(&partitions, target, Asker::Consumer);
-    let (starts, ends) =
-        (look(timestamp::EARLIEST).await.ok()?, look(timestamp::LATEST).await.ok()?);
+    let starts = look(timestamp::EARLIEST).await.ok()?;
+    let ends = look(timestamp::LATEST).await.ok()?;
     let mut topics = Vec::from_iter(starts.into_iter().zip(ends).filter_map(|(start, end)| {
         (start.1.ok()?.offset < end.1.ok()?.offset).then_some(start.0.topic)
     }));
@@ -92,11 +94,16 @@ pub(super) async fn hint_of_skipping(
     ))
 }
 
+/// Returns the number of attempts that the group gives a record, if the user may read it.
+pub(super) async fn delivery_limit(client: &Client, group: &str) -> Option<i16> {
+    setting(client, group, DELIVERY_LIMIT).await?.parse().ok()
+}
+
 async fn setting(client: &Client, group: &str, name: &str) -> Option<String> {
     settings(client, group).await.remove(name)
 }
 
 fn reset_command(group: &str, topics: &[String], goal: &str) -> String {
-    let topics = String::from_iter(topics.iter().map(|it| format!(" --topic={it}")));
+    let topics = String::from_iter(topics.iter().map(|topic| format!(" --topic={topic}")));
     command("reset", group, &format!(" --share{topics} {goal} --execute"))
 }

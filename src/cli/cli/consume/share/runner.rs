@@ -1,0 +1,346 @@
+//! The worker with `--exec`: it runs a job for each record, and acknowledges the job's outcome.
+//!
+//! One loop sends all requests, because those of a share session have an order. A task supervises
+//! each job, so its time limit holds even while the loop waits for a broker.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until};
+
+use super::delivery::{Delivery, Lock};
+use super::outcome::{Outcome, retry_pause};
+use super::process::{self, Ending, FINISH_WAIT_MAX, Input, KILL_WAIT, Process};
+use super::queue::{FETCH_WAIT, Queue, Taken};
+use super::sink::Sink;
+use super::stop::Stop;
+use super::{CLOSE_WAIT_MAX, ExecOptions, STOP_WAIT_MAX, start};
+use crate::cli::command::CommandError;
+use crate::cli::output::say;
+use crate::cli::record_format::Located;
+use crate::tasks;
+use crate::units::usize_of;
+use crate::wire::share_client::{PartitionKey, Verdict};
+
+/// A waiting fetch delays acknowledgements and renewals, so a worker with locks waits only briefly.
+const BUSY_FETCH_WAIT: Duration = Duration::from_millis(100);
+/// Locks are renewed after a third of their duration, within these bounds. The upper one covers a
+/// group whose lock duration is lowered during a job.
+const RENEWAL_INTERVAL_MIN: Duration = Duration::from_millis(50);
+const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(5);
+
+pub(super) struct Runner<'a> {
+    exec: &'a ExecOptions,
+    stop: Stop,
+    /// The standard output that the jobs inherit.
+    sink: Sink,
+    /// The jobs whose records are not acknowledged yet.
+    jobs: BTreeMap<Place, Job>,
+    /// The number of commands that run. A job in its pause is not among them.
+    running: usize,
+    started: usize,
+    /// The group's delivery limit, if the worker may read it.
+    attempts_max: Option<i16>,
+    /// The channel holds at most one report for each running command.
+    reporter: mpsc::UnboundedSender<Report>,
+    reports: mpsc::UnboundedReceiver<Report>,
+    /// The first error. The worker returns it when its jobs have ended.
+    error: Option<CommandError>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Place {
+    partition: PartitionKey,
+    offset: i64,
+}
+
+struct Job {
+    /// The number of jobs that were started before this one.
+    number: usize,
+    delivery: Delivery<Input>,
+    state: State,
+    renew_at: Instant,
+    /// Whether a failed renewal of this lock has been reported.
+    has_warned: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    Running,
+    Ended { verdict: Verdict, due: Instant },
+}
+
+/// The message of a job's task, when all processes of the job are killed or have ended.
+struct Report {
+    place: Place,
+    number: usize,
+    ending: Ending,
+}
+
+impl<'a> Runner<'a> {
+    pub(super) fn new(exec: &'a ExecOptions, stop: Stop) -> Result<Runner<'a>, CommandError> {
+        process::check_syntax(&exec.command)?;
+        let (reporter, reports) = mpsc::unbounded_channel();
+        Ok(Runner {
+            exec,
+            stop,
+            sink: Sink::of_standard_output().map_err(CommandError::Output)?,
+            jobs: BTreeMap::new(),
+            running: 0,
+            started: 0,
+            attempts_max: None,
+            reporter,
+            reports,
+            error: None,
+        })
+    }
+
+    /// Runs jobs until the count is reached, the queue is empty, or a stop is requested.
+    pub(super) async fn work(mut self, queue: &mut Queue<'_>) -> Result<(), CommandError> {
+        let stop = self.stop.clone();
+        tokio::select! {
+            limit = start::delivery_limit(queue.client, queue.group) => self.attempts_max = limit,
+            () = stop.after(Duration::ZERO) => {}
+        }
+        tokio::select! {
+            () = self.run_all(queue) => {}
+            () = stop.after(FINISH_WAIT_MAX + KILL_WAIT + CLOSE_WAIT_MAX) => {
+                let text = "the broker does not answer; the last jobs may run again";
+                self.fail(CommandError::Usage(text.to_owned()));
+            }
+        }
+        match self.error {
+            Some(error) => Err(error),
+            None => queue.check_confirmed(),
+        }
+    }
+
+    async fn run_all(&mut self, queue: &mut Queue<'_>) {
+        let count = queue.options.count.map_or(usize::MAX, usize_of);
+        let stop = self.stop.clone();
+        loop {
+            while let Ok(report) = self.reports.try_recv() {
+                self.note_end(report);
+            }
+            for verdict in [Verdict::Accept, Verdict::Reject, Verdict::Release] {
+                self.acknowledge_due(queue, verdict).await;
+            }
+            self.renew_if_due(queue).await;
+            let free = (self.exec.jobs_max - self.running).min(count - self.started);
+            if 0 < free && !stop.is_requested() {
+                // A fetch that is given up may have used up attempts, so it gets time to end.
+                let acquired = tokio::select! {
+                    acquired = self.acquire(queue, free) => acquired,
+                    () = stop.after(STOP_WAIT_MAX) => Ok(()),
+                };
+                if let Err(error) = acquired {
+                    self.fail(error);
+                }
+            } else if self.is_idle() {
+                return;
+            } else {
+                self.wait_for_work().await;
+            }
+        }
+    }
+
+    fn is_idle(&self) -> bool {
+        self.running == 0 && self.jobs.is_empty()
+    }
+
+    fn fail(&mut self, error: CommandError) {
+        self.error.get_or_insert(error);
+        self.stop.request();
+    }
+
+    /// Starts at most `free` jobs, or requests the stop if the queue has no more work.
+    async fn acquire(&mut self, queue: &mut Queue<'_>, free: usize) -> Result<(), CommandError> {
+        let wait = if self.is_idle() { FETCH_WAIT } else { BUSY_FETCH_WAIT };
+        match queue.take(free, wait, &input_of).await? {
+            Taken::Records(deliveries) => {
+                for delivery in deliveries {
+                    self.start(delivery);
+                }
+            }
+            Taken::Nothing => {
+                if self.is_idle() && queue.is_finished().await? {
+                    self.stop.request();
+                }
+            }
+            Taken::Inconclusive => {}
+        }
+        Ok(())
+    }
+
+    fn start(&mut self, delivery: Delivery<Input>) {
+        let place = Place::of(delivery.lock);
+        // A record comes again if its lock is lost. The job that still runs takes the new lock,
+        // unless the log was cut and the offset has another record.
+        if let Some(job) = self.jobs.get_mut(&place)
+            && job.state == State::Running
+            && job.delivery.content == delivery.content
+        {
+            *job = Job::new(job.number, delivery);
+            return;
+        }
+        let number = self.started;
+        let process = Process::start(&self.exec.command, &delivery);
+        self.started += 1;
+        self.running += 1;
+        self.jobs.insert(place, Job::new(number, delivery));
+        let time_limit = self.exec.time_limit;
+        let stop = self.stop.clone();
+        let reporter = self.reporter.clone();
+        tasks::spawn(async move {
+            let ending = match process {
+                Ok(process) => process.supervise(time_limit, &stop).await,
+                Err(error) => Ending::Broken(error),
+            };
+            // The loop must not acquire another record before it reads the report.
+            if Outcome::of(&ending) == Outcome::Unrunnable {
+                stop.request();
+            }
+            let _ = reporter.send(Report { place, number, ending });
+        });
+    }
+
+    /// Frees the job's slot, and decides when and how its record is acknowledged.
+    fn note_end(&mut self, Report { place, number, ending }: Report) {
+        self.running -= 1;
+        let outcome = Outcome::of(&ending);
+        if outcome == Outcome::Unrunnable {
+            self.fail(CommandError::Usage(format!(
+                "the command of --exec {ending}, so the worker has stopped; check that the \
+                 programs which it calls exist and are executable"
+            )));
+        }
+        // After `| head` has ended, every job that prints would fail.
+        if outcome == Outcome::Failed && self.sink.is_abandoned() {
+            self.stop.request();
+        }
+        let Some(job) = self.jobs.get_mut(&place).filter(|job| job.number == number) else {
+            return;
+        };
+        let attempt = job.delivery.attempt;
+        let warn = |effect: &str| {
+            let record = &job.delivery;
+            say(&format!("warning: attempt {attempt} for {record} {ending}; {effect}"));
+        };
+        let mut due = Instant::now();
+        let verdict = match outcome {
+            Outcome::Succeeded => Verdict::Accept,
+            Outcome::Rejected => {
+                warn("the record is rejected");
+                Verdict::Reject
+            }
+            Outcome::Failed | Outcome::Unrunnable => {
+                if Some(attempt) == self.attempts_max {
+                    warn("the record is given up at share.delivery.count.limit");
+                } else if self.stop.is_requested() {
+                    warn("the record is released");
+                } else {
+                    let pause = retry_pause(attempt);
+                    warn(&format!("the record is released in {} s", pause.as_secs()));
+                    due += pause;
+                }
+                Verdict::Release
+            }
+        };
+        job.state = State::Ended { verdict, due };
+    }
+
+    /// Acknowledges the ended jobs that have this verdict. A stop cuts their pauses short.
+    async fn acknowledge_due(&mut self, queue: &mut Queue<'_>, wanted: Verdict) {
+        let now = Instant::now();
+        let is_stopping = self.stop.is_requested();
+        let is_due = |_: &Place, job: &mut Job| match job.state {
+            State::Ended { verdict, due } => verdict == wanted && (is_stopping || due <= now),
+            State::Running => false,
+        };
+        let ended = BTreeMap::from_iter(self.jobs.extract_if(.., is_due));
+        let locks = ended.values().map(|job| job.delivery.lock).collect();
+        let refusals = queue.acknowledge(locks, wanted).await;
+        // A release fails if the lock is lost, and then the record is available anyway.
+        if wanted == Verdict::Release {
+            return;
+        }
+        for refusal in refusals {
+            for lock in refusal.locks {
+                let record = &ended[&Place::of(lock)].delivery;
+                say(&format!("warning: {record} may be delivered again: {}", refusal.error));
+            }
+        }
+    }
+
+    /// Renews all locks together when the first is due.
+    async fn renew_if_due(&mut self, queue: &mut Queue<'_>) {
+        let now = Instant::now();
+        if self.jobs.values().all(|job| now < job.renew_at) {
+            return;
+        }
+        let mut locks = Vec::new();
+        for job in self.jobs.values_mut() {
+            job.renew_at = now + renewal_interval(&job.delivery);
+            locks.push(job.delivery.lock);
+        }
+        for refusal in queue.acknowledge(locks, Verdict::Renew).await {
+            for lock in refusal.locks {
+                let job = self.jobs.get_mut(&Place::of(lock)).expect("the lock is a job's");
+                if job.state == State::Running && !job.has_warned {
+                    job.has_warned = true;
+                    say(&format!(
+                        "warning: the lock on {} cannot be renewed, so another worker may get the \
+                         record while its job runs: {}",
+                        job.delivery, refusal.error
+                    ));
+                }
+            }
+        }
+    }
+
+    /// Waits until a job ends, an acknowledgement or a renewal is due, or a stop is requested.
+    async fn wait_for_work(&mut self) {
+        let next = self.jobs.values().map(Job::next_request_at).min();
+        let next = next.unwrap_or_else(|| Instant::now() + RENEWAL_INTERVAL_MAX);
+        let is_pausing = self.jobs.values().any(|job| job.state != State::Running);
+        let report = tokio::select! {
+            report = self.reports.recv() => report,
+            () = sleep_until(next) => None,
+            () = self.stop.after(Duration::ZERO), if is_pausing => None,
+        };
+        if let Some(report) = report {
+            self.note_end(report);
+        }
+    }
+}
+
+impl Place {
+    fn of(lock: Lock) -> Place {
+        Place { partition: lock.partition, offset: lock.offset }
+    }
+}
+
+impl Job {
+    fn new(number: usize, delivery: Delivery<Input>) -> Job {
+        let renew_at = Instant::now() + renewal_interval(&delivery);
+        Job { number, delivery, state: State::Running, renew_at, has_warned: false }
+    }
+
+    fn next_request_at(&self) -> Instant {
+        match self.state {
+            State::Running => self.renew_at,
+            State::Ended { due, .. } => due.min(self.renew_at),
+        }
+    }
+}
+
+fn renewal_interval(delivery: &Delivery<Input>) -> Duration {
+    (delivery.lock_duration / 3).clamp(RENEWAL_INTERVAL_MIN, RENEWAL_INTERVAL_MAX)
+}
+
+fn input_of(located: &Located<'_>) -> Result<Input, CommandError> {
+    let key = located.record.key.map(<[u8]>::to_vec);
+    let value = located.record.value.unwrap_or_default().to_vec();
+    Ok(Input { key, value })
+}

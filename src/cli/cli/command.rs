@@ -5,7 +5,7 @@ use std::os::unix::net::UnixStream as Pipe;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
@@ -219,6 +219,8 @@ pub fn run(
 #[derive(Debug)]
 pub struct Interrupt {
     pipe: UnixStream,
+    /// Whether the next signal ends the process.
+    is_armed: Arc<AtomicBool>,
 }
 
 impl Interrupt {
@@ -227,19 +229,36 @@ impl Interrupt {
     /// # Errors
     /// [`CommandError::Start`].
     pub fn install() -> Result<Interrupt, CommandError> {
+        let interrupt = Interrupt::install_unarmed()?;
+        // Handlers run in their order, so the first signal only arms the default action.
+        for signal in [SIGINT, SIGTERM] {
+            flag::register(signal, Arc::clone(&interrupt.is_armed)).map_err(CommandError::Start)?;
+        }
+        Ok(interrupt)
+    }
+
+    /// Takes over the two signals. None of them ends the process before [`Interrupt::arm`].
+    ///
+    /// # Errors
+    /// [`CommandError::Start`].
+    pub fn install_unarmed() -> Result<Interrupt, CommandError> {
+        let is_armed = Arc::new(AtomicBool::new(false));
         let install = || {
             let (signalled, handler) = Pipe::pair()?;
             signalled.set_nonblocking(true)?;
-            let is_second = Arc::new(AtomicBool::new(false));
             for signal in [SIGINT, SIGTERM] {
-                // In this order: the first signal only arms the default action of the second.
-                flag::register_conditional_default(signal, Arc::clone(&is_second))?;
-                flag::register(signal, Arc::clone(&is_second))?;
+                flag::register_conditional_default(signal, Arc::clone(&is_armed))?;
                 signal_hook::low_level::pipe::register(signal, handler.try_clone()?)?;
             }
             UnixStream::from_std(signalled)
         };
-        Ok(Interrupt { pipe: install().map_err(CommandError::Start)? })
+        let pipe = install().map_err(CommandError::Start)?;
+        Ok(Interrupt { pipe, is_armed })
+    }
+
+    /// Lets the next signal end the process.
+    pub fn arm(&self) {
+        self.is_armed.store(true, Ordering::SeqCst);
     }
 
     /// Returns when one of them has come.

@@ -2,6 +2,7 @@
 
 import json
 import subprocess
+import tempfile
 
 from system.cluster.cases import LEADING, case
 from system.cluster.queues import Queue
@@ -35,3 +36,17 @@ def a_shell_worker_follows_its_leaders_and_coordinators(cluster):
     [found] = json.loads(lib.run(describe).stdout)
     equal((found["lag"], found["members"]), (0, 0))
     cluster.restore()
+
+
+@case(needs=LEADING)
+def jobs_of_several_leaders_run_at_once_and_are_accepted_by_each(cluster):
+    queue = Queue(cluster, partitions=3).place(1, 2, 3)
+    for index in range(3):
+        queue.fill(2, index)
+    line = [cluster.binary, "consume", queue.topic, "--share", queue.group, "-b", cluster.bootstrap]
+    with tempfile.TemporaryDirectory() as begun:
+        job = f"cd {begun}; touch $URINGLOG_PARTITION.$URINGLOG_OFFSET"
+        job += "; until [ $(ls | wc -l) = 6 ]; do sleep 0.1; done"
+        done = lib.run([*line, "-Fn", "6", "--jobs", "6", "--exec", job], timeout=lib.DEADLINE_S)
+    equal((done.returncode, done.stderr), (0, b""))
+    equal(lib.run(line).stdout, b"")

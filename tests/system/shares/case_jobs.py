@@ -126,9 +126,10 @@ def a_worker_acquires_only_for_free_slots_and_a_signal_lets_its_jobs_finish(tria
     equal(await_lines(trial, 3), ["0:1", "1:1", "2:1"])
     session = queue.session()
     equal(counts(session.take(1)), [(3, 1)])
-    # Ctrl-C goes to the worker's whole process group.
+    # `timeout` signals its child, and then the whole process group, as Ctrl-C does.
+    worker.terminate()
     os.killpg(worker.pid, signal.SIGINT)
-    lib.wait_until(lambda: not has_pending_signal(worker.pid), "the signal's arrival")
+    lib.wait_until(lambda: not has_pending_signal(worker.pid), "the signals' arrival")
     (trial.work / "go").touch()
     equal((worker.wait(lib.DEADLINE_S), said(trial)), (0, ""))
     equal((counts(session.take(2)), describe(queue)["lag"]), ([(4, 1), (5, 1)], 3))
@@ -136,6 +137,15 @@ def a_worker_acquires_only_for_free_slots_and_a_signal_lets_its_jobs_finish(tria
 
 def has_pending_signal(pid):
     return "ShdPnd:\t0000000000000000" not in Path(f"/proc/{pid}/status").read_text()
+
+
+@case
+def a_later_signal_ends_the_worker_and_its_jobs_at_once(trial):
+    worker = start(trial, trial.common().queue(1), f"{WITH_A_CHILD}; wait", "--follow")
+    await_lines(trial, 1, "children")
+    lib.wait_until(lambda: worker.terminate() or worker.poll() is not None, "the worker's end")
+    equal(worker.returncode, -signal.SIGTERM)
+    await_end_of_children(trial)
 
 
 @full_case

@@ -24,7 +24,7 @@ mod printer;
 use std::pin::pin;
 use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use self::printer::Printer;
 use self::queue::Queue;
@@ -42,6 +42,8 @@ use crate::tasks;
 pub const JOBS_MAX: u16 = 256;
 /// After a signal, a fetch or a write that has begun has this long to end.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(3);
+/// Signals within this time count as one. `timeout` signals both its child and its process group.
+const REPEATED_SIGNAL_TIME: Duration = Duration::from_millis(500);
 /// The wait for the last acknowledgement, and again for leaving the group.
 const CLOSE_WAIT_MAX: Duration = Duration::from_secs(5);
 
@@ -103,10 +105,12 @@ pub async fn run(options: &ConsumeOptions, share: &ShareOptions) -> Result<(), C
 }
 
 fn stop_on_signal(stop: Stop) -> Result<(), CommandError> {
-    let mut interrupt = Interrupt::install()?;
+    let mut interrupt = Interrupt::install_unarmed()?;
     tasks::spawn(async move {
         interrupt.wait().await;
         stop.request();
+        sleep(REPEATED_SIGNAL_TIME).await;
+        interrupt.arm();
     });
     Ok(())
 }

@@ -37,7 +37,7 @@ const KEY_BASE64: &str = "URINGLOG_KEY_BASE64";
 const KEY_FILE: &str = "URINGLOG_KEY_FILE";
 
 /// The bytes of a record that a job gets.
-#[derive(PartialEq, Eq)]
+#[derive(PartialEq, Eq, Default)]
 pub(super) struct Input {
     pub key: Option<Vec<u8>>,
     pub value: Vec<u8>,

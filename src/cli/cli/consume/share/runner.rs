@@ -248,6 +248,8 @@ impl<'a> Runner<'a> {
             }
         };
         job.state = State::Ended { verdict, due };
+        // Thousands of failed jobs may be in their pause at once.
+        job.delivery.content = Input::default();
     }
 
     /// Acknowledges the ended jobs that have this verdict. A stop cuts their pauses short.

@@ -113,11 +113,11 @@ groups:
           description: The group's state cannot be loaded. The status page names the group and the remedy.
 
       - alert: UringlogShareRecordsSkipped
-        expr: increase(uringlog_share_records_total{outcome="exhausted"}[15m]) > 0
+        expr: increase(uringlog_share_records_total{outcome=~"exhausted|deleted"}[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "A share group on {{ $labels.instance }} has skipped records that reached the delivery limit"
-          description: Its consumers failed on them, or need a longer share.record.lock.duration.ms.
+          summary: "A share group on {{ $labels.instance }} has given records up"
+          description: They reached the delivery limit, or were deleted unfinished. The broker's log names their offsets.
 
       - alert: UringlogTransactionOpenTooLong
         expr: uringlog_oldest_open_transaction_age_seconds > 600

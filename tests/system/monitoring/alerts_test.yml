@@ -279,3 +279,11 @@ tests:
       - expr: *fired
         eval_time: 1h
         exp_samples: [{labels: '{alertname="UringlogShareRecordsSkipped", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_share_records_total{instance="ill", outcome="deleted"}', values: 0x30 1x29}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogShareRecordsSkipped", instance="ill"}', value: 1}]

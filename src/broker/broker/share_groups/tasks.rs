@@ -31,7 +31,7 @@ pub fn on_effect(broker: &Rc<BrokerShard>, partition: PartitionId, task: Arc<Sta
         let replaced = async {
             // The reload may also have come while the task waited for its records to be durable.
             while store.leadership(partition).is_some()
-                && store.look(partition, |it| it.awaits(&task)) == Some(true)
+                && store.look(partition, |coordinator| coordinator.awaits(&task)) == Some(true)
             {
                 sleep(CHECK_INTERVAL).await;
             }
@@ -47,8 +47,12 @@ pub fn on_effect(broker: &Rc<BrokerShard>, partition: PartitionId, task: Arc<Sta
 async fn run(broker: &Rc<BrokerShard>, partition: PartitionId, task: Arc<StateTask>) {
     broker.served().await;
     let failed = change_state(broker, &task).await;
+    if !matches!(task.change, StateChange::Initialize(_)) {
+        tell_leaders(broker, &task.group).await;
+    }
     // The group repeats a fenced reset, and forgets a topic that was deleted meanwhile.
-    let mut failures = failed.iter().filter(|it| !matches!(it.1, GroupError::FencedStateEpoch(_)));
+    let is_fenced = |error: &GroupError| matches!(error, GroupError::FencedStateEpoch(_));
+    let mut failures = failed.iter().filter(|(_, error)| !is_fenced(error));
     let exists = |key: &ShareKey| broker.image().topic_by_id(key.topic).is_some();
     if let Some((key, error)) = failures.find(|(key, _)| exists(key)) {
         let name = broker.partition_name((key.topic, key.partition));
@@ -60,12 +64,31 @@ async fn run(broker: &Rc<BrokerShard>, partition: PartitionId, task: Arc<StateTa
     }
 }
 
+/// Makes this broker's leaders treat every session of the group as new, so that the next fetch
+/// compares their state with the stored one. A consumer keeps its session when it unsubscribes.
+async fn tell_leaders(broker: &BrokerShard, group: &Arc<str>) {
+    let ask = |shard| {
+        let group = group.clone();
+        broker.peers.ask(shard, move |leader| {
+            for loaded in leader.shares.of_group(&group) {
+                loaded.newest_session.set(0);
+            }
+            std::future::ready(())
+        })
+    };
+    for asked in Vec::from_iter((0..broker.shared.shards).map(ask)) {
+        // An unresponsive shard learns of the change when its next write is fenced.
+        let _ = asked.await;
+    }
+}
+
 /// Returns the share-partitions for which the change has failed.
 async fn change_state(
     broker: &Rc<BrokerShard>,
     task: &StateTask,
 ) -> BTreeMap<ShareKey, GroupError> {
-    let (mut failed, mut fenced) = (BTreeMap::new(), Vec::new());
+    let mut failed = BTreeMap::new();
+    let mut fenced = Vec::new();
     let (keys, outcomes) = match &task.change {
         StateChange::Initialize(starts) | StateChange::Reset(starts) => {
             let starts = match task.change {
@@ -73,8 +96,9 @@ async fn change_state(
                 _ => starts.iter().collect(),
             };
             let state = |start| Initialization { state_epoch: task.epoch, start };
-            let states = starts.iter().map(|it| (it.key.clone(), state(it.start))).collect();
-            let keys = Vec::from_iter(starts.iter().map(|it| it.key.clone()));
+            let states =
+                starts.iter().map(|wanted| (wanted.key.clone(), state(wanted.start))).collect();
+            let keys = Vec::from_iter(starts.iter().map(|wanted| wanted.key.clone()));
             (keys, share_state::initialize(broker, states).await)
         }
         StateChange::Delete(keys) => {
@@ -93,7 +117,8 @@ async fn change_state(
     }
     let summaries = share_state::summarize(broker, fenced.clone()).await;
     for (key, summary) in fenced.into_iter().zip(summaries) {
-        let error = summary.map_or_else(failure, |it| GroupError::FencedStateEpoch(it.state_epoch));
+        let error =
+            summary.map_or_else(failure, |stored| GroupError::FencedStateEpoch(stored.state_epoch));
         failed.insert(key, error);
     }
     failed
@@ -106,11 +131,14 @@ async fn without_progress<'a>(
     starts: &'a [StartOffset],
     failed: &mut BTreeMap<ShareKey, GroupError>,
 ) -> Vec<&'a StartOffset> {
-    let keys = starts.iter().map(|it| it.key.clone()).collect();
-    let (summaries, mut unused) = (share_state::summarize(broker, keys).await, Vec::new());
+    let keys = starts.iter().map(|wanted| wanted.key.clone()).collect();
+    let summaries = share_state::summarize(broker, keys).await;
+    let mut unused = Vec::new();
     for (wanted, summary) in starts.iter().zip(summaries) {
         match summary {
-            Ok(it) if it.start.is_some() && (it.start != wanted.start || 0 < it.done_count) => {}
+            Ok(stored)
+                if stored.start.is_some()
+                    && (stored.start != wanted.start || 0 < stored.done_count) => {}
             Ok(_) => unused.push(wanted),
             Err(code) => {
                 failed.insert(wanted.key.clone(), failure(code));

@@ -8,7 +8,7 @@ use super::{find, key_of, uptime};
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::Location;
 use crate::coordinator::share::{
-    AcknowledgeError, Acknowledgements, Owner, SessionKey, ShareGroupConfig,
+    AcknowledgeError, Acknowledgements, Owner, SessionKey, ShareGroupConfig, SharePartition,
 };
 use crate::shard::runtime;
 use crate::wire::error::ErrorCode;
@@ -50,13 +50,14 @@ impl Member {
     ) -> impl Future<Output = Vec<Result<(), Unconfirmed>>> + use<> {
         let now = uptime(broker);
         let applied = Vec::from_iter(all.into_iter().map(|(location, all)| {
-            let found =
-                find(broker, &key_of(&self.group, location)).map_err(Unconfirmed::Failed)?;
-            let loaded = found.1.ok_or(Unconfirmed::NotLoaded)?;
-            let outcome = broker
-                .shares
-                .update(&loaded, |it| it.acknowledge(&self.owner, &all, &self.config, now));
-            outcome.ok_or(Unconfirmed::NotLoaded)?.map_err(Unconfirmed::Refused)?;
+            let key = key_of(&self.group, location);
+            let (_, loaded) = find(broker, &key).map_err(Unconfirmed::Failed)?;
+            let loaded = loaded.ok_or(Unconfirmed::NotLoaded)?;
+            let apply = |state: &mut SharePartition| {
+                state.acknowledge(&self.owner, &all, &self.config, now)
+            };
+            let outcome = broker.shares.update(&loaded, apply).ok_or(Unconfirmed::NotLoaded)?;
+            outcome.map_err(Unconfirmed::Refused)?;
             // A renewal brings a deadline forward if the group's lock duration was lowered.
             loaded.work.notify_one();
             Ok(loaded.durable())
@@ -79,11 +80,11 @@ impl Member {
         let ask = |shard| {
             let Member { group, owner, config } = self.clone();
             broker.peers.ask(shard, move |broker| {
-                let writes =
-                    Vec::from_iter(broker.shares.of_group(&group).into_iter().map(|loaded| {
-                        broker.shares.update(&loaded, |it| it.release(&owner, &config));
-                        loaded.durable()
-                    }));
+                let mut writes = Vec::new();
+                for loaded in broker.shares.of_group(&group) {
+                    broker.shares.update(&loaded, |state| state.release(&owner, &config));
+                    writes.push(loaded.durable());
+                }
                 async move {
                     for write in writes {
                         write.await;

@@ -34,14 +34,17 @@ pub struct Walk {
 impl Walk {
     pub fn new(length: usize, all: &[Ended]) -> Walk {
         let mut aborted = BTreeMap::new();
-        aborted.extend(all.iter().map(|it| ((it.producer_id.0, it.first_offset), it.last_offset)));
+        for ended in all {
+            aborted.insert((ended.producer_id.0, ended.first_offset), ended.last_offset);
+        }
         Walk { batches: Vec::new(), length, aborted }
     }
 
     /// Takes the headers in bytes that begin with the next batch. Returns those batches' size.
     pub fn take(&mut self, bytes: &[u8]) -> usize {
-        let (start, mut size) = (self.batches.last().map_or(0, |it| it.range.end), 0);
-        while let Some(batch) = bytes.get(size..).and_then(|it| self.batch(it, start + size)) {
+        let start = self.batches.last().map_or(0, |batch| batch.range.end);
+        let mut size = 0;
+        while let Some(batch) = bytes.get(size..).and_then(|rest| self.batch(rest, start + size)) {
             size += batch.range.len();
             self.batches.push(batch);
         }
@@ -51,8 +54,12 @@ impl Walk {
     /// Reads the headers from the log, and little else.
     pub async fn read(&mut self, mut rest: ReadSlice) -> Result<(), ReadError> {
         while rest.length.0 != 0 {
-            let is_large =
-                self.batches.iter().rev().take(2).any(|it| LARGE_BATCH_BYTES < it.range.len());
+            let is_large = self
+                .batches
+                .iter()
+                .rev()
+                .take(2)
+                .any(|batch| LARGE_BATCH_BYTES < batch.range.len());
             let window =
                 if is_large || self.batches.is_empty() { HEADER_BYTES } else { WINDOW_BYTES };
             match self.take(&rest.prefix(rest.length.min(byte_count(window))).bytes().await?) {
@@ -64,15 +71,19 @@ impl Walk {
     }
 
     fn batch(&self, bytes: &[u8], at: usize) -> Option<Batch> {
-        let header =
-            stored::header(bytes).ok().filter(|it| it.size <= byte_count(self.length - at))?;
-        let (range, last) = (at..at + usize_of(header.size.0), header.last_offset()?);
+        let header = stored::header(bytes).ok()?;
+        if byte_count(self.length - at) < header.size {
+            return None;
+        }
+        let range = at..at + usize_of(header.size.0);
+        let last = header.last_offset()?;
         if legacy::is_at(bytes) {
             return Some(Batch { range, offsets: Offset(0)..last + 1, is_deliverable: true });
         }
         let producer = header.producer_id.0;
         let begun = self.aborted.range((producer, Offset(0))..=(producer, last)).next_back();
-        let is_aborted = header.is_transactional() && begun.is_some_and(|it| last < *it.1);
+        let is_aborted =
+            header.is_transactional() && begun.is_some_and(|(_, marker)| last < *marker);
         let is_deliverable = header.record_count != 0 && !header.is_control() && !is_aborted;
         Some(Batch { range, offsets: header.base()?..last + 1, is_deliverable })
     }

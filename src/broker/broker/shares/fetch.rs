@@ -34,6 +34,10 @@ const FAILED_PAUSE: Duration = Duration::from_millis(500);
 /// Clients fetch in the background, so a stuck application would otherwise use up the attempts.
 const TIMED_OUT_PAUSE: Duration = Duration::from_millis(200);
 
+/// In a cluster, a fetched share-partition without locks is compared with its stored state at this
+/// interval, because the group's coordinator tells only its own broker of a reset.
+const COMPARE_EVERY: Duration = Duration::from_secs(2);
+
 /// A fetch, with the limits that it has left. It goes from shard to shard.
 #[derive(Clone)]
 pub struct Fetcher {
@@ -68,7 +72,7 @@ pub type Outcomes = Vec<(Location, Result<Delivery, ErrorCode>)>;
 impl Fetcher {
     /// Visits the partitions in their order.
     pub async fn visit(&mut self, broker: &Rc<BrokerShard>, wanted: &[Wanted]) -> Outcomes {
-        broker.open_all(wanted.iter().map(|it| it.location)).await;
+        broker.open_all(wanted.iter().map(|wanted| wanted.location)).await;
         let mut outcomes = Vec::new();
         for wanted in wanted {
             let mut delivery = Delivery::default();
@@ -85,7 +89,8 @@ impl Fetcher {
 
     /// Waits until another visit may find something, or until the deadline.
     pub async fn wait(mut self, broker: &BrokerShard, wanted: &[Wanted], mut deadline: Instant) {
-        let (mut watch, mut all) = (Watch::new(self.reader_end(), wanted.len()), Vec::new());
+        let mut watch = Watch::new(self.reader_end(), wanted.len());
+        let mut all = Vec::new();
         for wanted in wanted {
             let key = key_of(&self.session.group, wanted.location);
             let Ok((partition, loaded)) = find(broker, &key) else { return };
@@ -103,20 +108,22 @@ impl Fetcher {
             all.push(loaded);
         }
         let has_loaded =
-            self.has_met_loading && all.iter().all(|it| it.stage.get() != Stage::Loading);
+            self.has_met_loading && all.iter().all(|loaded| loaded.stage.get() != Stage::Loading);
         if has_loaded || deadline <= Instant::now() {
             return;
         }
         let session = self.demand.owner.session;
-        let timeout = all.iter().filter_map(|it| it.look(|it| it.deadline_of(session))?).min();
-        let available = Vec::from_iter(all.iter().map(|it| Box::pin(it.available.notified())));
+        let timeout =
+            all.iter().filter_map(|loaded| loaded.look(|state| state.deadline_of(session))?).min();
+        let available =
+            Vec::from_iter(all.iter().map(|loaded| Box::pin(loaded.available.notified())));
         tokio::select! {
             biased;
             _ = async { select_all(available).await }, if !all.is_empty() => {}
             () = watch.wait() => {}
             () = sleep_until(deadline) => {}
         }
-        if timeout.is_some_and(|it| it <= uptime(broker)) {
+        if timeout.is_some_and(|timeout| timeout <= uptime(broker)) {
             sleep_until(Instant::now() + TIMED_OUT_PAUSE).await;
         }
     }
@@ -135,44 +142,39 @@ impl Fetcher {
         let Some(loaded) = loaded.or_else(|| driver::start(broker, key, &partition)) else {
             return Ok(());
         };
-        // Nobody tells the leader of a reset or a deletion. Both need a group without members.
-        if wanted.is_new || loaded.newest_session.get() < self.demand.owner.session {
-            loaded.newest_session.update(|it| it.max(self.demand.owner.session));
-            loaded.stage.set(Stage::Loading);
-            loaded.work.notify_one();
+        let session = self.demand.owner.session;
+        if wanted.is_new || may_have_missed_reset(broker, &loaded, session) {
+            loaded.newest_session.update(|newest| newest.max(session));
+            loaded.compare_with_stored();
         }
-        self.has_met_loading |= loaded.stage.get() == Stage::Loading;
         loaded.last_used.set(Instant::now());
+        if loaded.stage.get() == Stage::Loading {
+            self.has_met_loading = true;
+            return Ok(());
+        }
         let log_start = partition.cursors().log_start;
-        if loaded.look(|it| it.in_flight().start < log_start) == Some(true) {
-            broker.shares.update(&loaded, |it| it.advance_start(log_start));
+        if loaded.look(|state| state.in_flight().start < log_start) == Some(true) {
+            broker.shares.update(&loaded, |state| state.advance_start(log_start));
         }
         let has_any = self.wanted(broker, &loaded, Offset(0)..self.end_of(&partition)).is_some();
         if !has_any || loaded.last_used.get() < loaded.paused_until.get() {
             return Ok(());
         }
         let outcome = Box::pin(self.acquire(broker, &partition, &loaded, delivery)).await;
-        // A slice of a file counts itself when it is sent.
-        let bytes = u64_of(
-            delivery
-                .batches
-                .iter()
-                .map(|it| match it {
-                    Transfer::Lent(_) => 0,
-                    Transfer::Copied(bytes) => bytes.len(),
-                    Transfer::Remote(slice) => slice.length(),
-                })
-                .sum(),
-        );
+        let bytes = u64_of(delivery.batches.iter().map(uncounted_bytes).sum());
         partition.cell().meter.bytes_out.fetch_add(bytes, Ordering::Relaxed);
         broker.engine.core().stats.bytes_out.add(bytes);
-        let (pause, outcome) = match outcome {
-            Ok(()) => return Ok(()),
-            Err(Miss::Pending) => (PENDING_PAUSE, Ok(())),
-            Err(Miss::Failed) => (FAILED_PAUSE, Err(ErrorCode::KafkaStorageError)),
-        };
-        loaded.paused_until.set(Instant::now() + pause);
-        outcome
+        match outcome {
+            Ok(()) => Ok(()),
+            Err(Miss::Pending) => {
+                loaded.paused_until.set(Instant::now() + PENDING_PAUSE);
+                Ok(())
+            }
+            Err(Miss::Failed) => {
+                loaded.paused_until.set(Instant::now() + FAILED_PAUSE);
+                Err(ErrorCode::KafkaStorageError)
+            }
+        }
     }
 
     /// Reads and acquires in turns. The state decides after each read, as it may have changed.
@@ -184,8 +186,8 @@ impl Fetcher {
         delivery: &mut Delivery,
     ) -> Result<(), Miss> {
         let _alone = loaded.reading.lock().await;
-        let (mut rest, is_committed) =
-            (Offset(0)..self.end_of(partition), self.demand.config.is_committed);
+        let mut rest = Offset(0)..self.end_of(partition);
+        let is_committed = self.demand.config.is_committed;
         for _ in 0..READS_MAX {
             let Some(wanted) = self.wanted(broker, loaded, rest.clone()) else { break };
             let bytes_max = ByteCount(self.bytes_left.min(READ_BYTES_MAX));
@@ -194,7 +196,8 @@ impl Fetcher {
             if self.bytes_lacking != 0 {
                 let bytes_max = ByteCount(self.bytes_lacking + READ_BYTES_MAX);
                 let found = Read { bytes_max, ..read }.measure().await;
-                self.bytes_lacking = found.map_or(0, |it| self.bytes_lacking.saturating_sub(it.0));
+                self.bytes_lacking =
+                    found.map_or(0, |bytes| self.bytes_lacking.saturating_sub(bytes.0));
                 break;
             }
             let found = read.run().await?;
@@ -204,12 +207,16 @@ impl Fetcher {
             if !is_open || partition.leadership() != Some(loaded.leader_epoch) {
                 break;
             }
+            // Records that were deleted during the read must not pass for a gap in the log.
+            let log_start = partition.cursors().log_start;
+            broker.shares.update(loaded, |state| state.advance_start(log_start));
             let next = broker.shares.update(loaded, |state| match found {
                 Found::Batches(batches, _) if batches.is_empty() => Err(Miss::Failed),
                 Found::Batches(batches, bytes) => {
-                    let (now, acquired) = (uptime(broker), &mut delivery.acquired);
+                    let now = uptime(broker);
+                    let acquired = &mut delivery.acquired;
                     let sent = self.take(state, batches, &mut rest, now, acquired);
-                    delivery.batches.extend(sent.map(|it| bytes.narrow(it)));
+                    delivery.batches.extend(sent.map(|range| bytes.narrow(range)));
                     Ok(rest.start)
                 }
                 Found::Gap(end) => {
@@ -235,7 +242,7 @@ impl Fetcher {
     ) -> Option<Range<usize>> {
         let mut sent: Option<Range<usize>> = None;
         for Batch { range, offsets, is_deliverable } in batches {
-            let size = u64_of(range.end - sent.as_ref().map_or(range.start, |it| it.end));
+            let size = u64_of(range.end - sent.as_ref().map_or(range.start, |sent| sent.end));
             if self.demand.has_records && self.bytes_left < size {
                 self.demand.records_left = 0;
             }
@@ -247,7 +254,7 @@ impl Fetcher {
             rest.start = offsets.end;
             if state.acquire(offsets, &mut self.demand, now, acquired) {
                 self.bytes_left = self.bytes_left.saturating_sub(size);
-                sent = Some(sent.map_or(range.start, |it| it.start)..range.end);
+                sent = Some(sent.map_or(range.start, |sent| sent.start)..range.end);
             }
         }
         sent
@@ -261,7 +268,10 @@ impl Fetcher {
     ) -> Option<Range<Offset>> {
         loaded.look(|state| {
             self.demand.span_max = broker.shares.span_max(loaded, state);
-            state.wanted(within, &self.demand).filter(|_| loaded.stage.get() == Stage::Running)
+            if loaded.stage.get() != Stage::Running {
+                return None;
+            }
+            state.wanted(within, &self.demand)
         })?
     }
 
@@ -275,5 +285,24 @@ impl Fetcher {
 
     fn end_of(&self, partition: &Partition) -> Offset {
         self.reader_end().of(&partition.cell().log())
+    }
+}
+
+/// A reset and a deletion need a group without members, so a new session often follows them.
+fn may_have_missed_reset(broker: &BrokerShard, loaded: &Loaded, session: u64) -> bool {
+    if loaded.newest_session.get() < session {
+        return true;
+    }
+    let is_due = broker.is_member() && COMPARE_EVERY <= loaded.last_compared.get().elapsed();
+    // A failed comparison unloads the state, which must not cost a consumer its locks.
+    is_due && loaded.is_at_rest()
+}
+
+/// The bytes that the traffic counters lack. A slice of a file counts itself when it is sent.
+fn uncounted_bytes(transfer: &Transfer) -> usize {
+    match transfer {
+        Transfer::Lent(_) => 0,
+        Transfer::Copied(bytes) => bytes.len(),
+        Transfer::Remote(slice) => slice.length(),
     }
 }

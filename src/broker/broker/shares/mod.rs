@@ -13,6 +13,8 @@ pub(crate) mod fetch;
 
 pub(crate) mod acknowledge;
 
+pub(crate) mod given_up;
+
 use std::rc::Rc;
 use std::sync::Arc;
 

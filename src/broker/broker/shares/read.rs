@@ -64,11 +64,12 @@ impl Read<'_> {
 
     /// As for a Fetch, a small slice is copied if there is memory, and any other is lent.
     async fn transfer(&self, slice: ReadSlice, walk: &mut Walk) -> Result<Transfer, Miss> {
-        let (shared, allowance) = (&self.broker.shared, self.broker.shared.copies.allowance());
+        let shared = &self.broker.shared;
+        let allowance = self.broker.shared.copies.allowance();
         if (!slice.is_small() || allowance < slice.length.0)
             && let Some(lent) = slice.lend(shared.lent_files_max)
         {
-            walk.read(slice).await.map_err(|it| self.miss(it))?;
+            walk.read(slice).await.map_err(|error| self.miss(error))?;
             return Ok(Transfer::Lent(lent));
         }
         if allowance == 0 {
@@ -76,7 +77,7 @@ impl Read<'_> {
         }
         let charge = shared.copies.charge(slice.length);
         let bytes = slice.read_into(BytesMut::zeroed(usize_of(slice.length.0))).await;
-        let bytes = charge.attach(bytes.map_err(|it| self.miss(it))?);
+        let bytes = charge.attach(bytes.map_err(|error| self.miss(error))?);
         walk.take(&bytes);
         Ok(Transfer::Copied(bytes))
     }
@@ -88,7 +89,8 @@ impl Read<'_> {
     }
 
     async fn locate(&self, end: Offset, bytes_max: ByteCount) -> Result<Option<ReadSlice>, Miss> {
-        let (partition, offset) = (self.partition, self.wanted.start);
+        let partition = self.partition;
+        let offset = self.wanted.start;
         let located = match self.is_committed {
             _ if self.is_remote() => return Err(Miss::Pending),
             true => Box::pin(partition.locate_stable((offset, end), bytes_max, true)).await,
@@ -99,13 +101,18 @@ impl Read<'_> {
             return Err(Miss::Failed);
         }
         // The segment may have been evicted during the search.
-        if self.is_remote() { Err(Miss::Pending) } else { located.map_err(|it| self.miss(it)) }
+        if self.is_remote() {
+            Err(Miss::Pending)
+        } else {
+            located.map_err(|error| self.miss(error))
+        }
     }
 
     async fn download(&self) -> Result<Found, Miss> {
         let tier = self.broker.shared.tier.as_ref().ok_or(Miss::Failed)?;
         let reader = RemoteReader::new(tier, self.partition).ok_or(Miss::Pending)?;
-        let (offset, is_committed) = (self.wanted.start, self.is_committed);
+        let offset = self.wanted.start;
+        let is_committed = self.is_committed;
         for (end, bytes_max) in [(self.wanted.end, self.bytes_max), (self.end, ByteCount(0))] {
             let read = RemoteRead { offset, end, bytes_max, at_least_one: true, is_committed };
             let Some(RemoteRecords { slice, aborted }) = reader.read(read).await? else {

@@ -20,6 +20,8 @@ mod shared;
 
 pub mod share_partitions;
 
+pub mod given_up;
+
 pub mod controller_calls;
 
 pub mod call_entries;

@@ -10,6 +10,7 @@ use tokio::sync::{Mutex, Notify};
 use tokio::time::Instant;
 
 use super::BrokerShard;
+use super::given_up::GivenUpRecords;
 use crate::config::{MemoryUse, ServerConfig};
 use crate::coordinator::share::{
     RANGES_PER_STATE, SPAN_MAX, ShareGroupConfig, ShareKey, SharePartition,
@@ -33,6 +34,7 @@ const SWEEP_EVERY: Duration = Duration::from_secs(1);
 pub struct SharePartitions {
     /// The counts of how deliveries have ended.
     pub stats: ShareStats,
+    pub(crate) given_up: GivenUpRecords,
     loaded: RefCell<BTreeMap<ShareKey, Rc<Loaded>>>,
     places_left: Cell<usize>,
     in_flight: Cell<u64>,
@@ -97,6 +99,8 @@ pub(crate) struct Loaded {
     /// Until this time the window is so small that even a full share coordinator stores its state.
     pub narrow_until: Cell<Instant>,
     pub last_used: Cell<Instant>,
+    /// The time of the last comparison with the stored state.
+    pub last_compared: Cell<Instant>,
     start_since: Cell<Timestamp>,
     quiet_since: Cell<Timestamp>,
 }
@@ -114,6 +118,7 @@ impl SharePartitions {
     pub(super) fn new(config: &ServerConfig) -> SharePartitions {
         SharePartitions {
             stats: ShareStats::default(),
+            given_up: GivenUpRecords::default(),
             loaded: RefCell::default(),
             places_left: config
                 .memory
@@ -173,6 +178,7 @@ impl SharePartitions {
             paused_until: time.into(),
             narrow_until: time.into(),
             last_used: time.into(),
+            last_compared: time.into(),
             start_since: now().into(),
             quiet_since: now().into(),
         });
@@ -212,6 +218,7 @@ impl SharePartitions {
         let state = state.as_mut()?;
         let (before, start) = (span(state), state.in_flight().start);
         let result = event(state);
+        self.given_up.add(&loaded.key, state.take_given_up());
         self.account(loaded, state, before, start);
         Some(result)
     }
@@ -253,6 +260,13 @@ impl Loaded {
     /// Looks at the state, if that is loaded.
     pub fn look<T>(&self, look: impl FnOnce(&SharePartition) -> T) -> Option<T> {
         self.state.borrow().as_ref().map(look)
+    }
+
+    /// Hands out no records until the driver has found that no reset has replaced the state.
+    pub fn compare_with_stored(&self) {
+        self.last_compared.set(Instant::now());
+        self.stage.set(Stage::Loading);
+        self.work.notify_one();
     }
 
     /// Whether unloading it would lose nothing.

@@ -26,14 +26,15 @@ pub(in crate::cli) async fn add_transactions(
     client: &Client,
     groups: &mut [(GroupDescription, Vec<Lag>)],
 ) {
-    let is_held = |it: &&Lag| it.has_open_transaction() && it.committed <= it.last_stable;
-    let held = BTreeSet::from_iter(groups.iter().flat_map(|it| &it.1).filter(is_held).map(Lag::at));
+    let is_held = |row: &&Lag| row.has_open_transaction() && row.committed <= row.last_stable;
+    let held =
+        BTreeSet::from_iter(groups.iter().flat_map(|(_, rows)| rows).filter(is_held).map(Lag::at));
     if held.is_empty() {
         return;
     }
     let mut found = BTreeMap::new();
     let _ = tokio::time::timeout(TRANSACTIONS_WAIT, ask(client, held, &mut found)).await;
-    for lag in groups.iter_mut().flat_map(|it| &mut it.1) {
+    for lag in groups.iter_mut().flat_map(|(_, rows)| rows) {
         lag.transaction = found.get(&lag.at()).cloned();
     }
 }
@@ -46,8 +47,12 @@ async fn ask(
     let unfinished = client.list_transactions(&OPEN_STATES).await?;
     for at in held.into_iter().take(PARTITIONS_ASKED_MAX) {
         let open = client.open_transactions(&at).await.unwrap_or_default();
-        let Some(known) = open.first().and_then(|it| owner(it, &unfinished)) else { continue };
-        let (id, producer_id) = (known.id.clone(), known.producer_id);
+        let Some(known) = open.first().and_then(|transaction| owner(transaction, &unfinished))
+        else {
+            continue;
+        };
+        let id = known.id.clone();
+        let producer_id = known.producer_id;
         found.insert(at, Blocking { id, producer_id, age_ms: age_ms(known).unwrap_or(0) });
     }
     Ok(())
@@ -56,7 +61,11 @@ async fn ask(
 /// The protocol tells neither the times of commits nor subscriptions.
 pub(in crate::cli) fn group<'a>(group: &'a GroupDescription, lags: &'a [Lag]) -> Group<'a> {
     let members = group.members.iter();
-    let members = members.map(|it| Member { id: &it.id, client_id: &it.client_id, host: &it.host });
+    let members = members.map(|member| Member {
+        id: &member.id,
+        client_id: &member.client_id,
+        host: &member.host,
+    });
     Group {
         name: &group.id,
         state: &group.state,
@@ -65,7 +74,7 @@ pub(in crate::cli) fn group<'a>(group: &'a GroupDescription, lags: &'a [Lag]) ->
         partitions: lags.iter().map(partition).collect(),
         share: group.is_share().then(|| Sharing {
             config: super::share::config(lags),
-            assigned: group.members.iter().map(|it| it.assigned.len()).collect(),
+            assigned: group.members.iter().map(|member| member.assigned.len()).collect(),
         }),
     }
 }
@@ -78,19 +87,19 @@ fn partition(lag: &Lag) -> Partition<'_> {
         // Any log may end in a marker.
         skipped: 1,
     });
-    let transaction = lag.transaction.as_ref().map(|it| Transaction {
-        id: Some(&it.id),
-        producer_id: it.producer_id,
-        age_ms: it.age_ms,
+    let transaction = lag.transaction.as_ref().map(|blocking| Transaction {
+        id: Some(&blocking.id),
+        producer_id: blocking.producer_id,
+        age_ms: blocking.age_ms,
     });
     Partition {
         topic: &lag.topic,
         number: lag.partition,
-        member: lag
-            .reader
-            .as_ref()
-            .filter(|_| lag.share.is_none())
-            .map(|(member, _)| member.as_str()),
+        member: match (&lag.reader, &lag.share) {
+            (Some((member, _)), None) => Some(member.as_str()),
+            // Any member of a share group may have the partition's records.
+            (None, _) | (_, Some(_)) => None,
+        },
         is_subscribed: lag.reader.is_some(),
         committed: lag.committed,
         commit_age_ms: None,
@@ -99,7 +108,7 @@ fn partition(lag: &Lag) -> Partition<'_> {
         readable_from: None,
         transaction,
         done: lag.done().unwrap_or(0),
-        is_held_up: lag.share.as_ref().and_then(|it| it.is_held_up.then_some(true)),
+        is_held_up: lag.share.as_ref().and_then(|share| share.is_held_up.then_some(true)),
         holder: None,
     }
 }
@@ -112,7 +121,9 @@ pub(in crate::cli) fn lines(findings: &serde_json::Value) -> Vec<String> {
         lines.push(format!("likely cause: {}. {}", text("cause_label"), text("explanation")));
         lines.push(text("remedy").to_owned());
         let commands = finding["commands"].as_array().into_iter().flatten();
-        lines.extend(commands.filter_map(|it| it.as_str()).map(|it| format!("  {it}")));
+        lines.extend(
+            commands.filter_map(|command| command.as_str()).map(|command| format!("  {command}")),
+        );
     }
     lines
 }

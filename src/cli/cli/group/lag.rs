@@ -67,7 +67,9 @@ impl Lag {
 
     /// The committed offset and the log's end, if the first is beyond the second.
     pub(super) fn beyond_end(&self) -> Option<(i64, i64)> {
-        self.committed.zip(self.high_watermark.max(self.log_end)).filter(|(it, end)| end < it)
+        self.committed
+            .zip(self.high_watermark.max(self.log_end))
+            .filter(|(committed, end)| end < committed)
     }
 
     /// Whether an open transaction keeps `read_committed` consumers from its end.
@@ -76,8 +78,10 @@ impl Lag {
     }
 
     fn finding(&self, group: &str) -> Option<BeyondEnd> {
-        let ((committed, end), partition) = (self.beyond_end()?, self.partition);
-        let (group, topic) = (group.into(), self.topic.as_str().into());
+        let (committed, end) = self.beyond_end()?;
+        let partition = self.partition;
+        let group = group.into();
+        let topic = self.topic.as_str().into();
         Some(BeyondEnd { group, topic, partition, committed, end })
     }
 }
@@ -105,7 +109,7 @@ impl Total {
 
     /// None where a part is unknown: a sum without it would keep an alert quiet.
     pub(in crate::cli) fn exact(self) -> Option<i64> {
-        self.known.filter(|_| self.is_complete)
+        if self.is_complete { self.known } else { None }
     }
 
     /// `60`, `60+` for at least so many, a dash, or `beyond-end`.
@@ -134,8 +138,8 @@ pub(in crate::cli) async fn lags(
     for (target, asker, set) in QUESTIONS {
         let found = BTreeMap::from_iter(client.lookup_offsets(&wanted, *target, *asker).await?);
         for row in &mut rows {
-            let found = found.get(&row.at()).and_then(|it| it.as_ref().ok());
-            set(row, found.map(|it| it.offset).filter(|offset| *offset >= 0));
+            let found = found.get(&row.at()).and_then(|answer| answer.as_ref().ok());
+            set(row, found.map(|found| found.offset).filter(|offset| *offset >= 0));
         }
     }
     Ok(rows)
@@ -183,15 +187,16 @@ fn with_readers(group: &GroupDescription, mut rows: BTreeMap<TopicPartition, Lag
 
 /// A line for each offset beyond its log's end, with the command that resets it.
 pub(super) fn warnings(groups: &[(GroupDescription, Vec<Lag>)]) -> impl Iterator<Item = String> {
-    beyond_ends(groups).map(|it| format!("warning: {it}"))
+    beyond_ends(groups).map(|sentence| format!("warning: {sentence}"))
 }
 
 /// A sentence for each committed offset that lies beyond its log's end.
 pub(in crate::cli) fn beyond_ends(
     groups: &[(GroupDescription, Vec<Lag>)],
 ) -> impl Iterator<Item = String> {
-    let found = groups.iter().flat_map(|(group, lags)| lags.iter().map(|it| it.finding(&group.id)));
-    found.flatten().map(|it| it.sentence(usize::MAX))
+    let found =
+        groups.iter().flat_map(|(group, lags)| lags.iter().map(|row| row.finding(&group.id)));
+    found.flatten().map(|finding| finding.sentence(usize::MAX))
 }
 
 /// What is asked for each partition, and where the answer goes.
@@ -237,8 +242,8 @@ pub(super) async fn with_leader(
 
 /// The table of one group or of several.
 pub(in crate::cli) fn table(groups: &[(GroupDescription, Vec<Lag>)]) -> Table {
-    let has_positions = groups.iter().flat_map(|it| &it.1).any(|one| one.position.is_some());
-    let has_transactions = groups.iter().flat_map(|it| &it.1).any(Lag::has_open_transaction);
+    let has_positions = groups.iter().flat_map(|(_, rows)| rows).any(|one| one.position.is_some());
+    let has_transactions = groups.iter().flat_map(|(_, rows)| rows).any(Lag::has_open_transaction);
     let mut columns = vec![
         left("GROUP"),
         left("TOPIC"),
@@ -294,7 +299,7 @@ pub(in crate::cli) fn json(groups: &[(GroupDescription, Vec<Lag>)], brokers: &[B
             "lag": one.lag(),
             "cause": cause.map(Cause::name),
             "beyond_end": one.beyond_end().is_some(),
-            "reset_command": one.finding(group).and_then(|it| it.command()),
+            "reset_command": one.finding(group).and_then(|finding| finding.command()),
             "member": one.reader.as_ref().map(|(member, _)| member),
             "host": one.reader.as_ref().map(|(_, host)| host),
         })

@@ -63,7 +63,9 @@ impl Listed {
                 let mut answers = answers.flatten().unwrap_or_default();
                 for name in batch {
                     let outcome = match answers.remove(*name) {
-                        Some(answer) if !answer.as_ref().is_err_and(|it| it.is_retriable()) => {
+                        Some(answer)
+                            if !answer.as_ref().is_err_and(|error| error.is_retriable()) =>
+                        {
                             answer
                         }
                         // Its coordinator may have moved, or the whole answer been too large.
@@ -80,7 +82,7 @@ impl Listed {
     }
 
     async fn add_ends(&mut self, client: &Client, wait: Duration) -> Result<(), ClientError> {
-        let all = BTreeSet::from_iter(self.groups.iter().flat_map(|it| &it.1).map(Lag::at));
+        let all = BTreeSet::from_iter(self.groups.iter().flat_map(|(_, rows)| rows).map(Lag::at));
         let mut wanted = lag::with_leader(client, all.into_iter().collect()).await?;
         for (target, asker, set) in lag::QUESTIONS {
             let patient = within(wait, "offsets", client.lookup_offsets(&wanted, *target, *asker));
@@ -100,8 +102,8 @@ impl Listed {
                     Err(_) => {}
                 }
             }
-            for row in self.groups.iter_mut().flat_map(|it| &mut it.1) {
-                set(row, offsets.get(&row.at()).copied().filter(|it| 0 <= *it));
+            for row in self.groups.iter_mut().flat_map(|(_, rows)| rows) {
+                set(row, offsets.get(&row.at()).copied().filter(|offset| 0 <= *offset));
             }
             wanted = offsets.into_keys().collect();
         }

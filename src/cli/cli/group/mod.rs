@@ -101,8 +101,11 @@ fn check_empty(group: &GroupDescription) -> Result<(), ClientError> {
 /// The codes that deleting these offsets would be answered with.
 fn deletable(group: &GroupDescription, wanted: Vec<TopicPartition>) -> Vec<(TopicPartition, i16)> {
     let answer = |at: TopicPartition| {
-        let is_read =
-            group.members.iter().flat_map(|it| &it.assigned).any(|it| it.topic == at.topic);
+        let is_read = group
+            .members
+            .iter()
+            .flat_map(|member| &member.assigned)
+            .any(|assigned| assigned.topic == at.topic);
         (at, if is_read { ErrorCode::GroupSubscribedToTopic.to_wire() } else { 0 })
     };
     wanted.into_iter().map(answer).collect()
@@ -258,17 +261,21 @@ async fn describe<W: Write>(
     };
     if names.is_empty() {
         // Scripts read this form as one table, and many groups have no members.
-        std::mem::take(&mut lines).iter().for_each(|it| output::say(&output::printable(it)));
+        std::mem::take(&mut lines).iter().for_each(|line| output::say(&output::printable(line)));
     }
     lines.extend(lag::warnings(&groups));
     output::print(
         out,
-        &String::from_iter(lines.iter().map(|it| output::printable(&with_connection(it)) + "\n")),
+        &String::from_iter(
+            lines.iter().map(|line| output::printable(&with_connection(line)) + "\n"),
+        ),
     )
 }
 
 fn heading(group: &GroupDescription) -> String {
-    let (id, state, kind) = (output::printable(&group.id), &group.state, group.kind);
+    let id = output::printable(&group.id);
+    let state = &group.state;
+    let kind = group.kind;
     let members = output::plural(group.members.len(), "member");
     let assignor = match group.assignor.as_str() {
         "" => String::new(),

@@ -1,4 +1,4 @@
-//! `uringlog group reset`: where to, and whether that can be.
+//! `uringlog group reset`: plans a group's new offsets, shows their effects, and sets them.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -17,7 +17,7 @@ use crate::client::{
 use crate::coordinator::group::beyond_end::shell_word;
 use crate::sorting::DynSort;
 
-/// Where to.
+/// The place to which a partition is reset.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Goal {
     Earliest,
@@ -29,7 +29,7 @@ enum Goal {
     Shift(i64),
 }
 
-/// What is known of a partition.
+/// The offsets of a partition from which its target follows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Known {
     log_start: i64,
@@ -39,14 +39,88 @@ struct Known {
     by_time: Option<i64>,
 }
 
-/// What becomes of a partition.
+/// The change of one partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Planned {
     at: TopicPartition,
     before: Option<i64>,
     after: i64,
-    /// What the person should know.
+    /// The reason why the target differs from the goal, or nothing.
     note: &'static str,
+    effect: Effect,
+}
+
+/// The effect of a reset on the records that a share group has finished.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Effect {
+    /// The group is a consumer group, whose offset tells all.
+    OffsetOnly,
+    /// The partition is left alone, and so keeps its finished records.
+    Unchanged,
+    /// At most so many finished records come again. The protocol does not tell which they are.
+    Repeats(i64),
+    /// The group has no start offset, because it has never fetched or has lost its state.
+    MayRepeat,
+}
+
+/// A group's progress before the reset.
+#[derive(Default)]
+struct Progress {
+    is_share: bool,
+    /// The partitions that the group lists, in the order of their topics.
+    partitions: Vec<TopicPartition>,
+    offsets: BTreeMap<TopicPartition, i64>,
+    /// A share group's lags. Each counts the unfinished offsets from the start offset on.
+    lags: BTreeMap<TopicPartition, i64>,
+}
+
+impl Progress {
+    fn effect(&self, at: &TopicPartition, goal: Goal, end: i64, after: i64) -> Effect {
+        if !self.is_share {
+            return Effect::OffsetOnly;
+        }
+        let Some(&start) = self.offsets.get(at) else {
+            let may_repeat = after < end && self.partitions.contains(at);
+            return if may_repeat { Effect::MayRepeat } else { Effect::Repeats(0) };
+        };
+        if matches!(goal, Goal::Current | Goal::Shift(0)) && start <= end {
+            return Effect::Unchanged;
+        }
+        let unfinished = self.lags.get(at).copied().unwrap_or(0);
+        let done = (end - start).saturating_sub(unfinished).max(0);
+        let rewound = (start - after).max(0);
+        Effect::Repeats(rewound.saturating_add(done).min(end - after).max(0))
+    }
+}
+
+impl Planned {
+    /// The greatest number of finished records that come again, if it is known.
+    fn repeated(&self) -> Option<i64> {
+        match self.effect {
+            Effect::Unchanged => Some(0),
+            Effect::Repeats(records) => Some(records),
+            Effect::OffsetOnly | Effect::MayRepeat => None,
+        }
+    }
+
+    /// The note and the effect in words.
+    fn remarks(&self) -> String {
+        let effect = match self.effect {
+            Effect::OffsetOnly | Effect::Repeats(0) => return self.note.to_owned(),
+            Effect::Unchanged => "left as it is".to_owned(),
+            Effect::Repeats(records) => format!("repeats up to {}", finished(records)),
+            Effect::MayRepeat => "no progress is stored, so any finished records repeat".to_owned(),
+        };
+        if self.note.is_empty() { effect } else { format!("{}; {effect}", self.note) }
+    }
+}
+
+fn finished(records: i64) -> String {
+    if records == 1 {
+        "1 finished record".to_owned()
+    } else {
+        format!("{records} finished records")
+    }
 }
 
 const BELOW_START: &str = "wanted is below the log start";
@@ -91,7 +165,8 @@ pub(super) fn check_idle(group: &GroupDescription) -> Result<(), CommandError> {
     if !group.has_members() {
         return Ok(());
     }
-    let (id, state) = (&group.id, &group.state);
+    let id = &group.id;
+    let state = &group.state;
     let members = match group.members.len() {
         1 => "a member".to_owned(),
         count => format!("{count} members"),
@@ -114,23 +189,13 @@ pub(super) async fn run<W: Write>(
     output: &Output,
     out: &mut W,
 ) -> Result<(), CommandError> {
-    let advised = |error: ClientError| share::advised(error.into(), &options.group);
     let is_share = check_group(client, options).await?;
-    let (mut committed, mut known) = (Vec::new(), Vec::new());
-    if is_share {
-        let named = &options.topic;
-        let is_needed = |topic: &str| named.is_empty() || named.iter().any(|it| it.topic == topic);
-        let offsets = client.checked_share_offsets(&options.group, &is_needed).await;
-        for one in offsets.map_err(advised)? {
-            let at = TopicPartition::new(&one.topic, one.key.index);
-            committed.extend(one.start.map(|offset| commit(&at, offset)));
-            known.push(at);
-        }
+    let progress = if is_share {
+        share_progress(client, options).await?
     } else {
-        committed = client.committed_offsets(&options.group).await?;
-        known.extend(committed.iter().map(|one| one.at.clone()));
-    }
-    let goals = goals(client, options, known).await?;
+        consumer_progress(client, &options.group).await?
+    };
+    let goals = goals(client, options, progress.partitions.clone()).await?;
     if goals.is_empty() {
         let text = format!(
             "group {:?} has no offsets, so there is nothing to reset; name topics with --topic",
@@ -138,25 +203,71 @@ pub(super) async fn run<W: Write>(
         );
         return Err(CommandError::Usage(text));
     }
-    let planned = plan(client, &goals, &committed).await?;
-    if options.execute {
-        let offsets = Vec::from_iter(planned.iter().map(|one| commit(&one.at, one.after)));
-        match is_share {
-            true => client.alter_share_offsets(&options.group, &offsets).await.map_err(advised)?,
-            false => client.commit_offsets(&options.group, &offsets).await?,
+    let planned = plan(client, &goals, &progress).await?;
+    let changed = planned.iter().filter(|one| one.effect != Effect::Unchanged);
+    let offsets = Vec::from_iter(changed.map(|one| commit(&one.at, one.after)));
+    if options.execute && !offsets.is_empty() {
+        if is_share {
+            let outcome = client.alter_share_offsets(&options.group, &offsets).await;
+            outcome.map_err(|error| share::advised(error.into(), &options.group))?;
+        } else {
+            client.commit_offsets(&options.group, &offsets).await?;
         }
     }
     if options.csv {
+        warn_of_repeats(&planned);
         return output::print(out, &csv(&planned));
     }
     output.show(out, &table(&planned), &json(&options.group, &planned, options.execute))?;
     if !output.json {
+        warn_of_repeats(&planned);
         output::say(&match options.execute {
-            true => format!("{} set", output::plural(planned.len(), "offset")),
+            true => format!("{} set", output::plural(offsets.len(), "offset")),
             false => "nothing was changed; add --execute to do it".to_owned(),
         });
     }
     Ok(())
+}
+
+async fn share_progress(client: &Client, options: &Reset) -> Result<Progress, CommandError> {
+    let named = &options.topic;
+    let is_needed =
+        |topic: &str| named.is_empty() || named.iter().any(|selection| selection.topic == topic);
+    let offsets = client.checked_share_offsets(&options.group, &is_needed).await;
+    let offsets = offsets.map_err(|error| share::advised(error.into(), &options.group))?;
+    let mut progress = Progress { is_share: true, ..Progress::default() };
+    for one in offsets {
+        let at = TopicPartition::new(&one.topic, one.key.index);
+        progress.offsets.extend(one.start.map(|start| (at.clone(), start)));
+        progress.lags.extend(one.lag.map(|lag| (at.clone(), lag)));
+        progress.partitions.push(at);
+    }
+    Ok(progress)
+}
+
+async fn consumer_progress(client: &Client, group: &str) -> Result<Progress, ClientError> {
+    let mut progress = Progress::default();
+    for one in client.committed_offsets(group).await? {
+        progress.offsets.insert(one.at.clone(), one.offset);
+        progress.partitions.push(one.at);
+    }
+    Ok(progress)
+}
+
+fn warn_of_repeats(planned: &[Planned]) {
+    let records = planned.iter().filter_map(Planned::repeated).fold(0, i64::saturating_add);
+    if records != 0 {
+        let records = finished(records);
+        output::say(&format!("warning: this reset delivers up to {records} again"));
+    }
+    let unknown = planned.iter().filter(|one| one.effect == Effect::MayRepeat).count();
+    if unknown != 0 {
+        output::say(&format!(
+            "warning: no progress is stored for {}; if the group has accepted records there, \
+             this reset delivers them again",
+            output::plural(unknown, "partition")
+        ));
+    }
 }
 
 /// Fails unless the group can be reset, and returns whether it is, or will be, a share group.
@@ -253,7 +364,7 @@ pub(super) async fn selected(
 async fn plan(
     client: &Client,
     goals: &[(TopicPartition, Goal)],
-    committed: &[Committed],
+    progress: &Progress,
 ) -> Result<Vec<Planned>, CommandError> {
     check_topics(client, goals).await?;
     let wanted: Vec<_> = goals.iter().map(|(at, _)| at.clone()).collect();
@@ -269,7 +380,7 @@ async fn plan(
     };
     let mut planned = Vec::new();
     for (at, goal) in goals {
-        let committed = committed.iter().find(|one| one.at == *at).map(|one| one.offset);
+        let committed = progress.offsets.get(at).copied();
         let known = Known {
             log_start: starts.get(at).map_or(0, |found| found.offset),
             high_watermark: ends.get(at).map_or(0, |found| found.offset),
@@ -277,10 +388,12 @@ async fn plan(
             by_time: by_time.get(at).map(|found| found.offset).filter(|offset| *offset >= 0),
         };
         let (after, note) = target(*goal, known).map_err(|why| {
-            let (topic, partition) = (&at.topic, at.partition);
+            let topic = &at.topic;
+            let partition = at.partition;
             CommandError::Usage(format!("partition {partition} of topic {topic}: {why}"))
         })?;
-        planned.push(Planned { at: at.clone(), before: committed, after, note });
+        let effect = progress.effect(at, *goal, known.high_watermark, after);
+        planned.push(Planned { at: at.clone(), before: committed, after, note, effect });
     }
     Ok(planned)
 }
@@ -338,7 +451,7 @@ fn table(planned: &[Planned]) -> Table {
             Cell::known(one.before),
             Cell::from(one.after),
             shown,
-            Cell::from(one.note).toned(Tone::Warning),
+            Cell::from(one.remarks()).toned(Tone::Warning),
         ]);
     }
     table
@@ -351,7 +464,8 @@ fn json(group: &str, planned: &[Planned], executed: bool) -> Value {
             "partition": one.at.partition,
             "before": one.before,
             "after": one.after,
-            "note": Some(one.note).filter(|note| !note.is_empty()),
+            "note": Some(one.remarks()).filter(|note| !note.is_empty()),
+            "repeated_records_max": one.repeated(),
         })
     };
     json!({
@@ -428,6 +542,7 @@ mod tests {
             before,
             after,
             note,
+            effect: Effect::OffsetOnly,
         };
         let planned =
             [one(0, Some(40), 10, ""), one(1, None, 100, NO_RECORD), one(2, Some(7), 7, "")];

@@ -86,8 +86,8 @@ pub fn parse_plan(text: &str, group: &str) -> Result<Vec<(TopicPartition, i64)>,
             _ => return Err(wrong("is not TOPIC,PARTITION,OFFSET")),
         };
         TopicName::new(topic).map_err(|error| wrong(&error.to_string()))?;
-        let partition = partition.parse::<i32>().ok().filter(|it| *it >= 0);
-        let offset = offset.parse::<i64>().ok().filter(|it| *it >= 0);
+        let partition = partition.parse::<i32>().ok().filter(|partition| *partition >= 0);
+        let offset = offset.parse::<i64>().ok().filter(|offset| *offset >= 0);
         let (Some(partition), Some(offset)) = (partition, offset) else {
             return Err(wrong("has no partition and offset of 0 or more"));
         };

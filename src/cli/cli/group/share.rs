@@ -18,15 +18,17 @@ pub(super) async fn delete_offsets(
     selections: &[Selection],
     deletion: Deletion,
 ) -> Result<(), CommandError> {
-    if let Some(Selection { topic, .. }) = selections.iter().find(|it| it.partitions.is_some()) {
+    if let Some(Selection { topic, .. }) =
+        selections.iter().find(|selection| selection.partitions.is_some())
+    {
         let text = format!("a share group forgets only whole topics; write --topic={topic}");
         return Err(CommandError::Usage(text));
     }
     super::reset::check_idle(group)?;
     // A broker refuses a topic without state, whereas for a consumer group that is no error.
     let offsets = client.share_offsets(&group.id).await?;
-    let mut topics = BTreeSet::from_iter(offsets.iter().map(|it| &*it.topic));
-    topics.retain(|topic| selections.iter().any(|it| it.topic == *topic));
+    let mut topics = BTreeSet::from_iter(offsets.iter().map(|offset| &*offset.topic));
+    topics.retain(|topic| selections.iter().any(|selection| selection.topic == *topic));
     if !deletion.dry_run && !topics.is_empty() {
         client.delete_share_offsets(&group.id, &Vec::from_iter(topics)).await?;
     }
@@ -36,7 +38,9 @@ pub(super) async fn delete_offsets(
 /// A group's settings in lower case. There are none if the user may not read them.
 pub(in crate::cli) async fn settings(client: &Client, group: &str) -> BTreeMap<String, String> {
     let all = client.settings(&Resource::Group(group.to_owned())).await.unwrap_or_default();
-    all.into_iter().filter_map(|it| Some((it.name, it.value?.trim().to_lowercase()))).collect()
+    all.into_iter()
+        .filter_map(|setting| Some((setting.name, setting.value?.trim().to_lowercase())))
+        .collect()
 }
 
 /// Reads the settings of the share groups whose diagnosis depends on them.
@@ -45,7 +49,8 @@ pub(in crate::cli) async fn add_configs(
     groups: &mut [(GroupDescription, Vec<Lag>)],
 ) {
     for (group, rows) in groups {
-        if !group.is_share() || !group.has_members() || rows.iter().all(|it| it.lag() == Some(0)) {
+        if !group.is_share() || !group.has_members() || rows.iter().all(|row| row.lag() == Some(0))
+        {
             continue;
         }
         let own = settings(client, &group.id).await;
@@ -58,13 +63,15 @@ pub(in crate::cli) async fn add_configs(
         config.locks_max = locks_max.unwrap_or(u32::MAX);
         config.is_committed |= own.is_empty();
         config.lock_duration_ms = lock_duration_ms.unwrap_or(config.lock_duration_ms);
-        rows.iter_mut().flat_map(|it| &mut it.share).for_each(|it| it.config = config);
+        for share in rows.iter_mut().flat_map(|row| &mut row.share) {
+            share.config = config;
+        }
     }
 }
 
 /// The settings that [`add_configs`] has found, or else the defaults.
 pub(super) fn config(rows: &[Lag]) -> ShareGroupConfig {
-    rows.iter().find_map(|it| Some(it.share.as_ref()?.config)).unwrap_or_default()
+    rows.iter().find_map(|row| Some(row.share.as_ref()?.config)).unwrap_or_default()
 }
 
 /// Adds a remedy to the errors that mean something else for a share group.

@@ -31,7 +31,7 @@ struct Window {
 
 impl Window {
     fn of(row: &Lag) -> Option<Window> {
-        let start = row.committed.filter(|it| row.log_start <= Some(*it))?;
+        let start = row.committed.filter(|start| row.log_start <= Some(*start))?;
         Some(Window { start, end: row.high_watermark?, lag: row.share.as_ref()?.lag? })
     }
 
@@ -53,26 +53,30 @@ impl Window {
 
 /// Marks the rows that are held up. It takes time only while some row seems to be.
 pub(super) async fn mark(client: &Client, groups: &mut [(GroupDescription, Vec<Lag>)]) {
-    let groups = groups.iter_mut().filter(|it| it.0.is_share() && it.0.has_members());
+    let groups = groups.iter_mut().filter(|(group, _)| group.is_share() && group.has_members());
     join_all(groups.map(|(group, rows)| watch(client, &group.id, rows))).await;
 }
 
 async fn watch(client: &Client, group: &str, rows: &mut [Lag]) {
     let config = share::config(rows);
-    let (locks_max, began) = (i64::from(config.locks_max), Instant::now());
+    let locks_max = i64::from(config.locks_max);
+    let began = Instant::now();
     let suspects = rows.iter_mut().filter_map(|row| Some((Window::of(row)?, row)));
-    let mut suspects = Vec::from_iter(suspects.filter(|it| it.0.is_mostly_done(locks_max)));
+    let mut suspects =
+        Vec::from_iter(suspects.filter(|(window, _)| window.is_mostly_done(locks_max)));
     // Records in an open transaction do not wait for the window.
     suspects.retain(|(window, row)| {
-        !config.is_committed || row.last_stable.is_none_or(|it| locks_max < it - window.start)
+        !config.is_committed
+            || row.last_stable.is_none_or(|stable| locks_max < stable - window.start)
     });
     while !suspects.is_empty() {
         tokio::time::sleep(PAUSE).await;
-        let wanted = Vec::from_iter(suspects.iter().map(|it| it.1.at()));
+        let wanted = Vec::from_iter(suspects.iter().map(|(_, row)| row.at()));
         let windows = look_again(client, group, &wanted).await.unwrap_or_default();
         let quiet_ms = i64::try_from(began.elapsed().as_millis()).unwrap_or(i64::MAX);
         suspects.retain_mut(|(before, row)| {
-            let now = windows.get(&row.at()).filter(|it| it.is_held_since(*before, locks_max));
+            let now =
+                windows.get(&row.at()).filter(|window| window.is_held_since(*before, locks_max));
             let (Some(now), Some(share)) = (now, &mut row.share) else { return false };
             share.is_held_up = (1..=FEW_RECORDS).contains(&(locks_max - now.done()))
                 || is_slow_record(config.locks_max, now.done(), quiet_ms);
@@ -94,14 +98,17 @@ impl Windows {
         groups: &mut [(GroupDescription, Vec<Lag>)],
     ) {
         let mut earlier = std::mem::take(&mut self.0);
-        for (group, rows) in groups.iter_mut().filter(|it| it.0.is_share() && it.0.has_members()) {
+        for (group, rows) in
+            groups.iter_mut().filter(|(group, _)| group.is_share() && group.has_members())
+        {
             let earlier = earlier.remove(&group.id).unwrap_or_default();
             let doubtful = |row: &Lag| {
-                let (old, new) = (*earlier.get(&row.at())?, Window::of(row)?);
+                let old = *earlier.get(&row.at())?;
+                let new = Window::of(row)?;
                 (old.start == new.start && old.end < new.end).then_some((old, new))
             };
             let wanted =
-                Vec::from_iter(rows.iter().filter(|it| doubtful(it).is_some()).map(Lag::at));
+                Vec::from_iter(rows.iter().filter(|row| doubtful(row).is_some()).map(Lag::at));
             if !wanted.is_empty() {
                 let sure = look_again(client, &group.id, &wanted).await.unwrap_or_default();
                 for row in rows.iter_mut() {
@@ -129,10 +136,10 @@ async fn look_again(
     let ends = client.try_lookup_offsets(wanted, timestamp::LATEST, Asker::Consumer).await.ok()?;
     let ends = BTreeMap::from_iter(ends);
     let offsets = client.share_offsets(group).await.ok()?;
-    Some(BTreeMap::from_iter(offsets.iter().filter_map(|it| {
-        let at = TopicPartition::new(&it.topic, it.key.index);
+    Some(BTreeMap::from_iter(offsets.iter().filter_map(|offset| {
+        let at = TopicPartition::new(&offset.topic, offset.key.index);
         let end = ends.get(&at)?.as_ref().ok()?.offset.max(0);
-        Some((at, Window { start: it.start?, end, lag: it.lag? }))
+        Some((at, Window { start: offset.start?, end, lag: offset.lag? }))
     })))
 }
 

@@ -48,6 +48,8 @@ pub struct ShareProgress {
     pub readers: Vec<MemberProgress>,
     /// The initialized partitions, in ascending order.
     pub partitions: Vec<ShareKey>,
+    /// The added partitions that have no state yet and start at offset 0, in ascending order.
+    pub added: Vec<ShareKey>,
 }
 
 /// A member and what it reads.
@@ -192,6 +194,7 @@ impl GroupCoordinator {
             members_max: self.shares.limits.members_max,
             readers: readers.collect(),
             partitions: group.partitions(&*self.topics),
+            added: group.added_partitions(&*self.topics),
         })
     }
 

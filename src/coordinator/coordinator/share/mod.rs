@@ -28,7 +28,7 @@ mod acknowledgement;
 pub use acknowledgement::{AcknowledgeError, Acknowledgements};
 
 mod partition;
-pub use partition::{Demand, Outcomes, Owner, SPAN_MAX, SharePartition};
+pub use partition::{Demand, GivenUp, GivenUpCause, Outcomes, Owner, SPAN_MAX, SharePartition};
 
 mod sessions;
 pub use sessions::{Session, SessionError, SessionKey, SessionLimits, ShareSessions};

@@ -34,6 +34,14 @@ pub struct SharePartition {
     /// by one at most. A failed write that arrives late could otherwise outrank an acceptance.
     has_untaken_release: bool,
     outcomes: Outcomes,
+    given_up: Vec<GivenUp>,
+}
+
+/// A lock on consecutive offsets with one delivery count.
+struct Lock<'a> {
+    acquired: Acquired,
+    owner: &'a Owner,
+    deadline: Timestamp,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -83,6 +91,24 @@ pub struct Outcomes {
     pub exhausted: u64,
 }
 
+/// Offsets that the group never gets again, although no consumer has accepted or rejected them.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct GivenUp {
+    /// The offsets. Deleted ones may include transaction markers and gaps.
+    pub offsets: Range<Offset>,
+    /// The reason.
+    pub cause: GivenUpCause,
+}
+
+/// Why records are given up.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum GivenUpCause {
+    /// Their last attempt has ended with a release, a timeout or the end of its session.
+    DeliveryLimit,
+    /// The log start has passed them.
+    Deleted,
+}
+
 impl SharePartition {
     /// Continues a stored state. `reset` is the start offset if that state has none.
     pub fn load(stored: &StoredState, leader_epoch: LeaderEpoch, reset: Offset) -> SharePartition {
@@ -95,17 +121,18 @@ impl SharePartition {
             untaken: RangeMap::default(),
             has_untaken_release: false,
             outcomes: Outcomes::default(),
+            given_up: Vec::new(),
         };
         for StateBatch { offsets, state, count } in &stored.batches {
             loaded.offsets.set(offsets.clone(), (Status::Stored(*state), *count));
         }
-        loaded.advance_start(loaded.start);
+        loaded.skip_done();
         loaded
     }
 
     /// Whether a stored state is the result of the changes that were taken, and not of a reset.
     pub fn continues(&self, stored: &StoredState) -> bool {
-        (stored.state_epoch, stored.start) == (self.state_epoch, self.taken_start)
+        stored.state_epoch == self.state_epoch && stored.start == self.taken_start
     }
 
     /// The offsets from the start offset to the last one that was handed out or archived.
@@ -115,9 +142,11 @@ impl SharePartition {
 
     /// The offsets among `within` that the fetch would acquire next.
     pub fn wanted(&self, within: Range<Offset>, demand: &Demand) -> Option<Range<Offset>> {
-        let span = demand.span_max.min(demand.config.locks_max.into());
-        let run = self.next_run(within, demand, span, demand.records_left);
-        run.filter(|_| !self.has_untaken_release).map(|it| it.offsets)
+        if self.has_untaken_release {
+            return None;
+        }
+        let run = self.next_run(within, demand, demand.window(), demand.records_left)?;
+        Some(run.offsets)
     }
 
     /// Locks the available offsets of one batch, as far as the limits allow, and adds them to
@@ -132,20 +161,20 @@ impl SharePartition {
         if self.wanted(batch.clone(), demand).is_none() {
             return false;
         }
-        let (span, mut left) = match demand.is_exact {
-            true => (demand.span_max.min(demand.config.locks_max.into()), demand.records_left),
-            false => (demand.span_max, SPAN_MAX),
-        };
+        // A fetch that is not exact gets the whole batch, even beyond its limit and the window.
+        let span = if demand.is_exact { demand.window() } else { demand.span_max };
+        let mut left = if demand.is_exact { demand.records_left } else { SPAN_MAX };
         let lock = lock(&demand.owner, &demand.config, now);
         while let Some(run) = self.next_run(batch.clone(), demand, span, left) {
             self.offsets.set(run.offsets.clone(), (lock.clone(), run.count));
             let used =
                 if goes_alone(run.count, &demand.config) { u64::MAX } else { length(&run.offsets) };
-            (left, batch.start) = (left.saturating_sub(used), run.offsets.end);
-            (demand.records_left, demand.has_records) =
-                (demand.records_left.saturating_sub(used), true);
+            left = left.saturating_sub(used);
+            batch.start = run.offsets.end;
+            demand.records_left = demand.records_left.saturating_sub(used);
+            demand.has_records = true;
             match acquired.last_mut() {
-                Some(last) if (last.offsets.end, last.count) == (run.offsets.start, run.count) => {
+                Some(last) if last.offsets.end == run.offsets.start && last.count == run.count => {
                     last.offsets.end = run.offsets.end;
                 }
                 Some(_) | None => acquired.push(run),
@@ -159,17 +188,23 @@ impl SharePartition {
         while let Some((run, count)) = self.first_available(offsets.clone()) {
             offsets.start = run.end;
             self.store(run, DeliveryState::Archived, count);
-            self.advance_start(self.start);
+            self.skip_done();
         }
     }
 
-    /// Moves the start offset to at least `least`, and on over the offsets that are done.
-    pub fn advance_start(&mut self, least: Offset) {
-        self.start = self.start.max(least);
-        let done = self.offsets.within(self.in_flight()).take_while(|it| it.1.is_some_and(is_done));
-        self.start = done.last().map_or(self.start, |it| it.0.end);
-        self.offsets.remove(Offset(0)..self.start);
-        self.untaken.remove(Offset(0)..self.start);
+    /// Follows the log start, and gives up the unfinished offsets before it. Locked ones count as
+    /// unfinished, because their release would not bring them back.
+    pub fn advance_start(&mut self, log_start: Offset) {
+        if log_start <= self.start {
+            return;
+        }
+        for (offsets, found) in self.offsets.within(self.start..log_start) {
+            if !found.is_some_and(is_done) {
+                self.given_up.push(GivenUp { offsets, cause: GivenUpCause::Deleted });
+            }
+        }
+        self.start = log_start;
+        self.skip_done();
     }
 
     /// Applies all acknowledgements or none. Offsets before the start offset are ignored.
@@ -202,43 +237,50 @@ impl SharePartition {
                 }
             }
         }
-        self.advance_start(self.start);
+        self.skip_done();
         Ok(())
     }
 
     /// Releases the locks of a session that has ended, and of its member's earlier sessions.
     pub fn release(&mut self, ended: &Owner, config: &ShareGroupConfig) {
-        let is_over = |it: &Owner, _| it.member == ended.member && it.session <= ended.session;
+        let is_over = |lock: &Lock<'_>| {
+            lock.owner.member == ended.member && lock.owner.session <= ended.session
+        };
         self.outcomes.released += self.unlock_all(&is_over, config);
     }
 
     /// Releases the locks that have timed out.
     pub fn expire(&mut self, now: Timestamp, config: &ShareGroupConfig) {
-        self.outcomes.expired += self.unlock_all(&|_, deadline| deadline <= now, config);
+        self.outcomes.expired += self.unlock_all(&|lock| lock.deadline <= now, config);
     }
 
     /// The time at which the next lock times out, if there is a lock.
     pub fn deadline(&self) -> Option<Timestamp> {
-        self.locks().map(|(.., deadline)| deadline).min()
+        self.locks().map(|lock| lock.deadline).min()
     }
 
     /// The time at which the next lock of one session times out, if that session has a lock.
     pub fn deadline_of(&self, session: u64) -> Option<Timestamp> {
-        self.locks().filter(|it| it.1.session == session).map(|(.., deadline)| deadline).min()
+        let own = self.locks().filter(|lock| lock.owner.session == session);
+        own.map(|lock| lock.deadline).min()
     }
 
     /// The first lock, if the window is full and so keeps back records before `end`.
     pub fn holder(&self, end: Offset, config: &ShareGroupConfig) -> Option<(Acquired, &Owner)> {
         let in_flight = self.in_flight();
         let is_full = u64::from(config.locks_max) <= length(&in_flight) && in_flight.end < end;
-        let first = self.locks().next().map(|(acquired, owner, _)| (acquired, owner));
-        first.filter(|_| is_full && self.first_available(in_flight).is_none())
+        if !is_full || self.first_available(in_flight).is_some() {
+            return None;
+        }
+        let first = self.locks().next()?;
+        Some((first.acquired, first.owner))
     }
 
     /// The number of acknowledged and archived offsets from the start offset on.
     pub fn done_count(&self) -> i32 {
-        let done = self.offsets.iter().filter(|it| is_done(it.1)).map(|it| length(&it.0));
-        i32::try_from(done.sum::<u64>()).unwrap_or(i32::MAX)
+        let done = self.offsets.iter().filter(|(_, entry)| is_done(entry));
+        let count: u64 = done.map(|(offsets, _)| length(&offsets)).sum();
+        i32::try_from(count).unwrap_or(i32::MAX)
     }
 
     /// Whether fetches have to wait for the next [`SharePartition::take_change`].
@@ -253,8 +295,12 @@ impl SharePartition {
 
     /// Takes all that has changed since the last call, for the share coordinator.
     pub fn take_change(&mut self) -> Option<StoredState> {
-        let untaken = self.has_change().then(|| std::mem::take(&mut self.untaken))?;
-        (self.taken_start, self.has_untaken_release) = (Some(self.start), false);
+        if !self.has_change() {
+            return None;
+        }
+        let untaken = std::mem::take(&mut self.untaken);
+        self.taken_start = Some(self.start);
+        self.has_untaken_release = false;
         Some(StoredState {
             state_epoch: self.state_epoch,
             leader_epoch: self.leader_epoch,
@@ -270,6 +316,23 @@ impl SharePartition {
     /// Takes the outcomes since the last call.
     pub fn take_outcomes(&mut self) -> Outcomes {
         std::mem::take(&mut self.outcomes)
+    }
+
+    /// Takes the offsets that were given up since the last call.
+    pub fn take_given_up(&mut self) -> Vec<GivenUp> {
+        std::mem::take(&mut self.given_up)
+    }
+
+    /// Moves the start offset over the offsets that are done, and forgets all before it.
+    fn skip_done(&mut self) {
+        for (offsets, found) in self.offsets.within(self.in_flight()) {
+            if !found.is_some_and(is_done) {
+                break;
+            }
+            self.start = offsets.end;
+        }
+        self.offsets.remove(Offset(0)..self.start);
+        self.untaken.remove(Offset(0)..self.start);
     }
 
     /// The first available offsets with one count, up to `left` of them. The `span` limits only new
@@ -290,8 +353,8 @@ impl SharePartition {
         } else {
             length(&run)
         };
-        Some(Acquired { offsets: run.start..run.start + most.min(left), count })
-            .filter(|it| !it.offsets.is_empty())
+        let offsets = run.start..run.start + most.min(left);
+        if offsets.is_empty() { None } else { Some(Acquired { offsets, count }) }
     }
 
     fn first_available(&self, within: Range<Offset>) -> Option<(Range<Offset>, i16)> {
@@ -311,7 +374,9 @@ impl SharePartition {
         all: &Acknowledgements,
         config: &ShareGroupConfig,
     ) -> Result<Vec<(Acquired, AcknowledgeType)>, AcknowledgeError> {
-        let (in_flight, mut unlocked_to, mut checked) = (self.in_flight(), self.start, Vec::new());
+        let in_flight = self.in_flight();
+        let mut unlocked_to = self.start;
+        let mut checked = Vec::new();
         for (run, kind, end) in all.runs_from(self.start) {
             if in_flight.is_empty() || run.start < unlocked_to {
                 return Err(AcknowledgeError::NotHeld);
@@ -321,7 +386,7 @@ impl SharePartition {
             }
             for (offsets, found) in self.offsets.within(run.clone()) {
                 match found {
-                    Some((Status::Locked(it, _), count)) if it.member == owner.member => {
+                    Some((Status::Locked(holder, _), count)) if holder.member == owner.member => {
                         checked.push((Acquired { offsets, count: *count }, kind));
                     }
                     Some(_) | None => return Err(AcknowledgeError::NotHeld),
@@ -336,10 +401,11 @@ impl SharePartition {
         Ok(checked)
     }
 
-    fn locks(&self) -> impl Iterator<Item = (Acquired, &Owner, Timestamp)> {
+    fn locks(&self) -> impl Iterator<Item = Lock<'_>> {
         self.offsets.iter().filter_map(|(offsets, (status, count))| match status {
             Status::Locked(owner, deadline) => {
-                Some((Acquired { offsets, count: *count }, owner, *deadline))
+                let acquired = Acquired { offsets, count: *count };
+                Some(Lock { acquired, owner, deadline: *deadline })
             }
             Status::Stored(_) => None,
         })
@@ -347,12 +413,15 @@ impl SharePartition {
 
     fn unlock_all(
         &mut self,
-        is_over: &dyn Fn(&Owner, Timestamp) -> bool,
+        is_over: &dyn Fn(&Lock<'_>) -> bool,
         config: &ShareGroupConfig,
     ) -> u64 {
-        let over = Vec::from_iter(self.locks().filter(|it| is_over(it.1, it.2)).map(|it| it.0));
-        let records = over.into_iter().map(|it| self.unlock(it.offsets, it.count, config)).sum();
-        self.advance_start(self.start);
+        let over = Vec::from_iter(self.locks().filter(is_over).map(|lock| lock.acquired));
+        let mut records = 0;
+        for Acquired { offsets, count } in over {
+            records += self.unlock(offsets, count, config);
+        }
+        self.skip_done();
         records
     }
 
@@ -364,6 +433,8 @@ impl SharePartition {
             self.store(offsets, DeliveryState::Available, count);
         } else {
             self.outcomes.exhausted += records;
+            let cause = GivenUpCause::DeliveryLimit;
+            self.given_up.push(GivenUp { offsets: offsets.clone(), cause });
             self.store(offsets, DeliveryState::Archived, count);
         }
         records
@@ -372,6 +443,13 @@ impl SharePartition {
     fn store(&mut self, offsets: Range<Offset>, state: DeliveryState, count: i16) {
         self.offsets.set(offsets.clone(), (Status::Stored(state), count));
         self.untaken.set(offsets, (state, count));
+    }
+}
+
+impl Demand {
+    /// The span from the start offset in which the fetch may begin to acquire.
+    fn window(&self) -> u64 {
+        self.span_max.min(self.config.locks_max.into())
     }
 }
 

@@ -34,7 +34,9 @@ pub async fn answer(
     let answer = AlterShareGroupOffsetsResponse::default();
     match reset(broker, caller, &request).await {
         Ok(topics) => answer.with_responses(topics),
-        Err(it) => answer.with_error_code(it.code.to_wire()).with_error_message(it.message),
+        Err(failure) => {
+            answer.with_error_code(failure.code.to_wire()).with_error_message(failure.message)
+        }
     }
 }
 
@@ -50,7 +52,8 @@ async fn reset(
         Ok::<_, ErrorCode>(ShareKey { group: group.clone(), topic: topic.id, partition })
     };
     // Of a partition that is named twice, the last offset holds.
-    let (mut topics, mut starts) = (Vec::new(), BTreeMap::new());
+    let mut topics = Vec::new();
+    let mut starts = BTreeMap::new();
     for wanted in &request.topics {
         let topic = caller.topic(Operation::Read, &TopicKey::Name(wanted.topic_name.0.clone()));
         for partition in &wanted.partitions {
@@ -65,19 +68,19 @@ async fn reset(
         unreachable!("a reset is answered as one")
     };
     let topics = request.topics.iter().zip(&topics).map(|(wanted, topic)| {
-        let partitions = wanted.partitions.iter().map(|it| {
-            let Failure { code, message } = match key(topic, it.partition_index) {
+        let partitions = wanted.partitions.iter().map(|partition| {
+            let Failure { code, message } = match key(topic, partition.partition_index) {
                 Ok(key) => failed.get(&key).copied().map_or(Failure::NONE, Failure::from),
                 Err(code) => code.into(),
             };
             AlteredPartition::default()
-                .with_partition_index(it.partition_index)
+                .with_partition_index(partition.partition_index)
                 .with_error_code(code.to_wire())
                 .with_error_message(message)
         });
         AlteredTopic::default()
             .with_topic_name(wanted.topic_name.clone())
-            .with_topic_id(topic.as_ref().map_or(Uuid::nil(), |it| Uuid::from_bytes(it.id.0)))
+            .with_topic_id(topic.as_ref().map_or(Uuid::nil(), |topic| Uuid::from_bytes(topic.id.0)))
             .with_partitions(partitions.collect())
     });
     Ok(topics.collect())

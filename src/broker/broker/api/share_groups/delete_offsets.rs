@@ -25,7 +25,9 @@ pub async fn answer(
     let answer = DeleteShareGroupOffsetsResponse::default();
     match delete(broker, caller, &request).await {
         Ok(topics) => answer.with_responses(topics),
-        Err(it) => answer.with_error_code(it.code.to_wire()).with_error_message(it.message),
+        Err(failure) => {
+            answer.with_error_code(failure.code.to_wire()).with_error_message(failure.message)
+        }
     }
 }
 
@@ -35,8 +37,10 @@ async fn delete(
     request: &DeleteShareGroupOffsetsRequest,
 ) -> Result<Vec<DeletedTopic>, Failure> {
     admit(broker, caller, Operation::Delete, &request.group_id)?;
-    let ids = Vec::from_iter(request.topics.iter().map(|it| {
-        caller.topic(Operation::Read, &TopicKey::Name(it.topic_name.0.clone())).map(|it| it.id)
+    let ids = Vec::from_iter(request.topics.iter().map(|wanted| {
+        caller
+            .topic(Operation::Read, &TopicKey::Name(wanted.topic_name.0.clone()))
+            .map(|topic| topic.id)
     }));
     let delete = ShareRequest::DeleteOffsets(ids.iter().flatten().copied().collect());
     let ShareAnswer::DeleteOffsets(outcomes) = ask(broker, &request.group_id, delete).await? else {

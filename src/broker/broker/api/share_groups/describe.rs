@@ -31,7 +31,9 @@ pub async fn answer(
     let asked = request.include_authorized_operations;
     let one = async |id: GroupId| {
         let described = match describe(broker, caller, &id).await {
-            Ok(it) => it.with_authorized_operations(caller.operations(asked, Resource::Group(&id))),
+            Ok(group) => {
+                group.with_authorized_operations(caller.operations(asked, Resource::Group(&id)))
+            }
             Err(Failure { code, message }) => DescribedGroup::default()
                 .with_error_code(code.to_wire())
                 .with_error_message(message),
@@ -52,8 +54,9 @@ async fn describe(
         unreachable!("a description is answered as one")
     };
     let image = broker.image();
-    let members = Vec::from_iter(group.members.iter().map(|(id, it)| member(id, it, &image)));
-    for topic in members.iter().flat_map(|it| &it.assignment.topic_partitions) {
+    let members =
+        Vec::from_iter(group.members.iter().map(|(id, stored)| member(id, stored, &image)));
+    for topic in members.iter().flat_map(|member| &member.assignment.topic_partitions) {
         caller.check(Operation::Describe, Resource::Topic(&topic.topic_name)).map_err(|code| {
             Failure::new(code, "the group has topics that the client may not describe")
         })?;
@@ -75,7 +78,7 @@ fn member(id: &str, member: &ShareMember, image: &Image) -> Member {
             .with_topic_name(topic_name(&image.topic_by_id(*id)?.name));
         Some(topic.with_partitions(partitions.clone()))
     });
-    let names = subscription.topics.iter().map(|it| TopicName(text(it)));
+    let names = subscription.topics.iter().map(|name| TopicName(text(name)));
     Member::default()
         .with_member_id(text(id))
         .with_rack_id(subscription.rack.as_deref().map(text))

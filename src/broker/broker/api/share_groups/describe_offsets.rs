@@ -2,9 +2,10 @@
 //!
 //! - As in Kafka, an unknown group, topic or partition has no offset and no error. Neither has a
 //!   partition whose share coordinator does not answer.
+//! - Unlike Kafka, a group's list has the partitions that were added while it had no members.
 //! - A group whose topics are all asked for again is described once. Kafka describes it each time.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -24,7 +25,7 @@ use crate::coordinator::group::share::{ShareAnswer, ShareRequest};
 use crate::coordinator::share::ShareKey;
 use crate::format::acl::Operation;
 use crate::format::group_records::TEXT_BYTES_MAX;
-use crate::units::{LeaderEpoch, PartitionId, TopicId};
+use crate::units::{LeaderEpoch, Offset, PartitionId, TopicId};
 use crate::wire::error::ErrorCode;
 use crate::wire::share_offsets::{GroupOffsets, PartitionOffsets, TopicOffsets};
 use crate::wire::topics::TopicKey;
@@ -35,12 +36,14 @@ pub async fn answer(
     mut request: DescribeShareGroupOffsetsRequest,
 ) -> Vec<GroupOffsets> {
     let mut seen = HashSet::new();
-    request.groups.retain(|it| it.topics.is_some() || seen.insert(it.group_id.clone()));
+    request.groups.retain(|group| group.topics.is_some() || seen.insert(group.group_id.clone()));
     let one = async |wanted: WantedGroup| {
         let group = wanted.group_id.0;
         let topics = match (admit(broker, caller, Operation::Describe, &group), wanted.topics) {
             (Err(code), _) => Err(code),
-            (Ok(()), Some(topics)) => Ok(topics.iter().map(|it| named_topic(caller, it)).collect()),
+            (Ok(()), Some(topics)) => {
+                Ok(topics.iter().map(|topic| named_topic(caller, topic)).collect())
+            }
             (Ok(()), None) => all_topics(broker, caller, &group).await,
         };
         GroupOffsets { group, topics }
@@ -57,32 +60,49 @@ fn named_topic(caller: Caller<'_>, wanted: &WantedTopic) -> TopicOffsets {
         Err(code @ ErrorCode::TopicAuthorizationFailed) => (TopicId::ZERO, code),
         Err(_) => (TopicId::ZERO, ErrorCode::None),
     };
-    let partitions = wanted.partitions.iter().map(|it| without_offset(*it, error)).collect();
+    let partitions = wanted.partitions.iter().map(|index| without_offset(*index, error)).collect();
     TopicOffsets { name, id, partitions }
 }
 
-/// The group's initialized partitions in the topics that the caller may describe.
+/// The group's initialized and added partitions in the topics that the caller may describe.
 async fn all_topics(
     broker: &BrokerShard,
     caller: Caller<'_>,
     group: &str,
 ) -> Result<Vec<TopicOffsets>, ErrorCode> {
-    let keys = match ask(broker, group, ShareRequest::Partitions).await.map_err(|it| it.code) {
-        Ok(ShareAnswer::Partitions(keys)) => keys,
-        Ok(_) => unreachable!("a listing is answered as one"),
-        Err(ErrorCode::GroupIdNotFound | ErrorCode::InvalidGroupId) => Vec::new(),
-        Err(code) => return Err(code),
+    // In this order, a partition that is initialized between the two requests is not missed.
+    let added = list(broker, group, ShareRequest::AddedPartitions).await?;
+    let initialized = list(broker, group, ShareRequest::Partitions).await?;
+    let keys = Vec::from_iter(added.union(&initialized));
+    let entry = |key: &ShareKey| {
+        let mut entry = without_offset(key.partition.0.cast_signed(), ErrorCode::None);
+        if !initialized.contains(key) {
+            entry.start = Some(Offset(0));
+        }
+        entry
     };
     let image = broker.image();
     let topics = keys.chunk_by(|one, next| one.topic == next.topic).filter_map(|keys| {
         let id = keys[0].topic;
         let name = image.topic_by_id(id)?.name.as_str();
-        let indexes = keys.iter().map(|it| it.partition.0.cast_signed());
-        let partitions = indexes.map(|it| without_offset(it, ErrorCode::None)).collect();
+        let partitions = keys.iter().copied().map(entry).collect();
         let is_visible = caller.may(Operation::Describe, Resource::Topic(name));
         is_visible.then(|| TopicOffsets { name: text(name), id, partitions })
     });
     Ok(topics.collect())
+}
+
+async fn list(
+    broker: &BrokerShard,
+    group: &str,
+    request: ShareRequest,
+) -> Result<BTreeSet<ShareKey>, ErrorCode> {
+    match ask(broker, group, request).await.map_err(|failure| failure.code) {
+        Ok(ShareAnswer::Partitions(keys)) => Ok(BTreeSet::from_iter(keys)),
+        Ok(_) => unreachable!("a listing is answered as one"),
+        Err(ErrorCode::GroupIdNotFound | ErrorCode::InvalidGroupId) => Ok(BTreeSet::new()),
+        Err(code) => Err(code),
+    }
 }
 
 fn without_offset(index: i32, error: ErrorCode) -> PartitionOffsets {
@@ -91,12 +111,16 @@ fn without_offset(index: i32, error: ErrorCode) -> PartitionOffsets {
 
 /// Looks up the partitions of all groups together, so that each leader is asked once.
 async fn fill_in(broker: &Rc<BrokerShard>, groups: &mut [GroupOffsets]) {
-    let (image, mut keys, mut entries) = (broker.image(), Vec::new(), Vec::new());
-    for offsets in groups.iter_mut().filter(|it| (1..=TEXT_BYTES_MAX).contains(&it.group.len())) {
+    let image = broker.image();
+    let mut keys = Vec::new();
+    let mut entries = Vec::new();
+    for offsets in
+        groups.iter_mut().filter(|offsets| (1..=TEXT_BYTES_MAX).contains(&offsets.group.len()))
+    {
         let group: Arc<str> = offsets.group.as_str().into();
         for topic in offsets.topics.iter_mut().flatten() {
             let Some(known) = image.topic_by_id(topic.id) else { continue };
-            for entry in topic.partitions.iter_mut().filter(|it| known.has(it.index)) {
+            for entry in topic.partitions.iter_mut().filter(|entry| known.has(entry.index)) {
                 let partition = PartitionId(entry.index.cast_unsigned());
                 keys.push(ShareKey { group: group.clone(), topic: known.id, partition });
                 entries.push(entry);
@@ -104,8 +128,14 @@ async fn fill_in(broker: &Rc<BrokerShard>, groups: &mut [GroupOffsets]) {
         }
     }
     for (entry, lag) in entries.into_iter().zip(share_groups::lag(broker, keys).await) {
-        let Ok(lag) = lag else { continue };
-        (entry.start, entry.leader_epoch) = (lag.summary.start, lag.summary.leader_epoch);
+        let Ok(mut lag) = lag else { continue };
+        // Only an added partition has a start offset before it has state.
+        if lag.summary.start.is_none() && entry.start.is_some() {
+            lag.summary.start = entry.start;
+            lag.summary.done_count = 0;
+        }
+        entry.start = lag.summary.start;
+        entry.leader_epoch = lag.summary.leader_epoch;
         match lag.signed() {
             Some(Ok(lag)) => entry.lag = lag,
             Some(Err(code)) => entry.error = code,

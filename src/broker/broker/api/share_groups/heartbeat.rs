@@ -28,7 +28,7 @@ pub async fn answer(
         member: request.member_id.as_str().into(),
         epoch: request.member_epoch,
         rack: kept(request.rack_id),
-        topics: names.map(|names| names.iter().map(|it| it.0.to_string()).collect()),
+        topics: names.map(|names| names.iter().map(|name| name.0.to_string()).collect()),
         client,
     };
     match submit(broker, caller, &request.group_id, beat).await {

@@ -75,21 +75,21 @@ pub async fn answer(
 ) -> Result<Bytes, WireError> {
     broker.served().await;
     match request {
-        ShareGroupRequest::Heartbeat(it) => {
+        ShareGroupRequest::Heartbeat(request) => {
             let client = client(header.client_id.as_ref(), caller.connection);
-            encode(header, heartbeat::answer(broker, caller, it, client).await)
+            encode(header, heartbeat::answer(broker, caller, request, client).await)
         }
-        ShareGroupRequest::Describe(it) => {
-            encode(header, describe::answer(broker, caller, it).await)
+        ShareGroupRequest::Describe(request) => {
+            encode(header, describe::answer(broker, caller, request).await)
         }
-        ShareGroupRequest::DescribeOffsets(it) => {
-            share_offsets::encode(header, &describe_offsets::answer(broker, caller, it).await)
+        ShareGroupRequest::DescribeOffsets(request) => {
+            share_offsets::encode(header, &describe_offsets::answer(broker, caller, request).await)
         }
-        ShareGroupRequest::AlterOffsets(it) => {
-            encode(header, alter_offsets::answer(broker, caller, it).await)
+        ShareGroupRequest::AlterOffsets(request) => {
+            encode(header, alter_offsets::answer(broker, caller, request).await)
         }
-        ShareGroupRequest::DeleteOffsets(it) => {
-            encode(header, delete_offsets::answer(broker, caller, it).await)
+        ShareGroupRequest::DeleteOffsets(request) => {
+            encode(header, delete_offsets::answer(broker, caller, request).await)
         }
     }
 }

@@ -126,6 +126,29 @@ impl ShareGroup {
         keys
     }
 
+    /// The partitions that were added to the group's topics, and that have no state because no
+    /// member subscribes to them. The group will read them from offset 0.
+    pub fn added_partitions(&self, topics: &dyn Topics) -> Vec<ShareKey> {
+        let mut keys = Vec::new();
+        // A group that Kafka has created by a reset lists only the partitions that were reset.
+        if self.epoch == FIRST_EPOCH {
+            return keys;
+        }
+        let subscribed = self.subscribed();
+        for (id, topic) in &self.topics {
+            let Some((name, count)) = topics.by_id(*id) else { continue };
+            if topic.is_deleting || subscribed.contains(name) {
+                continue;
+            }
+            for index in 0..count.cast_signed() {
+                if !topic.initialized.contains(&index) && !topic.initializing.contains(&index) {
+                    keys.push(self.key(*id, index));
+                }
+            }
+        }
+        keys
+    }
+
     pub fn describe(&self) -> DescribedShareGroup {
         DescribedShareGroup {
             state: self.state(),

@@ -228,6 +228,9 @@ impl Transition<'_> {
             ShareRequest::Heartbeat(beat) => ShareAnswer::Heartbeat(self.heartbeat(beat)?),
             ShareRequest::Describe => ShareAnswer::Describe(self.group.describe()),
             ShareRequest::Partitions => ShareAnswer::Partitions(self.group.partitions(self.topics)),
+            ShareRequest::AddedPartitions => {
+                ShareAnswer::Partitions(self.group.added_partitions(self.topics))
+            }
             ShareRequest::Reset(starts) => return self.reset(ticket, starts),
             ShareRequest::DeleteOffsets(ids) => return self.delete_offsets(ticket, ids),
             ShareRequest::Delete => return self.delete(ticket),

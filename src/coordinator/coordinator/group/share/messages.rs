@@ -19,6 +19,8 @@ pub enum ShareRequest {
     Describe,
     /// Lists the initialized partitions.
     Partitions,
+    /// Lists the partitions that were added while no member subscribed to their topics.
+    AddedPartitions,
     /// AlterShareGroupOffsets.
     Reset(Vec<StartOffset>),
     /// DeleteShareGroupOffsets.
@@ -51,7 +53,7 @@ pub enum ShareAnswer {
     Heartbeat(Beat),
     /// The description of the group.
     Describe(DescribedShareGroup),
-    /// The initialized partitions, in ascending order.
+    /// The listed partitions, in ascending order.
     Partitions(Vec<ShareKey>),
     /// The share-partitions that were not reset.
     Reset(BTreeMap<ShareKey, GroupError>),
@@ -108,6 +110,9 @@ pub struct StartOffset {
 impl ShareRequest {
     /// Whether the request may write records.
     pub fn may_write(&self) -> bool {
-        !matches!(self, ShareRequest::Describe | ShareRequest::Partitions)
+        !matches!(
+            self,
+            ShareRequest::Describe | ShareRequest::Partitions | ShareRequest::AddedPartitions
+        )
     }
 }

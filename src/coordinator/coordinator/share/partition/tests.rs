@@ -133,6 +133,22 @@ fn a_large_batch_is_cut_to_the_span_and_holds_the_partition_up() {
     assert_eq!(state.holder(Offset(SPAN_MAX), &config()), None);
 }
 
+#[test]
+fn only_unfinished_offsets_are_given_up() {
+    let done = StateBatch { offsets: span(3..7), state: DeliveryState::Acknowledged, count: 1 };
+    let failing = StateBatch { offsets: span(1..2), state: DeliveryState::Available, count: 2 };
+    let mut state = load(&stored(Some(Offset(1)), vec![failing, done]));
+    assert_eq!(fetch(&mut state, demand(0, 1, true), 0), [(1, 3)]);
+    state.expire(Timestamp(30), &config());
+    state.advance_start(Offset(9));
+    let expected = [
+        GivenUp { offsets: span(1..2), cause: GivenUpCause::DeliveryLimit },
+        GivenUp { offsets: span(2..3), cause: GivenUpCause::Deleted },
+        GivenUp { offsets: span(7..9), cause: GivenUpCause::Deleted },
+    ];
+    assert_eq!(state.take_given_up(), expected);
+}
+
 #[derive(Clone, Copy, Default)]
 struct Entry {
     count: i16,

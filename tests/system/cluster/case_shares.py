@@ -68,6 +68,17 @@ def a_group_lives_on_three_brokers_that_swap_their_roles(cluster):
     live_through(cluster, (1, 2, 3), (2, 3, 1))
 
 
+@case(needs=LEADING)
+def an_open_session_sees_a_reset_that_another_broker_has_coordinated(cluster):
+    queue = Queue(cluster).place(1, 2, 3).join()
+    queue.fill(3)
+    session = queue.session()
+    session.settle(session.take(3))
+    queue.leave()
+    queue.require(sharing.alter_offsets, {queue.partitions[0]: 1})
+    equal([delivery.offset for delivery in session.take(2)], [1, 2])
+
+
 @case(quick=True, needs=LEADING)
 def an_acceptance_outlasts_a_move_of_all_roles(cluster):
     """Each step is repeated after a time-out or an election, which a busy machine can cause."""

@@ -120,7 +120,11 @@ pub async fn ensure_internal_topic(
     }
 }
 
-async fn open_own_partitions(broker: &BrokerShard, kind: Kind) -> Result<(), ErrorCode> {
+/// Opens this shard's partitions of an internal topic.
+///
+/// # Errors
+/// COORDINATOR_LOAD_IN_PROGRESS if one of them is still pending.
+pub async fn open_own_partitions(broker: &BrokerShard, kind: Kind) -> Result<(), ErrorCode> {
     let Some(topic) = internal_topic(broker, kind) else { return Ok(()) };
     let location = |it: PartitionId| broker.location(Ok(&topic), it.0.cast_signed()).ok();
     // Those of other shards are not pending here.

@@ -43,7 +43,7 @@ pub mod share_state;
 
 pub mod share_groups;
 
-mod shares;
+pub(crate) mod shares;
 
 pub mod backup;
 

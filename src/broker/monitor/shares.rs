@@ -15,7 +15,7 @@ use crate::broker::coordinators::Kind;
 use crate::broker::metadata::image::Image;
 use crate::broker::share_state;
 use crate::broker::state::BrokerShard;
-use crate::broker::state::share_partitions::HeldUp;
+use crate::broker::state::share_partitions::{HeldUp, Stall};
 use crate::coordinator::group::progress::{Progress, ShareProgress, TopicProgress};
 use crate::coordinator::partition_for;
 use crate::coordinator::share::{ShareKey, StateSummary};
@@ -24,7 +24,6 @@ use crate::monitor::exposition::{Exposition, Labels};
 use crate::monitor::slow_records;
 use crate::monitor::survey::Survey;
 use crate::units::BrokerId;
-use crate::wire::error::ErrorCode;
 
 /// The wait for other brokers. It is a part of the time that a survey waits for the shard.
 const PATIENCE: Duration = Duration::from_millis(800);
@@ -41,7 +40,7 @@ pub struct ShareCensus {
     pub coordinators_loading: usize,
     /// In the order of the keys.
     pub slow_records: Vec<HeldUp>,
-    pub stalled: Vec<(ShareKey, ErrorCode)>,
+    pub stalled: Vec<(ShareKey, Stall)>,
     loaded: usize,
     outcomes: [u64; OUTCOMES.len()],
 }

@@ -13,6 +13,7 @@ use crate::broker::control::controller::{Controller, ControllerError};
 use crate::broker::control::{apply, opener};
 use crate::broker::files::capacity;
 use crate::broker::share_state::pruning;
+use crate::broker::shares::cuts;
 use crate::broker::state::commands::{Closed, ControllerCommand, ShardCommand};
 use crate::broker::state::peers::{self, Message};
 use crate::broker::state::{BrokerShard, Links, Shared};
@@ -239,6 +240,7 @@ async fn run(start: ShardStart, channel: Rc<Channel<Message>>) -> Result<Closed,
     runtime::spawn(opener::run(broker.clone()));
     runtime::spawn(syncs::run(broker.clone()));
     runtime::spawn(pruning::run(broker.clone()));
+    runtime::spawn(cuts::check_after_start(broker.clone()));
     runtime::spawn(tiering::run(broker.clone()));
     runtime::spawn(peers::serve_calls(broker.clone()));
     runtime::spawn(peers::watch(broker.clone()));

@@ -10,6 +10,10 @@ use crate::units::{ByteCount, LeaderEpoch, Offset, TopicId};
 
 const LAG_FROM: i16 = 1;
 
+/// The message of a partition whose state is lost. It comes without an error code, because clients
+/// would otherwise fail to reset that partition.
+pub const STATE_LOST: &str = "the stored state is lost";
+
 /// The offsets of one group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GroupOffsets {
@@ -43,6 +47,8 @@ pub struct PartitionOffsets {
     pub lag: i64,
     /// The partition's error.
     pub error: ErrorCode,
+    /// Whether the group has initialized the partition, and the share coordinator has no state.
+    pub is_lost: bool,
 }
 
 /// Encodes the answer as a whole frame.
@@ -77,7 +83,9 @@ fn put_topic(writer: &mut Writer, topic: &TopicOffsets, version: i16) {
         if LAG_FROM <= version {
             writer.i64(partition.lag);
         }
-        end_with_error(writer, partition.error);
+        writer.i16(partition.error.to_wire());
+        writer.text(partition.is_lost.then_some(STATE_LOST));
+        writer.no_tags();
     }
     writer.no_tags();
 }

@@ -37,12 +37,15 @@ def move_each_role(cluster, holder, rest, ways):
         for role in load.queue.roles:
             for way in ways:
                 print(f"  {way.__name__}: {role}")
-                place(cluster, role, holder, [SUCCESSOR, rest])
+                with load.fault():
+                    place(cluster, role, holder, [SUCCESSOR, rest])
                 load.wait_for_progress()
-                way(cluster, role, cluster.node(holder))
+                with load.fault():
+                    way(cluster, role, cluster.node(holder))
                 load.wait_for_progress()
                 cluster.restore()
-            place(cluster, role, rest)
+            with load.fault():
+                place(cluster, role, rest)
 
 
 @case(needs=LEADING)

@@ -2,11 +2,12 @@
 
 import itertools
 
+from system.cluster import share_consumers
 from system.cluster.admin import EARLIEST, TOPIC, checked, fetch, patiently
 from system.cluster.cases import LEADING, MIXED, case
 from system.cluster.cluster import INTERNAL_PARTITIONS, OFFSETS
 from system.cluster.queues import Queue, counts_of, place, views
-from system.support import lib, sharing
+from system.support import lib, share_starts, sharing
 from system.support.cases import equal
 from system.support.sharing import REJECT, RELEASE, STATE_TOPIC, Error
 
@@ -226,3 +227,23 @@ def uringlog_creates_the_state_topic_with_three_replicas(cluster):
     asked = [{"ResourceType": TOPIC, "ResourceName": STATE_TOPIC, "ConfigurationKeys": [*wanted]}]
     describe = lambda: checked(cluster.admin.ask("DescribeConfigs", 4, Resources=asked).Results[0])
     equal({it.Name: it.Value for it in patiently(describe).Configs}, wanted)
+
+
+@case(needs=LEADING)
+def records_that_follow_an_unclean_election_are_delivered(cluster):
+    admin, first, second = cluster.admin, cluster.join(), cluster.join()
+    queue = Queue(cluster, replicas=[first.id, second.id]).join()
+    admin.configure(TOPIC, queue.topic, {"min.insync.replicas": 1})
+    queue.fill(4)
+    second.stop()
+    queue.fill(4)
+    queue.accept(8)
+    first.stop()
+    second.start()
+    admin.elect(queue.topic, is_unclean=True)
+    queue.fill(6)
+    equal(queue.accept(6), dict.fromkeys(range(4, 10), 1))
+    histories = list(share_consumers.stored_starts(cluster, queue.group))
+    assert any(list(share_starts.lowered(records)) for records in histories)
+    for records in histories:
+        equal(list(share_starts.lowered(records, cuts=[(0, 4)])), [])

@@ -6,6 +6,7 @@ within minutes, and memory and disks stay small.
 
 import contextlib
 import itertools
+import math
 import os
 import re
 import time
@@ -104,6 +105,8 @@ class Run:
         self.counts = Counter()
         self.scanned = Counter()
         self.across_rolls = set()
+        # The start and the end of each period from a fault until the cluster was whole again.
+        self.disturbed = []
         self.has_apache_brokers = cluster.layout.brokers > 0
         # A node ends with the thread that started it, and these last as long as the process.
         self.threads = ThreadPoolExecutor(3)
@@ -263,6 +266,7 @@ class Run:
         self.counts["short-lived producers"] += self.workload.updater.producers
 
     def side_by_side(self, steps):
+        self.disturbed.append((time.monotonic(), math.inf))
         running = [self.threads.submit(faults.Fault(self, it).play) for it in steps]
         # Each fault has its own time limits.
         while running:
@@ -281,6 +285,8 @@ class Run:
         for node in self.nodes:
             self.until(node.has_started, f"{node} to start")
         self.until(self.is_whole, "every replica to be in sync, and reassignments to end")
+        now = time.monotonic()
+        self.disturbed = [(start, min(end, now)) for start, end in self.disturbed]
 
     def is_whole(self):
         """In the view of every broker, because one view may be old."""
@@ -358,7 +364,9 @@ class Run:
             return share_history.skipped(attempts, logs)
 
         self.settle(unfinished)
-        require_none(share_consumers.violations(self.cluster, consumer.group, attempts, logs))
+        require_none(
+            share_consumers.violations(self.cluster, consumer.group, attempts, logs, self.disturbed)
+        )
 
     def compare_plain(self):
         self.cluster.wait_until_equal(self.workload.topic)

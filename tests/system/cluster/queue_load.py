@@ -65,7 +65,15 @@ class QueueLoad:
         self.queue = Queue(cluster, partitions=2, settings=SETTINGS)
         self.writers = SteadyLoad(cluster, self.queue.topic, pause_s=0.03)
         self.consumers = ShareLoad(self.queue.group, self.route, seed=1)
-        self.libraries = []
+        self.libraries, self.faults = [], []
+
+    @contextmanager
+    def fault(self):
+        """Within this block, and until the consumers go on, a leader may forget its locks."""
+        began = time.monotonic()
+        yield
+        self.wait_for_progress()
+        self.faults.append((began, time.monotonic()))
 
     @contextmanager
     def running(self):
@@ -85,7 +93,9 @@ class QueueLoad:
             # An Apache leader may store a wrong count when acknowledgements overlap.
             if not any(isinstance(it, Apache) for it in queue.cluster.brokers):
                 lib.wait_until(lambda: set(queue.lags().values()) == {0}, "a lag of 0", pause=0.3)
-        history.require(share_consumers.violations(queue.cluster, queue.group, attempts, logs))
+        history.require(
+            share_consumers.violations(queue.cluster, queue.group, attempts, logs, self.faults)
+        )
         print(f"  {len(attempts)} deliveries; error codes: {dict(self.consumers.errors)}")
 
     def route(self):

@@ -1,6 +1,7 @@
 """The history checker's share consumers, and the rules of share groups that hold in a cluster."""
 
 import math
+import re
 import struct
 import time
 
@@ -8,40 +9,75 @@ from system.cluster import replicas
 from system.cluster.admin import checked
 from system.cluster.clients import GROUP_KEY, NO_MEMBER, Client, name_of
 from system.cluster.queues import RETRIED_BY_JAVA
-from system.support import raw, share_history, share_load, sharing
+from system.support import raw, share_history, share_load, share_starts, sharing
 from system.support.nodes import Apache, Uringlog
 
 # Faults use up attempts, and no record may reach the limit.
 SETTINGS = share_load.GROUP_SETTINGS | {"share.delivery.count.limit": 25}
-SETTINGS |= {"share.record.lock.duration.ms": 3000}
+LOCK_S = 3
+SETTINGS |= {"share.record.lock.duration.ms": 1000 * LOCK_S}
 
 
-def violations(cluster, group, attempts, logs):
-    """A leader that does not know that it was replaced still hands out records, in Apache Kafka
-    too, but it cannot store their outcome. So a delivery counts as a repetition only if its own
-    acknowledgement succeeded."""
-    confirmed = [it for it in attempts if it.confirmed_at < math.inf]
-    folders = (it for node in cluster.brokers for it in node.data.glob(f"{sharing.STATE_TOPIC}-?"))
-    if any(isinstance(it, Apache) for it in cluster.brokers):
-        forgotten = {it for folder in folders for it in forgotten_offsets(folder, group)}
+def violations(cluster, group, attempts, logs, faults):
+    """`faults` has the start and the end of each period in which a role may have moved.
+
+    A leader that does not know that it was replaced still hands out records, in Apache Kafka too,
+    but it cannot store their outcome. So during a fault, or with Apache brokers, a delivery counts
+    as a repetition only if its own acknowledgement succeeded."""
+    has_apache = any(isinstance(node, Apache) for node in cluster.brokers)
+    forgotten = set()
+    for records in stored_starts(cluster, group):
+        yield from share_starts.lowered(records)
+        for record, offsets, _ in share_starts.lowerings(records):
+            forgotten.update((record.partition, offset) for offset in offsets)
+    if has_apache:
         print(f"  Late writes have made a share coordinator forget {len(forgotten)} offsets.")
-        confirmed = [it for it in confirmed if (it.partition.index, it.offset) not in forgotten]
+
+    def counts(attempt):
+        if (attempt.partition.index, attempt.offset) in forgotten:
+            return False
+        is_quiet = not share_history.meets(faults, attempt.asked_at, attempt.received_at)
+        return attempt.confirmed_at < math.inf or (is_quiet and not has_apache)
+
+    counted = list(filter(counts, attempts))
     yield from share_history.invented(attempts, logs)
     yield from share_history.skipped(attempts, logs)
-    yield from share_history.repeated(confirmed)
-    yield from share_history.miscounted(confirmed)
+    yield from share_history.repeated(counted)
+    yield from share_history.miscounted(counted)
+    if not has_apache:
+        yield from share_history.shared(attempts, LOCK_S, faults)
 
 
-def forgotten_offsets(folder, group):
-    """Yields the partition and offset of each record over which a stored start offset went back.
-    The share coordinator of Apache Kafka 4.3.1 allows that when a repeated write comes late."""
-    starts = {}
-    for _, key, value in (it for batch in replicas.batches(folder) for it in batch.records()):
-        is_update, name, index = struct.unpack(f">h2x{len(key) - 24}s16xi", key)
-        if value and name == group.encode():
-            [start] = struct.unpack_from(">10xq" if is_update else ">14xq", value)
-            yield from ((index, it) for it in range(start, starts.get(index, start)))
-            starts[index] = start
+def stored_starts(cluster, group):
+    """Yields a list of the group's records for each replica of `__share_group_state`."""
+    apaches = [node for node in cluster.brokers if isinstance(node, Apache)]
+    said = "".join(node.said(since=0) for node in apaches)
+    for node in cluster.brokers:
+        for folder in node.data.glob(f"{sharing.STATE_TOPIC}-?"):
+            yield list(starts_in(folder, group, epochs_led(folder, said)))
+
+
+def epochs_led(folder, said):
+    """The leader epochs in which the Apache brokers that have logged `said` led a partition."""
+    if not said:
+        return set()
+    topic_id = (folder / "partition.metadata").read_text().split()[-1]
+    line = rf"Leader {folder.name} with topic id \S*{re.escape(topic_id)}\S* starts at leader epoch"
+    return {int(epoch) for epoch in re.findall(rf"{line} (\d+)", said)}
+
+
+def starts_in(folder, group, apache_epochs):
+    for batch in replicas.batches(folder):
+        for _, key, value in batch.records():
+            is_update, name, index = struct.unpack(f">h2x{len(key) - 24}s16xi", key)
+            if not value or name != group.encode():
+                continue
+            if is_update:
+                state_epoch = None
+                [start] = struct.unpack_from(">10xq", value)
+            else:
+                state_epoch, start = struct.unpack_from(">6xi4xq", value)
+            yield share_starts.StoredStart(index, start, state_epoch, batch.epoch in apache_epochs)
 
 
 class ShareConsumer(Client):
@@ -98,6 +134,9 @@ class ShareConsumer(Client):
             for *place, count, value in without_errors(fetched).deliveries
         ]
         self.workload.attempts.extend([it for it in held if it.name])
+        if held:
+            # Two owners of one record show only if the records are kept for a while.
+            time.sleep(self.chance.uniform(0, 0.04))
         if acks := share_load.decide(held, time.monotonic(), self.chance):
             without_errors(session.acknowledge(acks))
             for it in (it for it in held if it.verdict):

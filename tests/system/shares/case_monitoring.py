@@ -1,6 +1,8 @@
 """Share groups in the metrics, on the status page and in `top`."""
 
+import json
 import shlex
+import time
 
 from system.cluster.observing import metrics, status
 from system.shares.checks import offsets
@@ -84,6 +86,49 @@ def lost_state_is_a_problem_until_the_advice_is_followed(trial):
     assert done.returncode == 0, done.stderr
     equal(offsets(queue.session().take(3)), [0, 1, 2])
     wait_for(server, STALLED, 0)
+
+
+@case
+def describe_names_a_lost_state_and_no_state_that_is_merely_unused(trial):
+    server = trial.common()
+    queue = server.queue(3, partitions=server.topic(2))
+    equal(sharing.delete_state(server.ask, queue.group, queue.partitions[1]).ErrorCode, 0)
+    [group] = json.loads(server.cli("group", "describe", queue.group, "--json").stdout)
+    equal([row["state_lost"] for row in group["partitions"]], [False, True])
+    lines = server.cli("group", "describe", queue.group).stdout.decode().splitlines()
+    [warning] = [line for line in lines if "is lost" in line]
+    assert f"{queue.topic}-1" in warning, warning
+    advice = shlex.split(warning.rpartition("run: uringlog ")[2])
+    done = lib.run([server.binary, *advice])
+    assert done.returncode == 0, done.stderr
+    assert b"is lost" not in server.cli("group", "describe", queue.group).stdout
+
+
+@full_case
+def a_state_that_nobody_has_initialized_is_not_reported_as_lost(trial):
+    server = monitored(trial)
+    lost, deleted = server.queue(3), server.queue(3)
+    unassigned = server.topic()
+    sessions = [sharing.Session(server.connect(), name, unassigned) for name in ("", lost.group)]
+    sessions.append(deleted.session())
+    held = sessions[-1].take(1)
+    equal(sharing.delete_group(server.ask, deleted.group).ErrorCode, 0)
+    assert sessions[-1].acknowledge(sharing.acks_of(held)).ack_errors
+    for session in sessions:
+        session.fetch()
+    # The real loss comes later, so its report shows that the others have had their time.
+    time.sleep(0.5)
+    equal(sharing.delete_state(server.ask, lost.group, lost.partition).ErrorCode, 0)
+    sessions.append(lost.session())
+
+    def reported():
+        for session in sessions:
+            session.fetch(MaxWaitMs=50)
+        return [line for line in server.said().splitlines() if "that state is gone" in line]
+
+    [line] = lib.wait_until(reported, "the report of the lost state")
+    assert f"{lost.topic}-0" in line, line
+    wait_for(server, STALLED, 1)
 
 
 @full_case

@@ -30,6 +30,7 @@ RETENTION = (
     "log.initial.task.delay.ms=0",
     "log.segment.delete.delay.ms=0",
 )
+KEPT = {"retention.bytes": -1, "max.message.bytes": 1 << 20}
 ANY_EPOCH = {"StateEpoch": -1, "LeaderEpoch": -1}
 INVALID_TOPIC, POLICY_VIOLATION, ARCHIVING = 17, 44, 3
 # The offsets and delivery counts that `with_holes` leaves.
@@ -103,6 +104,7 @@ def pruning_passes_idle_keys_and_deleted_topics_and_a_kill_loses_nothing(trial):
     wait_until_pruned(server, 1)
     server.restart()
     equal(counts(drain(idle, 10)), LEFT)
+    assert "disagrees" not in server.said()
 
 
 @case
@@ -162,6 +164,9 @@ def a_backup_has_the_queues(trial):
 def pruning_frees_the_disk_between_kills_and_backups(trial):
     server, chance = trial.server(*PRUNING, *RETENTION).start(), random.Random(1)
     idle, busy, backup = with_holes(server), server.queue(), trial.work / "backup"
+    # A start lowers a state that reaches beyond its log.
+    for _ in range(55):
+        server.append(busy.partition, [b""] * 4000)
     starts = itertools.count(0, 4000)
     for turn in range(6):
         for start in itertools.islice(starts, chance.randrange(5, 10)):
@@ -190,7 +195,7 @@ def power_cut(trial, *settings):
     unsynced = ("uringlog.durability=page-cache", "uringlog.sync.interval.ms=0")
     server, cut = trial.server(*settings, *unsynced), trial.work / "cut"
     with small_disk(server, 64 << 20):
-        queue = server.start().queue()
+        queue = server.start().queue(20)
         images.run("sync", "--file-system", server.data)
         yield queue
         server.kill()
@@ -228,7 +233,7 @@ def a_deletion_is_synced_in_page_cache_mode(trial):
 def no_setting_cuts_the_topic_or_refuses_its_records(trial):
     defaults = ("log.retention.bytes=1", "log.roll.ms=1", "message.max.bytes=1000")
     server = trial.server(ONE_PARTITION, *RETENTION, *defaults).start()
-    queue = server.queue()
+    queue = server.queue(600, partitions=server.topic(configs=KEPT))
     configs = ("cleanup.policy=compact,delete", "retention.ms=1")
     equal(server.cli("config", "set", f"topic/{STATE_TOPIC}", *configs).returncode, 0)
     for start in (0, 200, 400):

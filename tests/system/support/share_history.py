@@ -74,8 +74,13 @@ def shared(attempts, lock_s, faults):
     for first, second in pairs(attempts):
         since, moment = min(first.asked_at, second.asked_at), second.received_at
         are_both_held = first.received_at <= moment < min(first.kept_until, since + lock_s)
-        if are_both_held and not any(start <= moment and since <= end for start, end in faults):
+        if are_both_held and not meets(faults, since, moment):
             yield f"shared: {second} during {first}"
+
+
+def meets(faults, since, until):
+    """Whether a fault lasted at any time between the two."""
+    return any(start <= until and since <= end for start, end in faults)
 
 
 def pairs(attempts):

@@ -53,7 +53,7 @@ pub async fn validate(
 }
 
 /// Apache Kafka registers with support for older metadata than any release of this server.
-fn is_apache(broker: &BrokerRegistration) -> bool {
+pub fn is_apache(broker: &BrokerRegistration) -> bool {
     let mut features = broker.features.iter();
     features.any(|(name, min, _)| name == METADATA_VERSION && *min < METADATA_VERSION_MIN)
 }

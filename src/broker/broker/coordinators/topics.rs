@@ -10,7 +10,7 @@ use crate::coordinator::group::request::Client;
 use crate::coordinator::share::{ShareGroupConfig, ShareSettings};
 use crate::format::acl::Operation;
 use crate::format::kraft::ConfigResource;
-use crate::units::TopicId;
+use crate::units::{LeaderEpoch, PartitionId, TopicId};
 
 #[derive(Debug)]
 pub(super) struct ImageTopics {
@@ -40,6 +40,10 @@ impl Topics for ImageTopics {
 
     fn by_id(&self, id: TopicId) -> Option<(&str, u32)> {
         self.image.topic_by_id(id).map(|topic| (topic.name.as_str(), topic.partition_count()))
+    }
+
+    fn leader_epoch(&self, topic: TopicId, partition: PartitionId) -> Option<LeaderEpoch> {
+        self.image.topic_by_id(topic)?.leader_epoch(partition)
     }
 
     fn names(&self) -> Box<dyn Iterator<Item = &str> + '_> {

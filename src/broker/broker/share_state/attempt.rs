@@ -23,6 +23,15 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// The time that another broker has for its answer, beyond `share.coordinator.write.timeout.ms`.
 const GRACE: Duration = Duration::from_secs(5);
 
+/// The answers that a caller waits for, which decides what may share a request to another broker.
+#[derive(Clone, Copy)]
+pub(super) enum Awaits {
+    /// A leader waits for one key, and a stalled coordinator of another must not hold it up.
+    OneKey,
+    /// The caller waits for all its keys anyway.
+    AllKeys,
+}
+
 /// A share coordinator on another broker.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Remote {
@@ -77,13 +86,14 @@ pub(super) async fn ask(
     broker: &BrokerShard,
     key: &ShareKey,
     operation: StateOperation,
+    awaits: Awaits,
 ) -> StateOutcome {
     // Another broker would answer such a name with nothing, or close the connection.
     if key.group.is_empty() || TEXT_BYTES_MAX < key.group.len() {
-        return Err(ErrorCode::InvalidRequest);
+        return Err(ErrorCode::InvalidGroupId);
     }
     match Remote::of(broker, key) {
-        Some(remote) => Box::pin(remote.ask(broker, key, operation)).await,
+        Some(remote) => Box::pin(remote.ask(broker, key, operation, awaits)).await,
         None => ask_here(broker, key, operation).await,
     }
 }
@@ -91,9 +101,12 @@ pub(super) async fn ask(
 async fn sync(broker: &BrokerShard, key: &str) -> Result<(), ErrorCode> {
     let location = locate(broker, Kind::ShareState, key)?;
     let synced = broker.peers.ask(location.shard, move |broker| async move {
-        broker.open_partition(location.topic, location.partition)?.sync_stored().await.then_some(())
+        match broker.open_partition(location.topic, location.partition) {
+            Some(log) => log.sync_stored().await,
+            None => false,
+        }
     });
-    synced.await.ok().flatten().ok_or(ErrorCode::CoordinatorNotAvailable)
+    if synced.await.unwrap_or(false) { Ok(()) } else { Err(ErrorCode::CoordinatorNotAvailable) }
 }
 
 impl Remote {
@@ -111,15 +124,14 @@ impl Remote {
         broker: &BrokerShard,
         key: &ShareKey,
         operation: StateOperation,
+        awaits: Awaits,
     ) -> StateOutcome {
-        // A stalled partition must not hold up the consumers of other partitions. The callers of
-        // the other operations wait for all their keys anyway.
-        let is_leaders = matches!(operation, StateOperation::Read(_) | StateOperation::Write(_));
-        let group = Group::SharePartitions {
-            api: api_of(&operation),
-            group: key.group.clone(),
-            awaited: is_leaders.then_some(self.partition),
+        let awaited = match awaits {
+            Awaits::OneKey => Some(self.partition),
+            Awaits::AllKeys => None,
         };
+        let group =
+            Group::SharePartitions { api: api_of(&operation), group: key.group.clone(), awaited };
         let timeout_ms = broker.shared.config.coordinators.shares.write_timeout_ms;
         let until = Instant::now() + Duration::from_millis(timeout_ms) + GRACE;
         let given_up = async {

@@ -4,7 +4,10 @@
 //! loads, and then return COORDINATOR_NOT_AVAILABLE. The operation may still take effect later.
 
 mod attempt;
+use attempt::Awaits;
 pub use attempt::ask_here;
+
+pub mod lost;
 
 pub mod pruning;
 
@@ -26,9 +29,6 @@ use crate::units::LeaderEpoch;
 use crate::wire::error::ErrorCode;
 use crate::wire::share_state::StateOutcome;
 
-/// The share coordinator has no such state.
-pub const UNINITIALIZED: ErrorCode = ErrorCode::InvalidRequest;
-
 /// No operation is repeated later than this after the call.
 const RETRY_FOR: Duration = Duration::from_secs(5);
 
@@ -38,6 +38,27 @@ const BACKOFF_MAX: Duration = Duration::from_millis(320);
 
 /// The operations of one call that are under way at a time.
 const IN_FLIGHT_MAX: usize = 500;
+
+/// Why a leader's call has failed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum CallError {
+    /// The share coordinator has no such state. [`lost`] tells whether it should have one.
+    Uninitialized,
+    /// The call has failed with another code.
+    Failed(ErrorCode),
+}
+
+impl From<ErrorCode> for CallError {
+    /// Only a share coordinator answers INVALID_REQUEST here. A name that none would take fails
+    /// earlier, with INVALID_GROUP_ID.
+    fn from(code: ErrorCode) -> CallError {
+        if code == ErrorCode::InvalidRequest {
+            CallError::Uninitialized
+        } else {
+            CallError::Failed(code)
+        }
+    }
+}
 
 /// Replaces each state by an empty one.
 pub async fn initialize(
@@ -49,31 +70,71 @@ pub async fn initialize(
     {
         return vec![Err(code); states.len()];
     }
-    let operations = states.into_iter().map(|(key, it)| (key, StateOperation::Initialize(it)));
-    ask_all(broker, operations.collect()).await.into_iter().map(|it| it.map(drop)).collect()
+    let operations =
+        states.into_iter().map(|(key, wanted)| (key, StateOperation::Initialize(wanted)));
+    let outcomes = ask_all(broker, operations.collect()).await;
+    outcomes.into_iter().map(|outcome| outcome.map(drop)).collect()
+}
+
+/// Replaces an existing state by an empty one, for its leader.
+///
+/// # Errors
+/// FENCED_STATE_EPOCH and COORDINATOR_NOT_AVAILABLE.
+pub async fn initialize_one(
+    broker: &BrokerShard,
+    key: &ShareKey,
+    wanted: Initialization,
+) -> Result<(), CallError> {
+    ask_one(broker, key, StateOperation::Initialize(wanted)).await.map(drop)
+}
+
+/// Returns a state without its batches, for its leader. An unknown one has no start offset.
+///
+/// # Errors
+/// As [`read`], except for the fencing.
+pub async fn summarize_one(
+    broker: &Rc<BrokerShard>,
+    key: &ShareKey,
+) -> Result<StateSummary, CallError> {
+    ensure_topic(broker).await?;
+    let state = ask_one(broker, key, StateOperation::Summarize).await?;
+    Ok(state.summary())
+}
+
+/// Returns the state as its last leader would read it, which changes nothing.
+///
+/// # Errors
+/// As [`read`]. A standalone broker is fenced too.
+pub async fn peek(
+    broker: &BrokerShard,
+    key: &ShareKey,
+    last_leader_epoch: LeaderEpoch,
+) -> Result<StoredState, CallError> {
+    ask_one(broker, key, StateOperation::Read(last_leader_epoch)).await
 }
 
 /// Returns the state, and fences earlier leaders. Its done count is -1 if it comes from another
 /// broker. Records that await a dead-letter topic are returned as archived.
 ///
 /// # Errors
-/// INVALID_REQUEST without an initialization, FENCED_LEADER_EPOCH, UNKNOWN_TOPIC_OR_PARTITION and
-/// COORDINATOR_NOT_AVAILABLE.
+/// [`CallError::Uninitialized`], INVALID_GROUP_ID, FENCED_LEADER_EPOCH, UNKNOWN_TOPIC_OR_PARTITION
+/// and COORDINATOR_NOT_AVAILABLE.
 pub async fn read(
     broker: &Rc<BrokerShard>,
     key: &ShareKey,
     leader_epoch: LeaderEpoch,
-) -> Result<StoredState, ErrorCode> {
+) -> Result<StoredState, CallError> {
     ensure_topic(broker).await?;
-    let until = Instant::now() + RETRY_FOR;
-    let mut outcome = ask(broker, key, &StateOperation::Read(leader_epoch), until).await;
+    let mut outcome = ask_one(broker, key, StateOperation::Read(leader_epoch)).await;
     // A standalone broker is the only leader, although rebuilt metadata may have lower epochs.
-    if outcome == Err(ErrorCode::FencedLeaderEpoch) && !broker.is_member() {
-        outcome = ask(broker, key, &StateOperation::Read(LeaderEpoch::NONE), until).await;
+    if outcome == Err(CallError::Failed(ErrorCode::FencedLeaderEpoch)) && !broker.is_member() {
+        outcome = ask_one(broker, key, StateOperation::Read(LeaderEpoch::NONE)).await;
     }
     let mut state = StoredState { leader_epoch, ..outcome? };
-    for batch in state.batches.iter_mut().filter(|it| it.state == DeliveryState::Archiving) {
-        batch.state = DeliveryState::Archived;
+    for batch in &mut state.batches {
+        if batch.state == DeliveryState::Archiving {
+            batch.state = DeliveryState::Archived;
+        }
     }
     Ok(state)
 }
@@ -86,11 +147,11 @@ pub async fn write(
     broker: &Rc<BrokerShard>,
     key: &ShareKey,
     mut change: StoredState,
-) -> Result<(), ErrorCode> {
+) -> Result<(), CallError> {
     if !broker.is_member() {
         change.leader_epoch = LeaderEpoch::NONE;
     }
-    ask(broker, key, &StateOperation::Write(change), Instant::now() + RETRY_FOR).await.map(drop)
+    ask_one(broker, key, StateOperation::Write(change)).await.map(drop)
 }
 
 /// Returns each state without its batches. An unknown one has no start offset.
@@ -99,7 +160,7 @@ pub async fn summarize(
     keys: Vec<ShareKey>,
 ) -> Vec<Result<StateSummary, ErrorCode>> {
     let outcomes = ask_if_stored(broker, keys, StateOperation::Summarize).await;
-    outcomes.into_iter().map(|outcome| outcome.map(|it| it.summary())).collect()
+    outcomes.into_iter().map(|outcome| outcome.map(|state| state.summary())).collect()
 }
 
 /// Deletes each state. That of a deleted topic counts as deleted, since its coordinator sees to it.
@@ -126,16 +187,31 @@ async fn ask_if_stored(
     ask_all(broker, keys.into_iter().map(|key| (key, operation.clone())).collect()).await
 }
 
+async fn ask_one(
+    broker: &BrokerShard,
+    key: &ShareKey,
+    operation: StateOperation,
+) -> Result<StoredState, CallError> {
+    let until = Instant::now() + RETRY_FOR;
+    ask(broker, key, &operation, Awaits::OneKey, until).await.map_err(CallError::from)
+}
+
 async fn ask_all(
     broker: &BrokerShard,
     operations: Vec<(ShareKey, StateOperation)>,
 ) -> Vec<StateOutcome> {
-    let (mut outcomes, until) = (Vec::new(), Instant::now() + RETRY_FOR);
+    let until = Instant::now() + RETRY_FOR;
     let unavailable: StateOutcome = Err(ErrorCode::CoordinatorNotAvailable);
-    for some in operations.chunks(IN_FLIGHT_MAX) {
-        outcomes.extend(join_all(some.iter().map(|(key, it)| ask(broker, key, it, until))).await);
+    let mut outcomes = Vec::new();
+    for chunk in operations.chunks(IN_FLIGHT_MAX) {
+        let calls = chunk
+            .iter()
+            .map(|(key, operation)| ask(broker, key, operation, Awaits::AllKeys, until));
+        let answers = join_all(calls).await;
+        let has_stalled = answers.contains(&unavailable);
+        outcomes.extend(answers);
         // A coordinator that stalls would cost each further chunk its timeout.
-        if outcomes[outcomes.len() - some.len()..].contains(&unavailable) {
+        if has_stalled {
             break;
         }
     }
@@ -147,11 +223,12 @@ async fn ask(
     broker: &BrokerShard,
     key: &ShareKey,
     operation: &StateOperation,
+    awaits: Awaits,
     until: Instant,
 ) -> StateOutcome {
     let mut backoff = BACKOFF_MIN;
     loop {
-        match attempt::ask(broker, key, operation.clone()).await {
+        match attempt::ask(broker, key, operation.clone(), awaits).await {
             // The first copy may still arrive, and would empty the state after the second. Only a
             // higher state epoch fences it, so the caller has to try again.
             Err(UNANSWERED) if matches!(operation, StateOperation::Initialize(_)) => {
@@ -177,7 +254,8 @@ fn is_retriable(broker: &BrokerShard, key: &ShareKey, code: ErrorCode) -> bool {
         // The coordinator may not have heard of a new partition yet.
         ErrorCode::UnknownTopicOrPartition => {
             let image = broker.image();
-            image.topic_by_id(key.topic).is_some_and(|it| key.partition.0 < it.partition_count())
+            let topic = image.topic_by_id(key.topic);
+            topic.is_some_and(|topic| key.partition.0 < topic.partition_count())
         }
         _ => false,
     }
@@ -187,12 +265,11 @@ async fn ensure_topic(broker: &Rc<BrokerShard>) -> Result<(), ErrorCode> {
     const LOOK_EVERY: Duration = Duration::from_millis(50);
     broker.served().await;
     if !broker.is_member() {
-        return ensure_internal_topic(broker, Kind::ShareState).await.map(drop).map_err(
-            |refusal| {
-                broker.complain(|| format!("share groups get no records: {}", refusal.message));
-                refusal.code
-            },
-        );
+        if let Err(refusal) = ensure_internal_topic(broker, Kind::ShareState).await {
+            broker.complain(|| format!("share groups get no records: {}", refusal.message));
+            return Err(refusal.code);
+        }
+        return Ok(());
     }
     let until = Instant::now() + RETRY_FOR;
     while internal_topic(broker, Kind::ShareState).is_none() {

@@ -26,57 +26,111 @@ const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// An active segment of this size is rolled, so that the pruned records leave the disk.
 const ROLL_BYTES_MIN: ByteCount = ByteCount(1 << 20);
 
-/// The shard's task, which ends with its engine.
-pub async fn run(broker: Rc<BrokerShard>) {
-    broker.served().await;
-    let interval_ms = broker.shared.config.coordinators.shares.prune_interval_ms;
-    let (interval, mut last) = (Duration::from_millis(interval_ms.unsigned_abs()), Instant::now());
-    while !broker.engine.core().is_stopped() {
-        sleep(interval.min(LOOK_EVERY)).await;
-        let is_due = interval <= last.elapsed();
-        if is_due {
-            last = Instant::now();
+/// Whether the interval between two prunings is over.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pass {
+    Early,
+    Due,
+}
+
+/// The facts that decide whether a log is pruned.
+#[derive(Clone, Copy)]
+struct Usage {
+    /// The number of records beyond one for each state.
+    surplus: u64,
+    has_deleted_topics: bool,
+    is_retention_paused: bool,
+}
+
+impl Usage {
+    fn calls_for_pruning(self, pass: Pass) -> bool {
+        // After a loss of metadata, a missing topic may come back.
+        if self.is_retention_paused && self.has_deleted_topics {
+            return false;
         }
-        for id in broker.coordinators.shares.partitions() {
-            prune(&broker, id, is_due).await;
+        match pass {
+            Pass::Early => SURPLUS_RECORDS_MAX <= self.surplus,
+            Pass::Due => 0 < self.surplus || self.has_deleted_topics,
         }
     }
 }
 
-/// Returns `None` if the log stays as it is. The next pass then tries again.
-async fn prune(broker: &BrokerShard, id: PartitionId, is_due: bool) -> Option<()> {
-    let (store, core) = (&broker.coordinators.shares, broker.engine.core());
-    let leadership = store.leadership(id)?;
-    let log = broker.open_partition(leadership.topic, id)?;
+/// The shard's task, which ends with its engine.
+pub async fn run(broker: Rc<BrokerShard>) {
+    broker.served().await;
+    let interval_ms = broker.shared.config.coordinators.shares.prune_interval_ms;
+    let interval = Duration::from_millis(interval_ms.unsigned_abs());
+    let mut last_due = Instant::now();
+    while !broker.engine.core().is_stopped() {
+        sleep(interval.min(LOOK_EVERY)).await;
+        let pass = if interval <= last_due.elapsed() { Pass::Due } else { Pass::Early };
+        if pass == Pass::Due {
+            last_due = Instant::now();
+        }
+        for id in broker.coordinators.shares.partitions() {
+            prune(&broker, id, pass).await;
+        }
+    }
+}
+
+/// If a step fails, the log stays as it is, and the next pass tries again.
+async fn prune(broker: &BrokerShard, id: PartitionId, pass: Pass) {
+    let store = &broker.coordinators.shares;
+    let core = broker.engine.core();
+    let Some(leadership) = store.leadership(id) else { return };
+    let Some(log) = broker.open_partition(leadership.topic, id) else { return };
     let may_go_on = || {
         store.leadership(id) == Some(leadership)
             && !core.is_stopped()
             && log.state() == LogState::Serving
     };
     // Snapshots that cannot be committed would only lengthen the log.
-    broker.check_min_isr(broker.location_of(leadership.topic, id)).ok()?;
-    let (start, end) = (log.cursors().log_start, log.cursors().next);
-    let is_wanted = store.look(id, |it| {
-        let surplus = (end - start).saturating_sub(u64_of(it.count()));
-        // After a loss of metadata, a missing topic may come back.
-        if core.background.keeps_all(now()) && it.has_deleted_topics() {
-            return false;
-        }
-        SURPLUS_RECORDS_MAX <= surplus || is_due && (0 < surplus || it.has_deleted_topics())
-    })?;
-    if !is_wanted || !may_go_on() {
-        return None;
+    if broker.check_min_isr(broker.location_of(leadership.topic, id)).is_err() {
+        return;
+    }
+    let end = log.cursors().next;
+    let records = end - log.cursors().log_start;
+    let is_retention_paused = core.background.keeps_all(now());
+    let usage = store.look(id, |states| Usage {
+        surplus: records.saturating_sub(u64_of(states.count())),
+        has_deleted_topics: states.has_deleted_topics(),
+        is_retention_paused,
+    });
+    if !usage.is_some_and(|usage| usage.calls_for_pruning(pass)) || !may_go_on() {
+        return;
     }
     roll_if_large(broker, &log);
-    store.ask_partition(id, StateRequest::SnapshotAll).await.ok()?.ok()?;
+    let Ok(Ok(_)) = store.ask_partition(id, StateRequest::SnapshotAll).await else { return };
     // In the page-cache tier a power cut could keep the new log start and lose the snapshots. That
     // would take all state, and not only the last acknowledgements.
-    (log.sync_stored().await && may_go_on()).then(|| log.advance_log_start(end).ok())?
+    let is_synced = log.sync_stored().await;
+    if is_synced && may_go_on() {
+        let _ = log.advance_log_start(end);
+    }
 }
 
 fn roll_if_large(broker: &BrokerShard, log: &Partition) {
-    let active_bytes = log.cell().log().segments().last().map(|it| it.size);
+    let active_bytes = log.cell().log().segments().last().map(|segment| segment.size);
     if Some(ROLL_BYTES_MIN) <= active_bytes {
-        broker.engine.core().change(log.cell(), |it| it.roll_unless_empty(now()));
+        broker.engine.core().change(log.cell(), |log| log.roll_unless_empty(now()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_is_pruned_when_that_gains_something_and_loses_nothing() {
+        let check = |usage: Usage, wanted: [bool; 2]| {
+            assert_eq!([Pass::Early, Pass::Due].map(|pass| usage.calls_for_pruning(pass)), wanted);
+        };
+        let short = Usage { surplus: 0, has_deleted_topics: false, is_retention_paused: false };
+        let long = Usage { surplus: SURPLUS_RECORDS_MAX, ..short };
+        check(short, [false, false]);
+        check(Usage { surplus: 1, ..short }, [false, true]);
+        check(Usage { has_deleted_topics: true, ..short }, [false, true]);
+        check(Usage { is_retention_paused: true, ..long }, [true, true]);
+        check(Usage { is_retention_paused: true, has_deleted_topics: true, ..long }, [false; 2]);
     }
 }

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use super::{find, name, read, uptime};
-use crate::broker::share_state::{self, UNINITIALIZED};
+use super::{cuts, find, name, read, uptime};
+use crate::broker::share_state::{self, CallError, lost};
 use crate::broker::state::BrokerShard;
-use crate::broker::state::share_partitions::{Loaded, Stage};
+use crate::broker::state::share_partitions::{Loaded, Stage, Stall};
 use crate::coordinator::share::{OffsetReset, ShareKey, SharePartition};
 use crate::shard::{Partition, now, runtime};
 use crate::units::{Offset, Timestamp};
@@ -26,6 +26,8 @@ const RETRY_AFTER_MIN: Duration = Duration::from_millis(50);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(2);
 /// After a full share coordinator has refused a write, the window stays small for so long.
 const NARROW_FOR: Duration = Duration::from_secs(60);
+
+const CHECK_STATE_TOPIC: &str = "check the partitions of __share_group_state";
 
 /// Begins to load a share-partition, if the shard has room for it.
 pub fn start(broker: &Rc<BrokerShard>, key: ShareKey, partition: &Partition) -> Option<Rc<Loaded>> {
@@ -46,45 +48,66 @@ pub fn start(broker: &Rc<BrokerShard>, key: ShareKey, partition: &Partition) -> 
     Some(loaded)
 }
 
-async fn run(broker: Rc<BrokerShard>, loaded: Rc<Loaded>, mut latest: Offset) {
-    let (mut pause, mut previous_end) = (RETRY_AFTER_MIN, Instant::now());
-    while is_wanted(&broker, &loaded) {
-        let state = Box::pin(load(&broker, &loaded, latest)).await;
-        let failure = state.as_ref().err().copied();
-        broker.shares.install(&loaded, state.ok());
-        let is_overdue = pause == RETRY_AFTER_MAX && previous_end <= loaded.last_used.get();
-        previous_end = Instant::now();
+async fn run(broker: Rc<BrokerShard>, loaded: Rc<Loaded>, latest: Offset) {
+    Box::pin(load_with_retries(&broker, &loaded, latest)).await;
+    let served = serve(&broker, &loaded).await;
+    broker.shares.unload(&loaded);
+    // A missing state may have been deleted on purpose, which the next load finds out.
+    let Err(CallError::Failed(code)) = served else { return };
+    if is_fault(&broker, code) {
+        broker.warn_rarely(|| {
+            format!(
+                "{} delivers records again, since their state was not stored ({}); \
+                 {CHECK_STATE_TOPIC}",
+                name(&broker, &loaded.key),
+                code.name()
+            )
+        });
+    }
+    if code == ErrorCode::PolicyViolation {
+        narrow_window(&broker, &loaded.key);
+    }
+}
+
+/// With the same window, the next write would have as many ranges, and be refused as well.
+fn narrow_window(broker: &Rc<BrokerShard>, key: &ShareKey) {
+    let Ok((partition, loaded)) = find(broker, key) else { return };
+    if let Some(loaded) = loaded.or_else(|| start(broker, key.clone(), &partition)) {
+        loaded.narrow_until.set(Instant::now() + NARROW_FOR);
+    }
+}
+
+/// Returns when the share-partition is ready or unloaded.
+async fn load_with_retries(broker: &Rc<BrokerShard>, loaded: &Loaded, mut latest: Offset) {
+    let mut pause = RETRY_AFTER_MIN;
+    let mut previous_failure = Instant::now();
+    while is_wanted(broker, loaded) {
+        let error = match Box::pin(load(broker, loaded, latest)).await {
+            Ok(state) => {
+                loaded.stalled_by.set(None);
+                return broker.shares.install(loaded, state);
+            }
+            Err(error) => error,
+        };
+        loaded.enter(Stage::Retrying);
+        let is_awaited = previous_failure <= loaded.last_used.get();
+        previous_failure = Instant::now();
+        let is_overdue = pause == RETRY_AFTER_MAX && is_awaited;
         // The report lasts through the pauses of consumers that are busy with other partitions.
-        loaded.stalled_by.update(|earlier| failure.filter(|_| is_overdue || earlier.is_some()));
-        let Some(code) = failure else { break };
-        if is_overdue {
-            report(&broker, &loaded.key, "gets no records until its state can be loaded", code);
+        if is_overdue || loaded.stalled_by.get().is_some() {
+            loaded.stalled_by.set(diagnose(broker, &loaded.key, error).await);
+        }
+        if is_overdue && let Some(stall) = loaded.stalled_by.get() {
+            report_stall(broker, &loaded.key, stall);
         }
         drop(timeout(pause, loaded.work.notified()).await);
         // The records from before a state was initialized are not the group's.
-        if code == UNINITIALIZED
-            && let Ok((partition, _)) = find(&broker, &loaded.key)
+        if error == CallError::Uninitialized
+            && let Ok((partition, _)) = find(broker, &loaded.key)
         {
             latest = partition.cursors().high_watermark;
         }
         pause = (2 * pause).min(RETRY_AFTER_MAX);
-    }
-    let served = serve(&broker, &loaded).await;
-    if let Err(code) = served {
-        report(
-            &broker,
-            &loaded.key,
-            "delivers records again, since their state was not stored",
-            code,
-        );
-    }
-    broker.shares.unload(&loaded);
-    // With the same window, the next write would have as many ranges, and be refused as well.
-    if served == Err(ErrorCode::PolicyViolation)
-        && let Ok((partition, next)) = find(&broker, &loaded.key)
-        && let Some(next) = next.or_else(|| start(&broker, loaded.key.clone(), &partition))
-    {
-        next.narrow_until.set(Instant::now() + NARROW_FOR);
     }
 }
 
@@ -94,62 +117,80 @@ async fn load(
     broker: &Rc<BrokerShard>,
     loaded: &Loaded,
     latest: Offset,
-) -> Result<SharePartition, ErrorCode> {
-    let stored = share_state::read(broker, &loaded.key, loaded.leader_epoch).await?;
-    let (partition, _) = find(broker, &loaded.key)?;
-    let start = match (stored.start, broker.share_config(&loaded.key.group).reset) {
-        (Some(start), _) => start,
-        (None, OffsetReset::Earliest) => partition.cursors().log_start,
-        (None, OffsetReset::Latest) => latest,
-        (None, OffsetReset::ByDuration(age_ms)) => {
-            let time = Timestamp(now().0.saturating_sub(age_ms).max(0));
-            read::first_from(broker, &partition, time).await?.map_or(latest, |it| it.min(latest))
-        }
+) -> Result<SharePartition, CallError> {
+    let stored = cuts::read_state(broker, loaded).await?;
+    let start = match stored.start {
+        Some(start) => start,
+        None => choose_start(broker, &loaded.key, latest).await?,
     };
     let mut state = SharePartition::load(&stored, loaded.leader_epoch, start);
-    let (end, log_end) = (state.in_flight().end, partition.cursors().next);
-    drop(partition);
-    if log_end < end {
+    let reached = state.in_flight().end;
+    let log_end = find(broker, &loaded.key)?.0.cursors().next;
+    // No cut explains this, so a reset has chosen the offset.
+    if log_end < reached {
         broker.complain(|| {
             format!(
-                "{} has reached offset {end}, but the log ends at {log_end}, so the group skips \
-                 new records; stop its members and run `uringlog group reset`",
+                "{} has reached offset {reached}, but the log ends at {log_end}, so the group \
+                 skips new records; stop its members and run `uringlog group reset`",
                 name(broker, &loaded.key)
             )
         });
     }
-    if let Some(change) = state.take_change().filter(|_| is_wanted(broker, loaded)) {
+    if let Some(change) = state.take_change()
+        && is_wanted(broker, loaded)
+    {
         share_state::write(broker, &loaded.key, change).await?;
     }
     Ok(state)
 }
 
-async fn serve(broker: &Rc<BrokerShard>, loaded: &Loaded) -> Result<(), ErrorCode> {
+/// The offset at which `share.auto.offset.reset` has a group begin.
+async fn choose_start(
+    broker: &BrokerShard,
+    key: &ShareKey,
+    latest: Offset,
+) -> Result<Offset, ErrorCode> {
+    let (partition, _) = find(broker, key)?;
+    Ok(match broker.share_config(&key.group).reset {
+        OffsetReset::Earliest => partition.cursors().log_start,
+        OffsetReset::Latest => latest,
+        OffsetReset::ByDuration(age_ms) => {
+            let time = Timestamp(now().0.saturating_sub(age_ms).max(0));
+            let first = read::first_from(broker, &partition, time).await?;
+            first.unwrap_or(latest).min(latest)
+        }
+    })
+}
+
+async fn serve(broker: &Rc<BrokerShard>, loaded: &Loaded) -> Result<(), CallError> {
     while is_wanted(broker, loaded) {
         if loaded.stage.get() == Stage::Loading {
-            match Box::pin(share_state::read(broker, &loaded.key, loaded.leader_epoch)).await {
-                Ok(stored) if loaded.look(|it| it.continues(&stored)) == Some(true) => {}
-                Ok(_) | Err(UNINITIALIZED) => break,
-                Err(code) => return Err(code),
+            let read = share_state::read(broker, &loaded.key, loaded.leader_epoch);
+            let stored = Box::pin(read).await?;
+            if loaded.look(|state| state.continues(&stored)) != Some(true) {
+                break;
             }
-            broker.shares.install(loaded, None);
+            loaded.enter(Stage::Ready);
         }
-        let (now, deadline) = (uptime(broker), loaded.look(SharePartition::deadline).flatten());
-        if deadline.is_some_and(|it| it <= now) {
+        let now = uptime(broker);
+        let deadline = loaded.look(SharePartition::deadline).flatten();
+        if deadline.is_some_and(|deadline| deadline <= now) {
             let config = broker.share_config(&loaded.key.group);
-            broker.shares.update(loaded, |it| it.expire(now, &config));
+            broker.shares.update(loaded, |state| state.expire(now, &config));
         }
         if loaded.look(SharePartition::has_untaken_release) == Some(true) {
             loaded.available.notify_waiters();
         }
         if let Some(change) = broker.shares.update(loaded, SharePartition::take_change).flatten() {
-            loaded.writes.update(|(begun, succeeded)| (begun + 1, succeeded));
+            loaded.begin_write();
             Box::pin(share_state::write(broker, &loaded.key, change)).await?;
-            loaded.writes.update(|(begun, _)| (begun, begun));
-            loaded.written.notify_waiters();
+            loaded.finish_write();
         } else {
-            let pause = deadline.map(|it| Duration::from_millis(it.0.abs_diff(now.0)));
-            drop(timeout(pause.unwrap_or(IDLE_MAX), loaded.work.notified()).await);
+            let pause = match deadline {
+                Some(deadline) => Duration::from_millis(deadline.0.abs_diff(now.0)),
+                None => IDLE_MAX,
+            };
+            drop(timeout(pause, loaded.work.notified()).await);
         }
     }
     Ok(())
@@ -165,19 +206,34 @@ fn is_wanted(broker: &BrokerShard, loaded: &Loaded) -> bool {
     loaded.stage.get() != Stage::Unloaded
 }
 
-fn report(broker: &BrokerShard, key: &ShareKey, effect: &str, code: ErrorCode) {
-    use ErrorCode::{FencedLeaderEpoch, FencedStateEpoch, UnknownTopicOrPartition};
-    // An election, a reset, a topic's deletion and a stop are no faults.
-    let is_usual = matches!(code, FencedLeaderEpoch | FencedStateEpoch | UnknownTopicOrPartition);
-    if !is_usual && !broker.shared.is_stopping.load(Ordering::Relaxed) {
-        broker.warn_rarely(|| {
-            let remedy = match code {
-                UNINITIALIZED => {
-                    "that state is gone, so stop the members and run `uringlog group reset`"
-                }
-                _ => "check the partitions of __share_group_state",
-            };
-            format!("{} {effect} ({}); {remedy}", name(broker, key), code.name())
-        });
+/// Returns `None` if the operator has nothing to repair. A client may fetch a partition that its
+/// group has yet to initialize, or name a group that cannot exist.
+async fn diagnose(broker: &Rc<BrokerShard>, key: &ShareKey, error: CallError) -> Option<Stall> {
+    match error {
+        CallError::Uninitialized => lost::is_lost(broker, key).await.then_some(Stall::StateLost),
+        CallError::Failed(ErrorCode::InvalidGroupId) => None,
+        CallError::Failed(code) => Some(Stall::Failed(code)),
     }
+}
+
+fn report_stall(broker: &BrokerShard, key: &ShareKey, stall: Stall) {
+    let reason = match stall {
+        Stall::StateLost => {
+            "; that state is gone, so stop the members and run `uringlog group reset`".to_owned()
+        }
+        Stall::Failed(code) if is_fault(broker, code) => {
+            format!(" ({}); {CHECK_STATE_TOPIC}", code.name())
+        }
+        Stall::Failed(_) => return,
+    };
+    broker.warn_rarely(|| {
+        format!("{} gets no records until its state can be loaded{reason}", name(broker, key))
+    });
+}
+
+/// An election, a reset, a topic's deletion and a stop are no faults.
+fn is_fault(broker: &BrokerShard, code: ErrorCode) -> bool {
+    use ErrorCode::{FencedLeaderEpoch, FencedStateEpoch, UnknownTopicOrPartition};
+    let is_usual = matches!(code, FencedLeaderEpoch | FencedStateEpoch | UnknownTopicOrPartition);
+    !is_usual && !broker.shared.is_stopping.load(Ordering::Relaxed)
 }

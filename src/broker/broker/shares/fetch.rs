@@ -261,7 +261,7 @@ impl Fetcher {
     ) -> Option<Range<Offset>> {
         loaded.look(|state| {
             self.demand.span_max = broker.shares.span_max(loaded, state);
-            state.wanted(within, &self.demand).filter(|_| loaded.stage.get() == Stage::Running)
+            state.wanted(within, &self.demand).filter(|_| loaded.stage.get() == Stage::Ready)
         })?
     }
 

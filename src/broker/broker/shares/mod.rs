@@ -2,8 +2,11 @@
 //!
 //! A `driver` task loads a share-partition, writes its changes and times its locks out. `fetch`
 //! waits for records and acquires those that `read` finds, and `acknowledge` ends their deliveries.
+//! `cuts` lowers a stored state that reaches beyond a cut of its log.
 
 mod driver;
+
+pub(crate) mod cuts;
 
 mod batches;
 
@@ -32,7 +35,7 @@ fn find(
     let partition = broker.led_partition(broker.location_of(key.topic, key.partition));
     let epoch = partition.as_ref().ok().and_then(Partition::leadership);
     let mut loaded = broker.shares.get(key);
-    if let Some(old) = loaded.take_if(|it| Some(it.leader_epoch) != epoch) {
+    if let Some(old) = loaded.take_if(|loaded| Some(loaded.leader_epoch) != epoch) {
         broker.shares.unload(&old);
     }
     Ok((partition?, loaded))

@@ -78,12 +78,11 @@ pub(crate) struct Loaded {
     /// `None` before it is loaded, and after it is unloaded.
     state: RefCell<Option<SharePartition>>,
     pub stage: Cell<Stage>,
-    /// The error with which the loading keeps failing while consumers wait for it.
-    pub stalled_by: Cell<Option<ErrorCode>>,
+    /// The reason for which the loading keeps failing while consumers wait for it.
+    pub stalled_by: Cell<Option<Stall>>,
     /// The greatest number among the sessions that have fetched it.
     pub newest_session: Cell<u64>,
-    /// The number of writes that have begun, and of those that have succeeded.
-    pub writes: Cell<(u64, u64)>,
+    writes: Cell<WriteCounts>,
     /// Wakes the driver.
     pub work: Notify,
     /// Wakes the fetches that wait.
@@ -105,9 +104,28 @@ pub(crate) struct Loaded {
 pub(crate) enum Stage {
     /// A new session waits for the stored state to be read, and no records are handed out.
     Loading,
-    /// It is loaded, or its loading is being repeated.
-    Running,
+    /// The last attempt to load has failed. Fetches do not wait for the next one.
+    Retrying,
+    /// The state is loaded, and records are handed out.
+    Ready,
+    /// The shard has forgotten it, and its driver ends.
     Unloaded,
+}
+
+/// Why a share-partition cannot be loaded.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Stall {
+    /// The group has initialized the partition, and the share coordinator has no state for it.
+    StateLost,
+    /// The loading fails with this error.
+    Failed(ErrorCode),
+}
+
+/// The numbers of a share-partition's writes. At most one has begun and is not durable.
+#[derive(Clone, Copy, Default)]
+struct WriteCounts {
+    begun: u64,
+    durable: u64,
 }
 
 impl SharePartitions {
@@ -130,11 +148,15 @@ impl SharePartitions {
         self.loaded.borrow().len()
     }
 
-    /// The share-partitions that cannot be loaded, with the errors of their share coordinators.
-    pub fn stalled(&self) -> Vec<(ShareKey, ErrorCode)> {
-        let loaded = self.loaded.borrow();
-        let stalled = |it: &Rc<Loaded>| it.stalled_by.get().map(|code| (it.key.clone(), code));
-        loaded.values().filter_map(stalled).collect()
+    /// The share-partitions that cannot be loaded, with the reasons.
+    pub fn stalled(&self) -> Vec<(ShareKey, Stall)> {
+        let mut stalled = Vec::new();
+        for (key, loaded) in self.loaded.borrow().iter() {
+            if let Some(stall) = loaded.stalled_by.get() {
+                stalled.push((key.clone(), stall));
+            }
+        }
+        stalled
     }
 
     pub(crate) fn get(&self, key: &ShareKey) -> Option<Rc<Loaded>> {
@@ -144,8 +166,9 @@ impl SharePartitions {
     pub(crate) fn of_group(&self, group: &Arc<str>) -> Vec<Rc<Loaded>> {
         let first =
             ShareKey { group: group.clone(), topic: TopicId::ZERO, partition: PartitionId(0) };
-        let loaded = self.loaded.borrow();
-        loaded.range(first..).take_while(|it| it.0.group == *group).map(|it| it.1.clone()).collect()
+        let all = self.loaded.borrow();
+        let own = all.range(first..).take_while(|(key, _)| key.group == *group);
+        own.map(|(_, loaded)| loaded.clone()).collect()
     }
 
     /// Adds a share-partition that has yet to be loaded, if there is room.
@@ -153,9 +176,10 @@ impl SharePartitions {
         let time = Instant::now();
         if self.places_left.get() < places(&key) && self.swept.get() + SWEEP_EVERY <= time {
             self.swept.set(time);
-            let idle =
-                Vec::from_iter(self.loaded.borrow().values().filter(|it| it.is_at_rest()).cloned());
-            idle.iter().for_each(|it| self.unload(it));
+            let all = Vec::from_iter(self.loaded.borrow().values().cloned());
+            for idle in all.iter().filter(|loaded| loaded.is_at_rest()) {
+                self.unload(idle);
+            }
         }
         self.places_left.set(self.places_left.get().checked_sub(places(&key))?);
         let loaded = Rc::new(Loaded {
@@ -176,17 +200,18 @@ impl SharePartitions {
             start_since: now().into(),
             quiet_since: now().into(),
         });
-        assert!(self.loaded.borrow_mut().insert(key, loaded.clone()).is_none());
+        let replaced = self.loaded.borrow_mut().insert(key, loaded.clone());
+        assert!(replaced.is_none());
         Some(loaded)
     }
 
-    /// Ends an attempt to load, with the state if there is a new one.
-    pub(crate) fn install(&self, loaded: &Loaded, state: Option<SharePartition>) {
+    /// Takes the state that was loaded, unless the share-partition was unloaded meanwhile.
+    pub(crate) fn install(&self, loaded: &Loaded, state: SharePartition) {
         if loaded.stage.get() != Stage::Unloaded {
-            self.in_flight.update(|it| it + state.as_ref().map_or(0, span));
-            assert!(state.and_then(|it| loaded.state.replace(Some(it))).is_none());
-            loaded.stage.set(Stage::Running);
-            loaded.available.notify_waiters();
+            self.in_flight.update(|sum| sum + span(&state));
+            let replaced = loaded.state.replace(Some(state));
+            assert!(replaced.is_none());
+            loaded.enter(Stage::Ready);
         }
     }
 
@@ -194,8 +219,10 @@ impl SharePartitions {
     pub(crate) fn unload(&self, loaded: &Loaded) {
         if loaded.stage.replace(Stage::Unloaded) != Stage::Unloaded {
             self.loaded.borrow_mut().remove(&loaded.key);
-            self.places_left.update(|it| it + places(&loaded.key));
-            self.in_flight.update(|it| it - loaded.state.take().as_ref().map_or(0, span));
+            self.places_left.update(|left| left + places(&loaded.key));
+            if let Some(state) = loaded.state.take() {
+                self.in_flight.update(|sum| sum - span(&state));
+            }
             loaded.work.notify_one();
             loaded.available.notify_waiters();
             loaded.written.notify_waiters();
@@ -210,7 +237,8 @@ impl SharePartitions {
     ) -> Option<T> {
         let mut state = loaded.state.borrow_mut();
         let state = state.as_mut()?;
-        let (before, start) = (span(state), state.in_flight().start);
+        let before = span(state);
+        let start = state.in_flight().start;
         let result = event(state);
         self.account(loaded, state, before, start);
         Some(result)
@@ -227,13 +255,14 @@ impl SharePartitions {
     }
 
     fn account(&self, loaded: &Loaded, state: &mut SharePartition, before: u64, start: Offset) {
-        self.in_flight.update(|it| it - before + span(state));
-        let (stats, outcomes) = (&self.stats, state.take_outcomes());
-        stats.accepted.update(|it| it + outcomes.accepted);
-        stats.released.update(|it| it + outcomes.released);
-        stats.rejected.update(|it| it + outcomes.rejected);
-        stats.expired.update(|it| it + outcomes.expired);
-        stats.exhausted.update(|it| it + outcomes.exhausted);
+        self.in_flight.update(|sum| sum - before + span(state));
+        let stats = &self.stats;
+        let outcomes = state.take_outcomes();
+        stats.accepted.update(|sum| sum + outcomes.accepted);
+        stats.released.update(|sum| sum + outcomes.released);
+        stats.rejected.update(|sum| sum + outcomes.rejected);
+        stats.expired.update(|sum| sum + outcomes.expired);
+        stats.exhausted.update(|sum| sum + outcomes.exhausted);
         let has_moved = start != state.in_flight().start;
         if has_moved || before == 0 {
             loaded.start_since.set(now());
@@ -255,22 +284,43 @@ impl Loaded {
         self.state.borrow().as_ref().map(look)
     }
 
+    /// Ends a reading of the stored state, and wakes the fetches that wait for that.
+    pub fn enter(&self, stage: Stage) {
+        if self.stage.get() != Stage::Unloaded {
+            self.stage.set(stage);
+            self.available.notify_waiters();
+        }
+    }
+
+    /// Notes that the changes until now are being written.
+    pub fn begin_write(&self) {
+        let counts = self.writes.get();
+        assert_eq!(counts.begun, counts.durable);
+        self.writes.set(WriteCounts { begun: counts.begun + 1, ..counts });
+    }
+
+    /// Notes that the write is durable, and wakes the acknowledgements that wait for it.
+    pub fn finish_write(&self) {
+        self.writes.update(|counts| WriteCounts { durable: counts.begun, ..counts });
+        self.written.notify_waiters();
+    }
+
     /// Whether unloading it would lose nothing.
     pub fn is_at_rest(&self) -> bool {
-        let (begun, succeeded) = self.writes.get();
-        let is_busy = self.look(|it| it.has_change() || it.deadline().is_some()) == Some(true);
-        self.stage.get() != Stage::Loading && begun == succeeded && !is_busy
+        let WriteCounts { begun, durable } = self.writes.get();
+        let is_busy = self.look(|state| state.has_change() || state.deadline().is_some());
+        self.stage.get() != Stage::Loading && begun == durable && is_busy != Some(true)
     }
 
     /// Waits for all changes until this call, and returns whether they are durable.
     pub fn durable(self: Rc<Self>) -> impl Future<Output = bool> {
-        let due =
-            self.writes.get().0 + u64::from(self.look(SharePartition::has_change) == Some(true));
+        let needs_write = self.look(SharePartition::has_change) == Some(true);
+        let due = self.writes.get().begun + u64::from(needs_write);
         async move {
-            while self.writes.get().1 < due && self.stage.get() != Stage::Unloaded {
+            while self.writes.get().durable < due && self.stage.get() != Stage::Unloaded {
                 self.written.notified().await;
             }
-            due <= self.writes.get().1
+            due <= self.writes.get().durable
         }
     }
 }
@@ -283,30 +333,30 @@ impl BrokerShard {
 
     /// The share-partitions of this shard whose windows keep records back.
     pub fn held_up_shares(&self) -> Vec<HeldUp> {
-        let held_up = |loaded: &Rc<Loaded>| {
-            let (key, since) = (loaded.key.clone(), loaded.start_since.get());
-            let partition = self.open_partition(key.topic, key.partition)?;
-            let (end, config) = (partition.cursors().high_watermark, self.share_config(&key.group));
-            loaded.look(|state| {
-                let window =
-                    u32::try_from(self.shares.span_max(loaded, state)).ok()?.min(config.locks_max);
-                let config = ShareGroupConfig { locks_max: window, ..config };
-                let (first, owner) = state.holder(end, &config)?;
-                let (offset, member) = (first.offsets.start, owner.member.clone());
-                let (done, quiet_since) = (state.done_count(), loaded.quiet_since.get().max(since));
-                Some(HeldUp {
-                    key,
-                    offset,
-                    member,
-                    count: first.count,
-                    since,
-                    done,
-                    window,
-                    quiet_since,
-                })
-            })?
-        };
-        self.shares.loaded.borrow().values().filter_map(held_up).collect()
+        let all = self.shares.loaded.borrow();
+        all.values().filter_map(|loaded| self.held_up_share(loaded)).collect()
+    }
+
+    fn held_up_share(&self, loaded: &Loaded) -> Option<HeldUp> {
+        let state = loaded.state.borrow();
+        let state = state.as_ref()?;
+        let key = &loaded.key;
+        let end = self.open_partition(key.topic, key.partition)?.cursors().high_watermark;
+        let mut config = self.share_config(&key.group);
+        let span_max = u32::try_from(self.shares.span_max(loaded, state)).ok()?;
+        config.locks_max = config.locks_max.min(span_max);
+        let (first, owner) = state.holder(end, &config)?;
+        let since = loaded.start_since.get();
+        Some(HeldUp {
+            key: key.clone(),
+            offset: first.offsets.start,
+            member: owner.member.clone(),
+            count: first.count,
+            since,
+            done: state.done_count(),
+            window: config.locks_max,
+            quiet_since: loaded.quiet_since.get().max(since),
+        })
     }
 }
 

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use super::cause::{self, Blocking};
+use super::lost_state;
 use crate::cli::command::CommandError;
 use crate::cli::output::{Cell, Table, Tone, left, right};
 use crate::client::{
@@ -19,6 +20,7 @@ use crate::coordinator::group::beyond_end::BeyondEnd;
 use crate::coordinator::share::ShareGroupConfig;
 use crate::monitor::diagnosis::{Cause, Diagnosis};
 use crate::wire::share_client::PartitionOffset;
+use crate::wire::share_offsets::STATE_LOST;
 
 /// A partition that a group reads or has offsets of.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -45,6 +47,8 @@ pub(in crate::cli) struct ShareLag {
     pub config: ShareGroupConfig,
     /// Whether a slow record holds the partition up.
     pub is_held_up: bool,
+    /// Whether the coordinator says that the stored state is lost.
+    pub is_lost: bool,
 }
 
 impl Lag {
@@ -158,7 +162,8 @@ pub(super) fn share_rows(group: &GroupDescription, offsets: &[PartitionOffset]) 
     for one in offsets {
         let row = entry(&mut rows, &TopicPartition::new(&one.topic, one.key.index));
         row.committed = one.start;
-        row.share = Some(ShareLag { lag: one.lag, ..ShareLag::default() });
+        let is_lost = one.status.message.as_deref() == Some(STATE_LOST);
+        row.share = Some(ShareLag { lag: one.lag, is_lost, ..ShareLag::default() });
     }
     with_readers(group, rows)
 }
@@ -181,9 +186,10 @@ fn with_readers(group: &GroupDescription, mut rows: BTreeMap<TopicPartition, Lag
     rows.into_values().collect()
 }
 
-/// A line for each offset beyond its log's end, with the command that resets it.
+/// A line for each lost state and each offset beyond its log's end, with the command to repair it.
 pub(super) fn warnings(groups: &[(GroupDescription, Vec<Lag>)]) -> impl Iterator<Item = String> {
-    beyond_ends(groups).map(|it| format!("warning: {it}"))
+    let sentences = lost_state::sentences(groups).into_iter().chain(beyond_ends(groups));
+    sentences.map(|sentence| format!("warning: {sentence}"))
 }
 
 /// A sentence for each committed offset that lies beyond its log's end.
@@ -294,6 +300,7 @@ pub(in crate::cli) fn json(groups: &[(GroupDescription, Vec<Lag>)], brokers: &[B
             "lag": one.lag(),
             "cause": cause.map(Cause::name),
             "beyond_end": one.beyond_end().is_some(),
+            "state_lost": lost_state::is_lost(one),
             "reset_command": one.finding(group).and_then(|it| it.command()),
             "member": one.reader.as_ref().map(|(member, _)| member),
             "host": one.reader.as_ref().map(|(_, host)| host),

@@ -12,6 +12,7 @@ pub mod selection;
 
 pub(super) mod share;
 
+mod lost_state;
 pub(super) mod slow_record;
 
 use std::collections::HashMap;

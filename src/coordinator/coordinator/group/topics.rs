@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::coordinator::group::request::Client;
 use crate::coordinator::share::ShareGroupConfig;
-use crate::units::TopicId;
+use crate::units::{LeaderEpoch, PartitionId, TopicId};
 
 /// The topics that there are at some moment, and what was set for single groups.
 pub trait Topics: fmt::Debug {
@@ -16,6 +16,11 @@ pub trait Topics: fmt::Debug {
 
     /// Name and number of partitions of the topic with that id.
     fn by_id(&self, id: TopicId) -> Option<(&str, u32)>;
+
+    /// The epoch of a partition's leader, if that partition exists.
+    fn leader_epoch(&self, _topic: TopicId, _partition: PartitionId) -> Option<LeaderEpoch> {
+        None
+    }
 
     /// All names, sorted.
     fn names(&self) -> Box<dyn Iterator<Item = &str> + '_>;

@@ -19,7 +19,7 @@ pub use ranges::RangeMap;
 mod state;
 pub use state::{
     RANGES_PER_STATE, SHARE_STATES_MAX, ShareCoordinator, StateContext, StateError, StateRequest,
-    merge,
+    below_cut, merge,
 };
 
 pub use crate::format::share_delivery::{Acknowledgement, Acquired, NamedPartition};

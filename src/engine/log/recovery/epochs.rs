@@ -53,9 +53,18 @@ impl PartitionLog {
         self.files = files.count;
         match rebuilt {
             Ok(Some(epochs)) if epochs != self.epochs => {
-                (self.epochs, self.housekeeping.has_new_epochs) = (epochs, true);
-                let finding = "disagrees with the batches, and is rebuilt from them".to_owned();
-                self.note_mismatch(Mismatch { file: EPOCHS_NAME.to_owned(), finding });
+                // The file records a new log start before the checkpoint does. After a crash
+                // between the two, it lacks only the epochs of the records that have come back.
+                let mut recorded = epochs.clone();
+                if let Some(first) = self.epochs.entries().first() {
+                    recorded.truncate_from_start(first.start);
+                }
+                if recorded != self.epochs {
+                    let finding = "disagrees with the batches, and is rebuilt from them".to_owned();
+                    self.note_mismatch(Mismatch { file: EPOCHS_NAME.to_owned(), finding });
+                }
+                self.epochs = epochs;
+                self.housekeeping.has_new_epochs = true;
             }
             Ok(_) => {}
             // An unreadable segment does not keep the others from being served.

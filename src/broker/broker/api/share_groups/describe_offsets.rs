@@ -47,6 +47,9 @@ pub async fn answer(
     };
     let mut groups = all_of(request.groups.into_iter().map(&one)).await;
     fill_in(broker, &mut groups).await;
+    for offsets in &mut groups {
+        super::lost_state::mark(broker, offsets).await;
+    }
     groups
 }
 
@@ -86,7 +89,14 @@ async fn all_topics(
 }
 
 fn without_offset(index: i32, error: ErrorCode) -> PartitionOffsets {
-    PartitionOffsets { index, start: None, leader_epoch: LeaderEpoch(0), lag: -1, error }
+    PartitionOffsets {
+        index,
+        start: None,
+        leader_epoch: LeaderEpoch(0),
+        lag: -1,
+        error,
+        is_lost: false,
+    }
 }
 
 /// Looks up the partitions of all groups together, so that each leader is asked once.

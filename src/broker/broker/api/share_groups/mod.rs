@@ -7,6 +7,7 @@ mod heartbeat;
 mod describe;
 
 mod describe_offsets;
+mod lost_state;
 
 mod alter_offsets;
 

@@ -24,6 +24,7 @@ mod tasks;
 mod admin;
 
 mod deleted;
+mod initialized;
 
 mod groups;
 

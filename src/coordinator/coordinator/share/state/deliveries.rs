@@ -19,11 +19,13 @@ pub(super) struct Deliveries(RangeMap<Delivery>);
 impl Deliveries {
     /// Takes the part of `batches` from `start` on. They may overlap, and be in any order.
     pub fn of(batches: &[StateBatch], start: Option<Offset>) -> Deliveries {
-        let delivery = |it: &StateBatch| Delivery { count: it.count, state: it.state };
-        let (mut rising, mut map) = (Vec::from_iter(batches), RangeMap::default());
-        rising.dyn_sort_by_key(|it| delivery(it));
-        for it in rising {
-            map.set(it.offsets.start.max(start.unwrap_or_default())..it.offsets.end, delivery(it));
+        let delivery = |batch: &StateBatch| Delivery { count: batch.count, state: batch.state };
+        let mut rising = Vec::from_iter(batches);
+        rising.dyn_sort_by_key(|batch| delivery(batch));
+        let mut map = RangeMap::default();
+        for batch in rising {
+            let first = batch.offsets.start.max(start.unwrap_or_default());
+            map.set(first..batch.offsets.end, delivery(batch));
         }
         Deliveries(map)
     }
@@ -43,10 +45,11 @@ impl Deliveries {
     }
 
     pub fn batches(&self) -> Vec<StateBatch> {
-        let ranges = self.0.iter();
-        ranges
-            .map(|(offsets, it)| StateBatch { offsets, state: it.state, count: it.count })
-            .collect()
+        let mut batches = Vec::new();
+        for (offsets, &Delivery { count, state }) in self.0.iter() {
+            batches.push(StateBatch { offsets, state, count });
+        }
+        batches
     }
 
     pub fn range_count(&self) -> usize {
@@ -55,8 +58,9 @@ impl Deliveries {
 
     /// The number of offsets that will not be delivered again.
     pub fn done_count(&self) -> i32 {
-        let done = self.0.iter().filter(|(_, it)| it.state != DeliveryState::Available);
-        i32::try_from(done.map(|(it, _)| it.end - it.start).sum::<u64>()).unwrap_or(i32::MAX)
+        let done = self.0.iter().filter(|(_, delivery)| delivery.state != DeliveryState::Available);
+        let count: u64 = done.map(|(offsets, _)| offsets.end - offsets.start).sum();
+        i32::try_from(count).unwrap_or(i32::MAX)
     }
 }
 

@@ -4,7 +4,7 @@ use super::StateError;
 use super::deliveries::{Deliveries, merge, merge_fields};
 use crate::coordinator::share::{Initialization, StoredState};
 use crate::format::share_records::ShareRecord;
-use crate::units::{LeaderEpoch, Timestamp};
+use crate::units::{LeaderEpoch, Offset, Timestamp};
 
 /// A request with this epoch is never fenced.
 const ANY_EPOCH: i32 = -1;
@@ -20,6 +20,8 @@ pub(super) struct KeyState {
     snapshot_epoch: i32,
     created: Timestamp,
     updates_since_snapshot: u32,
+    /// The offset of the last record that was loaded, until a write or an initialization follows.
+    pub replayed_at: Option<Offset>,
 }
 
 impl Default for KeyState {
@@ -32,6 +34,7 @@ impl Default for KeyState {
             snapshot_epoch: -1,
             created: Timestamp(0),
             updates_since_snapshot: 0,
+            replayed_at: None,
         }
     }
 }
@@ -43,7 +46,8 @@ impl KeyState {
                 self.fields = StoredState { batches: Vec::new(), ..*state };
                 self.deliveries = Deliveries::of(&state.batches, state.start);
                 self.state_epoch_max = self.state_epoch_max.max(state.state_epoch);
-                (self.snapshot_epoch, self.created) = (*epoch, *created);
+                self.snapshot_epoch = *epoch;
+                self.created = *created;
                 self.updates_since_snapshot = 0;
             }
             ShareRecord::Update { epoch, change } => {
@@ -72,12 +76,12 @@ impl KeyState {
 
     pub fn check_leader_epoch(&self, epoch: LeaderEpoch) -> Result<(), StateError> {
         let is_current = epoch.0 == ANY_EPOCH || self.leader_epoch_max <= epoch;
-        is_current.then_some(()).ok_or(StateError::FencedLeader)
+        if is_current { Ok(()) } else { Err(StateError::FencedLeader) }
     }
 
     pub fn check_state_epoch(&self, epoch: i32) -> Result<(), StateError> {
         let is_current = epoch == ANY_EPOCH || self.state_epoch_max <= epoch;
-        is_current.then_some(()).ok_or(StateError::FencedState)
+        if is_current { Ok(()) } else { Err(StateError::FencedState) }
     }
 
     /// The change that fences earlier leaders, unless they are fenced already.
@@ -89,7 +93,7 @@ impl KeyState {
     /// The change that a write stands for. A write that timed out may arrive after later ones, so
     /// it must not lower the start offset: the accepted records in between would come again.
     pub fn change_of_write(&self, write: &StoredState) -> StoredState {
-        let start = write.start.and(write.start.max(self.fields.start));
+        let start = if write.start.is_some() { write.start.max(self.fields.start) } else { None };
         let done_count =
             if start == write.start { write.done_count } else { self.merged(write).done_count() };
         let batches = Deliveries::of(&write.batches, start).batches();
@@ -103,10 +107,15 @@ impl KeyState {
             || self.merged(change).range_count() <= ranges_max
     }
 
-    pub fn initialization(&self, wanted: Initialization, now: Timestamp) -> ShareRecord {
+    pub fn initialization(
+        &self,
+        wanted: Initialization,
+        leader_epoch: LeaderEpoch,
+        now: Timestamp,
+    ) -> ShareRecord {
         let Initialization { state_epoch, start } = wanted;
         let done_count = if start.is_some() { 0 } else { -1 };
-        let (leader_epoch, batches) = (LeaderEpoch(0), Vec::new());
+        let batches = Vec::new();
         let state = StoredState { state_epoch, leader_epoch, start, done_count, batches };
         ShareRecord::Snapshot { epoch: self.next_epoch(), state, created: now, written: now }
     }

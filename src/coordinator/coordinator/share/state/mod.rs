@@ -3,6 +3,7 @@
 //! A request is checked and turned into at most one record. The state changes only by applying
 //! records, so loading the log leads to the same state.
 
+mod cut;
 mod deliveries;
 mod key_state;
 
@@ -14,6 +15,7 @@ use std::convert::Infallible;
 use std::ops::Bound;
 use std::sync::Arc;
 
+pub use self::cut::below_cut;
 pub use self::deliveries::merge;
 use self::key_state::KeyState;
 use crate::coordinator::group::Topics;
@@ -23,7 +25,7 @@ use crate::format::share_records::ShareRecord;
 use crate::format::share_state::{
     Initialization, STATE_RANGES_MAX, ShareKey, StateOperation, StateSummary, StoredState,
 };
-use crate::units::{ProducerId, Sequence, Timestamp, TopicId};
+use crate::units::{LeaderEpoch, Offset, ProducerId, Sequence, Timestamp, TopicId};
 
 /// The share-partitions of one coordinator. A memory budget can lower it.
 pub const SHARE_STATES_MAX: usize = 20_000;
@@ -107,6 +109,13 @@ impl ShareCoordinator {
         Some((key.clone(), state.fields().summary()))
     }
 
+    /// Whether a state was loaded from records before this offset of the coordinator's log, and no
+    /// write or initialization has followed.
+    pub fn is_unchanged_since(&self, key: &ShareKey, offset: Offset) -> bool {
+        let replayed_at = self.states.get(key).and_then(|state| state.replayed_at);
+        replayed_at.is_some_and(|replayed_at| replayed_at < offset)
+    }
+
     /// How much of the limit of share-partitions is used, and that limit.
     pub fn usage(&self) -> (usize, usize) {
         (self.weight, self.context.states_max)
@@ -129,14 +138,15 @@ impl ShareCoordinator {
         if let Some(record) = record {
             self.write(key, &record, output);
         }
-        let answer = match operation {
-            StateOperation::Read(_) => self.states.get(key).map(KeyState::whole),
-            StateOperation::Summarize => self.states.get(key).map(KeyState::fields),
+        let Some(state) = self.states.get_mut(key) else { return Ok(StoredState::UNKNOWN) };
+        Ok(match operation {
+            StateOperation::Read(_) => state.whole(),
+            StateOperation::Summarize => state.fields(),
             StateOperation::Initialize(_) | StateOperation::Write(_) | StateOperation::Delete => {
-                None
+                state.replayed_at = None;
+                StoredState::UNKNOWN
             }
-        };
-        Ok(answer.unwrap_or(StoredState::UNKNOWN))
+        })
     }
 
     fn decide(
@@ -150,11 +160,12 @@ impl ShareCoordinator {
             (StateOperation::Initialize(wanted), None) => Some(self.admit(key, *wanted, now)?),
             (StateOperation::Initialize(wanted), Some(state)) => {
                 state.check_state_epoch(wanted.state_epoch)?;
-                Some(state.initialization(*wanted, now))
+                Some(state.initialization(*wanted, self.leader_epoch(key), now))
             }
             (StateOperation::Read(epoch), Some(state)) => {
                 state.check_leader_epoch(*epoch)?;
-                state.change_of_leader(*epoch).map(|it| state.record_of(it, updates_max, now))
+                let change = state.change_of_leader(*epoch);
+                change.map(|change| state.record_of(change, updates_max, now))
             }
             (StateOperation::Write(write), Some(state)) => {
                 state.check_leader_epoch(write.leader_epoch)?;
@@ -184,17 +195,25 @@ impl ShareCoordinator {
         if !has_memory || self.context.states_max < self.weight + weight(key) {
             return Err(StateError::TooManyStates);
         }
-        Ok(KeyState::default().initialization(wanted, now))
+        Ok(KeyState::default().initialization(wanted, self.leader_epoch(key), now))
+    }
+
+    /// An initialization stores the partition's leader epoch, where Kafka stores 0. A later leader
+    /// can then tell whether the start offset was chosen before or after a cut of the log.
+    fn leader_epoch(&self, key: &ShareKey) -> LeaderEpoch {
+        let epoch = self.context.topics.leader_epoch(key.topic, key.partition);
+        epoch.unwrap_or(LeaderEpoch(0))
     }
 
     /// A state may always keep its size or stay small, so a full coordinator can drain, and the
     /// fragmented states of some groups do not stop the other groups.
     fn check_ranges(&self, state: &KeyState, change: &StoredState) -> Result<(), StateError> {
         let all_max = RANGES_MIN + RANGES_PER_STATE * self.context.states_max;
-        let (own, free) = (state.range_count(), all_max.saturating_sub(self.ranges));
+        let own = state.range_count();
+        let free = all_max.saturating_sub(self.ranges);
         let own_max = (own + free).clamp(RANGES_PER_STATE, STATE_RANGES_MAX).max(own);
         let fits = change.batches.len() <= STATE_RANGES_MAX && state.fits(change, own_max);
-        fits.then_some(()).ok_or(StateError::TooManyRanges)
+        if fits { Ok(()) } else { Err(StateError::TooManyRanges) }
     }
 
     /// A partition that a loss of metadata has taken may be added again, so only its topic counts.
@@ -204,7 +223,7 @@ impl ShareCoordinator {
 
     fn check_partition(&self, key: &ShareKey) -> Result<(), StateError> {
         let count = self.context.topics.by_id(key.topic).map_or(0, |(_, count)| count);
-        (key.partition.0 < count).then_some(()).ok_or(StateError::UnknownPartition)
+        if key.partition.0 < count { Ok(()) } else { Err(StateError::UnknownPartition) }
     }
 
     fn delete_topics(&mut self, topics: &[TopicId], output: &mut StateOutput) {
@@ -216,8 +235,12 @@ impl ShareCoordinator {
 
     fn snapshot_all(&mut self, now: Timestamp, output: &mut StateOutput) {
         for key in Vec::from_iter(self.states.keys().cloned()) {
-            let snapshot = self.has_topic(&key).then(|| self.states[&key].snapshot(now));
-            self.write(&key, &snapshot.unwrap_or(ShareRecord::Tombstone), output);
+            let record = if self.has_topic(&key) {
+                self.states[&key].snapshot(now)
+            } else {
+                ShareRecord::Tombstone
+            };
+            self.write(&key, &record, output);
         }
     }
 
@@ -277,6 +300,9 @@ impl Coordinator for ShareCoordinator {
         let decoded = ShareRecord::decode(entry.key, entry.value);
         if let Some((key, record)) = decoded.map_err(|error| ReplayError(error.to_string()))? {
             self.apply(&key, &record);
+            if let Some(state) = self.states.get_mut(&key) {
+                state.replayed_at = Offset::from_wire(entry.offset);
+            }
         }
         Ok(())
     }
@@ -292,7 +318,8 @@ impl Coordinator for ShareCoordinator {
     }
 
     fn handle(&mut self, ticket: Ticket, request: StateRequest, now: Timestamp) -> StateOutput {
-        let (mut output, mut answer) = (Output::nothing(), Ok(StoredState::UNKNOWN));
+        let mut output = Output::nothing();
+        let mut answer = Ok(StoredState::UNKNOWN);
         match request {
             StateRequest::Operate(key, operation) => {
                 answer = self.operate(&key, &operation, now, &mut output);

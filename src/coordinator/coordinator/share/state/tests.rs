@@ -201,6 +201,41 @@ fn the_state_of_a_deleted_topic_goes_at_once_or_with_the_next_pruning() {
 }
 
 #[test]
+fn pruned_records_are_replaced_by_snapshots_with_all_ranges_and_the_highest_epochs() {
+    let mut world = World::new(500, 9);
+    let batches = vec![batch(7..9, Acknowledged, 1)];
+    for number in 0..2 {
+        world.ok(&key(number), initialize(3, None));
+        world.ok(&key(number), Read(LeaderEpoch(2)));
+        // The last of these has the lowest epochs, and fences as the others do.
+        world.ok(&key(number), initialize(4, None));
+        world.ok(&key(number), initialize(-1, Some(5)));
+        world.ok(&key(number), write(5, 2, batches.clone()));
+    }
+    let end = world.log.len();
+    world.snapshot_all();
+    world.log.drain(..end);
+    world.reload();
+    for number in 0..2 {
+        assert_eq!(world.ok(&key(number), Read(LeaderEpoch(-1))).batches, batches);
+        assert_eq!(world.ask(&key(number), Read(LeaderEpoch(1))), Err(StateError::FencedLeader));
+        assert_eq!(world.ask(&key(number), initialize(3, None)), Err(StateError::FencedState));
+    }
+}
+
+#[test]
+fn a_cut_keeps_only_the_offsets_below_it() {
+    let batches = vec![batch(6..8, Available, 2), batch(9..12, Acknowledged, 1)];
+    let stored = StoredState { state_epoch: 4, ..change(5, 3, batches) };
+    let next = |state| Some(StoredState { state_epoch: 5, ..state });
+    assert_eq!(below_cut(&stored, Offset(12)), None);
+    let kept = vec![batch(6..8, Available, 2), batch(9..11, Acknowledged, 1)];
+    assert_eq!(below_cut(&stored, Offset(11)), next(change(5, 2, kept)));
+    assert_eq!(below_cut(&stored, Offset(3)), next(change(3, 0, Vec::new())));
+    assert_eq!(below_cut(&StoredState::UNKNOWN, Offset(0)), None);
+}
+
+#[test]
 fn a_full_coordinator_refuses_only_new_states() {
     let mut world = World::new(500, 3);
     let named = |bytes: usize| ShareKey { group: "g".repeat(bytes).into(), ..key(0) };

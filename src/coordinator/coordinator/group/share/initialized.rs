@@ -1,0 +1,13 @@
+//! Tells whether a group counts on the stored state of a partition.
+
+use crate::coordinator::group::machine::GroupCoordinator;
+use crate::coordinator::share::ShareKey;
+
+impl GroupCoordinator {
+    /// Whether the group has recorded that the partition's state exists, and is not deleting it.
+    pub fn has_initialized(&self, key: &ShareKey) -> bool {
+        let Some(group) = self.shares.by_id.get(&key.group) else { return false };
+        let Some(topic) = group.topics.get(&key.topic) else { return false };
+        topic.initialized.contains(&key.partition.0.cast_signed())
+    }
+}

@@ -243,7 +243,10 @@ def records_that_follow_an_unclean_election_are_delivered(cluster):
     admin.elect(queue.topic, is_unclean=True)
     queue.fill(6)
     equal(queue.accept(6), dict.fromkeys(range(4, 10), 1))
-    histories = list(share_consumers.stored_starts(cluster, queue.group))
-    assert any(list(share_starts.lowered(records)) for records in histories)
-    for records in histories:
-        equal(list(share_starts.lowered(records, cuts=[(0, 4)])), [])
+
+    def lowered(cuts):
+        histories = share_consumers.stored_starts(cluster, queue.group)
+        return [line for records in histories for line in share_starts.lowered(records, cuts)]
+
+    lib.wait_until(lambda: lowered(cuts=[]), "the lowered start offset in a segment", pause=0.3)
+    equal(lowered(cuts=[(0, 4)]), [])

@@ -3,9 +3,8 @@
 import os
 import shutil
 
-from system.shares.case_state import command
 from system.shares.checks import counts, drain, offsets, wait_until_stored
-from system.support import sharing
+from system.support import lib, sharing
 from system.support.cases import case, equal, full_case
 from system.support.sharing import RELEASE
 
@@ -102,7 +101,8 @@ def a_repaired_restored_or_missing_log_gets_its_new_records_delivered(trial):
         drain(queue, 8)
     equal(server.stop(), 0)
     os.truncate(segment(repaired), segment(repaired).stat().st_size - 5)
-    command(trial, "repair", "--in-place", server.data)
+    lib.run([trial.binary, "repair", "--in-place", server.data])
+    assert (server.folder(repaired.topic) / "lost.jsonl").exists()
     shutil.rmtree(server.folder(restored.topic))
     shutil.copytree(trial.work / "copy", server.folder(restored.topic))
     shutil.rmtree(server.folder(missing.topic))

@@ -55,8 +55,11 @@ impl PartitionLog {
             Ok(Some(epochs)) if epochs != self.epochs => {
                 // The file records a new log start before the checkpoint does. After a crash
                 // between the two, it lacks only the epochs of the records that have come back.
+                // A file that begins exactly with an epoch may have lost a line instead.
                 let mut recorded = epochs.clone();
-                if let Some(first) = self.epochs.entries().first() {
+                if let Some(first) = self.epochs.entries().first()
+                    && !epochs.entries().contains(first)
+                {
                     recorded.truncate_from_start(first.start);
                 }
                 if recorded != self.epochs {

@@ -16,7 +16,7 @@ use crate::broker::metadata::image::Image;
 use crate::broker::share_state;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::given_up::GivenUpCounts;
-use crate::broker::state::share_partitions::HeldUp;
+use crate::broker::state::share_partitions::{HeldUp, Stall};
 use crate::coordinator::group::progress::{Progress, ShareProgress, TopicProgress};
 use crate::coordinator::partition_for;
 use crate::coordinator::share::{ShareKey, StateSummary};
@@ -27,7 +27,6 @@ use crate::monitor::slow_records;
 use crate::monitor::survey::Survey;
 use crate::sorting::DynSort;
 use crate::units::{BrokerId, Offset};
-use crate::wire::error::ErrorCode;
 
 /// The wait for other brokers. It is a part of the time that a survey waits for the shard.
 const PATIENCE: Duration = Duration::from_millis(800);
@@ -44,7 +43,7 @@ pub struct ShareCensus {
     pub coordinators_loading: usize,
     /// In the order of the keys.
     pub slow_records: Vec<HeldUp>,
-    pub stalled: Vec<(ShareKey, ErrorCode)>,
+    pub stalled: Vec<(ShareKey, Stall)>,
     loaded: usize,
     outcomes: [u64; OUTCOMES.len()],
     given_up: BTreeMap<Arc<str>, GivenUpCounts>,

@@ -9,6 +9,7 @@ from collections import Counter
 from pathlib import Path
 
 from system.shares.case_cli import describe, refusal, succeed
+from system.shares.case_skipping import named_offsets
 from system.shares.checks import counts, has_nothing
 from system.support import lib
 from system.support.cases import case, equal, full_case
@@ -299,3 +300,12 @@ def a_thousand_jobs_succeed_or_are_given_up_despite_failures_and_kills(trial):
     given_up = set(range(1000)) - set(map(int, lines(trial, "succeeded")))
     assert set(range(13, 1000, 100)) <= given_up, given_up
     assert given_up <= {job for job, _, _, attempt in attempts if attempt == 4}, given_up
+
+    def named_jobs():
+        return {
+            3 * offset + partition.index
+            for partition in queue.partitions
+            for offset in named_offsets(queue, "delivery_limit", partition.index)
+        }
+
+    lib.wait_until(lambda: given_up <= named_jobs(), "a line in the log for each failed job")

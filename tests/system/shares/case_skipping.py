@@ -14,20 +14,21 @@ from system.support.sharing import RELEASE
 REASONS = {"delivery_limit": "delivery limit", "deleted": "deleted unfinished"}
 
 
-def lines_of(queue, cause):
-    subject = f'share group "{queue.group}" in {queue.topic}-0'
+def lines_of(queue, cause, partition=0):
+    subject = f'share group "{queue.group}" in {queue.topic}-{partition}'
     return re.findall(f"{subject} has given up .*{REASONS[cause]}: offsets (.*)", queue.server.said())
+
+
+def named_offsets(queue, cause, partition=0):
+    lines = lines_of(queue, cause, partition)
+    ranges = [part.split("-") for line in lines for part in line.split(", ")]
+    return sorted(at for ends in ranges for at in range(int(ends[0]), int(ends[-1]) + 1))
 
 
 def check_given_up(queue, cause, expected):
     """Waits until the log has named exactly these offsets, and the metric has counted them."""
-
-    def named():
-        ranges = [part.split("-") for line in lines_of(queue, cause) for part in line.split(", ")]
-        return sorted(at for ends in ranges for at in range(int(ends[0]), int(ends[-1]) + 1))
-
-    lib.wait_until(lambda: len(named()) >= len(expected), "the lines in the log")
-    equal(named(), expected)
+    lib.wait_until(lambda: len(named_offsets(queue, cause)) >= len(expected), "lines in the log")
+    equal(named_offsets(queue, cause), expected)
     labels = f'group="{queue.group}",cause="{cause}"'
     wait_for(queue.server, f"uringlog_share_records_given_up_total{{{labels}}}", len(expected))
 

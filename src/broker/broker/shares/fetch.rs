@@ -268,7 +268,7 @@ impl Fetcher {
     ) -> Option<Range<Offset>> {
         loaded.look(|state| {
             self.demand.span_max = broker.shares.span_max(loaded, state);
-            if loaded.stage.get() != Stage::Running {
+            if loaded.stage.get() != Stage::Ready {
                 return None;
             }
             state.wanted(within, &self.demand)

@@ -26,6 +26,7 @@ mod tasks;
 mod admin;
 
 mod deleted;
+mod initialized;
 
 mod groups;
 

@@ -53,21 +53,24 @@ fn a_partition_is_explained_from_the_picture_to_the_next_roll() {
             "1. segment 1005: the last one whose base offset is not above 1030",
             "none of its 66 entries is at or below 1030",
             "3. scan: 1 batch is passed over (15,556 bytes); the batch at position 15,556 has",
-            "its newest record holds it: offset 1004 of 2023-11-14 22:13:24.016",
+            "its newest record, offset 1004, is from 2023-11-14 22:13:24.016",
             "by size: never (retention.bytes is unlimited)",
             "The active segment, 3015, rolls before the next batch that",
             "(140,004 bytes in 5",
         ],
     );
     let roll = |configs: &[_]| explain(&folder, None, configs).expect("explained");
-    assert_tells(&roll(&[("segment.bytes", "1048576")]), &[" the size comes first, about 2023"]);
-    assert_tells(&roll(&[("segment.ms", "600")]), &["the time comes first: it is over"]);
+    assert_tells(
+        &roll(&[("segment.bytes", "1048576")]),
+        &[" the size limit comes first, about 2023"],
+    );
+    assert_tells(&roll(&[("segment.ms", "600")]), &["segment.ms has passed"]);
     assert_tells(&roll(&[("segment.index.bytes", "120")]), &["a full index comes first, about"]);
     assert_tells(&roll(&[("retention.ms", "-1")]), &["never (retention.ms is unlimited)"]);
     let compact = roll(&[("cleanup.policy", "compact")]);
     assert_tells(
         &compact,
-        &["cleanup.policy is compact: whole segments only go with the log start"],
+        &["cleanup.policy is compact: segments are deleted only when the log start passes them"],
     );
     assert!(!compact.contains("by time") && !compact.contains("by size"), "{compact}");
 }
@@ -78,7 +81,7 @@ fn what_has_no_records_or_other_rules_says_so() {
     let quorum = explain(&case.path().join("dir/__cluster_metadata-0"), None, &[]);
     assert_tells(
         &quorum.expect("explained"),
-        &["this is the quorum's log", "the newest one here ends with offset 514"],
+        &["this is the metadata log", "the newest one here ends with offset 514"],
     );
     let said = explain(&case.path().join("dir/w-three-2"), None, &[]).expect("explained");
     assert_tells(&said, &["| no records", "segment 0 is empty and active: it stays"]);

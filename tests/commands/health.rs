@@ -98,7 +98,7 @@ fn a_list_is_answered_by_its_first_living_broker() {
     assert!(told.starts_with(&format!("healthy: {} answered", server.address)), "{told}");
     assert_eq!(
         said(command("cluster health", &list), b"").fine(),
-        "whole: 1 broker, 1 partition\n"
+        "healthy: 1 broker, 1 partition\n"
     );
     assert_eq!(server.say("cluster health --safe-to-restart 1").code, Some(3));
     let error = server.say("cluster health --safe-to-restart 7 --wait 1h").failed();

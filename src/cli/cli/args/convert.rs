@@ -7,7 +7,7 @@ use clap::{Subcommand, value_parser};
 /// The commands that convert a stopped directory.
 #[derive(Clone, PartialEq, Debug, Subcommand)]
 pub enum Convert {
-    /// Make a stopped standalone server the first broker of a new cluster.
+    /// Found (establish) a new cluster, with a stopped standalone server as its first broker.
     ///
     /// Its topics, configs, committed offsets, transactions, users, ACLs and quotas become the
     /// cluster's. Writes the file that the controllers are seeded with, and prints the next steps.

@@ -113,7 +113,12 @@ async fn check(access: &Access, stopping: Option<i32>) -> Result<Report, Command
         let (brokers, partitions) = (brokers.len(), partitions.len());
         lines.push(format!("{}, {}", plural(brokers, "broker"), plural(partitions, "partition")));
     }
-    lines[0] = format!("{}: {}", health.name().replace('_', " "), lines[0]);
+    let verdict = match health {
+        Health::Whole => "healthy",
+        Health::Degraded => "degraded",
+        Health::RefusingWrites => "refusing writes",
+    };
+    lines[0] = format!("{verdict}: {}", lines[0]);
     lines.extend(warnings.iter().map(|it| format!("warning: {it}")));
     let status = match health {
         Health::Whole => 0,
@@ -155,7 +160,7 @@ fn topic_denied(what: String, topic: &str) -> CommandError {
     denied(error, &format!("--topic={topic} --operation Describe,DescribeConfigs"))
 }
 
-/// A verdict on a part of the cluster could call a failing cluster whole, so there is none. The
+/// A verdict on a part of the cluster could call a failing cluster healthy, so there is none. The
 /// advice names only the denied resource: with `allow.everyone.if.no.acl.found`, a first ACL on
 /// another one would lock its users out.
 fn denied(error: ClientError, right: &str) -> CommandError {

@@ -89,7 +89,7 @@ fn scan(
             if i64::MIN < target && target < found.first {
                 writeln!(
                     out,
-                    "     offset {target} itself is gone (compaction); the next record is given",
+                    "     offset {target} itself is gone (compaction); readers get the next record",
                 )?;
             }
             return Ok(());

@@ -61,7 +61,7 @@ pub enum ExplainError {
     NoLog(PathBuf),
     /// A file, but none of a segment.
     #[error(
-        "{}: its name is none of a segment's file (00000000000000000000.log); name such a file, \
+        "{}: it is not named like a segment's file (00000000000000000000.log); name such a file, \
          the folder of a partition, or a log directory; `uringlog dump` shows other files of Kafka",
         .0.display()
     )]

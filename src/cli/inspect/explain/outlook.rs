@@ -48,14 +48,18 @@ pub fn retention(
     if !config.cleanup_policy.delete {
         writeln!(
             out,
-            "  cleanup.policy is {}: whole segments only go with the log start",
+            "  cleanup.policy is {}: segments are deleted only when the log start passes them",
             if config.cleanup_policy.compact { "compact" } else { "empty" },
         )?;
     }
     let expired = retention::expired(view, config, Timestamp(now));
     for (number, segment) in segments.iter().enumerate().take(expired.count().min(TOLD_MAX)) {
         let reason = expired.reason(number).map(|it| it.to_string()).unwrap_or_default();
-        writeln!(out, "  segment {} goes with the next pass: {reason}", segment.base)?;
+        writeln!(
+            out,
+            "  segment {} is deleted at the next retention check: {reason}",
+            segment.base
+        )?;
     }
     if TOLD_MAX < expired.count() {
         writeln!(out, "  ... and {} more", expired.count() - TOLD_MAX)?;
@@ -63,8 +67,8 @@ pub fn retention(
     if let Some(future) = expired.blocked_by {
         writeln!(
             out,
-            "  held back: segment {} has a record of {}, {} ahead of now; it and all later ones \
-             stay until then and retention.ms more",
+            "  held back: segment {} has a record of {}, {} in the future; this segment and all \
+             later ones stay until retention.ms after that time",
             future.segment,
             time::utc(future.timestamp.0),
             time::span(future.timestamp.0 - now),
@@ -73,7 +77,7 @@ pub fn retention(
     let Some(segment) = segments.get(expired.count()) else {
         return Ok(writeln!(
             out,
-            "  that is all of the log: the active segment is rolled first, and an empty one stays"
+            "  the whole log has expired: a new, empty segment replaces the active one"
         )?);
     };
     if !config.cleanup_policy.delete {
@@ -106,9 +110,9 @@ fn quorum(folder: &Path, out: &mut dyn Write) -> Result<bool, ExplainError> {
     };
     writeln!(
         out,
-        "  this is the quorum's log: retention.* don't count. Kafka deletes sealed segments that \
-         lie before its newest snapshot ({newest}) when they are older than \
-         metadata.max.retention.ms (7 d) or all is more than metadata.max.retention.bytes \
+        "  this is the metadata log, to which retention.* does not apply. Kafka deletes sealed \
+         segments that lie before its newest snapshot ({newest}) when they are older than \
+         metadata.max.retention.ms (7 d) or the log exceeds metadata.max.retention.bytes \
          (100 MiB). Unless one of these is set, uringlog deletes them at once"
     )?;
     Ok(true)
@@ -128,18 +132,18 @@ fn by_time(
     let newest = segment.info(segment.end()).retention_timestamp().0;
     let due = newest.saturating_add(limit).saturating_add(1);
     let holder = match segment.largest_timestamp {
-        ..0 => "its records have no times, so that its file's last change counts".to_owned(),
+        ..0 => "its records have no timestamps, so the file's modification time counts".to_owned(),
         _ => format!(
-            "its newest record holds it: offset {} of {}",
+            "its newest record, offset {}, is from {}",
             segment.largest_at,
             time::utc(newest)
         ),
     };
     Ok(writeln!(
         out,
-        "  by time: segment {}{} is the next, at {} (in {}); {holder}",
+        "  by time: {}segment {} expires next, at {} (in {}); {holder}",
+        if is_active { "the active " } else { "" },
         segment.base,
-        if is_active { ", which is rolled then," } else { "" },
         time::utc(due),
         time::span(due.saturating_sub(now)),
     )?)
@@ -160,8 +164,8 @@ fn by_size(
     let missing = (limit.0 + oldest).saturating_sub(left);
     Ok(writeln!(
         out,
-        "  by size: {} bytes are there; segment {base} goes when {} more have come, so that {} \
-         stay without it",
+        "  by size: the log has {} bytes; segment {base} is deleted after {} more bytes, when the \
+         newer segments have {}",
         grouped(left),
         grouped(missing),
         grouped(limit.0),
@@ -192,13 +196,14 @@ pub fn roll(
     out: &mut dyn Write,
 ) -> Result<(), ExplainError> {
     let Some(active) = segments.last() else { return Ok(()) };
-    writeln!(out, "The active segment, {}, rolls before the next batch that", active.base)?;
     if active.bytes() == 0 {
-        return Ok(writeln!(out, "  ... comes when something is in it: it is empty")?);
+        let base = active.base;
+        return Ok(writeln!(out, "The active segment, {base}, does not roll while it is empty")?);
     }
+    writeln!(out, "The active segment, {}, rolls before the next batch that", active.base)?;
     writeln!(
         out,
-        "  - is larger than {} bytes (segment.bytes {} less {} that are there), or",
+        "  - is larger than {} bytes (segment.bytes is {}, and {} are used), or",
         grouped(config.segment_bytes.0.saturating_sub(active.bytes())),
         grouped(config.segment_bytes.0),
         grouped(active.bytes()),
@@ -260,17 +265,17 @@ struct Left {
 /// Which of the reasons comes first when records go on to come as they did.
 fn first_reason(active: &Segment, left: Left, now: i64) -> String {
     let Some(first) = active.first.filter(|it| 0 <= it.max_timestamp) else {
-        return "which of them comes first can't be told: the first batch has no time".to_owned();
+        return "no forecast is possible, because the first batch has no timestamp".to_owned();
     };
     let due = first.max_timestamp.saturating_add(left.segment_ms);
     if due < now {
-        return "the time comes first: it is over, and the next batch of now rolls the segment"
+        return "segment.ms has passed, so the next batch with a current timestamp rolls the segment"
             .to_owned();
     }
     let newest = active.largest_timestamp;
     let span = newest.saturating_sub(first.first_timestamp);
     let Some(span) = u64::try_from(span).ok().filter(|it| 0 < *it) else {
-        return "the time comes first unless more records come: those here are of one moment"
+        return "no forecast is possible, because all records in the segment have the same timestamp"
             .to_owned();
     };
     // Of what comes at the pace of the segment so far.
@@ -281,13 +286,13 @@ fn first_reason(active: &Segment, left: Left, now: i64) -> String {
     let entries = u64_of(active.offsets.len().max(1));
     let entry_bytes = left.entry_bytes.max(active.bytes() / entries);
     let candidates = [
-        (until(left.bytes), "the size"),
-        (due, "the time"),
+        (until(left.bytes), "the size limit"),
+        (due, "the time limit"),
         (until(left.entries.saturating_mul(entry_bytes)), "a full index"),
     ];
     let (at, what) = candidates.into_iter().min_by_key(|it| it.0).expect("there are three");
     format!(
-        "at the pace of its records so far ({} bytes in {}) {what} comes first, about {}",
+        "at the write rate so far ({} bytes in {}), {what} comes first, about {}",
         grouped(active.bytes()),
         time::span(i64::try_from(span).unwrap_or(i64::MAX)),
         time::utc(at),

@@ -94,7 +94,7 @@ pub fn draw(
     }
     writeln!(
         out,
-        "  base offset and size of each segment, times (UTC) of its first record and of its newest"
+        "  base offset and size of each segment, and the times (UTC) of its first and newest record"
     )?;
     if let Some(segment) = segments.iter().find(|it| Some(it.base) == chosen) {
         writeln!(
@@ -147,17 +147,17 @@ pub fn settings(
     out: &mut dyn Write,
 ) -> io::Result<()> {
     let source = if is_known {
-        "the topic's configs in the metadata beside it and Kafka's defaults"
+        "the topic's configs (from the metadata log) and Kafka's defaults"
     } else {
         "Kafka's defaults"
     };
-    let more = if given.is_empty() { "" } else { " and --config" };
+    let more = if given.is_empty() { "" } else { ", with --config" };
     let limit = |it: Option<u64>| it.map_or("unlimited".to_owned(), |it| it.to_string());
     writeln!(
         out,
-        "reckoned by {source}{more}: segment.bytes {}, segment.ms {}, index.interval.bytes {}, \
-         retention.ms {}, retention.bytes {}; what server.properties says is not known here, give \
-         it with --config NAME=VALUE",
+        "The forecast uses {source}{more}: segment.bytes {}, segment.ms {}, \
+         index.interval.bytes {}, retention.ms {}, retention.bytes {}; the server's own settings \
+         are not known here, so pass them with --config NAME=VALUE",
         config.segment_bytes,
         config.segment_ms,
         config.index_interval_bytes,

@@ -7,16 +7,15 @@ use std::path::{Path, PathBuf};
 
 use clap::Parser;
 use uringlog::cli::args::CommandLine;
-use uringlog::config::markdown_table;
+use uringlog::config::{common_markdown_table, markdown_table, tuning_markdown_table};
 
 use crate::pages::{manual, read, top};
 
 const EMBEDDED_BENCHMARK: &str = "cargo run --release -p bench-embedded --features peers -- ";
-const BEGIN: &str = "<!-- settings: begin -->\n";
-const END: &str = "<!-- settings: end -->\n";
 /// Set, the test writes the settings into their page instead of comparing them.
 const RENEW: &str = "RENEW_README";
 const SETTINGS_PAGE: &str = "docs/configuration.md";
+const TUNING_PAGE: &str = "docs/dev/tuning.md";
 const LIMITS_PAGE: &str = "docs/limits.md";
 /// This page has whole scripts, which the cluster's `recovery::` cases run.
 const SCRIPTS_PAGE: &str = "docs/cluster-recovery.md";
@@ -56,27 +55,30 @@ const FOREIGN: &[&str] = &[
     "uuid()",
 ];
 
-/// The text before, between and after the marks.
-fn parts(text: &str) -> (&str, &str, &str) {
-    let (before, rest) = text.split_once(BEGIN).expect("the first mark");
-    let (table, after) = rest.split_once(END).expect("the second mark");
-    (before, table, after)
+/// Compares the text between the marks `<!-- NAME: begin -->` and `<!-- NAME: end -->` of a page.
+fn check_generated(page: &str, name: &str, generated: &str) {
+    let text = read(page);
+    let begin = format!("<!-- {name}: begin -->\n");
+    let end = format!("<!-- {name}: end -->\n");
+    let (before, rest) = text.split_once(&begin).expect("the first mark");
+    let (table, after) = rest.split_once(&end).expect("the second mark");
+    let expected = format!("\n{generated}\n");
+    if std::env::var_os(RENEW).is_some() {
+        let renewed = format!("{before}{begin}{expected}{end}{after}");
+        // In one step: the other tests read the file at the same time.
+        let new = top().join(page).with_extension("new");
+        fs::write(&new, renewed).expect("the repository can be written");
+        fs::rename(new, top().join(page)).expect("both are there");
+        return;
+    }
+    assert!(table == expected, "{page} is out of date: {RENEW}=1 cargo test --test repository");
 }
 
 #[test]
 fn the_settings_are_those_of_the_source() {
-    let text = read(SETTINGS_PAGE);
-    let (before, table, after) = parts(&text);
-    let expected = format!("\n{}\n", markdown_table());
-    if std::env::var_os(RENEW).is_some() {
-        let renewed = format!("{before}{BEGIN}{expected}{END}{after}");
-        // In one step: the other tests read the file at the same time.
-        let new = top().join(SETTINGS_PAGE).with_extension("new");
-        fs::write(&new, renewed).expect("the repository can be written");
-        fs::rename(new, top().join(SETTINGS_PAGE)).expect("both are there");
-        return;
-    }
-    assert!(table == expected, "out of date; renew it: {RENEW}=1 cargo test --test repository");
+    check_generated(SETTINGS_PAGE, "common settings", &common_markdown_table());
+    check_generated(SETTINGS_PAGE, "settings", &markdown_table());
+    check_generated(TUNING_PAGE, "settings", &tuning_markdown_table());
 }
 
 /// The commands of all shell examples, pipelines and lists taken apart, continued lines joined.
@@ -244,7 +246,7 @@ fn a_wrong_command_is_found() {
 fn every_limit_has_its_name() {
     let text = [read(LIMITS_PAGE), read("docs/dev/limits.md")].join("\n");
     let sources = sources(&top().join("src"));
-    let settings = markdown_table();
+    let settings = [common_markdown_table(), markdown_table(), tuning_markdown_table()].concat();
     let tables = text.split("\n\n").filter(|block| block.starts_with('|'));
     let rows = tables.flat_map(|table| table.lines().skip(2));
     let mut count = 0;

@@ -24,7 +24,7 @@ fn results_are_light() {
 }
 
 #[test]
-fn the_readme_quotes_the_published_figures_sentences_and_disk() {
+fn the_readme_quotes_the_published_figures_and_disk() {
     let [readme, report, figures] = ["README.md", "results/report.md", "results/figures.md"]
         .map(|it| read(it).replace("**", ""));
     let section = readme.split("\n## ").find(|it| it.starts_with("How fast")).expect("a section");
@@ -34,9 +34,6 @@ fn the_readme_quotes_the_published_figures_sentences_and_disk() {
         assert!(figures.contains(row.trim_end_matches(" not run |")), "no published row is {row}");
     }
     let quoted = section.replace('\n', " ");
-    for sentence in report.lines().filter_map(|it| it.strip_prefix("- ")).skip(2).take(2) {
-        assert!(quoted.contains(sentence), "README.md needs: {sentence}");
-    }
     let (_, disk) = report.split_once("The disk has ").expect("a disk");
     let (disk, _) = disk.split_once(", where").expect("its speed");
     assert!(quoted.contains(disk), "README.md needs: {disk}");

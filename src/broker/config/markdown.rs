@@ -1,10 +1,11 @@
-//! The settings as tables for docs/configuration.md; a test compares the two.
+//! The settings as tables for docs/configuration.md and docs/dev/tuning.md; a test compares them.
+//! Each setting of the server is in one table: the common ones, the reference, or those for tuning.
 
 use std::fmt::Write;
 
 use super::cluster_settings::CLUSTER;
 use super::server_settings::SERVER;
-use super::table::Setting;
+use super::table::{self, Setting};
 use super::topic_settings::TOPIC;
 use super::value::Kind;
 
@@ -24,11 +25,69 @@ const SECTIONS: &[(&str, &str)] = &[
     ("uringlog.remote", "Tiered storage"),
 ];
 
+/// The settings that people change most, in the order in which the manual shows them.
+const COMMON: [&str; 20] = [
+    "log.dirs",
+    "uringlog.listen",
+    "uringlog.advertise",
+    "uringlog.http",
+    "uringlog.rest",
+    "num.partitions",
+    "auto.create.topics.enable",
+    "message.max.bytes",
+    "log.retention.hours",
+    "log.retention.bytes",
+    "log.segment.bytes",
+    "offsets.retention.minutes",
+    "group.initial.rebalance.delay.ms",
+    "uringlog.shards",
+    "uringlog.memory.bytes.max",
+    "ssl.keystore.location",
+    "sasl.enabled.mechanisms",
+    "authorizer.class.name",
+    "super.users",
+    "uringlog.remote",
+];
+
+/// A setting whose name begins with one of these tunes the I/O engine.
+const TUNING_PREFIXES: &[&str] = &[
+    "journal.enable",
+    "journal.plan.",
+    "uringlog.connection.follow.",
+    "uringlog.pipes.",
+    "uringlog.plain.",
+    "uringlog.ring.",
+    "uringlog.splice.",
+    "uringlog.sync.bytes",
+    "uringlog.sync.per.second",
+    "uringlog.workers.",
+];
+
 /// Kafka writes "no limit" as the largest value of the setting's type.
 const UNLIMITED: &[&str] = &["2147483647", "9223372036854775807", "1.7976931348623157E308"];
 
-/// The topic configs, the server's settings and a cluster's settings, as Markdown tables under
-/// headings of the third level.
+/// The settings that people change most, as one Markdown table.
+pub fn common_markdown_table() -> String {
+    let mut out = String::new();
+    table_head(&mut out);
+    for setting in COMMON.into_iter().filter_map(table::server) {
+        setting_row(&mut out, setting, setting.text);
+    }
+    out
+}
+
+/// The settings that tune the I/O engine, as one Markdown table.
+pub fn tuning_markdown_table() -> String {
+    let mut out = String::new();
+    table_head(&mut out);
+    for setting in SERVER.iter().filter(|setting| is_for_tuning(setting)) {
+        setting_row(&mut out, setting, setting.text);
+    }
+    out
+}
+
+/// The topic configs, the server's other settings and a cluster's settings, as Markdown tables
+/// under headings of the third level.
 pub fn markdown_table() -> String {
     let mut out = String::new();
     begin_table(&mut out, "Topic configs");
@@ -41,7 +100,9 @@ pub fn markdown_table() -> String {
         if let Some((_, heading)) = SECTIONS.iter().find(|(first, _)| *first == setting.name) {
             begin_table(&mut out, heading);
         }
-        setting_row(&mut out, setting, &meaning_cell(setting));
+        if !COMMON.contains(&setting.name) && !is_for_tuning(setting) {
+            setting_row(&mut out, setting, &meaning_cell(setting));
+        }
     }
     begin_table(&mut out, "Settings in a cluster");
     for setting in CLUSTER {
@@ -50,8 +111,16 @@ pub fn markdown_table() -> String {
     out.trim_start().to_owned()
 }
 
+fn is_for_tuning(setting: &Setting) -> bool {
+    TUNING_PREFIXES.iter().any(|prefix| setting.name.starts_with(prefix))
+}
+
 fn begin_table(out: &mut String, heading: &str) {
     writeln!(out, "\n### {heading}\n").expect("writing to a string can't fail");
+    table_head(out);
+}
+
+fn table_head(out: &mut String) {
     row(out, ["name", "default", "values", "meaning"]);
     out.push_str("|---|---|---|---|\n");
 }
@@ -110,12 +179,15 @@ fn code(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::table;
     use super::*;
+
+    fn all_tables() -> String {
+        [common_markdown_table(), markdown_table(), tuning_markdown_table()].join("\n")
+    }
 
     #[test]
     fn every_setting_has_its_row() {
-        let text = markdown_table();
+        let text = all_tables();
         for setting in SERVER {
             assert_eq!(text.matches(&format!("\n| `{}` | ", setting.name)).count(), {
                 1 + usize::from(table::topic_setting(setting.name).is_some())
@@ -137,8 +209,18 @@ mod tests {
     }
 
     #[test]
+    fn the_common_settings_and_those_for_tuning_exist() {
+        for name in COMMON {
+            assert!(table::server(name).is_some(), "{name}");
+        }
+        for prefix in TUNING_PREFIXES {
+            assert!(tuning_markdown_table().contains(&format!("| `{prefix}")), "{prefix}");
+        }
+    }
+
+    #[test]
     fn only_the_bounds_of_types_are_omitted() {
-        let text = markdown_table();
+        let text = all_tables();
         assert!(!text.contains("214748364"));
         assert!(!text.contains("922337203685477580"));
         assert!(text.contains("| `max.connections.per.ip` | unlimited | ≥0 |"));

@@ -86,7 +86,7 @@ pub use groups::{GroupConfigError, describe_group, group_number, validate_group}
 pub use host_name::canonical_host_name;
 pub use images::ScramUser;
 pub use listeners::ListenerConfig;
-pub use markdown::markdown_table;
+pub use markdown::{common_markdown_table, markdown_table, tuning_markdown_table};
 pub use memory_budget::{Mebibytes, MemoryBudget, MemoryUse};
 pub use memory_settings::WRITE_CACHE_BYTES_DEFAULT;
 pub use metadata_log::MetadataLogConfig;

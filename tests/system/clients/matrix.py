@@ -50,11 +50,12 @@ CLIENTS = {
     "backups": ["backups.backups"],
     "rest": ["clients.rest"],
     "status-page": ["clients.status_page"],
+    "tour": ["clients.tour"],
 }
 # These start their servers themselves.
-OWN_SERVER = ("takeover", "doors", "backups", "rest", "status-page")
+OWN_SERVER = ("takeover", "doors", "backups", "rest", "status-page", "tour")
 # These try what only uringlog has, with listeners and users of their own.
-OURS_ONLY = ("backups", "rest", "status-page")
+OURS_ONLY = ("backups", "rest", "status-page", "tour")
 # Thousands of groups, each of which would wait for more members, and none of which may expire while
 # the others join; transactions of the dead. Kafka's dump of a time index reads the rest of the
 # segment for each entry, which takes long with the batches of 32,767 epochs.
@@ -89,6 +90,7 @@ QUICK = (
     Cell("backups", "uring", "device", 2),
     Cell("rest", "uring", "device", 2),
     Cell("status-page", "uring", "device", 2),
+    Cell("tour", "uring", "device", 2),
 )
 CELL_S = 1200
 # These begin first, so that none of them is left to run alone at the end.

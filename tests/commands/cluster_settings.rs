@@ -198,6 +198,12 @@ fn what_a_controller_took_is_shown_and_voids_nothing_beside_it() {
     let strict = map(&[("min.insync.replicas", "3")]);
     assert_eq!([topics.min_isr(&own), topics.min_isr(&strict)], [2, 3]);
     let described = describe_topic(&config, &own);
-    assert!(own.iter().all(|(name, set)| value(&described, name) == Some(set.as_str())));
+    // Kafka describes a list in its plain form, too.
+    let mut shown = own.clone();
+    shown.extend(map(&[
+        ("cleanup.policy", "compact"),
+        ("follower.replication.throttled.replicas", "0:5,1:4"),
+    ]));
+    assert!(shown.iter().all(|(name, set)| value(&described, name) == Some(set.as_str())));
     assert_eq!(value(&described, "min.insync.replicas"), Some("2"));
 }

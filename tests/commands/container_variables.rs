@@ -210,7 +210,7 @@ fn what_kafka_passes_over_gives_a_warning_unless_it_would_restrict() {
         ("KAFKA_MAX_MESSAGE_BYTES=1|KAFKA_MESSAGE_MAX_BYTES=2", "given too"),
         ("KAFKA_CLEANUP_POLICY=compact", "log.cleanup.policy"),
         ("KAFKA_AUTO_CREATE_TOPICS_ENABLED=true", "auto.create.topics.enable?"),
-        ("KAFKA_CREATE_TOPICS=a:1:1", "topic create"),
+        ("KAFKA_CREATE_TOPICS=a:1:3", "one replica, not 3"),
         ("KAFKA_PROCESS_ROLES=broker,controller|KAFKA_ZOOKEEPER_CONNECT=none", "ZooKeeper"),
     ] {
         check(&format!("{locked}|{variables}"), "warnings", cause);

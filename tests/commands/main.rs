@@ -12,6 +12,7 @@ mod cluster_settings;
 mod configuration;
 mod consuming;
 mod container_variables;
+mod declared_topics;
 mod doctor;
 mod dump;
 mod errors;

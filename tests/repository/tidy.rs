@@ -64,6 +64,7 @@ const BROKER_MODULES: &[&str] = &[
     "tiering",
     "control",
     "cluster",
+    "declared_topics",
     "share_state",
     "share_groups",
     "shares",

@@ -39,6 +39,8 @@ pub mod control;
 
 pub mod cluster;
 
+pub mod declared_topics;
+
 pub mod share_state;
 
 pub mod share_groups;

@@ -1,6 +1,7 @@
 //! What DescribeConfigs tells about topics and brokers.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use super::mode::Mode;
 use super::table::{Setting, TopicSetting};
@@ -139,7 +140,8 @@ fn topic_config(
     overrides: &BTreeMap<String, String>,
     setting: &TopicSetting,
 ) -> Described {
-    let own = overrides.get(setting.name).cloned();
+    let plain = |text: &String| setting.kind.stored(text).unwrap_or_else(|| text.clone());
+    let own = overrides.get(setting.name).map(plain);
     let mut synonyms = Vec::new();
     if let Some(value) = own.clone() {
         let source = ConfigSource::DynamicTopic;
@@ -225,6 +227,41 @@ pub fn describe_server(server: &ServerConfig) -> Vec<Described> {
         without_effect(setting, &values)
     });
     known.chain(taken).collect()
+}
+
+/// The broker configs that user interfaces read, and that follow from the way the server runs.
+/// They replace the entries of the same names.
+pub fn describe_identity(server: &ServerConfig, directory: &Path) -> Vec<Described> {
+    let describe = |name, kind: Kind, value: String, source, documentation| Described {
+        name,
+        value: Some(value.clone()),
+        source,
+        synonyms: vec![Synonym { name, value: Some(value), source }],
+        type_code: kind.type_code(),
+        is_read_only: true,
+        documentation,
+    };
+    let given = ConfigSource::StaticBroker;
+    let roles = if server.mode == Mode::Cluster { "broker" } else { "broker,controller" };
+    let deletion = "Topics can be deleted, unless the controllers of a cluster forbid that.";
+    vec![
+        describe("broker.id", Kind::INT, server.node_id.to_string(), given, "The broker's id."),
+        describe(
+            "log.dirs",
+            Kind::List,
+            directory.display().to_string(),
+            given,
+            "The data directory.",
+        ),
+        describe("process.roles", Kind::List, roles.to_owned(), given, "The roles of this node."),
+        describe(
+            "delete.topic.enable",
+            Kind::Boolean,
+            "true".to_owned(),
+            ConfigSource::Default,
+            deletion,
+        ),
+    ]
 }
 
 /// The listeners under Kafka's names, whichever options gave them.

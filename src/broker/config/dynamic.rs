@@ -150,15 +150,18 @@ pub fn dynamic_equivalent(name: &str, value: &str) -> Option<String> {
     })
 }
 
-/// Checks all that is to be set at run time for one broker, or for all.
+/// Checks what is to be set at run time for one broker, or for all. A value that was stored
+/// `before` is not checked again, because it may be one that only Kafka knows.
 ///
 /// # Errors
 /// The first fault, in the order of the names.
 pub fn validate_dynamic(
     server: &ServerConfig,
+    before: &BTreeMap<String, String>,
     overrides: &BTreeMap<String, String>,
 ) -> Result<(), DynamicError> {
-    for (name, value) in overrides {
+    for (name, value) in overrides.iter().filter(|(name, value)| before.get(*name) != Some(*value))
+    {
         check_one(server, name, value)?;
     }
     match server.changed(&BTreeMap::new(), overrides).contradictions().into_iter().next() {

@@ -3,6 +3,7 @@
 
 use std::ffi::OsStr;
 
+use super::declared::{LIST_VARIABLE, SEPARATOR_VARIABLE};
 use super::mode::Mode;
 use super::source::{Given, Origin};
 use super::unread::Protection;
@@ -11,7 +12,7 @@ use super::{ConfigFault, Notes, Sources, escapes, images, listeners, refusals, s
 const OWN: &str = "URINGLOG_";
 pub(super) const KAFKAS: &str = "KAFKA_";
 pub(super) const BITNAMIS: &str = "KAFKA_CFG_";
-const SWITCH: &str = "URINGLOG_KAFKA_ENV";
+pub(super) const SWITCH: &str = "URINGLOG_KAFKA_ENV";
 
 /// Variables that are for a JVM, for an image's scripts, or that Kubernetes sets for a service.
 /// `*` stands for anything.
@@ -60,6 +61,9 @@ pub(super) fn read(sources: &Sources, notes: &mut Notes) -> Vec<Given> {
         let setting = |name| Given { name, value: text.clone(), origin, is_kafkas: true };
         let setting = match (kafka_name(variable), variable.strip_prefix(OWN)) {
             (Some(_), _) if !sources.reads_kafka_variables || images::reads(variable) => None,
+            (Some(_), _) if [LIST_VARIABLE, SEPARATOR_VARIABLE].contains(&variable.as_str()) => {
+                None
+            }
             (Some(name), _) if is_no_setting(variable, &name, &text) => {
                 let Given { origin, name, .. } = setting(name);
                 notes.ignored.push((origin, name, "it is no setting of a broker"));

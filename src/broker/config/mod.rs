@@ -17,6 +17,7 @@ mod cluster_security;
 mod cluster_settings;
 mod coordinator_settings;
 mod coordinators;
+mod declared;
 mod describe;
 mod descriptors;
 mod dynamic;
@@ -53,6 +54,7 @@ pub mod span;
 mod table;
 mod tiering;
 mod topic;
+mod topic_list;
 mod topic_settings;
 mod unread;
 mod unsupported;
@@ -72,9 +74,10 @@ pub use cluster_changes::{ClusterChange, THROTTLE_RECORD};
 pub use cluster_retention::{Inherited, RetentionPause, RetentionSurvey};
 pub use cluster_security::ClientSettings;
 pub use coordinators::{CoordinatorConfig, InternalTopicConfig, TransactionConfig};
+pub use declared::DeclaredTopic;
 pub use describe::{
-    ConfigSource, Described, Synonym, describe_common, describe_listeners, describe_logger,
-    describe_metrics, describe_server, describe_topic,
+    ConfigSource, Described, Synonym, describe_common, describe_identity, describe_listeners,
+    describe_logger, describe_metrics, describe_server, describe_topic,
 };
 pub use descriptors::DescriptorShares;
 pub use dynamic::{
@@ -158,6 +161,8 @@ pub struct ServerConfig {
     pub cluster_id: Option<String>,
     /// Those of Bitnami's variables, for a new data directory.
     pub scram_users: Vec<ScramUser>,
+    /// The topics that the start creates, sorted by name.
+    pub declared_topics: Vec<DeclaredTopic>,
     /// `log.dirs` or `log.dir`, when given.
     pub directory: Option<PathBuf>,
     /// `uringlog.listen`.
@@ -423,6 +428,7 @@ impl ServerConfig {
         let pairs = written.iter().map(|it| (it.name.as_str(), it.value.as_str()));
         let providers = Providers::new(pairs, &sources.environment);
         let mut written = Vec::from_iter(written.iter().map(|it| providers.fill(it)));
+        let declarations = declared::Declarations::take(sources, &mut written, &mut notes);
         let scram_users = images::apply(sources, &mut written, &mut notes);
         let without_host = listeners::without_host(&written);
         let mode = Mode::of(&written);
@@ -465,6 +471,7 @@ impl ServerConfig {
         faults.extend(security::ambiguities(&written, &config));
         faults.extend(config.contradictions());
         faults.extend(config.rest_faults());
+        faults.extend(declarations.apply(&mut config, &mut notes));
         faults.extend(config.unreachable().filter(|fault| fault.origin() != without_host.as_ref()));
         faults.dyn_sort_by(|one, other| one.origin().cmp(&other.origin()));
         notes.warnings.extend(config.shadowed());
@@ -502,6 +509,7 @@ impl ServerConfig {
             node_id: BrokerId(values.int("node.id")),
             cluster_id: None,
             scram_users: Vec::new(),
+            declared_topics: Vec::new(),
             directory: values.directory(),
             listen: values.parsed(LISTEN).expect("it has a default"),
             advertise: values.parsed(ADVERTISE),

@@ -92,8 +92,8 @@ const WARNED: &[Rule] = &[
         &["true"],
         "certificates are always checked; name a private authority in AWS_CA_BUNDLE",
     ),
-    // A variable of some container images.
-    always("create.topics", "create them with uringlog topic create"),
+    // Bitnami's prefix turns the variable of other images into this name.
+    always("create.topics", "declare them in KAFKA_CREATE_TOPICS"),
 ];
 
 /// Why a setting that is ignored deserves a warning.

@@ -313,9 +313,10 @@ const BROKER: &[Setting] = &[
     ),
     of(
         "min.insync.replicas",
-        ONE,
+        Kind::INT_POSITIVE,
         Some("1"),
-        "Minimum number of in-sync replicas for a write with `acks=all`.",
+        "Minimum number of in-sync replicas for a write with `acks=all`. A standalone server has \
+         one replica, which satisfies any value.",
     ),
     of(
         "unclean.leader.election.enable",

@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use toml::de::{DeTable, DeValue};
 
+use super::declared;
+
 const AS_TOML: &str = "its quotes or brackets make the file TOML; Kafka's properties have none";
 
 /// Where a setting was given.
@@ -150,6 +152,13 @@ impl Walk<'_> {
             let name = if prefix.is_empty() { key.to_string() } else { format!("{prefix}.{key}") };
             let at = value.span().start;
             match value.get_ref() {
+                DeValue::Table(inner)
+                    if inner.is_empty() && declared::is_topic_table(prefix, key) =>
+                {
+                    let name = format!("{name}.{}", declared::PARTITIONS);
+                    let origin = self.origin(at);
+                    self.given.push(Given::new(&name, declared::DEFAULT.to_owned(), origin));
+                }
                 DeValue::Table(inner) => self.table(&name, inner),
                 other => match scalar(other) {
                     Ok(value) => {

@@ -55,9 +55,7 @@ pub(super) const COMPRESSION: Kind =
     Kind::OneOf(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]);
 pub(super) const TIMESTAMP_TYPE: Kind = Kind::OneOf(&["CreateTime", "LogAppendTime"]);
 pub(super) const SEGMENT_BYTES: Kind = Kind::Int(1 << 20, i32::MAX);
-/// Kafka takes 4 and above and then fails, or rolls at every batch, below two entries of 12 bytes.
-pub(super) const INDEX_BYTES: Kind = Kind::Int(INDEX_BYTES_MIN, i32::MAX);
-pub(super) const INDEX_BYTES_MIN: i32 = 24;
+pub(super) const INDEX_BYTES: Kind = Kind::Int(4, i32::MAX);
 pub(super) const LZ4_LEVEL: Kind = Kind::Int(1, 17);
 pub(super) const ZSTD_LEVEL: Kind = Kind::Int(-131_072, 22);
 pub(super) const LOCAL_RETENTION: Kind = Kind::Long(-2, i64::MAX);

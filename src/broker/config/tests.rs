@@ -95,6 +95,39 @@ fn topic_configs_reach_the_log() {
 }
 
 #[test]
+fn values_that_one_kafka_broker_takes_are_taken() {
+    let values = [("min.insync.replicas", "2"), ("segment.index.bytes", "4")];
+    assert_eq!(resolved(&[], &values).segment_index_bytes, ByteCount(24));
+    let defaults = ["min.insync.replicas=2", "log.index.size.max.bytes=4"];
+    assert_eq!(resolved(&defaults, &[]).segment_index_bytes, ByteCount(24));
+}
+
+#[test]
+fn user_interfaces_find_the_configs_that_they_read() {
+    let server = set(&["node.id=7"]).expect("valid");
+    let entries = describe_identity(&server, std::path::Path::new("/d"));
+    let lines = entries
+        .iter()
+        .map(|entry| format!("{}={}", entry.name, entry.value.as_deref().unwrap_or("")));
+    let expected =
+        "broker.id=7 log.dirs=/d process.roles=broker,controller delete.topic.enable=true";
+    assert_eq!(Vec::from_iter(lines).join(" "), expected);
+}
+
+#[test]
+fn a_change_checks_only_what_it_changes() {
+    let server = ServerConfig::defaults();
+    let stored = [("a.later.config", "on"), ("segment.bytes", "300")];
+    let before = overrides(&stored);
+    let check = |name, value| {
+        let after = overrides(&[stored[0], stored[1], (name, value)]);
+        TopicConfigs::new(&server).validate_change(&before, &after).is_ok()
+    };
+    assert!(check("retention.ms", "5"));
+    assert!(!check("segment.bytes", "301"));
+}
+
+#[test]
 fn topic_refusals_have_kafkas_words() {
     let server = ServerConfig::defaults();
     let check = |name: &str, value: &str, expected: &str| {

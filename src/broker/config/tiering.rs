@@ -10,6 +10,15 @@ use crate::units::ByteCount;
 const ENABLE: &str = "remote.storage.enable";
 const COPY_DISABLE: &str = "remote.log.copy.disable";
 const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
+/// The configs that the rules for a tiered topic concern.
+const RULED: [&str; 6] = [
+    COPY_DISABLE,
+    "cleanup.policy",
+    "retention.ms",
+    "retention.bytes",
+    "local.retention.ms",
+    "local.retention.bytes",
+];
 /// The local retention that stands for the total retention.
 const AS_TOTAL: i64 = -2;
 
@@ -122,6 +131,9 @@ impl TopicConfigs<'_> {
             (true, false) if self.server.remote().is_none() => Ok(()),
             (true, false) if !resolved.flag(DELETE_ON_DISABLE) => Err(TieringError::SwitchedOff),
             (_, false) => Ok(()),
+            (true, true) if RULED.iter().all(|name| before.get(*name) == after.get(*name)) => {
+                Ok(())
+            }
             (_, true) if resolved.cleanup_policy().compact => Err(TieringError::Compacted),
             (_, true) => check_retention(&resolved),
         }

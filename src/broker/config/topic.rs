@@ -6,10 +6,13 @@ use super::ServerConfig;
 use super::memory_settings::DECOMPRESSED;
 use super::table::{self, Synonym, TopicSetting};
 use super::topic_settings::TOPIC;
-use super::value::{self, Kind};
+use super::value;
 use crate::format::batch::Codec;
 use crate::log::config::{CleanupPolicy, LogConfig, TimestampType};
 use crate::units::{ByteCount, PartitionId};
+
+/// Two entries of the time index. Kafka accepts less, and then fails or rolls at every batch.
+const INDEX_BYTES_MIN: ByteCount = ByteCount(24);
 
 /// Why a topic's configs are refused: the message of an INVALID_CONFIG answer.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -62,13 +65,30 @@ impl<'a> TopicConfigs<'a> {
     /// # Errors
     /// The first fault, in the order of the names.
     pub fn validate(&self, overrides: &BTreeMap<String, String>) -> Result<(), TopicConfigError> {
-        for (name, value) in overrides {
+        self.validate_change(&BTreeMap::new(), overrides)
+    }
+
+    /// Checks the configs that differ from those `before`. Kafka or another release may have stored
+    /// a value that this server refuses, and that must not block the change of another.
+    ///
+    /// # Errors
+    /// The first fault, in the order of the names.
+    pub fn validate_change(
+        &self,
+        before: &BTreeMap<String, String>,
+        overrides: &BTreeMap<String, String>,
+    ) -> Result<(), TopicConfigError> {
+        let is_changed = |name: &str| before.get(name) != overrides.get(name);
+        for (name, value) in overrides.iter().filter(|(name, _)| is_changed(name)) {
             let setting = table::topic_setting(name).ok_or_else(|| unknown(name))?;
             setting.kind.check(value).map_err(|why| TopicConfigError::Value {
                 name: setting.name,
                 value: value.clone(),
                 why,
             })?;
+        }
+        if !is_changed("min.compaction.lag.ms") && !is_changed("max.compaction.lag.ms") {
+            return Ok(());
         }
         let resolved = self.resolved(overrides);
         let least = resolved.number("min.compaction.lag.ms");
@@ -88,7 +108,7 @@ impl<'a> TopicConfigs<'a> {
             segment_bytes,
             segment_ms: resolved.millis("segment.ms"),
             segment_jitter_ms: resolved.millis("segment.jitter.ms"),
-            segment_index_bytes: resolved.index_bytes(),
+            segment_index_bytes: resolved.bytes("segment.index.bytes").max(INDEX_BYTES_MIN),
             index_interval_bytes: resolved.bytes("index.interval.bytes"),
             retention_ms: u64::try_from(resolved.number("retention.ms")).ok(),
             retention_bytes: u64::try_from(resolved.number("retention.bytes")).ok().map(ByteCount),
@@ -152,11 +172,9 @@ impl<'a> TopicConfigs<'a> {
         self.lists(overrides.get("leader.replication.throttled.replicas"), partition)
     }
 
-    /// `min.insync.replicas`, with the range that it has in a cluster.
+    /// `min.insync.replicas`, before it is capped at the number of replicas.
     pub fn min_isr(&self, overrides: &BTreeMap<String, String>) -> usize {
-        const NAME: &str = "min.insync.replicas";
-        let own = overrides.get(NAME).and_then(|it| Kind::INT_POSITIVE.stored(it));
-        parse(own.as_deref().or(self.server.value(NAME)).expect("the setting has a default"))
+        parse(&self.resolved(overrides).text("min.insync.replicas"))
     }
 
     fn lists(&self, list: Option<&String>, partition: PartitionId) -> bool {
@@ -206,7 +224,7 @@ pub(super) struct Resolved<'a> {
 }
 
 impl Resolved<'_> {
-    fn optional(&self, name: &str) -> Option<String> {
+    pub fn optional(&self, name: &str) -> Option<String> {
         let setting = table::topic_setting(name).expect("the names here are in the table");
         let own = self.overrides.get(name).and_then(|text| setting.kind.stored(text));
         own.or_else(|| server_value(self.server, name))
@@ -226,14 +244,6 @@ impl Resolved<'_> {
 
     fn bytes(&self, name: &str) -> ByteCount {
         ByteCount(parse(&self.text(name)))
-    }
-
-    /// An Apache broker accepts sizes below our minimum, and they count as that minimum.
-    fn index_bytes(&self) -> ByteCount {
-        const NAME: &str = "segment.index.bytes";
-        let own = self.overrides.get(NAME).and_then(|it| Kind::INT_POSITIVE.stored(it));
-        let least = ByteCount(table::INDEX_BYTES_MIN.unsigned_abs().into());
-        own.map_or_else(|| self.bytes(NAME), |it| ByteCount(parse(&it)).max(least))
     }
 
     /// A number of which the largest that Kafka can write means "never".
@@ -273,7 +283,7 @@ fn parse<T: std::str::FromStr>(text: &str) -> T {
     number.expect("the value was checked against its type and range")
 }
 
-fn unknown(name: &str) -> TopicConfigError {
+pub(super) fn unknown(name: &str) -> TopicConfigError {
     let is_synonym =
         |setting: &&TopicSetting| setting.synonyms.iter().any(|synonym| synonym.name == name);
     let hint = match TOPIC.iter().find(is_synonym) {

@@ -1,7 +1,7 @@
 //! The configs of topics.
 
 use super::table::{
-    CLEANUP, COMPRESSION, INDEX_BYTES, LOCAL_RETENTION, LZ4_LEVEL, ONE, SEGMENT_BYTES, Synonym,
+    CLEANUP, COMPRESSION, INDEX_BYTES, LOCAL_RETENTION, LZ4_LEVEL, SEGMENT_BYTES, Synonym,
     TIMESTAMP_TYPE, TopicSetting, ZSTD_LEVEL,
 };
 use super::value::Kind;
@@ -139,10 +139,10 @@ pub const TOPIC: &[TopicSetting] = &[
     ),
     topic(
         "min.insync.replicas",
-        ONE,
+        Kind::INT_POSITIVE,
         &[syn("min.insync.replicas")],
-        "Minimum number of in-sync replicas. Below this number, `acks=all` writes fail and \
-         consumers receive no new records.",
+        "Minimum number of in-sync replicas, capped at the replication factor. Below this number, \
+         `acks=all` writes fail and consumers receive no new records.",
     ),
     topic(
         "preallocate",

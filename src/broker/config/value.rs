@@ -17,7 +17,7 @@ pub enum Kind {
     Double(f64, f64),
     /// One of the words.
     OneOf(&'static [&'static str]),
-    /// Any of the words, each once, separated by commas; may be empty.
+    /// Any of the words, separated by commas; may be empty.
     AnyOf(&'static [&'static str]),
     /// Words separated by commas.
     List,
@@ -55,7 +55,9 @@ impl Kind {
     /// # Errors
     /// What is wrong, in the words that Kafka's clients show behind the name.
     pub fn check(self, text: &str) -> Result<String, String> {
-        let (whole, text) = (text, text.trim());
+        let whole = text;
+        // Java trims control characters too.
+        let text = text.trim_matches(|letter: char| letter <= ' ' || letter.is_whitespace());
         match self {
             Kind::Boolean => match text.to_ascii_lowercase().as_str() {
                 word @ ("true" | "false") => Ok(word.to_owned()),
@@ -70,6 +72,8 @@ impl Kind {
                 in_range(number, least, most).map(|()| number.to_string())
             }
             Kind::Double(least, most) => {
+                // Java reads its own literals, such as 0.5d.
+                let text = text.strip_suffix(['d', 'D', 'f', 'F']).unwrap_or(text);
                 let number: f64 = text.parse().map_err(|_| "Not a number of type DOUBLE")?;
                 if number.is_nan() {
                     return Err("Not a number of type DOUBLE".to_owned());
@@ -91,14 +95,9 @@ impl Kind {
         }
     }
 
-    /// A value from the metadata log, unless it doesn't fit. Kafka has taken lists with repeated
-    /// words, and the default in place of `compact,compact` would delete what is to be kept.
+    /// A value from the metadata log, unless it doesn't fit.
     pub fn stored(self, text: &str) -> Option<String> {
-        let Kind::AnyOf(words) = self else { return self.check(text).ok() };
-        let is_named = |word: &&str| items(text).any(|it| it == *word);
-        let named = Vec::from_iter(words.iter().copied().filter(is_named));
-        let once = || items(text).all(|it| words.contains(&it)).then(|| named.join(","));
-        self.check(text).ok().or_else(once)
+        self.check(text).ok()
     }
 
     /// Whether items can be added and taken out.
@@ -151,10 +150,9 @@ fn any_of(text: &str, words: &[&str]) -> Result<String, String> {
         if !words.contains(&item) {
             return Err(format!("String must be one of: {}", words.join(", ")));
         }
-        if seen.contains(&item) {
-            return Err(format!("List must not contain duplicates: {item}"));
+        if !seen.contains(&item) {
+            seen.push(item);
         }
-        seen.push(item);
     }
     Ok(seen.join(","))
 }
@@ -183,6 +181,8 @@ mod tests {
         check(Kind::LONG, " -1", "-1");
         check(Kind::AnyOf(&["compact", "delete"]), " delete , compact", "delete,compact");
         check(Kind::AnyOf(&["compact", "delete"]), "", "");
+        check(Kind::AnyOf(&["a", "b"]), "a,a", "a");
+        check(Kind::Double(0.0, 1.0), "0.5d", "0.5");
         check(Kind::GzipLevel, "-1", "-1");
         check(Kind::Double(0.0, 1.0), "0.5", "0.5");
         check(Kind::List, "a, b,,c", "a,b,c");
@@ -199,7 +199,7 @@ mod tests {
         check(Kind::LONG, "1e3", "Not a number of type LONG");
         check(Kind::Boolean, "yes", "Expected value to be either true or false");
         check(Kind::OneOf(&["a", "b"]), "c", "String must be one of: a, b");
-        check(Kind::AnyOf(&["a", "b"]), "a,a", "List must not contain duplicates: a");
+        check(Kind::AnyOf(&["a", "b"]), "a,c", "String must be one of: a, b");
         check(Kind::GzipLevel, "0", "Value must be between 1 and 9 or equal to -1");
         check(Kind::Double(0.0, 1.0), "NaN", "Not a number of type DOUBLE");
         check(Kind::Double(0.0, 1.0), "1.5", "Value must be no more than 1");

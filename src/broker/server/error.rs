@@ -9,7 +9,7 @@ use crate::broker::control::takeover::TakeoverError;
 use crate::broker::files::directory::DirectoryError;
 use crate::broker::metadata::placement::SHARDS_MAX;
 use crate::bucket::BucketError;
-use crate::config::{ConfigFault, Mebibytes};
+use crate::config::{ConfigError, ConfigFault, Mebibytes};
 use crate::log::JournalError;
 
 /// Why the broker doesn't start.
@@ -54,6 +54,9 @@ pub enum StartError {
     /// A listener's certificates, users or limits can't be had.
     #[error(transparent)]
     Listener(#[from] Box<ConfigFault>),
+    /// A declared topic breaks a limit, or can't be created.
+    #[error(transparent)]
+    Declared(ConfigError),
     /// The bucket's endpoint or credentials are malformed or missing.
     #[error(transparent)]
     Bucket(#[from] BucketError),

@@ -6,7 +6,9 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -16,8 +18,10 @@ use crate::broker::clients::copies::Copies;
 use crate::broker::cluster::fault::ClusterFault;
 use crate::broker::cluster::handover;
 use crate::broker::cluster::member::{Attachment, Departure, GivesUp, Joining, Member};
+use crate::broker::control::controller::ControllerError;
 use crate::broker::control::takeover;
 use crate::broker::coordinators::CoordinatorMemory;
+use crate::broker::declared_topics;
 use crate::broker::files::capacity;
 use crate::broker::files::directory::DataDirectory;
 use crate::broker::files::log_dir::LogDir;
@@ -27,11 +31,11 @@ use crate::broker::files::store;
 use crate::broker::listeners::Listeners;
 use crate::broker::metadata::log_levels::LogLevels;
 use crate::broker::metadata::placement::SHARDS_MAX;
-use crate::broker::state::Shared;
-use crate::broker::state::commands::{Closed, Opened};
+use crate::broker::state::commands::{Closed, Opened, ShardCommand};
 use crate::broker::state::membership::Membership;
 use crate::broker::state::progress::Progress;
-use crate::config::{MemoryUse, ServerConfig};
+use crate::broker::state::{BrokerShard, Shared};
+use crate::config::{ConfigError, MemoryUse, ServerConfig};
 use crate::disk::faults::FaultHook;
 use crate::log::JournalError;
 use crate::logger;
@@ -48,7 +52,7 @@ use crate::server::restored::Recorded;
 use crate::server::shards::{Shards, Starting};
 use crate::server::{directory_size, memory, write_cache};
 use crate::shard::journals::{self, Journals, retire_journals};
-use crate::shard::runtime::RuntimeKind;
+use crate::shard::runtime::{self, RuntimeKind};
 use crate::shard::{EngineKind, Watchdog, now};
 use crate::sorting::DynSort;
 use crate::tiered::Tier;
@@ -118,7 +122,13 @@ impl Server {
     /// # Errors
     /// The reason, with what to do about it; nothing is left running.
     pub fn start(options: ServerOptions) -> Result<Server, StartError> {
-        Server::begin(options).inspect(|server| drop(server.wait_until_ready(|| false)))
+        let server = Server::begin(options)?;
+        if let Err(error) = server.wait_until_complete(|| false) {
+            // The cause of the failed start says more than a failure of the stop.
+            let _ = server.stop();
+            return Err(error);
+        }
+        Ok(server)
     }
 
     /// Starts a broker and returns as soon as it serves; recovery goes on meanwhile.
@@ -141,6 +151,10 @@ impl Server {
         check(&options)?;
         let chosen = choose(options.engine, &mut options.config)?;
         options.config.fit_memory(memory::cgroup_limit(), options.shards);
+        let faults = declared_topics::faults(&options.config);
+        if !faults.is_empty() {
+            return Err(StartError::Declared(ConfigError(faults)));
+        }
         directory_size::check(&options.directory, &options.config)?;
         let recorded = Recorded::read(&options.directory);
         recorded.check_access(&options.config)?;
@@ -189,6 +203,43 @@ impl Server {
             }
         }
         Some(opened)
+    }
+
+    /// Waits like [`Server::wait_until_ready`], and then until the declared topics exist. Returns
+    /// whether they do, which is false when `gives_up` says so before, or after a fault.
+    ///
+    /// # Errors
+    /// A declared topic can't be created. The caller has to stop the server.
+    pub fn wait_until_complete(
+        &self,
+        mut gives_up: impl FnMut() -> bool,
+    ) -> Result<bool, StartError> {
+        if self.wait_until_ready(&mut gives_up).is_none() {
+            return Ok(false);
+        }
+        if self.shared.config.declared_topics.is_empty() {
+            return Ok(true);
+        }
+        let (answer, answered) = mpsc::channel();
+        let create = move |broker: &Rc<BrokerShard>| {
+            let broker = broker.clone();
+            runtime::spawn(
+                async move { drop(answer.send(declared_topics::create(&broker).await)) },
+            );
+        };
+        let order = ShardCommand::Look(Box::new(create));
+        self.shards.mailboxes[0].send_blocking(order).map_err(|_| ControllerError::ShardStopped)?;
+        while !gives_up() && !self.member.as_ref().is_some_and(Member::has_failed) {
+            match answered.recv_timeout(ASK_EVERY) {
+                Ok(Ok(())) => return Ok(true),
+                Ok(Err(fault)) => return Err(StartError::Declared(ConfigError(vec![fault]))),
+                Err(RecvTimeoutError::Disconnected) => {
+                    return Err(ControllerError::ShardStopped.into());
+                }
+                Err(RecvTimeoutError::Timeout) => {}
+            }
+        }
+        Ok(false)
     }
 
     /// Has `call` called when the node can't stay in its cluster; [`Server::stop`] says why.

@@ -8,9 +8,12 @@ use super::args::admin::Check;
 use super::command::CommandError;
 use super::output::{self, Cell, ColourChoice, Output, Table, left, plural};
 use super::serve;
+use crate::broker::declared_topics;
 use crate::broker::listeners::{Listeners, certificates};
 use crate::bucket::Bucket;
-use crate::config::{ClusterConfig, ConfigFault, ListenerConfig, Origin, Review, ServerConfig};
+use crate::config::{
+    ClusterConfig, ConfigFault, DeclaredTopic, ListenerConfig, Origin, Review, ServerConfig,
+};
 use crate::server::memory;
 use crate::sorting::DynSort;
 
@@ -21,6 +24,7 @@ use crate::sorting::DynSort;
 pub fn run(options: &Check, out: &mut impl Write) -> Result<(), CommandError> {
     let mut review = ServerConfig::review(&options.overrides.sources(options.file.clone()));
     memory::fit(&mut review.config);
+    review.faults.extend(declared_topics::faults(&review.config));
     try_listeners(&mut review);
     let bucket = try_bucket(&mut review);
     if review.faults.is_empty() {
@@ -96,6 +100,7 @@ fn text(
         )
     }));
     if faults.is_empty() {
+        lines.extend(config.declared_topics.iter().map(|topic| topic_line(topic, config)));
         let directory = serve::directory(None, config);
         let joined = config.cluster.as_ref().map_or(String::new(), |cluster| {
             let controllers = controllers(cluster).join(",");
@@ -151,10 +156,28 @@ fn json(Review { config, notes, faults }: &Review, bucket: Option<&Bucket>) -> V
         "settings": config.given().map(|(_, name, value)| (name, value)).collect::<Value>(),
         "memory_defaults": config.fitted_to_memory().collect::<Value>(),
         "listeners": config.listeners.iter().map(listener).collect::<Value>(),
+        "topics": config.declared_topics.iter().map(topic_json).collect::<Value>(),
         "shard_ports": serve::listeners::shard_ports(config),
         "ignored": notes.ignored.iter().map(ignored).collect::<Value>(),
         "warnings": notes.warnings,
         "errors": faults.iter().map(error).collect::<Value>(),
+    })
+}
+
+fn topic_line(topic: &DeclaredTopic, config: &ServerConfig) -> String {
+    let partitions = topic.partitions.unwrap_or(config.partitions_default);
+    let mut parts = vec![format!("partitions={partitions}")];
+    parts.extend(topic.replicas.map(|replicas| format!("replication.factor={replicas}")));
+    parts.extend(topic.configs.iter().map(|(name, value)| format!("{name}={value}")));
+    format!("topic: {} ({}): {}", topic.name, topic.origin, parts.join(" "))
+}
+
+fn topic_json(topic: &DeclaredTopic) -> Value {
+    json!({
+        "name": topic.name.as_str(),
+        "partitions": topic.partitions,
+        "replication_factor": topic.replicas,
+        "configs": topic.configs,
     })
 }
 

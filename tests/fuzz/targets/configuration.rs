@@ -62,7 +62,7 @@ fn settings() {
             }
             2 => {
                 TopicConfigs::new(&server.changed(&given, &none)).resolve(&none);
-                config::validate_dynamic(&server, &given).is_ok()
+                config::validate_dynamic(&server, &none, &given).is_ok()
             }
             3 => loads(&Sources { set, ..Sources::default() }),
             _ => {

@@ -147,6 +147,10 @@ fn entries(
         kind::BROKER => {
             alterations::resource(kind::BROKER, name, broker.shared.node)?;
             let mut entries = config::describe_server(&broker.config());
+            let identity =
+                config::describe_identity(&broker.shared.config, broker.shared.log_dir().path());
+            entries.retain(|entry| identity.iter().all(|own| own.name != entry.name));
+            entries.extend(identity);
             entries.extend(config::describe_listeners(
                 &broker.shared.config,
                 &broker.shared.endpoints,

@@ -9,8 +9,9 @@ use std::time::Duration;
 use super::capacity;
 use super::forwarding::{self, Requester};
 use crate::broker::coordinators::Kind;
+use crate::broker::metadata::errors::Refusal;
 use crate::broker::state::BrokerShard;
-use crate::config::ClusterConfig;
+use crate::config::{ClusterConfig, DeclaredTopic};
 use crate::format::names::TopicName;
 use crate::logger;
 use crate::shard::runtime;
@@ -28,19 +29,28 @@ const CONTROLLER_TIMEOUT_MS: i32 = 30_000;
 /// Begins to create ordinary topics, with the rights of the client that has asked for them.
 pub fn create(broker: &Rc<BrokerShard>, requester: Requester, names: Vec<TopicName>) {
     begin(broker, names, async move |broker, names| {
-        capacity::check_default_topics(broker, names.len()).map_err(|refusal| refusal.message)?;
-        let settings = config(broker).new_topics;
-        let topics = Vec::from_iter(names.iter().map(|name| WantedTopic {
-            name: name.to_string(),
-            partitions: settings.partitions.unwrap_or(-1),
-            replication_factor: settings.replication_factor.unwrap_or(-1),
-            configs: Vec::new(),
-        }));
+        let topics = Vec::from_iter(names.iter().map(|name| wanted(broker, name)));
+        capacity::check_topics(broker, &topics).map_err(|refusal| refusal.message)?;
         let request = CreateTopics { topics: &topics, timeout_ms: CONTROLLER_TIMEOUT_MS };
         let request = OnBehalf { request, origin: requester.origin() };
         let answer = forwarding::call(broker, &request).await.map_err(|it| it.message)?;
         first_failure(&answer.map_err(|code| forwarding::refused(code).message)?)
     });
+}
+
+/// Has the controller create a declared topic unless it exists, with this broker's rights.
+///
+/// # Errors
+/// The controller's refusal, or why it was not reached.
+pub async fn create_declared(broker: &BrokerShard, topic: &DeclaredTopic) -> Result<(), Refusal> {
+    let topics = [wanted(broker, &topic.name)];
+    capacity::check_topics(broker, &topics)?;
+    let request = CreateTopics { topics: &topics, timeout_ms: CONTROLLER_TIMEOUT_MS };
+    let answer = forwarding::call(broker, &request).await?;
+    match answer.into_iter().find(|created| !is_made(created)) {
+        Some(failed) => Err(Refusal::new(failed.error, failed.message)),
+        None => Ok(()),
+    }
 }
 
 /// Begins to create an internal topic, with this broker's rights.
@@ -97,10 +107,27 @@ fn config(broker: &BrokerShard) -> &ClusterConfig {
     broker.shared.config.cluster.as_ref().expect("only a member creates topics this way")
 }
 
+/// An ordinary topic by its declaration, if it has one, and by this node's defaults.
+fn wanted(broker: &BrokerShard, name: &TopicName) -> WantedTopic {
+    let defaults = config(broker).new_topics;
+    let declared = broker.shared.config.declared_topic(name);
+    let partitions = declared.and_then(|topic| topic.partitions).map(u32::cast_signed);
+    let replicas = declared.and_then(|topic| topic.replicas).map(u16::cast_signed);
+    WantedTopic {
+        name: name.to_string(),
+        partitions: partitions.or(defaults.partitions).unwrap_or(-1),
+        replication_factor: replicas.or(defaults.replication_factor).unwrap_or(-1),
+        configs: declared.into_iter().flat_map(|topic| topic.configs.clone()).collect(),
+    }
+}
+
+/// A topic that exists counts as made, because two brokers may ask for it at a time.
+fn is_made(topic: &CreatedTopic) -> bool {
+    matches!(topic.error, ErrorCode::None | ErrorCode::TopicAlreadyExists)
+}
+
 fn first_failure(topics: &[CreatedTopic]) -> Result<(), String> {
-    // Of two brokers that ask for one new topic at a time, one finds it made.
-    let is_made = |code| matches!(code, ErrorCode::None | ErrorCode::TopicAlreadyExists);
-    let failed = topics.iter().find(|it| !is_made(it.error));
+    let failed = topics.iter().find(|topic| !is_made(topic));
     failed.map_or(Ok(()), |it| Err(format!("{}: {}: {}", it.name, it.error, it.message)))
 }
 

@@ -19,6 +19,7 @@ use crate::config::ServerConfig;
 use crate::format::kraft::{ConfigResource, MetadataRecord};
 use crate::units::{BrokerId, PartitionId, u64_of};
 use crate::wire::admin::AdminRequest as Admin;
+use crate::wire::cluster::WantedTopic;
 use crate::wire::control::Request;
 use crate::wire::error::ErrorCode;
 use crate::wire::versions::api;
@@ -73,13 +74,14 @@ pub fn check(broker: &BrokerShard, request: &Request) -> Result<(), Refusal> {
     growth.check(&image, config)
 }
 
-/// Checks so many topics that are about to be created with the default settings.
+/// Checks topics that this broker is about to have created.
 ///
 /// # Errors
 /// As [`check`].
-pub fn check_default_topics(broker: &BrokerShard, count: usize) -> Result<(), Refusal> {
+pub fn check_topics(broker: &BrokerShard, topics: &[WantedTopic]) -> Result<(), Refusal> {
     let config = &broker.shared.config;
-    let spread_replicas = u64_of(count) * replicas(config, -1, -1);
+    let count = |topic: &WantedTopic| replicas(config, topic.partitions, topic.replication_factor);
+    let spread_replicas = topics.iter().map(count).sum();
     Growth { spread_replicas, ..Growth::default() }.check(&broker.image(), config)
 }
 

@@ -107,7 +107,7 @@ pub fn decide(
         Alteration::Some(changes) => changed(&before, server, resource, changes)?,
     };
     check_sizes(&after)?;
-    validate(image, server, resource, &after)?;
+    validate(image, server, resource, &before, &after)?;
     if let ConfigResource::Broker(id) = resource {
         check_tiered_topics(image, server, id.is_empty(), &after)?;
     }
@@ -205,29 +205,29 @@ fn validate(
     image: &Image,
     server: &ServerConfig,
     resource: &ConfigResource,
+    before: &Overrides,
     after: &Overrides,
 ) -> Result<(), Refusal> {
     let invalid = |message: String| Refusal::new(ErrorCode::InvalidConfig, message);
     match resource {
         ConfigResource::Topic(topic) => {
-            TopicConfigs::new(server).validate(after).map_err(|it| invalid(it.to_string()))?;
+            let checked = TopicConfigs::new(server).validate_change(before, after);
+            checked.map_err(|error| invalid(error.to_string()))?;
             if image.topic(topic.as_str()).is_none() {
                 let message = format!("The topic '{topic}' does not exist.");
                 return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
             }
             TopicConfigs::new(server)
-                .validate_tiering(topic.is_internal(), &current(image, resource), after)
+                .validate_tiering(topic.is_internal(), before, after)
                 .map_err(|it| invalid(it.to_string()))
         }
         // `cluster::config_validation` has the rules of a cluster.
         ConfigResource::Broker(_) if image.is_of_cluster() => Ok(()),
-        ConfigResource::Broker(_) => config::validate_dynamic(server, after)
+        ConfigResource::Broker(_) => config::validate_dynamic(server, before, after)
             .map_err(|error| Refusal::new(ErrorCode::InvalidRequest, error.to_string())),
         ConfigResource::ClientMetrics(_) => validate_metrics(after),
-        ConfigResource::Group(_) => {
-            config::validate_group(server, &current(image, resource), after)
-                .map_err(|error| invalid(error.to_string()))
-        }
+        ConfigResource::Group(_) => config::validate_group(server, before, after)
+            .map_err(|error| invalid(error.to_string())),
     }
 }
 

@@ -36,9 +36,13 @@ pub const REQUEST_PARTITIONS_MAX: u64 = 10_000;
 /// The request's way to say "as the broker is configured".
 const DEFAULT: i32 = -1;
 
-/// A topic that is made because a client asked for it.
+/// A topic that is made by the server's settings. Its declaration applies even if a client asks for
+/// it, because clients are served before the start has created the declared topics.
 pub fn automatic(name: TopicName, config: &ServerConfig) -> NewTopic {
-    let (partitions, overrides) = (config.partitions_default, Overrides::new());
+    let declared = config.declared_topic(&name);
+    let partitions =
+        declared.and_then(|topic| topic.partitions).unwrap_or(config.partitions_default);
+    let overrides = declared.map(|topic| topic.configs.clone()).unwrap_or_default();
     NewTopic { name, partitions, overrides }
 }
 

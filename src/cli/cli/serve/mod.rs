@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use self::http_port::HttpPort;
-use self::signals::Orders;
+use self::signals::{Order, Orders};
 use self::stop::stop;
 use super::directory::{Served, WrongDirectory};
 use super::logging::{self, say};
@@ -134,10 +134,19 @@ pub fn run(
     let rest = rest.map(|bound| rest_port::start(bound, &server)).transpose()?;
     orders.expect();
     http.iter().for_each(|http| http.show(&server));
-    if server.wait_until_ready(|| orders.is_given()).is_some() {
-        http.iter().for_each(HttpPort::say_ready);
-        rest.iter().for_each(RestPort::say_ready);
-        announce(&server, &config, is_new);
+    match server.wait_until_complete(|| orders.is_given()) {
+        Ok(true) => {
+            http.iter().for_each(HttpPort::say_ready);
+            rest.iter().for_each(RestPort::say_ready);
+            announce(&server, &config, is_new);
+        }
+        Ok(false) => {}
+        Err(error) => {
+            if let Err(unclean) = stop(server, http, rest, Order::Fault) {
+                logger::error!("{unclean}");
+            }
+            return Err(error.into());
+        }
     }
     stop(server, http, rest, orders.next())
 }

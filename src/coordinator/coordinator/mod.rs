@@ -13,6 +13,8 @@ mod machine;
 mod room;
 mod timers;
 
+pub mod pattern;
+
 pub mod group;
 
 #[cfg(test)]

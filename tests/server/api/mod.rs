@@ -13,6 +13,7 @@ mod many_partitions;
 pub mod old_formats;
 mod one_broker;
 mod parked;
+mod patterns;
 mod producer_ids;
 mod requests;
 mod sessions;

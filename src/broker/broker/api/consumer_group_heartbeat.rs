@@ -14,7 +14,7 @@ use crate::broker::api::text;
 use crate::broker::state::BrokerShard;
 use crate::coordinator::group::answer::Beat;
 use crate::coordinator::group::request::{Client, ConsumerHeartbeat};
-use crate::coordinator::group::{Answer, Request};
+use crate::coordinator::group::{Answer, GroupError, Request};
 use crate::units::TopicId;
 
 /// First version whose members bring their ids.
@@ -27,13 +27,21 @@ pub async fn answer(
     version: i16,
     client: Client,
 ) -> ConsumerGroupHeartbeatResponse {
+    let pattern = request.subscribed_topic_regex.clone();
     let beat = beat(request, version, client);
     let group = beat.group.clone();
     match ask(broker, &group, Request::ConsumerHeartbeat(beat)).await {
         Ok(Answer::ConsumerHeartbeat(Ok(beat))) => describe(beat),
-        Ok(Answer::ConsumerHeartbeat(Err(error))) => ConsumerGroupHeartbeatResponse::default()
-            .with_error_code(code(error).to_wire())
-            .with_error_message(Some(text(&error.to_string()))),
+        Ok(Answer::ConsumerHeartbeat(Err(error))) => {
+            if let GroupError::InvalidRegularExpression(why) = error {
+                let pattern = pattern.as_deref().unwrap_or_default();
+                broker
+                    .complain(|| format!("group {group}: the pattern {pattern} is refused: {why}"));
+            }
+            ConsumerGroupHeartbeatResponse::default()
+                .with_error_code(code(error).to_wire())
+                .with_error_message(Some(text(&error.to_string())))
+        }
         Ok(_) => unreachable!("a heartbeat is answered as one"),
         Err(code) => ConsumerGroupHeartbeatResponse::default().with_error_code(code.to_wire()),
     }

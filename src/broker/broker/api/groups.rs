@@ -106,7 +106,7 @@ pub(super) fn code(error: GroupError) -> ErrorCode {
         GroupError::FencedMemberEpoch => ErrorCode::FencedMemberEpoch,
         GroupError::StaleMemberEpoch => ErrorCode::StaleMemberEpoch,
         GroupError::UnreleasedInstanceId => ErrorCode::UnreleasedInstanceId,
-        GroupError::InvalidRegularExpression => ErrorCode::InvalidRegularExpression,
+        GroupError::InvalidRegularExpression(_) => ErrorCode::InvalidRegularExpression,
         GroupError::UnsupportedVersion => ErrorCode::UnsupportedVersion,
         GroupError::UnstableOffsetCommit => ErrorCode::UnstableOffsetCommit,
         GroupError::ShareGroupBusy => ErrorCode::CoordinatorLoadInProgress,

@@ -3,7 +3,7 @@
 //! - States that nobody knows are named in the answer.
 //! - Only transactions that have been open for longer than `duration_filter` (version 1 on).
 //! - Only ids that a pattern matches as a whole (version 2 on); a pattern that is none is
-//!   INVALID_REGULAR_EXPRESSION. Ours are of the crate `regex`, which knows what RE2 knows.
+//!   INVALID_REGULAR_EXPRESSION. The syntax is RE2/J's.
 
 use std::collections::BTreeSet;
 
@@ -12,21 +12,18 @@ use kafka_protocol::messages::list_transactions_request::ListTransactionsRequest
 use kafka_protocol::messages::list_transactions_response::{
     ListTransactionsResponse, TransactionState,
 };
-use regex::{Regex, RegexBuilder};
 
 use crate::broker::api::caller::Caller;
 use crate::broker::api::text;
 use crate::broker::authorization::Resource;
 use crate::broker::coordinator_routing::TRANSACTIONS;
 use crate::broker::state::BrokerShard;
+use crate::coordinator::pattern::{Pattern, PatternError, Subject};
 use crate::coordinator::transactions::{Answer, Filter, Listed, Request, State};
 use crate::format::acl::Operation;
 use crate::units::ProducerId;
 use crate::wire::StrBytes;
 use crate::wire::error::ErrorCode;
-
-/// Largest compiled pattern, in bytes: a client's pattern may not take more.
-const PATTERN_BYTES_MAX: usize = 1 << 20;
 
 /// Answers a request.
 pub async fn answer(
@@ -35,10 +32,6 @@ pub async fn answer(
     request: ListTransactionsRequest,
 ) -> ListTransactionsResponse {
     broker.served().await;
-    let pattern = match pattern(request.transactional_id_pattern.as_deref()) {
-        Ok(pattern) => pattern,
-        Err(code) => return ListTransactionsResponse::default().with_error_code(code.to_wire()),
-    };
     let (filter, unknown) = filter(&request);
     let ask = move || Request::List(filter.clone());
     let answers = match TRANSACTIONS.list_all(broker, ask).await {
@@ -51,10 +44,18 @@ pub async fn answer(
     });
     let listed =
         listed.filter(|it| caller.may(Operation::Describe, Resource::TransactionalId(&it.id)));
-    let matches = |it: &Listed| pattern.as_ref().is_none_or(|pattern| pattern.is_match(&it.id));
-    ListTransactionsResponse::default()
-        .with_unknown_state_filters(unknown)
-        .with_transaction_states(listed.filter(matches).map(|it| state(&it)).collect())
+    let pattern = request.transactional_id_pattern.as_deref().unwrap_or_default();
+    match matching(listed.collect(), pattern) {
+        Ok(listed) => ListTransactionsResponse::default()
+            .with_unknown_state_filters(unknown)
+            .with_transaction_states(listed.iter().map(state).collect()),
+        Err(why) => {
+            broker
+                .complain(|| format!("ListTransactions: the pattern {pattern} is refused: {why}"));
+            let code = ErrorCode::InvalidRegularExpression;
+            ListTransactionsResponse::default().with_error_code(code.to_wire())
+        }
+    }
 }
 
 fn state(it: &Listed) -> TransactionState {
@@ -80,11 +81,19 @@ fn filter(request: &ListTransactionsRequest) -> (Filter, Vec<StrBytes>) {
     (filter, unknown)
 }
 
-fn pattern(text: Option<&str>) -> Result<Option<Regex>, ErrorCode> {
-    let Some(text) = text.filter(|text| !text.is_empty()) else { return Ok(None) };
-    let whole = format!("^(?:{text})$");
-    let pattern = RegexBuilder::new(&whole).size_limit(PATTERN_BYTES_MAX).build();
-    pattern.map(Some).map_err(|_| ErrorCode::InvalidRegularExpression)
+/// An empty pattern leaves no id out.
+fn matching(listed: Vec<Listed>, pattern: &str) -> Result<Vec<Listed>, PatternError> {
+    if pattern.is_empty() {
+        return Ok(listed);
+    }
+    let mut pattern = Pattern::new(pattern, Subject::Text)?;
+    let mut matching = Vec::new();
+    for transaction in listed {
+        if pattern.matches(&transaction.id)? {
+            matching.push(transaction);
+        }
+    }
+    Ok(matching)
 }
 
 #[cfg(test)]
@@ -93,15 +102,17 @@ mod tests {
 
     #[test]
     fn patterns_match_the_whole_id() {
-        let matches = |text, id: &str| {
-            pattern(Some(text)).map(|it| it.is_none_or(|pattern| pattern.is_match(id)))
+        let matches = |pattern, id: &str| {
+            let listed =
+                Listed { id: id.into(), producer_id: ProducerId(1), state: State::Ongoing };
+            matching(vec![listed], pattern).map(|found| !found.is_empty())
         };
         assert_eq!(matches("a|b", "a"), Ok(true));
         assert_eq!(matches("a|b", "ab"), Ok(false));
         assert_eq!(matches("a.*", "abc"), Ok(true));
         assert_eq!(matches("", "abc"), Ok(true));
-        assert_eq!(matches("(", "abc"), Err(ErrorCode::InvalidRegularExpression));
-        assert_eq!(matches("a{1000}{1000}", "a"), Err(ErrorCode::InvalidRegularExpression));
+        assert_eq!(matches("(", "abc"), Err(PatternError::Syntax("missing closing )")));
+        assert_eq!(matches("(a{1000}){1000}", "a"), Err(PatternError::TooLarge));
     }
 
     #[test]

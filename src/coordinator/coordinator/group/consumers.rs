@@ -6,7 +6,7 @@ use crate::coordinator::Ticket;
 use crate::coordinator::group::answer::{Answer, Beat, DescribedConsumerGroup, Joined, Synced};
 use crate::coordinator::group::classic::State;
 use crate::coordinator::group::consumer::{
-    ConsumerGroup, Transition, check_heartbeat, is_valid, leaves,
+    ConsumerGroup, Transition, check_heartbeat, check_pattern, leaves,
 };
 use crate::coordinator::group::error::GroupError;
 use crate::coordinator::group::machine::{GroupCoordinator, GroupOutput};
@@ -104,9 +104,8 @@ impl GroupCoordinator {
             if beat.epoch != 0 {
                 return Err(GroupError::GroupIdNotFound);
             }
-            let regex = beat.regex.as_deref().filter(|it| !it.is_empty());
-            if regex.is_some_and(|it| !is_valid(it)) {
-                return Err(GroupError::InvalidRegularExpression);
+            if let Some(regex) = beat.regex.as_deref().filter(|regex| !regex.is_empty()) {
+                check_pattern(regex)?;
             }
             self.make_consumer_group(name, now, out)?;
         }

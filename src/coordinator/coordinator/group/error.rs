@@ -1,5 +1,7 @@
 //! Why a group coordinator refuses something; the names are those of Kafka's codes.
 
+use crate::coordinator::pattern::PatternError;
+
 /// Why something is refused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, thiserror::Error)]
 pub enum GroupError {
@@ -70,8 +72,8 @@ pub enum GroupError {
     #[error("another member has this group.instance.id and has not left")]
     UnreleasedInstanceId,
     /// No regular expression.
-    #[error("the regular expression is not valid")]
-    InvalidRegularExpression,
+    #[error("the regular expression is not valid: {0}")]
+    InvalidRegularExpression(PatternError),
     /// The request has to have a newer version.
     #[error("members with the consumer protocol need version 9 of this request")]
     UnsupportedVersion,

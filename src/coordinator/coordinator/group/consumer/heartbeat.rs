@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::coordinator::group::answer::{Beat, listed};
 use crate::coordinator::group::consumer::member::{EPOCH_AWAY, without_epochs};
-use crate::coordinator::group::consumer::{Change, Member, Transition, is_valid};
+use crate::coordinator::group::consumer::{Change, Member, Transition, check_pattern};
 use crate::coordinator::group::error::GroupError;
 use crate::coordinator::group::request::{Client, ConsumerHeartbeat};
 use crate::coordinator::group::settings::OWN_HEARTBEAT_INTERVAL;
@@ -162,7 +162,7 @@ impl Transition<'_> {
     fn check_regex(&self, beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
         let Some(regex) = beat.regex.as_deref().filter(|it| !it.is_empty()) else { return Ok(()) };
         let is_known = self.group.regexes().contains_key(regex);
-        if is_known || is_valid(regex) { Ok(()) } else { Err(GroupError::InvalidRegularExpression) }
+        if is_known { Ok(()) } else { check_pattern(regex) }
     }
 
     /// Gives the place of a static member, with what it has, to another id.

@@ -38,7 +38,7 @@ pub(super) use change::{Change, partitions};
 pub(super) use group::ConsumerGroup;
 pub(super) use heartbeat::{check as check_heartbeat, leaves};
 pub(super) use member::{Held, Member, MemberState};
-pub(super) use regex::is_valid;
+pub(super) use regex::check_pattern;
 pub(super) use transition::Transition;
 
 /// Partitions by topic; no topic is there without one.

@@ -1,31 +1,23 @@
-//! Subscription by a regular expression. Kafka's are RE2/J's; the syntax of the crate `regex` is
-//! nearly the same, and it takes linear time, too.
+//! Subscription by a regular expression: when its topics are looked for, and which they are.
 
 use std::collections::BTreeSet;
 
-use regex::{Regex, RegexBuilder};
-
+use crate::coordinator::group::GroupError;
 use crate::coordinator::group::consumer::{Change, Transition};
 use crate::coordinator::group::request::Client;
+use crate::coordinator::pattern::{Pattern, PatternError, Subject};
 use crate::format::group_records::RegularExpression;
+use crate::logger;
 
 /// Least time between two looks (`REGEX_BATCH_REFRESH_MIN_INTERVAL_MS`).
 const LOOK_AGAIN_MS: i64 = 10_000;
 
-/// Largest size of a compiled expression.
-const COMPILED_BYTES_MAX: usize = 1 << 20;
-
-/// Whether it is a regular expression that may be used.
-pub fn is_valid(text: &str) -> bool {
-    compile(text).is_some()
-}
-
-/// It has to match the whole name.
-fn compile(text: &str) -> Option<Regex> {
-    let build = |text: &str| RegexBuilder::new(text).size_limit(COMPILED_BYTES_MAX).build().ok();
-    // By itself first: a parenthesis must not close the one around it.
-    build(text)?;
-    build(&format!(r"\A(?:{text})\z"))
+/// Checks that a member may subscribe by this regular expression.
+///
+/// # Errors
+/// [`GroupError::InvalidRegularExpression`].
+pub fn check_pattern(text: &str) -> Result<(), GroupError> {
+    Pattern::new(text, Subject::TopicName).map(drop).map_err(GroupError::InvalidRegularExpression)
 }
 
 impl Transition<'_> {
@@ -83,11 +75,12 @@ impl Transition<'_> {
             self.group.members().filter_map(|it| it.regex().map(str::to_owned)).collect();
         let mut changes = false;
         for text in used {
-            let Some(regex) = compile(&text) else { continue };
-            let names = self.topics.names().filter(|name| regex.is_match(name));
-            let names = names.filter(|name| self.topics.is_visible(name, client));
-            let topics: Vec<String> = names.map(str::to_owned).collect();
-            let before = self.group.regexes().get(&text).map(|it| &it.topics);
+            let before = self.group.regexes().get(&text).map(|resolved| &resolved.topics);
+            let topics = self.matching_topics(&text, client).unwrap_or_else(|error| {
+                let group = &self.group.id;
+                logger::warn!("group {group}: the pattern {text} gets no new topics: {error}");
+                before.cloned().unwrap_or_default()
+            });
             if before.is_some_and(|before| *before == topics) {
                 continue;
             }
@@ -98,26 +91,15 @@ impl Transition<'_> {
         }
         changes
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_expression_matches_whole_names() {
-        let regex = compile("a|b.*").expect("an expression");
-        assert!(regex.is_match("a") && regex.is_match("bc"));
-        assert!(!regex.is_match("ab") && !regex.is_match("cb"));
-    }
-
-    #[test]
-    fn what_is_no_expression_is_refused() {
-        for text in ["(", "a)|(b", "a{1000}{1000}{1000}", r"\1", "[z-a]"] {
-            assert!(!is_valid(text), "{text}");
+    fn matching_topics(&self, text: &str, client: &Client) -> Result<Vec<String>, PatternError> {
+        let mut pattern = Pattern::new(text, Subject::TopicName)?;
+        let mut topics = Vec::new();
+        for name in self.topics.names() {
+            if pattern.matches(name)? && self.topics.is_visible(name, client) {
+                topics.push(name.to_owned());
+            }
         }
-        for text in ["foo.*", "^(?i)a$", r"\d+\.x", "[[:alpha:]]+", r"\pL"] {
-            assert!(is_valid(text), "{text}");
-        }
+        Ok(topics)
     }
 }

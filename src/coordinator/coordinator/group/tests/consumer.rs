@@ -140,7 +140,7 @@ fn a_regular_expression_subscribes_to_topics_that_come_later_too() {
     settle(&mut world, std::slice::from_mut(&mut consumer));
     assert_eq!((consumer.count(), consumer.epoch), (5, 3));
     consumer.regex = Some("(".to_owned());
-    assert_eq!(consumer.beat(&mut world), Err(GroupError::InvalidRegularExpression));
+    assert!(matches!(consumer.beat(&mut world), Err(GroupError::InvalidRegularExpression(_))));
     consumer.regex = Some(String::new());
     settle(&mut world, std::slice::from_mut(&mut consumer));
     assert_eq!(consumer.count(), 0);

@@ -19,6 +19,7 @@ use uringlog::units::{ByteCount, LeaderEpoch, Timestamp, TopicId, byte_count, u6
 use uringlog::wire::error::ErrorCode;
 use uringlog::wire::fetch::FetchRequest;
 use uringlog::wire::produce::{PartitionAnswer, ProduceAnswer, ProduceFrame};
+use uringlog::wire::text::InvalidIds;
 use uringlog::wire::write::Writer;
 
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
@@ -225,11 +226,15 @@ fn frames(criterion: &mut Criterion) {
         group.bench_function(BenchmarkId::new("Produce walk", partitions), |bencher| {
             bencher.iter_batched(
                 || produce.clone(),
-                |body| ProduceFrame::walk(body, PRODUCE_VERSION).expect("well-formed"),
+                |body| {
+                    ProduceFrame::walk(body, PRODUCE_VERSION, InvalidIds::Replace)
+                        .expect("well-formed")
+                },
                 BatchSize::SmallInput,
             );
         });
-        let frame = ProduceFrame::walk(produce, PRODUCE_VERSION).expect("well-formed");
+        let frame =
+            ProduceFrame::walk(produce, PRODUCE_VERSION, InvalidIds::Replace).expect("well-formed");
         let index = |number| i32::try_from(number).expect("few");
         let answers: Vec<PartitionAnswer> = (0..partitions)
             .map(|number| PartitionAnswer::refused(index(number), ErrorCode::None))

@@ -13,6 +13,7 @@ mod hostile;
 mod produce;
 pub mod samples;
 mod table;
+mod text;
 
 #[global_allocator]
 static ALLOCATOR: allocations::Counting = allocations::Counting;

@@ -24,6 +24,7 @@ use crate::wire::error::WireError;
 use crate::wire::fetch::FetchRequest;
 use crate::wire::frame::{self, CONTROL_BYTES_AT_ONCE, RequestHeader};
 use crate::wire::guard::{self, REQUEST_ELEMENTS_MAX};
+use crate::wire::text::InvalidIds;
 use crate::wire::versions::{self, api as key};
 use crate::wire::{share_fetch, share_state};
 
@@ -74,8 +75,8 @@ impl Service for BrokerShard {
                 let (broker, connection) = (self.clone(), connection.clone());
                 Reply::Later(Box::pin(answer_large(broker, header, connection, body)))
             }
-            _ => match control::decode(&header, body) {
-                Ok(request) => {
+            _ => match control::decode_counted(&header, body, self.invalid_ids()) {
+                Ok((request, _)) => {
                     let broker = self.clone();
                     let connection = connection.clone();
                     Reply::Later(Box::pin(answer(broker, header, connection, request)))
@@ -139,7 +140,7 @@ fn share_fetch(
 ) -> Reply {
     let budget = broker.shared.config.memory.share(MemoryUse::RequestElements);
     let elements_max = budget.unwrap_or(u64::MAX).min(REQUEST_ELEMENTS_MAX);
-    match share_fetch::ShareRequest::decode(&header, body, elements_max) {
+    match share_fetch::ShareRequest::decode(&header, body, elements_max, broker.invalid_ids()) {
         Ok(request) => {
             let (broker, connection) = (broker.clone(), connection.clone());
             Reply::Later(Box::pin(api::share_fetch::answer(broker, header, connection, request)))
@@ -227,7 +228,7 @@ async fn answer_large(
     body: BytesMut,
 ) -> Answer {
     let turn = broker.large_requests.acquire().await.expect("the semaphore is never closed");
-    let (header, decoded) = decode_aside(header, body).await;
+    let (header, decoded) = decode_aside(header, body, broker.invalid_ids()).await;
     let (request, elements) = match decoded {
         Ok(decoded) => decoded,
         Err(error) => return closing(Some(&header), &error),
@@ -241,12 +242,12 @@ async fn answer_large(
 type Decoded = (RequestHeader, Result<(Request, u64), WireError>);
 
 /// Decodes on a thread of its own, so that the shard serves others meanwhile.
-async fn decode_aside(header: RequestHeader, body: BytesMut) -> Decoded {
+async fn decode_aside(header: RequestHeader, body: BytesMut, ids: InvalidIds) -> Decoded {
     let (give, given) = mpsc::channel::<(RequestHeader, BytesMut)>();
     let (tell, told) = oneshot::channel();
     let work = move || {
         let Ok((header, body)) = given.recv() else { return };
-        let decoded = control::decode_counted(&header, body);
+        let decoded = control::decode_counted(&header, body, ids);
         // Nobody listens when the server has stopped.
         let _ = tell.send((header, decoded));
     };
@@ -258,7 +259,7 @@ async fn decode_aside(header: RequestHeader, body: BytesMut) -> Decoded {
         }
         Err(error) => {
             logger::warn!(%error, "no thread for a large request: its shard decodes it");
-            let decoded = control::decode_counted(&header, body);
+            let decoded = control::decode_counted(&header, body, ids);
             (header, decoded)
         }
     }

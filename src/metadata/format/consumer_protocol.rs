@@ -3,6 +3,9 @@
 //! versions have behind that is passed over.
 
 use crate::format::compact::{CompactError, Reader};
+use crate::format::group_records::TEXT_BYTES_MAX;
+use crate::format::java_text;
+use crate::units::u64_of;
 
 /// First version of a subscription with the partitions that the member has.
 const OWNED_FROM: i16 = 1;
@@ -43,12 +46,12 @@ impl Subscription {
     pub fn decode(metadata: &[u8]) -> Result<Subscription, CompactError> {
         let mut reader = Reader::new(metadata);
         let version = reader.i16()?;
-        let topics = items(&mut reader, 2, |reader| reader.plain_string().map(str::to_owned))?;
+        let topics = items(&mut reader, 2, text)?;
         skip_bytes(&mut reader)?;
         let owned = if version >= OWNED_FROM { partitions(&mut reader)? } else { Vec::new() };
         let generation = if version >= GENERATION_FROM { reader.i32()? } else { NO_GENERATION };
-        let rack = if version >= RACK_FROM { reader.nullable_plain_string()? } else { None };
-        Ok(Subscription { version, topics, owned, generation, rack: rack.map(str::to_owned) })
+        let rack = if version >= RACK_FROM { nullable_text(&mut reader)? } else { None };
+        Ok(Subscription { version, topics, owned, generation, rack })
     }
 }
 
@@ -114,7 +117,7 @@ pub fn encode_subscription(
 pub fn subscribed_topics(metadata: &[u8]) -> Result<Vec<String>, CompactError> {
     let mut reader = Reader::new(metadata);
     let _version = reader.i16()?;
-    items(&mut reader, 2, |reader| reader.plain_string().map(str::to_owned))
+    items(&mut reader, 2, text)
 }
 
 fn put_partitions(out: &mut Vec<u8>, partitions: &[(String, Vec<i32>)]) {
@@ -155,9 +158,24 @@ fn items<'a, T>(
 
 fn partitions(reader: &mut Reader<'_>) -> Result<NamedPartitions, CompactError> {
     items(reader, 6, |reader| {
-        let topic = reader.plain_string()?.to_owned();
+        let topic = text(reader)?;
         Ok((topic, items(reader, 4, Reader::i32)?))
     })
+}
+
+fn text(reader: &mut Reader<'_>) -> Result<String, CompactError> {
+    nullable_text(reader)?.ok_or(CompactError::Null)
+}
+
+/// Clients write these strings, so malformed bytes are replaced as in a request. The result may
+/// go into a record.
+fn nullable_text(reader: &mut Reader<'_>) -> Result<Option<String>, CompactError> {
+    let Ok(length) = usize::try_from(reader.i16()?) else { return Ok(None) };
+    let text = java_text::text(reader.take(length)?);
+    if TEXT_BYTES_MAX < text.len() {
+        return Err(CompactError::LongText(u64_of(text.len())));
+    }
+    Ok(Some(text.into_owned()))
 }
 
 /// Whether there is anything.

@@ -180,6 +180,7 @@ mod tests {
     use crate::wire::error::ErrorCode;
     use crate::wire::frame;
     use crate::wire::produce::{PartitionAnswer, ProduceAnswer, ProduceFrame, RecordError};
+    use crate::wire::text::InvalidIds;
     use crate::wire::topics::{CurrentLeader, TopicGroup, TopicKey};
 
     fn header(version: i16) -> RequestHeader {
@@ -205,7 +206,8 @@ mod tests {
             assert_eq!(&size[..], i32::try_from(bytes.len()).expect("small").to_be_bytes());
             let (header, body) = frame::split(bytes).expect("a header");
             assert_eq!(header, encoded.header);
-            let frame = ProduceFrame::walk(body, version).expect("well-formed");
+            let frame =
+                ProduceFrame::walk(body, version, InvalidIds::Replace).expect("well-formed");
             assert_eq!((frame.acks, frame.timeout_ms), (-1, 30));
             assert_eq!(frame.topics[0].key, TopicKey::Name(StrBytes::from_static_str("flights")));
             assert_eq!(frame.partitions[0].index, 4);

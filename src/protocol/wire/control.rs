@@ -31,6 +31,7 @@ use super::frame::{HEADER_BYTES_MIN, RequestHeader};
 use super::guard;
 use super::offsets;
 use super::share_state::{self, ShareStateRequest};
+use super::text::{self, InvalidIds};
 use super::versions::{self, ADVERTISED, ApiRange, api};
 use super::write::{Message, Writer};
 use crate::units::ByteCount;
@@ -96,39 +97,58 @@ pub enum Request {
     ShareGroups(ShareGroupRequest),
 }
 
-/// Decodes a request's body; see [`super::frame::split`].
+/// Decodes a request's body; see [`super::frame::split`]. Malformed bytes in ids are replaced.
 ///
 /// # Errors
 /// [`WireError`]: unsupported API or version, a length that doesn't fit, too many array elements,
 /// or anything else that the codec refuses.
 pub fn decode(header: &RequestHeader, body: BytesMut) -> Result<Request, WireError> {
-    decode_counted(header, body).map(|(request, _)| request)
+    decode_counted(header, body, InvalidIds::Replace).map(|(request, _)| request)
 }
 
 /// Decodes a request's body, and also returns the number of its array elements.
 ///
 /// # Errors
 /// As [`decode`].
-pub fn decode_counted(header: &RequestHeader, body: BytesMut) -> Result<(Request, u64), WireError> {
+pub fn decode_counted(
+    header: &RequestHeader,
+    body: BytesMut,
+    ids: InvalidIds,
+) -> Result<(Request, u64), WireError> {
     let (key, version) = (header.api_key, header.version);
     versions::check(key, version)?;
     let elements = guard::check_request(key, version, &body)?;
-    decode_checked(header, body).map(|request| (request, elements))
+    decode_checked(header, body, ids).map(|request| (request, elements))
 }
 
-fn decode_checked(header: &RequestHeader, body: BytesMut) -> Result<Request, WireError> {
+fn decode_checked(
+    header: &RequestHeader,
+    body: BytesMut,
+    ids: InvalidIds,
+) -> Result<Request, WireError> {
     let (key, version) = (header.api_key, header.version);
     if version >= offsets::IDS_FROM {
         match key {
-            api::OFFSET_COMMIT => return offsets::decode_commit(body).map(Request::OffsetCommit),
-            api::OFFSET_FETCH => return offsets::decode_fetch(body).map(Request::OffsetFetch),
+            api::OFFSET_COMMIT => {
+                return offsets::decode_commit(body, ids).map(Request::OffsetCommit);
+            }
+            api::OFFSET_FETCH => return offsets::decode_fetch(body, ids).map(Request::OffsetFetch),
             _ => {}
         }
     }
     if share_state::has(key) {
-        return ShareStateRequest::decode(key, version, body).map(Request::ShareState);
+        return ShareStateRequest::decode(key, version, body, ids).map(Request::ShareState);
     }
-    let mut body = body.freeze();
+    let body = body.freeze();
+    // The codec's error does not say whether a string was its cause.
+    decode_strictly(key, version, body.clone()).or_else(|error| {
+        let replaced = text::replace_in_request(key, version, &body, ids)?;
+        decode_strictly(key, version, replaced.ok_or(error)?)
+    })
+}
+
+/// Decodes with `kafka-protocol`, which refuses strings that are not UTF-8.
+fn decode_strictly(key: i16, version: i16, mut body: Bytes) -> Result<Request, WireError> {
     let request = match key {
         api::API_VERSIONS => Request::ApiVersions(decode_body(key, version, &mut body)?),
         api::METADATA => Request::Metadata(decode_body(key, version, &mut body)?),

@@ -318,9 +318,17 @@ pub enum WireError {
         /// The limit.
         limit: u64,
     },
-    /// Text that isn't UTF-8.
-    #[error("{0} is not UTF-8")]
+    /// A name that rights depend on isn't UTF-8.
+    #[error("{0} is not UTF-8, and rights depend on this name")]
     Text(&'static str),
+    /// Text that isn't UTF-8 is too long once its malformed bytes are replaced.
+    #[error("{what} is not UTF-8, and exceeds {limit} bytes with U+FFFD for the invalid ones")]
+    ReplacedText {
+        /// The field.
+        what: &'static str,
+        /// The limit.
+        limit: usize,
+    },
     /// A frame size that is negative, too small for a header, or above the limit.
     #[error("a frame of {size} bytes; allowed are {min} to {max}")]
     FrameSize {

@@ -89,7 +89,7 @@ pub fn peek(head: &[u8]) -> Option<(i16, i16)> {
 /// nothing can be said about what follows the correlation id; the caller has to look.
 ///
 /// # Errors
-/// [`WireError::Truncated`], [`WireError::Length`], [`WireError::Text`].
+/// [`WireError::Truncated`], [`WireError::Length`], [`WireError::ReplacedText`].
 pub fn split(frame: BytesMut) -> Result<(RequestHeader, BytesMut), WireError> {
     // The client id's length is of the classic kind in every version.
     let mut reader = Reader::new(frame, false);

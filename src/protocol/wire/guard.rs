@@ -8,6 +8,7 @@
 //! order and versions. They leave out tagged fields, none of which has an array in these messages,
 //! and whether a string or an array may be null, which the decoder checks.
 
+use std::ops::Range;
 use std::sync::LazyLock;
 
 use super::error::WireError;
@@ -34,6 +35,17 @@ static REQUESTS: LazyLock<Schemas> =
     LazyLock::new(|| schema::messages(include_str!("requests.txt")));
 static ANSWERS: LazyLock<Schemas> = LazyLock::new(|| schema::messages(include_str!("answers.txt")));
 
+/// A field that is neither a struct nor an array, or an element of an array of such.
+pub(super) struct Leaf {
+    /// The name in the schema.
+    pub name: &'static str,
+    pub is_text: bool,
+    /// The position in the body at which the field begins, with its length if it has one.
+    pub at: usize,
+    /// The positions of the value. Null is empty.
+    pub value: Range<usize>,
+}
+
 /// The schema of a request; Produce and Fetch have none.
 pub fn request_fields(api_key: i16) -> Option<&'static [Field]> {
     REQUESTS.get(&api_key).map(|it| &it.fields[..])
@@ -50,9 +62,19 @@ pub fn answer_fields(api_key: i16) -> Option<&'static [Field]> {
 /// [`WireError`]: a length that doesn't fit, more than [`REQUEST_ELEMENTS_MAX`] elements
 /// ([`LIST_ELEMENTS_MAX`] for some APIs), or an API without a schema here.
 pub fn check_request(api_key: i16, version: i16, body: &[u8]) -> Result<u64, WireError> {
+    visit_request(api_key, version, body, |_| Ok(()))
+}
+
+/// Walks a request's body as [`check_request`] does, and calls `visit` for each leaf in order.
+pub(super) fn visit_request(
+    api_key: i16,
+    version: i16,
+    body: &[u8],
+    visit: impl FnMut(Leaf) -> Result<(), WireError>,
+) -> Result<u64, WireError> {
     let fields = request_fields(api_key).ok_or(WireError::Unsupported { api_key, version })?;
     let elements_max = elements_max(api_key);
-    let mut walk = Walk::start(api_key, version, elements_max)?;
+    let mut walk = Walk::start(api_key, version, elements_max, visit)?;
     walk.run(fields, body)?;
     Ok(elements_max - walk.elements_left)
 }
@@ -81,23 +103,27 @@ fn elements_max(api_key: i16) -> u64 {
 /// without a schema here.
 pub fn check_answer(api_key: i16, version: i16, body: &[u8]) -> Result<(), WireError> {
     let fields = answer_fields(api_key).ok_or(WireError::Unsupported { api_key, version })?;
-    Walk::start(api_key, version, ANSWER_ELEMENTS_MAX)?.run(fields, body)
+    Walk::start(api_key, version, ANSWER_ELEMENTS_MAX, |_| Ok(()))?.run(fields, body)
 }
 
-struct Walk {
+struct Walk<V> {
     version: i16,
     flexible: bool,
     elements_max: u64,
     elements_left: u64,
+    body_bytes: usize,
+    visit: V,
 }
 
-impl Walk {
-    fn start(api_key: i16, version: i16, elements_max: u64) -> Result<Walk, WireError> {
+impl<V: FnMut(Leaf) -> Result<(), WireError>> Walk<V> {
+    fn start(api_key: i16, version: i16, elements_max: u64, visit: V) -> Result<Self, WireError> {
         let flexible = super::versions::check(api_key, version)?.is_flexible(version);
-        Ok(Walk { version, flexible, elements_max, elements_left: elements_max })
+        let elements_left = elements_max;
+        Ok(Walk { version, flexible, elements_max, elements_left, body_bytes: 0, visit })
     }
 
     fn run(&mut self, fields: &[Field], body: &[u8]) -> Result<(), WireError> {
+        self.body_bytes = body.len();
         self.walk_struct(&mut Reader::new(body, self.flexible), fields)
     }
 
@@ -124,6 +150,7 @@ impl Walk {
         kind: &Kind,
         name: &'static str,
     ) -> Result<(), WireError> {
+        let at = self.body_bytes - reader.left();
         let length = match kind {
             Kind::Struct(fields) => return self.walk_struct(reader, fields),
             Kind::Array(element) => {
@@ -140,7 +167,10 @@ impl Walk {
             let length = i64::try_from(length).expect("no frame is that long");
             return Err(WireError::Length { what: name, length });
         }
-        reader.skip(length, name)
+        reader.skip(length, name)?;
+        let end = self.body_bytes - reader.left();
+        let is_text = matches!(kind, Kind::String);
+        (self.visit)(Leaf { name, is_text, at, value: end - length..end })
     }
 
     fn count(&mut self, count: u64, what: &'static str) -> Result<(), WireError> {

@@ -9,6 +9,8 @@
 
 pub mod error;
 
+pub mod text;
+
 pub mod read;
 
 pub mod write;

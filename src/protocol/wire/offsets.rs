@@ -15,6 +15,7 @@ use uuid::Uuid;
 
 use super::error::WireError;
 use super::read::Reader;
+use super::text::InvalidIds;
 
 /// The first version with topic ids, of both.
 pub const IDS_FROM: i16 = 10;
@@ -28,10 +29,10 @@ type Body = Reader<BytesMut>;
 ///
 /// # Errors
 /// [`WireError`].
-pub fn decode_commit(body: BytesMut) -> Result<OffsetCommitRequest, WireError> {
+pub fn decode_commit(body: BytesMut, ids: InvalidIds) -> Result<OffsetCommitRequest, WireError> {
     let mut reader = Reader::new(body, true);
     let request = OffsetCommitRequest::default()
-        .with_group_id(GroupId(reader.text("group")?))
+        .with_group_id(GroupId(reader.id("group", ids)?))
         .with_generation_id_or_member_epoch(reader.i32("generation")?)
         .with_member_id(reader.text("member")?)
         .with_group_instance_id(reader.nullable_text("instance")?)
@@ -62,18 +63,18 @@ fn commit_partition(reader: &mut Body) -> Result<OffsetCommitRequestPartition, W
 ///
 /// # Errors
 /// [`WireError`].
-pub fn decode_fetch(body: BytesMut) -> Result<OffsetFetchRequest, WireError> {
+pub fn decode_fetch(body: BytesMut, ids: InvalidIds) -> Result<OffsetFetchRequest, WireError> {
     let mut reader = Reader::new(body, true);
     let request = OffsetFetchRequest::default()
-        .with_groups(list(&mut reader, "groups", fetch_group)?)
+        .with_groups(list(&mut reader, "groups", |reader| fetch_group(reader, ids))?)
         .with_require_stable(reader.i8("require stable")? != 0);
     end(reader)?;
     Ok(request)
 }
 
-fn fetch_group(reader: &mut Body) -> Result<OffsetFetchRequestGroup, WireError> {
+fn fetch_group(reader: &mut Body, ids: InvalidIds) -> Result<OffsetFetchRequestGroup, WireError> {
     let group = OffsetFetchRequestGroup::default()
-        .with_group_id(GroupId(reader.text("group")?))
+        .with_group_id(GroupId(reader.id("group", ids)?))
         .with_member_id(reader.nullable_text("member")?)
         .with_member_epoch(reader.i32("member epoch")?)
         .with_topics(nullable_list(reader, "topics", fetch_topic)?);
@@ -129,7 +130,8 @@ mod tests {
         body.extend_from_slice(&42_i64.to_be_bytes());
         body.extend_from_slice(&[0, 0, 0, 5, 1, 0, 0, 0]);
         super::super::guard::check_request(8, IDS_FROM, &body).expect("it fits its schema");
-        let request = decode_commit(BytesMut::from(&body[..])).expect("readable");
+        let request =
+            decode_commit(BytesMut::from(&body[..]), InvalidIds::Replace).expect("readable");
         assert_eq!(request.group_id.0.as_str(), "g");
         assert_eq!(request.generation_id_or_member_epoch, 3);
         let topic = &request.topics[0];
@@ -138,7 +140,7 @@ mod tests {
         assert_eq!(topic.partitions[0].committed_leader_epoch, 5);
         for cut in 0..body.len() {
             super::super::guard::check_request(8, IDS_FROM, &body[..cut]).expect_err("cut");
-            decode_commit(BytesMut::from(&body[..cut])).expect_err("cut");
+            decode_commit(BytesMut::from(&body[..cut]), InvalidIds::Replace).expect_err("cut");
         }
     }
 
@@ -148,7 +150,8 @@ mod tests {
         body.extend_from_slice(&[7; 16]);
         body.extend_from_slice(&[2, 0, 0, 0, 1, 0, 0, 1, 0]);
         super::super::guard::check_request(9, IDS_FROM, &body).expect("it fits its schema");
-        let request = decode_fetch(BytesMut::from(&body[..])).expect("readable");
+        let request =
+            decode_fetch(BytesMut::from(&body[..]), InvalidIds::Replace).expect("readable");
         assert!(request.require_stable);
         let group = &request.groups[0];
         assert_eq!((group.member_id.as_ref(), group.member_epoch), (None, -1));
@@ -156,10 +159,11 @@ mod tests {
         assert_eq!(topics[0].partition_indexes, [1]);
         for cut in 0..body.len() {
             super::super::guard::check_request(9, IDS_FROM, &body[..cut]).expect_err("cut");
-            decode_fetch(BytesMut::from(&body[..cut])).expect_err("cut");
+            decode_fetch(BytesMut::from(&body[..cut]), InvalidIds::Replace).expect_err("cut");
         }
         let all = [2, 2, b'g', 0, 0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0];
-        let request = decode_fetch(BytesMut::from(&all[..])).expect("readable");
+        let request =
+            decode_fetch(BytesMut::from(&all[..]), InvalidIds::Replace).expect("readable");
         assert_eq!(request.groups[0].topics, None);
     }
 }

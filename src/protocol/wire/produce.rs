@@ -20,6 +20,7 @@ use smallvec::SmallVec;
 use super::StrBytes;
 use super::error::{ErrorCode, WireError};
 use super::read::Reader;
+use super::text::InvalidIds;
 use super::topics::{CurrentLeader, NodeEndpoint, TopicGroup, TopicGroups, TopicKey, check_count};
 use super::versions::{self, api};
 use super::write::Writer;
@@ -68,11 +69,11 @@ impl ProduceFrame {
     /// # Errors
     /// [`WireError`]: unsupported version, or a length that doesn't fit. The batches' content is
     /// not looked at.
-    pub fn walk(body: BytesMut, version: i16) -> Result<ProduceFrame, WireError> {
+    pub fn walk(body: BytesMut, version: i16, ids: InvalidIds) -> Result<ProduceFrame, WireError> {
         let range = versions::check(api::PRODUCE, version)?;
         let mut reader = Reader::new(body, range.is_flexible(version));
         let mut frame = ProduceFrame {
-            transactional_id: reader.nullable_text("transactional id")?,
+            transactional_id: reader.nullable_id("transactional id", ids)?,
             acks: reader.i16("acks")?,
             timeout_ms: reader.i32("timeout")?,
             topics: SmallVec::new(),
@@ -284,7 +285,7 @@ mod tests {
     fn batches_lie_in_the_frame() {
         let body = request([0, 0, 0, 3]);
         let memory = body.as_ptr_range();
-        let frame = ProduceFrame::walk(body, 3).expect("whole");
+        let frame = ProduceFrame::walk(body, 3, InvalidIds::Replace).expect("whole");
         assert_eq!((frame.acks, frame.timeout_ms), (-1, 1_000));
         assert_eq!(frame.partitions[0].index, 5);
         assert_eq!(&frame.partitions[0].batch[..], b"abc");
@@ -293,15 +294,17 @@ mod tests {
 
     #[test]
     fn lengths_that_lie_are_refused_and_null_is_empty() {
-        let null = ProduceFrame::walk(request([0xff; 4]), 3).expect("three bytes are left over");
+        let null = ProduceFrame::walk(request([0xff; 4]), 3, InvalidIds::Replace)
+            .expect("three bytes are left over");
         assert!(null.partitions[0].batch.is_empty());
-        let long = ProduceFrame::walk(request([0, 0, 0, 4]), 3);
+        let long = ProduceFrame::walk(request([0, 0, 0, 4]), 3, InvalidIds::Replace);
         let expected = WireError::Truncated { what: "records", needed: 4, left: 3 };
         assert_eq!(long.expect_err("too long"), expected);
-        let negative = ProduceFrame::walk(request([0xff, 0xff, 0xff, 0xfe]), 3);
+        let negative =
+            ProduceFrame::walk(request([0xff, 0xff, 0xff, 0xfe]), 3, InvalidIds::Replace);
         let expected = WireError::Length { what: "records", length: -2 };
         assert_eq!(negative.expect_err("negative"), expected);
-        let unsupported = ProduceFrame::walk(request([0, 0, 0, 3]), 2);
+        let unsupported = ProduceFrame::walk(request([0, 0, 0, 3]), 2, InvalidIds::Replace);
         let expected = WireError::Unsupported { api_key: 0, version: 2 };
         assert_eq!(unsupported.expect_err("below 3"), expected);
     }

@@ -5,6 +5,7 @@ use bytes::{Buf, BytesMut};
 
 use super::StrBytes;
 use super::error::WireError;
+use super::text::{InvalidIds, Replacer};
 use crate::format::compact::{self, CompactError, Prefix};
 use crate::format::varint::{VARINT_BYTES_MAX, VarintError};
 use crate::units::{TopicId, u64_of, usize_of};
@@ -19,12 +20,13 @@ pub struct Reader<B> {
     bytes: B,
     flexible: bool,
     tags_left: u64,
+    replacer: Replacer,
 }
 
 impl<B: Buf + AsRef<[u8]>> Reader<B> {
     /// Reads `bytes` as a message whose version is `flexible` or not.
     pub fn new(bytes: B, flexible: bool) -> Reader<B> {
-        Reader { bytes, flexible, tags_left: TAGS_MAX }
+        Reader { bytes, flexible, tags_left: TAGS_MAX, replacer: Replacer::default() }
     }
 
     /// Allows another number of tagged fields than [`TAGS_MAX`].
@@ -240,20 +242,48 @@ impl Reader<BytesMut> {
         Ok(self.bytes.split_to(count))
     }
 
-    /// A text that may be null, split off without a copy.
+    /// A text that may be null. Valid UTF-8 is split off without a copy; malformed bytes are
+    /// replaced.
     ///
     /// # Errors
-    /// [`WireError::Truncated`], [`WireError::Length`], [`WireError::Text`].
+    /// [`WireError::Truncated`], [`WireError::Length`], [`WireError::ReplacedText`].
     pub fn nullable_text(&mut self, what: &'static str) -> Result<Option<StrBytes>, WireError> {
+        self.nullable_id(what, InvalidIds::Replace)
+    }
+
+    /// A group id or transactional id that may be null.
+    ///
+    /// # Errors
+    /// As [`Reader::nullable_text`], and [`WireError::Text`].
+    pub fn nullable_id(
+        &mut self,
+        what: &'static str,
+        ids: InvalidIds,
+    ) -> Result<Option<StrBytes>, WireError> {
         let Some(length) = self.text_length(what)? else { return Ok(None) };
         let bytes = self.take(length, what)?.freeze();
-        StrBytes::from_utf8(bytes).map(Some).map_err(|_| WireError::Text(what))
+        // `from_utf8` consumes the bytes even if it fails, so malformed ones are found before.
+        if !bytes.is_ascii() && str::from_utf8(&bytes).is_err() {
+            return match ids {
+                InvalidIds::Replace => Ok(Some(self.replacer.replace(&bytes, what)?.into())),
+                InvalidIds::Refuse => Err(WireError::Text(what)),
+            };
+        }
+        Ok(Some(StrBytes::from_utf8(bytes).expect("the bytes were checked")))
+    }
+
+    /// A group id or transactional id that may not be null.
+    ///
+    /// # Errors
+    /// As [`Reader::nullable_id`], and [`WireError::Length`] for null.
+    pub fn id(&mut self, what: &'static str, ids: InvalidIds) -> Result<StrBytes, WireError> {
+        self.nullable_id(what, ids)?.ok_or(WireError::Length { what, length: -1 })
     }
 
     /// A text that may not be null.
     ///
     /// # Errors
-    /// [`WireError::Truncated`], [`WireError::Length`] for null too, [`WireError::Text`].
+    /// [`WireError::Truncated`], [`WireError::Length`] for null too, [`WireError::ReplacedText`].
     pub fn text(&mut self, what: &'static str) -> Result<StrBytes, WireError> {
         self.nullable_text(what)?.ok_or(WireError::Length { what, length: -1 })
     }

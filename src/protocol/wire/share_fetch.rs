@@ -18,6 +18,7 @@ use bytes::{Bytes, BytesMut};
 use super::error::{ErrorCode, WireError};
 use super::frame::RequestHeader;
 use super::read::Reader;
+use super::text::InvalidIds;
 use super::topics::{CurrentLeader, NodeEndpoint};
 use super::versions::api;
 use super::write::Writer;
@@ -112,9 +113,11 @@ impl ShareRequest {
         header: &RequestHeader,
         body: BytesMut,
         elements_max: u64,
+        ids: InvalidIds,
     ) -> Result<ShareRequest, WireError> {
         let mut body = Body { reader: Reader::new(body, true), elements: 0, elements_max };
-        let (group, member) = (body.id("group id")?, body.id("member id")?);
+        let group = body.id("group id", ids)?;
+        let member = body.id("member id", InvalidIds::Replace)?;
         let (reader, is_fetch) = (&mut body.reader, header.api_key == api::SHARE_FETCH);
         let epoch = reader.i32("session epoch")?;
         let mut request = ShareRequest { group, member, epoch, ..ShareRequest::default() };
@@ -145,8 +148,8 @@ impl ShareRequest {
 }
 
 impl Body {
-    fn id(&mut self, what: &'static str) -> Result<Option<Arc<str>>, WireError> {
-        match self.reader.nullable_text(what)? {
+    fn id(&mut self, what: &'static str, ids: InvalidIds) -> Result<Option<Arc<str>>, WireError> {
+        match self.reader.nullable_id(what, ids)? {
             Some(text) if TEXT_BYTES_MAX < text.len() => {
                 Err(WireError::Length { what, length: u64_of(text.len()).cast_signed() })
             }

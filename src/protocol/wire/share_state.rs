@@ -21,6 +21,7 @@ use super::error::{ErrorCode, WireError};
 use super::frame::RequestHeader;
 use super::guard::REQUEST_ELEMENTS_MAX;
 use super::read::Reader;
+use super::text::InvalidIds;
 use super::versions::api;
 use super::write::Writer;
 use crate::format::group_records::TEXT_BYTES_MAX;
@@ -85,9 +86,14 @@ pub fn has(key: i16) -> bool {
 }
 
 impl ShareStateRequest {
-    pub(super) fn decode(key: i16, version: i16, body: BytesMut) -> Result<Self, WireError> {
+    pub(super) fn decode(
+        key: i16,
+        version: i16,
+        body: BytesMut,
+        ids: InvalidIds,
+    ) -> Result<Self, WireError> {
         let body = &mut Reader::new(body, true);
-        let group = body.text("group")?;
+        let group = body.id("group", ids)?;
         if TEXT_BYTES_MAX < group.len() {
             let (count, limit) = (u64_of(group.len()), u64_of(TEXT_BYTES_MAX));
             return Err(WireError::TooMany { what: "bytes of a group id", count, limit });

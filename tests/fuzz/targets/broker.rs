@@ -7,6 +7,7 @@ use uringlog::config::AuthorizerConfig;
 use uringlog::wire::fetch::FetchRequest;
 use uringlog::wire::produce::ProduceFrame;
 use uringlog::wire::share_fetch::ShareRequest;
+use uringlog::wire::text::InvalidIds;
 use uringlog::wire::versions::{self, ADVERTISED, ApiRange, api};
 use uringlog::wire::{control, frame};
 
@@ -50,10 +51,12 @@ fn frames() {
         let valid = request(&mut case.dice, &Known::default(), range);
         case.mutants(&valid, mutate::bytes, |bytes| {
             frame::split(bytes.into()).is_ok_and(|(header, body)| match header.api_key {
-                api::PRODUCE => ProduceFrame::walk(body, header.version).is_ok(),
+                api::PRODUCE => {
+                    ProduceFrame::walk(body, header.version, InvalidIds::Replace).is_ok()
+                }
                 api::FETCH => FetchRequest::decode(body, header.version).is_ok(),
                 api::SHARE_FETCH | api::SHARE_ACKNOWLEDGE => {
-                    ShareRequest::decode(&header, body, u64::MAX).is_ok()
+                    ShareRequest::decode(&header, body, u64::MAX, InvalidIds::Replace).is_ok()
                 }
                 _ => control::decode(&header, body).is_ok(),
             })

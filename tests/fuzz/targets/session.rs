@@ -16,6 +16,7 @@ use uringlog::server::{EngineChoice, Listen, Server, ServerOptions, StartError};
 use uringlog::wire::frame;
 use uringlog::wire::produce::ProduceFrame;
 use uringlog::wire::share_fetch::ShareRequest;
+use uringlog::wire::text::InvalidIds;
 use uringlog::wire::versions::{self, api};
 
 use super::dice::Dice;
@@ -179,10 +180,11 @@ impl Drop for Session {
 fn may_stay_silent(request: &[u8]) -> bool {
     let Ok((header, body)) = frame::split(request.into()) else { return false };
     match header.api_key {
-        api::PRODUCE => ProduceFrame::walk(body, header.version).is_ok_and(|it| it.acks == 0),
+        api::PRODUCE => ProduceFrame::walk(body, header.version, InvalidIds::Replace)
+            .is_ok_and(|it| it.acks == 0),
         api::FETCH => uringlog::wire::fetch::FetchRequest::decode(body, header.version)
             .is_ok_and(|it| 10 < it.wait_max_ms),
-        api::SHARE_FETCH => ShareRequest::decode(&header, body, u64::MAX)
+        api::SHARE_FETCH => ShareRequest::decode(&header, body, u64::MAX, InvalidIds::Replace)
             .is_ok_and(|it| it.limits.is_some_and(|it| 10 < it.wait_max_ms)),
         key => [api::JOIN_GROUP, api::SYNC_GROUP].contains(&key),
     }

@@ -11,6 +11,7 @@ use uringlog::log::{AppendOrigin, Durability, LogConfig, LogSpec, PartitionLog};
 use uringlog::units::{LeaderEpoch, TopicId};
 use uringlog::wire::frame;
 use uringlog::wire::produce::ProduceFrame;
+use uringlog::wire::text::InvalidIds;
 
 use crate::support::batch;
 use crate::support::client::{PRODUCE, encode, produce_request};
@@ -54,7 +55,8 @@ fn the_bytes_of_the_write_lie_in_the_receive_buffers() {
         let buffer = received(&[vec![1; size], vec![2; size]]);
         memory.push(buffer.as_ptr_range());
         let (header, body) = frame::split(buffer).expect("a request");
-        let mut produce = ProduceFrame::walk(body, header.version).expect("a Produce request");
+        let mut produce = ProduceFrame::walk(body, header.version, InvalidIds::Replace)
+            .expect("a Produce request");
         let bytes = produce.partitions.remove(0).batch;
         sizes.push(bytes.len());
         let batch = RecordBatch::decode(bytes).expect("a batch");

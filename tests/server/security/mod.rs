@@ -2,4 +2,5 @@
 
 pub mod acls;
 mod amplified;
+mod invalid_ids;
 pub mod quotas;

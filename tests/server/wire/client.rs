@@ -31,6 +31,7 @@ use uringlog::wire::control;
 use uringlog::wire::error::ErrorCode;
 use uringlog::wire::frame::{self, FRAME_BYTES_MAX, RequestHeader};
 use uringlog::wire::produce::{PartitionAnswer, ProduceAnswer, ProduceFrame};
+use uringlog::wire::text::InvalidIds;
 use uringlog::wire::versions::api;
 
 use crate::support::wait::PATIENCE;
@@ -103,7 +104,8 @@ fn metadata(header: &RequestHeader, ports: &[i32], leader: i32) -> Bytes {
 }
 
 fn produced(header: &RequestHeader, body: BytesMut, error: ErrorCode, offset: i64) -> Bytes {
-    let frame = ProduceFrame::walk(body, header.version).expect("the client's requests are right");
+    let frame = ProduceFrame::walk(body, header.version, InvalidIds::Replace)
+        .expect("the client's requests are right");
     let index = frame.partitions[0].index;
     let answer = PartitionAnswer { base_offset: offset, ..PartitionAnswer::refused(index, error) };
     let answer = ProduceAnswer {
@@ -375,7 +377,9 @@ fn the_produce_command_keeps_order_and_stores_nothing_twice() {
                     Some(control::encode(header, answer).expect("fits"))
                 }
                 _ => {
-                    let frame = ProduceFrame::walk(body.clone(), header.version).expect("right");
+                    let frame =
+                        ProduceFrame::walk(body.clone(), header.version, InvalidIds::Replace)
+                            .expect("right");
                     let mut kept = kept.borrow_mut();
                     kept.calls += 1;
                     if (3..=8).contains(&kept.calls) {

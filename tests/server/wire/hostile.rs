@@ -7,6 +7,7 @@ use uringlog::wire::fetch::FetchRequest;
 use uringlog::wire::frame::{self, RequestHeader};
 use uringlog::wire::produce::ProduceFrame;
 use uringlog::wire::share_fetch::ShareRequest;
+use uringlog::wire::text::InvalidIds;
 use uringlog::wire::versions::api;
 use uringlog::wire::{control, guard};
 
@@ -26,10 +27,10 @@ fn measure<T>(call: impl FnOnce() -> T) -> (T, Cost) {
 fn decode(api_key: i16, version: i16, body: BytesMut) -> Result<(), WireError> {
     let header = RequestHeader { api_key, version, correlation_id: 1, client_id: None };
     match api_key {
-        api::PRODUCE => ProduceFrame::walk(body, version).map(drop),
+        api::PRODUCE => ProduceFrame::walk(body, version, InvalidIds::Replace).map(drop),
         api::FETCH => FetchRequest::decode(body, version).map(drop),
         api::SHARE_FETCH | api::SHARE_ACKNOWLEDGE => {
-            ShareRequest::decode(&header, body, u64::MAX).map(drop)
+            ShareRequest::decode(&header, body, u64::MAX, InvalidIds::Replace).map(drop)
         }
         _ => control::decode(&header, body).map(drop),
     }

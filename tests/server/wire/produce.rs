@@ -14,6 +14,7 @@ use proptest::prelude::*;
 use uringlog::units::{BrokerId, LeaderEpoch, TopicId};
 use uringlog::wire::error::ErrorCode;
 use uringlog::wire::produce::{PartitionAnswer, ProduceAnswer, ProduceFrame, RecordError};
+use uringlog::wire::text::InvalidIds;
 use uringlog::wire::topics::{CurrentLeader, NodeEndpoint, TopicGroup, TopicKey};
 
 use crate::wire::allocations::measure;
@@ -97,7 +98,7 @@ proptest! {
         let mut bytes = BytesMut::new();
         theirs.encode(&mut bytes, version).expect("fitted to the version");
         let memory = bytes.as_ptr_range();
-        let ours = ProduceFrame::walk(bytes, version).expect("well-formed");
+        let ours = ProduceFrame::walk(bytes, version, InvalidIds::Replace).expect("well-formed");
         assert_same(&theirs, &ours, version);
         for partition in ours.partitions.iter().filter(|one| !one.batch.is_empty()) {
             prop_assert!(memory.contains(&partition.batch.as_ptr()), "batches stay in the frame");
@@ -234,7 +235,9 @@ fn a_request_and_its_answer_cost_two_allocations() {
     for version in [3, 8, 9, 12] {
         let mut body = BytesMut::new();
         request.encode(&mut body, version).expect("fits");
-        let (frame, walk) = measure(|| ProduceFrame::walk(body, version).expect("well-formed"));
+        let (frame, walk) = measure(|| {
+            ProduceFrame::walk(body, version, InvalidIds::Replace).expect("well-formed")
+        });
         assert_eq!(walk.count, 1, "version {version}");
         assert!(walk.peak < 100, "version {version}: {walk:?}");
         let partitions = [PartitionAnswer::refused(0, ErrorCode::None)];

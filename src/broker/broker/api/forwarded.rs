@@ -22,8 +22,8 @@ use crate::wire::admin::AdminRequest as Admin;
 use crate::wire::control::{self, Request};
 use crate::wire::error::{ErrorCode, WireError};
 use crate::wire::frame::{self, CONTROL_BYTES_AT_ONCE, RequestHeader};
-use crate::wire::guard;
 use crate::wire::read::Reader;
+use crate::wire::text::{self, InvalidIds};
 use crate::wire::versions::{self, api};
 use crate::wire::write::Writer;
 
@@ -101,7 +101,7 @@ async fn relay(
     frame: BytesMut,
 ) -> Result<Bytes, WireError> {
     broker.served().await;
-    let header = check(&frame)?;
+    let header = check(&frame, broker.invalid_ids())?;
     if let Err(refusal) = check_capacity(broker, &header, &frame) {
         broker.mention(|| format!("a request is not forwarded: {}", refusal.message));
         return refuse(frame, refusal.code.to_wire());
@@ -154,11 +154,12 @@ fn is_of_quorum(key: i16) -> bool {
     OF_QUORUM.iter().any(|it| it.0 == key)
 }
 
-/// The controller gets no request that would be too large to be served here.
-fn check(frame: &BytesMut) -> Result<RequestHeader, WireError> {
+/// The controller gets no request that would be refused here for its size or its strings.
+fn check(frame: &BytesMut, ids: InvalidIds) -> Result<RequestHeader, WireError> {
     let (mut header, body) = frame::split(frame.clone())?;
     if !is_of_quorum(header.api_key) {
-        guard::check_request(header.api_key, header.version, &body)?;
+        // The controller replaces malformed bytes itself, but in the names of users too.
+        text::replace_in_request(header.api_key, header.version, &body, ids)?;
     } else if CONTROL_BYTES_AT_ONCE < frame.len() {
         let (count, limit) = (u64_of(frame.len()), u64_of(CONTROL_BYTES_AT_ONCE));
         return Err(WireError::TooMany { what: "bytes", count, limit });

@@ -80,7 +80,7 @@ pub fn answer(
             answer(&broker, header, throttle_ms, &connection, body)
         }));
     }
-    let frame = match ProduceFrame::walk(body, header.version) {
+    let frame = match ProduceFrame::walk(body, header.version, broker.invalid_ids()) {
         Ok(frame) => frame,
         Err(error) => return Reply::Ready(Answer::Close(format!("Produce: {error}"))),
     };

@@ -48,6 +48,7 @@ use crate::log::RemoteUse;
 use crate::shard::{Channel, Engine, Mailbox, Partition};
 use crate::units::{PartitionId, ProducerId, TopicId, usize_of};
 use crate::wire::error::ErrorCode;
+use crate::wire::text::InvalidIds;
 use crate::wire::topics::TopicKey;
 
 /// How long a request waits for the controller before it says REQUEST_TIMED_OUT.
@@ -471,6 +472,15 @@ impl BrokerShard {
     /// Writes a line about a client's fault, within the limit.
     pub fn complain(&self, line: impl FnOnce() -> String) {
         self.complaints.write(Instant::now(), line);
+    }
+
+    /// Says what becomes of a group id or transactional id that is not UTF-8.
+    pub fn invalid_ids(&self) -> InvalidIds {
+        if self.shared.config.authorizer.is_some() {
+            InvalidIds::Refuse
+        } else {
+            InvalidIds::Replace
+        }
     }
 
     /// Warns of a lasting condition that the operator has to end, once a minute.

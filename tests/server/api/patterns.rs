@@ -66,7 +66,7 @@ fn size_depth_and_work_are_limited() {
     let letters: String = ('a'..='z').chain('A'..='Z').chain('0'..='9').collect();
     let text = format!(".*1.{{24}}|{letters}");
     let mut pattern = Pattern::new(&text, Subject::TopicName).expect("it is small");
-    let mut names = (0..100_000_u64).map(|number| format!("{:b}", number * 0x9e37_79b9_7f4b));
+    let mut names = (0..5_000_u64).map(|number| format!("{:b}", number * 0x9e37_79b9_7f4b));
     assert!(names.any(|name| pattern.matches(&name) == Err(PatternError::TooSlow)));
 }
 

@@ -73,7 +73,7 @@ pub(in crate::log::journal) fn advice(folder: &Path) -> String {
          records return, but what another partition has got since this start stays in the wrong \
          folder. If another program has written there, stop the server and run `uringlog repair {} \
          --in-place`: the partition keeps the folder's records and no longer serves the kept ones, \
-         which move to a .quarantine file that a new topic can take over (docs/dev/recovery.md)",
+         which move to a .quarantine file that a new topic can take over (docs/troubleshooting.md)",
         folder.display()
     )
 }

@@ -30,6 +30,7 @@ mod provider;
 mod proxy;
 mod rebalancing;
 mod repair;
+mod resuming;
 mod routine;
 mod serving;
 #[path = "../data/size.rs"]

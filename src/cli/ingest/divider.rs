@@ -8,7 +8,7 @@ use super::fields::{self, Found};
 use super::time::Times;
 use super::values::Values;
 use super::{
-    Cause, Format, Options, ParseError, Parsed, RECORD_BYTES_MAX, Reading, Rejected, json,
+    Cause, Format, Options, ParseError, Parsed, RECORD_BYTES_MAX, Reading, Rejected, Skipped, json,
 };
 
 /// The bytes by which a record in the input may exceed its limit: a byte order mark and a line end.
@@ -80,6 +80,7 @@ impl Divider {
         options: Options,
         layout: Option<Layout>,
         times: Times,
+        lines: LineCount,
         lacks_newlines: bool,
     ) -> Divider {
         let ends = match (layout, options.format) {
@@ -89,13 +90,34 @@ impl Divider {
             (None, Format::Json) => Ends::Value(Values::default()),
             (None, Format::Binary) => Ends::Nothing,
         };
-        let lines = LineCount::default();
-        Divider { options, ends, times, lines, line: 1, begun: Vec::new(), oversize: None }
+        Divider {
+            options,
+            ends,
+            times,
+            lines,
+            line: lines.line(),
+            begun: Vec::new(),
+            oversize: None,
+        }
     }
 
     pub(super) fn reading(&self) -> Reading {
-        let table = if let Ends::Row(rows) = &self.ends { Some(rows.describe()) } else { None };
-        Reading { format: self.options.format, table, times: self.times.describe(&self.options) }
+        let mut reading = Reading {
+            format: self.options.format,
+            table: None,
+            times: self.times.describe(&self.options),
+            skipped: Skipped::default(),
+        };
+        if let Ends::Row(rows) = &self.ends {
+            reading.table = Some(rows.describe());
+            reading.skipped = rows.skipped.clone();
+        }
+        reading
+    }
+
+    pub(super) fn take_skipped(&mut self) -> Skipped {
+        let Ends::Row(rows) = &mut self.ends else { return Skipped::default() };
+        std::mem::take(&mut rows.skipped)
     }
 
     pub(super) fn into_times(self) -> Times {

@@ -27,8 +27,14 @@ pub enum Cause {
     #[error("{0}")]
     NotText(&'static str),
     /// It is in another encoding.
-    #[error("the text is not UTF-8; save it as UTF-8, or convert it: iconv -f CP1252 -t UTF-8")]
+    #[error(
+        "the text is not UTF-8; name its encoding, such as --encoding windows-1252 (over HTTP, \
+         charset=windows-1252 in Content-Type)"
+    )]
     NotUtf8,
+    /// It has bytes that are invalid in the encoding of this name.
+    #[error("the input begins as {0}, but here it is not valid {0}")]
+    NotInCharset(&'static str),
     /// It breaks JSON's grammar.
     #[error("invalid JSON: {0}")]
     Json(String),
@@ -66,6 +72,9 @@ pub enum Cause {
     /// The line that was given as the header has no content.
     #[error("the header row is empty or beyond the end of the input; empty lines count as lines")]
     NoHeader,
+    /// The line that was given as the header is among the lines that are to be skipped.
+    #[error("the header row is among the skipped lines; lines count from the start of the input")]
+    SkippedHeader,
     /// A row of CSV doesn't fit the columns.
     #[error("the row has {found} field(s), but {wanted}")]
     Ragged {

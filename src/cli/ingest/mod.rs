@@ -19,7 +19,11 @@ mod reading;
 
 mod divider;
 
+mod skipped;
+
 mod encoding;
+
+mod charset;
 
 mod values;
 
@@ -31,15 +35,17 @@ mod fields;
 
 mod time;
 
+pub use self::charset::{Charset, Transcoder};
 pub use self::csv::CSV_COLUMNS_MAX;
 pub use self::error::{Cause, ParseError};
 pub use self::json::JSON_DEPTH_MAX;
 pub use self::options::{
-    CSV_OPTIONS, HeaderRow, Options, Quoting, Spelling, columns, header_row, quoting, separator,
-    time_format,
+    CSV_OPTIONS, HeaderRow, Options, Quoting, Spelling, charset, columns, header_row, quoting,
+    separator, time_format,
 };
 pub use self::parser::{Parser, SAMPLE_BYTES_MAX, SAMPLE_LINES_MAX, parse, parse_each};
 pub use self::reading::Reading;
+pub use self::skipped::Skipped;
 pub use self::time::{event_time, event_time_as};
 use crate::units::Timestamp;
 

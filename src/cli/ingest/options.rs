@@ -1,9 +1,9 @@
 //! The options that say how an input is read. An option that is absent is inferred.
 
-use super::{CSV_COLUMNS_MAX, Format, RECORD_BYTES_MAX, csv, time};
+use super::{CSV_COLUMNS_MAX, Charset, Format, RECORD_BYTES_MAX, csv, time};
 
 /// The names of the options that apply to CSV only. [`Options::set`] accepts them.
-pub const CSV_OPTIONS: &[&str] = &["separator", "header_row", "columns", "quoting"];
+pub const CSV_OPTIONS: &[&str] = &["separator", "header_row", "columns", "quoting", "skip_lines"];
 
 /// The description of an input.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -24,6 +24,10 @@ pub struct Options {
     pub columns: Option<Box<[String]>>,
     /// The quoting of CSV.
     pub quoting: Option<Quoting>,
+    /// The number of lines above a table, which are not read. Line numbers still count them.
+    pub skip_lines: u64,
+    /// The encoding of an input that has no byte order mark.
+    pub charset: Charset,
     /// Whether the media type or the format says TSV. `separator` overrides it.
     pub declares_tsv: bool,
     /// Whether the media type says `header=present`. `header_row` overrides it.
@@ -46,6 +50,8 @@ impl Options {
             header_row: None,
             columns: None,
             quoting: None,
+            skip_lines: 0,
+            charset: Charset::UTF_8,
             declares_tsv: false,
             declares_header: false,
             spelling: Spelling::Query,
@@ -63,6 +69,10 @@ impl Options {
             "header_row" => self.header_row = Some(header_row(value)?),
             "columns" => self.columns = Some(columns(value)?),
             "quoting" => self.quoting = Some(quoting(value)?),
+            "skip_lines" => {
+                let invalid = |_| format!("skip_lines is a number of lines, not {value:?}");
+                self.skip_lines = value.trim().parse().map_err(invalid)?;
+            }
             "time_format" => self.time_format = Some(time_format(value)?),
             _ => return Err(format!("there is no option {name:?}")),
         }
@@ -196,6 +206,16 @@ pub fn quoting(text: &str) -> Result<Quoting, String> {
 pub fn columns(text: &str) -> Result<Box<[String]>, String> {
     csv::names(text).filter(|names| names.iter().all(|it| !it.is_empty())).ok_or_else(|| {
         format!("the columns are 1 to {CSV_COLUMNS_MAX} names between commas, such as id,item")
+    })
+}
+
+/// Parses the option `encoding`.
+///
+/// # Errors
+/// A message.
+pub fn charset(text: &str) -> Result<Charset, String> {
+    Charset::named(text).ok_or_else(|| {
+        format!("{text:?} is no known encoding; examples are windows-1252, shift_jis and utf-16le")
     })
 }
 

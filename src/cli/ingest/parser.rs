@@ -1,12 +1,12 @@
 //! Holds back a sample of an input, infers the reading from the sample, and then reads the input.
 
-use memchr::{memchr, memchr2_iter, memrchr2};
+use memchr::{memchr, memchr2, memchr2_iter, memrchr2};
 
 use super::csv::{self, Layout};
-use super::divider::Divider;
+use super::divider::{Divider, LineCount};
 use super::encoding::Decoder;
 use super::time::{self, Times};
-use super::{Format, Options, ParseError, Parsed, Reading, Rejected};
+use super::{Format, Options, ParseError, Parsed, Reading, Rejected, Skipped};
 
 /// The lines of a sample, without empty lines.
 pub const SAMPLE_LINES_MAX: usize = 200;
@@ -66,6 +66,8 @@ pub struct Parser {
     decoder: Decoder,
     /// Whether the whole input is known to have no newline, so that carriage returns end lines.
     lacks_newlines: bool,
+    /// The lines that [`Options::skip_lines`] has removed before the sample.
+    lines_before: LineCount,
     sample: Vec<u8>,
     sample_lines: usize,
     /// Exists once the sample has ended.
@@ -75,8 +77,15 @@ pub struct Parser {
 impl Parser {
     /// A parser at the start of an input.
     pub fn new(options: Options) -> Parser {
-        let (decoder, sample) = (Decoder::default(), Vec::new());
-        Parser { options, decoder, lacks_newlines: false, sample, sample_lines: 0, divider: None }
+        Parser {
+            decoder: Decoder::new(options.charset),
+            options,
+            lacks_newlines: false,
+            lines_before: LineCount::default(),
+            sample: Vec::new(),
+            sample_lines: 0,
+            divider: None,
+        }
     }
 
     /// Takes the next piece of the input.
@@ -100,7 +109,7 @@ impl Parser {
         mut each: impl FnMut(Result<Parsed<'_>, Rejected<'_>>) -> Result<(), E>,
     ) -> Result<(), E> {
         let has_record = match self.options.format {
-            Format::Csv => csv::has_data(self.whole_lines(), &self.options),
+            Format::Csv => csv::has_data(self.whole_lines(), self.lines_before, &self.options),
             _ => !self.sample.is_empty(),
         };
         if has_record { self.end_sample::<E>(SampleEnd::Pause, &mut each) } else { Ok(()) }
@@ -123,6 +132,11 @@ impl Parser {
         self.divider.as_ref().map(Divider::reading)
     }
 
+    /// Takes the list of the lines that were left out so far. A later reading omits these lines.
+    pub fn take_skipped(&mut self) -> Skipped {
+        self.divider.as_mut().map(Divider::take_skipped).unwrap_or_default()
+    }
+
     fn decode<E: From<ParseError>>(
         &mut self,
         piece: &[u8],
@@ -135,6 +149,9 @@ impl Parser {
         };
         let (mut rest, failure) = (&*text, self.decoder.failure());
         if self.divider.is_none() {
+            if self.sample.is_empty() && self.options.skip_lines > 0 {
+                rest = self.skip_lines(rest);
+            }
             rest = self.extend_sample(rest);
             if !rest.is_empty() {
                 self.end_sample::<E>(SampleEnd::Limit, each)?;
@@ -147,6 +164,21 @@ impl Parser {
         let Some(divider) = &mut self.divider else { return Ok(()) };
         divider.push::<E>(rest, each)?;
         failure.map_or(Ok(()), |cause| Err(divider.here(cause).into()))
+    }
+
+    /// Returns the text after the lines to skip. Line ends that follow those lines go with them,
+    /// because a carriage return and its newline must not be counted as two.
+    fn skip_lines<'a>(&mut self, mut text: &'a [u8]) -> &'a [u8] {
+        while let Some(first) = text.first() {
+            let is_line_end = matches!(first, b'\n' | b'\r');
+            if !is_line_end && self.lines_before.line() > self.options.skip_lines {
+                break;
+            }
+            let used = memchr2(b'\n', b'\r', text).map_or(text.len(), |at| at + 1);
+            self.lines_before.add(&text[..used]);
+            text = &text[used..];
+        }
+        text
     }
 
     /// Returns the part of the text for which the sample has no room.
@@ -180,20 +212,25 @@ impl Parser {
         if let Some(format) = &self.options.time_format {
             time::check_format(format).map_err(|cause| ParseError { line: 1, cause })?;
         }
-        let is_csv = self.options.format == Format::Csv;
-        let layout = is_csv.then(|| csv::infer(&self.sample, end, &self.options)).transpose()?;
+        let layout = match self.options.format {
+            Format::Csv => Some(csv::infer(&self.sample, self.lines_before, end, &self.options)?),
+            Format::Lines | Format::Ndjson | Format::Json | Format::Binary => None,
+        };
         let times = match Times::need_sample(&self.options) {
             true => self.infer_times(layout.clone(), end),
             false => Times::default(),
         };
-        let divider = Divider::new(self.options.clone(), layout, times, self.lacks_newlines);
+        let divider = self.new_divider(layout, times);
         self.divider.insert(divider).push::<E>(&std::mem::take(&mut self.sample), each)
+    }
+
+    fn new_divider(&self, layout: Option<Layout>, times: Times) -> Divider {
+        Divider::new(self.options.clone(), layout, times, self.lines_before, self.lacks_newlines)
     }
 
     /// Reads the sample once only to collect its times.
     fn infer_times(&self, layout: Option<Layout>, end: SampleEnd) -> Times {
-        let mut trial =
-            Divider::new(self.options.clone(), layout, Times::collecting(), self.lacks_newlines);
+        let mut trial = self.new_divider(layout, Times::collecting());
         // The second pass meets the same faults, and reports them in their order.
         if trial.push::<ParseError>(&self.sample, &mut |_| Ok(())).is_ok()
             && end == SampleEnd::Input

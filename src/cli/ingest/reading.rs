@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::Format;
+use super::{Format, Skipped};
 
 /// The format of an input, with all that was given or inferred. It is displayed as one line.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -12,6 +12,7 @@ pub struct Reading {
     pub(super) table: Option<String>,
     /// The unit or the layout of the times.
     pub(super) times: Option<String>,
+    pub(super) skipped: Skipped,
 }
 
 impl fmt::Display for Reading {
@@ -23,6 +24,12 @@ impl fmt::Display for Reading {
             Format::Csv => "CSV",
             Format::Binary => "one value",
         })?;
-        self.table.iter().chain(&self.times).try_for_each(|part| write!(formatter, ", {part}"))
+        for part in self.table.iter().chain(&self.times) {
+            write!(formatter, ", {part}")?;
+        }
+        if !self.skipped.is_empty() {
+            write!(formatter, "; {}", self.skipped)?;
+        }
+        Ok(())
     }
 }

@@ -82,6 +82,45 @@ fn ordinary_tables_need_no_option() {
 }
 
 #[test]
+fn a_valid_table_is_read_from_its_first_line() {
+    check_all(&[
+        ("ann,\nbo,3", "{ann:bo,column_2:3}"),
+        ("Size,Size\nw,h\n1,2", "{Size:w,Size_2:h}{Size:1,Size_2:2}"),
+        ("Report,Stock\nid,count\na,3", "{Report:id,Stock:count}{Report:a,Stock:3}"),
+        ("Name:,Age\nann,old\nbo,3", "{Name::ann,Age:old}{Name::bo,Age:3}"),
+        ("# x,y\np,old\nq,3", "{# x:p,y:old}{# x:q,y:3}"),
+        ("a,b\n1,'it''s'\n2,x", "{a:1,b:'it''s'}{a:2,b:x}"),
+    ]);
+}
+
+#[test]
+fn one_bad_row_does_not_let_the_lines_of_a_cell_become_the_table() {
+    let found = read("", &format!("a,b\nx\ny,\"z\nname|n{}\"", "\nk|1".repeat(9)));
+    assert!(found.starts_with("line 2: the row has 1") && found.contains("{a:y,b:z"), "{found}");
+}
+
+#[test]
+fn lines_that_are_left_out_are_shown() {
+    let body = b"Stock list\n\nTeil;Ort\nx;y\nTeil;Ort\n(1 row)\n";
+    let reading = ingest::parse_each::<ParseError>(body, &csv(""), |_| Ok(())).expect("valid");
+    let lines = r#"no data: line 1 "Stock list", line 5 "Teil;Ort", line 6 "(1 row)""#;
+    assert!(reading.to_string().ends_with(lines), "{reading}");
+}
+
+#[test]
+fn an_option_skips_the_lines_above_a_table() {
+    for end in ["\n", "\r\n", "\r", "\r\r\n"] {
+        let log = "#Version: \"1\n#Fields: a b\n1\t2\n3\t4\n".replace('\n', end);
+        assert!(read("", &log).contains("skip_lines=2 with header_row=none"), "{log:?}");
+        assert_eq!(read("skip_lines=2&columns=a,b", &log), "{a:1,b:2}{a:3,b:4}", "{log:?}");
+    }
+    assert_eq!(read("header_row=1&columns=a,b,c", "x\ty\nk\t1\t2"), "{a:k,b:1,c:2}");
+    let late = "x\n".repeat(300) + "a;b\n1;2";
+    check(&csv("skip_lines=300"), &late, &["302 - {\"a\":\"1\""]);
+    assert!(read("skip_lines=300&header_row=1", &late).contains("among the skipped lines"));
+}
+
+#[test]
 fn lines_above_a_clear_header_are_skipped() {
     for separator in [",", ";", "\t"] {
         for above in [
@@ -125,22 +164,21 @@ fn a_refusal_names_an_option_that_reads_the_file() {
     for (body, option, start) in [
         ("1,bolt,3.50\n2,nut,4.25", "columns=a,b,c", "{a:1,b:bolt,c:3.50}{a:2"),
         ("1,bolt,3.50", "columns=a,b,c", "{a:1,b:bolt,c:3.50}"),
-        ("ann,\nbo,3\ncy,4", "header_row=none", "{column_1:ann"),
+        ("ann,1,2\nbo,3,4", "header_row=none", "{column_1:ann"),
         ("ann,NULL\nbo,3", "header_row=none", "{column_1:ann,column_2:NULL}"),
         ("Account;123\n\na;b\nx;y", "header_row=3", "{a:x,b:y}"),
         ("3/13/2026 14:05,x\n3/13/2026 14:06,y", "header_row=none", "{column_1:3/13"),
         ("ann,a@x.example\nbo,b@y.example", "header_row=none", "{column_1:ann"),
         ("10.6.0.1\n10.142.0.2", "header_row=none", "{column_1:10.6"),
         ("u1,ann\nu2,bo", "header_row=none", "{column_1:u1"),
-        ("bolt,steel\nnut,brass\npin,steel", "header_row=none", "{column_1:bolt"),
+        ("bolt,steel\nbolt,brass\npin,steel", "header_row=none", "{column_1:bolt"),
         ("x;1,5\ny;2,5", "header_row=none", "{column_1:x,column_2:1,5}"),
         ("7,8\n1,2", "header_row=1", "{7:1,8:2}"),
         ("Stock\na;b\nc;d", "header_row=1", "{Stock:a;b}{Stock:c;d}"),
         ("price\n1,5\n2,5", "header_row=1", "{price:1,5}{price:2,5}"),
-        ("Stock\n\npart;metal\nbolt;tin", "header_row=3", "{part:bolt,metal:tin}"),
+        ("stock,,\npart,metal,hue\nbolt,tin,red", "header_row=2", "{part:bolt,metal:tin"),
         (",Q1,,Q2\nid,a,b,c\nx,1,2,3", "header_row=2", "{id:x,a:1,b:2,c:3}"),
-        ("Size,Size\nw,h\n1,2", "header_row=2", "{w:1,h:2}"),
-        ("Report,Stock\nid,count\na,3", "header_row=2", "{id:a,count:3}"),
+        ("Report,Stock\n\nid,count\na,3", "header_row=3", "{id:a,count:3}"),
         ("part,mass\n,kg\na,3", "header_row=1", "{part:,mass:kg}{part:a"),
         ("id,size\na,1\nb,2\nsize,id\n3,c", "header_row=1", "{id:a,size:1}"),
         ("a,b\n-,--\nx,1", "header_row=2", "{-:x,--:1}"),
@@ -207,6 +245,7 @@ fn a_slow_input_is_settled_once_it_has_a_record() {
         assert_eq!(found.len(), count, "{found:?}");
     }
     let reading = r#"CSV, separator semicolon, quoting double, header on line 2 ("id", "n")"#;
+    assert_eq!(parser.take_skipped().to_string(), r#"left out as no data: line 1 "Stock""#);
     assert_eq!(parser.reading().expect("settled").to_string(), reading);
 }
 

@@ -1,6 +1,7 @@
 //! The parser of `produce` and the REST port, without a server.
 
 mod inference;
+mod written;
 
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};

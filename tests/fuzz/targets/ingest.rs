@@ -21,7 +21,7 @@ const BODIES: &[(Format, &str)] = &[
 ];
 
 const OPTIONS: &str = "header_row=2|header_row=none|columns=k,t|quoting=none|quoting=single|\
-                       quoting=backslash|separator=space|time_format=excel";
+                       quoting=backslash|separator=space|time_format=excel|skip_lines=1";
 
 const TIMES: &str = "2026-11-30T14:00:00.123+01:00|20261130T140000Z|1796047200.5e3|20261130|\
                      Mon, 30 Nov 2026 14:00:00 GMT|[30/Nov/2026:15:00:00 +0100]|30.11.2026 14:00|\

@@ -210,6 +210,10 @@ fn each_type_of_body_becomes_its_records() {
         let stored = server.stored_by(|it| it.post("/topics/t", "text/plain;charset=utf-16", body));
         assert_eq!(stored, ["\u{e9}"]);
     }
+    let latin = "text/csv; charset=iso-8859-1";
+    let stored =
+        server.stored_by(|to| to.post("/topics/t?skip_lines=1", latin, b"x;y\na;b\n\xfc;\x80\n"));
+    assert_eq!(stored, [r#"{"a":"ü","b":"€"}"#]);
     let answer = server.post("/topics/t", "text/csv", "a;b\n1;2\n").json();
     assert!(answer["read_as"].as_str().is_some_and(|it| it.contains("semicolon")), "{answer}");
 }
@@ -225,7 +229,8 @@ fn a_body_that_could_be_misread_is_refused_with_the_remedy() {
         ("", "", b"[{\"a\":1},", 400, "line 1"),
         ("", "application/msgpack", b"\x80", 415, "json_lines"),
         ("", "multipart/form-data; boundary=x", b"--x", 415, "--data-binary"),
-        ("", "text/plain; charset=iso-8859-1", b"caf\xe9", 415, "UTF-8"),
+        ("", "text/plain; charset=ebcdic", b"caf\xe9", 415, "UTF-8"),
+        ("", "text/plain; charset=shift_jis", b"a\n\x83", 400, "line 2: "),
         ("", "text/plain; charset=utf-16", b"a\0", 415, "UTF-8"),
         ("", TEXT, &gzip(b"one"), 400, "Content-Encoding: gzip"),
         ("", NDJSON, b"{}\n{}\n{\"a\":}\n", 400, "line 3: invalid JSON"),

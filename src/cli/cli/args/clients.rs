@@ -12,7 +12,7 @@ use super::{BATCH_BYTES_MAX, Bootstrap, parse_pair};
 use crate::cli::consume::share::JOBS_MAX;
 use crate::cli::consume::{From, Start, Until};
 use crate::cli::output::{ColourChoice, Output};
-use crate::cli::produce::Wait;
+use crate::cli::produce::{RecordSet, Wait};
 use crate::cli::record_format::{self, RecordFormat};
 use crate::client::Isolation;
 use crate::format::batch;
@@ -211,6 +211,10 @@ pub struct Produce {
     /// Warn of a line that is malformed or too large for the topic, and go on without it.
     #[arg(long, aliases = ["skip-bad-lines", "skip-errors", "skip-long-lines"])]
     pub skip_invalid: bool,
+    /// Leave out the first N records, counted through all files. A run that stops early names the
+    /// value that continues it.
+    #[arg(long, value_name = "N")]
+    pub skip_records: Option<RecordSet>,
     /// How long to wait for an unreachable server: 90s, 15m, 2h or forever [default: 30s once
     /// connected, and no wait for the first connection].
     #[arg(long, aliases = ["wait-for-server", "retry-for"], value_name = "SPAN",

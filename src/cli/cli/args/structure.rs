@@ -2,7 +2,7 @@
 
 use clap::{Args, ValueEnum};
 
-use crate::ingest::{self, HeaderRow, Quoting};
+use crate::ingest::{self, Charset, HeaderRow, Quoting};
 
 /// How `produce` reads JSON and CSV.
 #[derive(Clone, PartialEq, Debug, Args)]
@@ -35,12 +35,20 @@ pub struct Structure {
     /// inferred].
     #[arg(long, alias = "header-line", value_name = "LINE", value_parser = ingest::header_row)]
     pub header_row: Option<HeaderRow>,
+    /// The number of lines above a table of CSV, which are not read.
+    #[arg(long, value_name = "N")]
+    pub skip_lines: Option<u64>,
     /// The column names of CSV without a header; with --header-row they replace the header's names.
     #[arg(long, alias = "column-names", value_name = "A,B,C", value_parser = ingest::columns)]
     pub columns: Option<Box<[String]>>,
     /// How the fields of CSV are quoted: double, single, backslash or none [default: inferred].
     #[arg(long, value_name = "STYLE", value_parser = ingest::quoting)]
     pub quoting: Option<Quoting>,
+    /// The encoding of the input, such as windows-1252 or shift_jis; records are stored as UTF-8
+    /// [default: utf-8].
+    #[arg(long, alias = "charset", value_name = "NAME", value_parser = ingest::charset,
+          conflicts_with_all = ["raw", "whole"])]
+    pub encoding: Option<Charset>,
     /// Check the input and show its first records as they would be stored; needs no broker.
     #[arg(long)]
     pub dry_run: bool,
@@ -74,6 +82,7 @@ impl Structure {
     pub fn csv_flag(&self) -> Option<&'static str> {
         let flags = [
             ("--header-row", self.header_row.is_some()),
+            ("--skip-lines", self.skip_lines.is_some()),
             ("--columns", self.columns.is_some()),
             ("--quoting", self.quoting.is_some()),
             ("--separator", self.separator.is_some()),

@@ -9,9 +9,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use super::input::{self, Cut};
 use super::lines::Fields;
-use super::{hints, refuse, structured};
+use super::resume::Cursor;
+use super::{hints, input, refuse, structured};
 use crate::cli::args::{Input, Produce};
 use crate::cli::command::{CommandError, Interrupt};
 use crate::cli::output;
@@ -22,9 +22,11 @@ use crate::units::Timestamp;
 const RECORDS_SHOWN_MAX: u64 = 10;
 
 pub(super) async fn run(options: &Produce, mut interrupt: Interrupt) -> Result<(), CommandError> {
+    let mut cursor = Cursor::new(options.skip_records.as_ref());
     for input in &options.files {
         let is_regular = input::is_regular(input);
-        let mut preview = Preview { options, input, is_regular, records: 0, skipped: 0 };
+        let mut preview =
+            Preview { options, input, cursor: &mut cursor, is_regular, records: 0, skipped: 0 };
         tokio::select! {
             read = preview.read() => read?,
             () = interrupt.wait() => break,
@@ -37,6 +39,7 @@ pub(super) async fn run(options: &Produce, mut interrupt: Interrupt) -> Result<(
 struct Preview<'a> {
     options: &'a Produce,
     input: &'a Input,
+    cursor: &'a mut Cursor,
     is_regular: bool,
     records: u64,
     skipped: u64,
@@ -63,6 +66,9 @@ impl Preview<'_> {
                 output::say(&format!("reading {input} as {reading}"));
                 is_told = true;
             }
+            if !chunk.skipped.is_empty() {
+                output::say(&format!("{input}: {}", chunk.skipped));
+            }
             for record in chunk.records() {
                 match record {
                     Ok(it) => self.show((it.key.or(common_key), Some(it.value)), it.timestamp)?,
@@ -77,7 +83,8 @@ impl Preview<'_> {
         let (options, input) = (self.options, self.input);
         let reading = if options.format.whole { "one value" } else { "lines" };
         output::say(&format!("reading {input} as {reading}"));
-        let (mut chunks, mut number) = (input::read(input.clone(), Cut::of(options)), 0);
+        let mut chunks = input::read(input.clone(), options);
+        let mut number = 0;
         while self.wants_more()
             && let Some(chunk) = chunks.recv().await
         {
@@ -102,7 +109,17 @@ impl Preview<'_> {
         self.is_regular || self.records < RECORDS_SHOWN_MAX
     }
 
+    /// Counts a record, and returns whether `--skip-records` leaves it out.
+    fn pass_record(&mut self) -> bool {
+        let is_left_out = self.cursor.is_left_out();
+        self.cursor.advance();
+        is_left_out
+    }
+
     fn refuse(&mut self, line: u64, why: &dyn std::fmt::Display) -> Result<(), CommandError> {
+        if self.pass_record() {
+            return Ok(());
+        }
         self.skipped += 1;
         let hint = if self.options.skip_invalid { "" } else { "; --skip-invalid skips the record" };
         refuse(self.options, self.input, line, &format!("{why}{hint}"))
@@ -113,6 +130,9 @@ impl Preview<'_> {
         (key, value): Fields<'_>,
         time: Option<Timestamp>,
     ) -> Result<(), CommandError> {
+        if self.pass_record() {
+            return Ok(());
+        }
         self.records += 1;
         if self.records > RECORDS_SHOWN_MAX {
             return Ok(());

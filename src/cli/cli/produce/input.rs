@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 
 use crate::cli::args::{Input, Produce};
 use crate::cli::command::CommandError;
-use crate::ingest::RECORD_BYTES_MAX;
+use crate::ingest::{Charset, RECORD_BYTES_MAX, Transcoder};
 
 /// Bytes that are read at once.
 pub(super) const CHUNK_BYTES: usize = 256 << 10;
@@ -67,7 +67,7 @@ pub(super) fn is_ready(source: &File, deadline: Instant) -> io::Result<bool> {
 
 /// How an input is cut into chunks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Cut {
+enum Cut {
     /// It is a single one.
     Whole,
     /// After lines; one beyond [`RECORD_BYTES_MAX`] is an error.
@@ -78,7 +78,7 @@ pub(super) enum Cut {
 }
 
 impl Cut {
-    pub(super) fn of(options: &Produce) -> Cut {
+    fn of(options: &Produce) -> Cut {
         match (options.format.whole, options.skip_invalid) {
             (true, _) => Cut::Whole,
             (false, false) => Cut::Lines,
@@ -88,10 +88,12 @@ impl Cut {
 }
 
 /// The input in chunks.
-pub(super) fn read(input: Input, cut: Cut) -> mpsc::Receiver<Chunk> {
+pub(super) fn read(input: Input, options: &Produce) -> mpsc::Receiver<Chunk> {
+    let cut = Cut::of(options);
+    let charset = options.structure.encoding.unwrap_or(Charset::UTF_8);
     let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
     tokio::task::spawn_blocking(move || {
-        let sent = open(&input).and_then(|it| send_chunks(it, cut, &sender));
+        let sent = open(&input).and_then(|file| send_chunks(file, cut, charset, &sender));
         if let Err(error) = sent {
             // Nobody is left to be told when the command has ended.
             let _ = sender.blocking_send(Err(error));
@@ -100,18 +102,32 @@ pub(super) fn read(input: Input, cut: Cut) -> mpsc::Receiver<Chunk> {
     receiver
 }
 
-fn send_chunks(mut input: impl Read, cut: Cut, to: &mpsc::Sender<Chunk>) -> io::Result<()> {
-    let (mut rest, is_whole) = (Vec::new(), cut == Cut::Whole);
+fn send_chunks(
+    mut input: impl Read,
+    cut: Cut,
+    charset: Charset,
+    to: &mpsc::Sender<Chunk>,
+) -> io::Result<()> {
+    let is_whole = cut == Cut::Whole;
+    let mut transcoder = (charset != Charset::UTF_8).then(|| Transcoder::new(charset));
+    let mut rest = Vec::new();
     loop {
-        let read = read_some(&mut input, &mut rest)?;
-        if read == 0 {
+        let start = rest.len();
+        let is_last = read_some(&mut input, &mut rest)? == 0;
+        let mut converted = Ok(());
+        if let Some(transcoder) = &mut transcoder {
+            let piece = rest.split_off(start);
+            converted = transcoder.push(&piece, is_last, &mut rest);
+        }
+        let has_lines = !is_whole && rest[start..].contains(&b'\n');
+        if has_lines && to.blocking_send(Ok(split_lines(&mut rest))).is_err() {
+            return Ok(());
+        }
+        converted.map_err(io::Error::other)?;
+        if is_last {
             if is_whole || !rest.is_empty() {
                 let _ = to.blocking_send(Ok(rest));
             }
-            return Ok(());
-        }
-        let has_lines = !is_whole && rest[rest.len() - read..].contains(&b'\n');
-        if has_lines && to.blocking_send(Ok(split_lines(&mut rest))).is_err() {
             return Ok(());
         }
         if cut == Cut::AnyLines {
@@ -170,7 +186,7 @@ mod tests {
     fn check(pieces: Vec<&'static [u8]>, is_whole: bool, expected: &[&[u8]]) {
         let (sender, mut receiver) = mpsc::channel(16);
         let cut = if is_whole { Cut::Whole } else { Cut::Lines };
-        send_chunks(Pieces(pieces), cut, &sender).expect("readable");
+        send_chunks(Pieces(pieces), cut, Charset::UTF_8, &sender).expect("readable");
         let found: Vec<_> = std::iter::from_fn(|| receiver.try_recv().ok()?.ok()).collect();
         assert_eq!(found, expected);
     }

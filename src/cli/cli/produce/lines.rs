@@ -15,10 +15,7 @@ pub(super) enum LineError {
         String::from_utf8_lossy(.0)
     )]
     NoSeparator(Vec<u8>),
-    #[error(
-        "this is UTF-16; convert it (iconv -f UTF-16 -t UTF-8), or send its bytes with --raw or \
-         --whole"
-    )]
+    #[error("this is UTF-16; give --encoding utf-16, or send its bytes with --raw or --whole")]
     Utf16,
     #[error("this is compressed with {0}; unpack it ({0} -dc), or send its bytes with --whole")]
     Compressed(&'static str),

@@ -13,6 +13,8 @@ mod hints;
 
 mod dry_run;
 
+mod resume;
+
 mod rules;
 
 mod waiting;
@@ -27,7 +29,8 @@ use indicatif::ProgressBar;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
-use self::input::Cut;
+use self::resume::Cursor;
+pub use self::resume::RecordSet;
 use self::rules::{MESSAGE_BYTES_DEFAULT, Rules};
 pub use self::waiting::Wait;
 use self::waiting::Waiter;
@@ -66,9 +69,21 @@ pub async fn run(options: &Produce) -> Result<(), CommandError> {
     let start = Instant::now();
     let headers = options.header.iter().map(|it| (it.0.as_bytes(), Some(it.1.as_bytes())));
     let headers = &headers.collect::<Vec<_>>();
-    let mut producer =
-        Producer { options, headers, window, rules, skipped: 0, interrupt, is_typed, bar, start };
+    let cursor = Cursor::new(options.skip_records.as_ref());
+    let mut producer = Producer {
+        options,
+        headers,
+        window,
+        rules,
+        cursor,
+        skipped: 0,
+        interrupt,
+        is_typed,
+        bar,
+        start,
+    };
     let sent = producer.send_all().await;
+    let notes = producer.closing_notes(&sent).await;
     producer.bar.finish_and_clear();
     if is_typed && sent.is_ok() {
         // Ends the line of the last prompt.
@@ -86,7 +101,13 @@ pub async fn run(options: &Produce) -> Result<(), CommandError> {
     } else {
         output::say(&summary(&window, elapsed));
     }
-    sent.map_err(|error| command::advise_producer(error, &options.topic, window.largest()))
+    for note in &notes {
+        output::say(note);
+    }
+    match sent {
+        Ok(_) => Ok(()),
+        Err(error) => Err(command::advise_producer(error, &options.topic, window.largest())),
+    }
 }
 
 /// Fails for what is wrong before anything is created or sent.
@@ -182,6 +203,7 @@ struct Producer<'a> {
     headers: &'a [Header<'a>],
     window: Window,
     rules: Rules,
+    cursor: Cursor,
     /// Lines that `--skip-invalid` has left out.
     skipped: u64,
     interrupt: Interrupt,
@@ -192,7 +214,8 @@ struct Producer<'a> {
 }
 
 impl Producer<'_> {
-    async fn send_all(&mut self) -> Result<(), CommandError> {
+    /// Sends all inputs; breaks at an interrupt.
+    async fn send_all(&mut self) -> Result<ControlFlow<()>, CommandError> {
         for input in &self.options.files {
             let sent = match self.options.structure.is_wanted() {
                 true => self.send_structured(input).await,
@@ -200,18 +223,42 @@ impl Producer<'_> {
             };
             match sent {
                 Ok(ControlFlow::Continue(())) => {}
-                Ok(ControlFlow::Break(())) => break,
+                Ok(ControlFlow::Break(())) => {
+                    return self.window.finish().await.map(ControlFlow::Break);
+                }
                 Err(error @ CommandError::Client(_)) => return Err(error),
                 // All lines before a bad one are stored, so that its number says where to go on.
                 Err(error) => return self.window.finish().await.and(Err(error)),
             }
         }
-        self.window.finish().await
+        self.window.finish().await.map(ControlFlow::Continue)
+    }
+
+    /// The lines to print after the summary. They say how to continue a run that has stopped early.
+    async fn closing_notes(&mut self, sent: &Result<ControlFlow<()>, CommandError>) -> Vec<String> {
+        if let Ok(ControlFlow::Continue(())) = sent {
+            return Vec::from_iter(self.cursor.shortfall().map(|text| format!("warning: {text}")));
+        }
+        if self.is_typed {
+            return Vec::new();
+        }
+        self.window.collect_answers().await;
+        let mut notes = Vec::from_iter(self.cursor.advice(self.window.unacknowledged()));
+        if let Err(CommandError::Client(error)) = sent
+            && (error.wire_code().is_none() || error.is_retriable())
+        {
+            notes.push(format!(
+                "warning: up to {} got no answer, and a further run may store them a second time; \
+                 --wait forever avoids that",
+                output::plural(self.window.records_in_doubt(), "record")
+            ));
+        }
+        notes
     }
 
     /// Sends one input; breaks at an interrupt.
     async fn send(&mut self, input: &Input) -> Result<ControlFlow<()>, CommandError> {
-        let mut chunks = input::read(input.clone(), Cut::of(self.options));
+        let mut chunks = input::read(input.clone(), self.options);
         let mut number = 0;
         loop {
             let chunk = match self.next(&mut chunks).await? {
@@ -229,7 +276,9 @@ impl Producer<'_> {
         let (options, headers) = (self.options, self.headers);
         let common_key = options.format.key.as_deref().map(str::as_bytes);
         let mut chunks = structured::read(input.clone(), options.structure.clone());
-        let (mut is_sampling, mut deadline) = (true, None);
+        let first_number = self.cursor.number();
+        let mut is_sampling = true;
+        let mut deadline = None;
         loop {
             let next = match deadline {
                 None => self.next(&mut chunks).await?,
@@ -250,6 +299,17 @@ impl Producer<'_> {
             is_sampling &= chunk.reading.is_none();
             if let Some(reading) = &chunk.reading {
                 self.bar.suspend(|| output::say(&format!("reading {input} as {reading}")));
+            }
+            if !chunk.skipped.is_empty() {
+                self.bar.suspend(|| output::say(&format!("{input}: {}", chunk.skipped)));
+            }
+            // A wrong encoding concerns the whole input, so it is refused before any part is sent.
+            let is_at_start = self.cursor.number() == first_number && !self.cursor.is_left_out();
+            if is_at_start
+                && !options.skip_invalid
+                && let Some(error) = chunk.wrong_encoding()
+            {
+                return Err(CommandError::Usage(format!("{input}, {error}")));
             }
             let now = now();
             for record in chunk.records() {
@@ -324,13 +384,28 @@ impl Producer<'_> {
         line: u64,
         now: Timestamp,
     ) -> Result<(), CommandError> {
+        if self.cursor.is_left_out() {
+            self.cursor.advance();
+            return Ok(());
+        }
         if let Err(why) = self.rules.check(record, now) {
             return self.refuse(input, line, &why);
         }
         if let Some(warning) = self.rules.expiry(record.timestamp, now) {
             self.warn(&format!("{input}, line {line}: {warning}"));
         }
-        self.window.push(record).await
+        // A record that fills a batch may be too large for the topic. If it is sent alone, a refusal
+        // leaves exactly the earlier records stored.
+        let is_sent_alone = self.window.is_largest_yet(record);
+        if is_sent_alone {
+            self.window.finish().await?;
+        }
+        self.window.push(record, self.cursor.number()).await?;
+        self.cursor.advance();
+        if is_sent_alone {
+            self.window.finish().await?;
+        }
+        Ok(())
     }
 
     fn refuse(
@@ -339,8 +414,11 @@ impl Producer<'_> {
         line: u64,
         why: &dyn std::fmt::Display,
     ) -> Result<(), CommandError> {
-        self.bar.suspend(|| refuse(self.options, input, line, why))?;
-        self.skipped += 1;
+        if !self.cursor.is_left_out() {
+            self.bar.suspend(|| refuse(self.options, input, line, why))?;
+            self.skipped += 1;
+        }
+        self.cursor.advance();
         Ok(())
     }
 

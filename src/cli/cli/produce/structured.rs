@@ -10,7 +10,10 @@ use super::input::{self, CHUNK_BYTES, CHUNKS_MAX};
 use crate::cli::args::Input;
 use crate::cli::args::structure::{InputFormat, Structure};
 use crate::cli::command::CommandError;
-use crate::ingest::{Format, Options, ParseError, Parsed, Parser, Reading, Rejected, Spelling};
+use crate::ingest::{
+    Cause, Charset, Format, Options, ParseError, Parsed, Parser, Reading, Rejected, Skipped,
+    Spelling,
+};
 use crate::units::Timestamp;
 
 /// Records and errors in one chunk.
@@ -23,6 +26,8 @@ pub(super) const SAMPLE_WAIT: Duration = Duration::from_secs(1);
 pub(super) struct Chunk {
     /// The reading of the input, in one of its first chunks.
     pub reading: Option<Reading>,
+    /// The lines that the parser has left out since the chunk before.
+    pub skipped: Skipped,
     bytes: Vec<u8>,
     entries: Vec<Result<Entry, ParseError>>,
 }
@@ -44,6 +49,12 @@ impl Chunk {
                 line: entry.line,
             })
         })
+    }
+
+    /// The first error, if it shows that the input has another encoding.
+    pub(super) fn wrong_encoding(&self) -> Option<&ParseError> {
+        let first = self.entries.iter().find_map(|entry| entry.as_ref().err());
+        first.filter(|error| error.cause == Cause::NotUtf8)
     }
 
     fn push(&mut self, record: Result<Parsed<'_>, Rejected<'_>>) {
@@ -90,7 +101,10 @@ impl Outbox {
     }
 
     fn send(&mut self) -> Result<(), Stop> {
-        if self.open.entries.is_empty() && self.open.reading.is_none() {
+        if self.open.entries.is_empty()
+            && self.open.reading.is_none()
+            && self.open.skipped.is_empty()
+        {
             return Ok(());
         }
         self.sender.blocking_send(Ok(std::mem::take(&mut self.open))).map_err(|_| Stop::Unwanted)
@@ -136,6 +150,7 @@ fn parse(input: &Input, structure: &Structure, outbox: &mut Outbox) -> Result<()
         {
             parsed = parser.settle::<Stop>(|record| outbox.add(record));
         }
+        outbox.open.skipped = parser.take_skipped();
         if is_sampling {
             outbox.open.reading = parser.reading();
             is_sampling = outbox.open.reading.is_none();
@@ -165,6 +180,8 @@ fn options(input: &Input, structure: &Structure, start: &[u8]) -> Options {
         header_row: structure.header_row,
         columns: structure.columns.clone(),
         quoting: structure.quoting,
+        skip_lines: structure.skip_lines.unwrap_or(0),
+        charset: structure.encoding.unwrap_or(Charset::UTF_8),
         declares_tsv: structure.format() == Some(InputFormat::Tsv),
         spelling: Spelling::Flag,
         ..Options::new(format)

@@ -7,11 +7,13 @@
 //! that it has already, so nothing is stored twice or out of order. Without an id one batch is in
 //! flight at a time.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 
 use bytes::Bytes;
 use tokio::time::Instant;
 
+use super::resume::RecordSet;
 use super::waiting::Waiter;
 use crate::cli::command::CommandError;
 use crate::client::{
@@ -45,6 +47,10 @@ pub(super) struct Window {
     /// Slot of records without a key, until its batch is sent.
     keyless: usize,
     in_flight: VecDeque<InFlight>,
+    /// The records of each finished batch that is not acknowledged, by the batch's first record.
+    unanswered: BTreeMap<u64, RecordSet>,
+    /// The size of the largest record so far, before compression.
+    record_bytes_max: usize,
     records: u64,
     bytes: u64,
     batches: u64,
@@ -53,6 +59,8 @@ pub(super) struct Window {
 
 struct Slot {
     open: BatchBuilder,
+    /// The records of the open batch, by their numbers in the input.
+    numbers: RecordSet,
     next: Sequence,
 }
 
@@ -61,6 +69,8 @@ struct Batch {
     partition: i32,
     bytes: Bytes,
     records: u32,
+    /// The number of its first record in the input.
+    first: u64,
 }
 
 struct InFlight {
@@ -94,7 +104,11 @@ impl Window {
             },
         };
         let codec = place.codec;
-        let slot = |_: &i32| Slot { open: BatchBuilder::new(codec), next: Sequence(0) };
+        let slot = |_: &i32| Slot {
+            open: BatchBuilder::new(codec),
+            numbers: RecordSet::default(),
+            next: Sequence(0),
+        };
         let slots = place.partitions.iter().map(slot).collect();
         // By chance, or a loop of short runs would fill one partition.
         let keyless = partition_of_key(uuid::Uuid::new_v4().as_bytes(), place.partitions.len());
@@ -107,6 +121,8 @@ impl Window {
             slots,
             keyless,
             in_flight: VecDeque::new(),
+            unanswered: BTreeMap::new(),
+            record_bytes_max: 0,
             records: 0,
             bytes: 0,
             batches: 0,
@@ -134,8 +150,42 @@ impl Window {
         self.largest
     }
 
+    /// Whether the record fills a batch, and is larger than all records before it.
+    pub(super) fn is_largest_yet(&self, record: &NewRecord<'_>) -> bool {
+        record.bytes_max() > self.batch_bytes.max(self.record_bytes_max)
+    }
+
+    /// The numbers of the records that were added and are not acknowledged, in any order.
+    pub(super) fn unacknowledged(&self) -> Vec<Range<u64>> {
+        let open = self.slots.iter().map(|slot| &slot.numbers);
+        open.chain(self.unanswered.values()).flat_map(RecordSet::ranges).cloned().collect()
+    }
+
+    /// The count of the records that may have been sent and are not acknowledged.
+    pub(super) fn records_in_doubt(&self) -> u64 {
+        let ranges = self.unanswered.values().flat_map(RecordSet::ranges);
+        ranges.map(|range| range.end - range.start).sum()
+    }
+
+    /// After a failure, learns which of the batches in flight were stored. It sends nothing.
+    pub(super) async fn collect_answers(&mut self) {
+        while let Some(InFlight { batch, sent, .. }) = self.in_flight.pop_front() {
+            match self.outcome(&batch, sent).await {
+                Ok(()) => self.count(&batch),
+                // The others would wait as long, one after the other.
+                Err(ClientError::Timeout { .. }) => return,
+                Err(_) => {}
+            }
+        }
+    }
+
     /// Adds a record to its partition's batch, and sends that first when it would become too large.
-    pub(super) async fn push(&mut self, record: &NewRecord<'_>) -> Result<(), CommandError> {
+    /// `number` is the record's number in the input.
+    pub(super) async fn push(
+        &mut self,
+        record: &NewRecord<'_>,
+        number: u64,
+    ) -> Result<(), CommandError> {
         let mut slot = self.slot_of(record.key);
         let open = &self.slots[slot].open;
         if open.count() > 0 && open.size() + record.bytes_max() > self.batch_bytes {
@@ -143,6 +193,8 @@ impl Window {
             slot = self.slot_of(record.key);
         }
         self.slots[slot].open.push(record);
+        self.slots[slot].numbers.add(number..number + 1);
+        self.record_bytes_max = self.record_bytes_max.max(record.bytes_max());
         Ok(())
     }
 
@@ -222,10 +274,18 @@ impl Window {
             builder = builder.with_producer(identity.id, identity.epoch, own.next);
             own.next = own.next.plus(records);
         }
+        let numbers = std::mem::take(&mut own.numbers);
+        let first = numbers.ranges().first().expect("an empty batch is not sent").start;
+        self.unanswered.insert(first, numbers);
         if slot == self.keyless {
             self.keyless = (slot + 1) % self.slots.len();
         }
-        Batch { partition: self.place.partitions[slot], bytes: builder.build().freeze(), records }
+        Batch {
+            partition: self.place.partitions[slot],
+            bytes: builder.build().freeze(),
+            records,
+            first,
+        }
     }
 
     /// Waits for the oldest batch's answer; see to it that it and those behind it get through.
@@ -293,6 +353,7 @@ impl Window {
         self.records += u64::from(batch.records);
         self.bytes += u64_of(batch.bytes.len());
         self.batches += 1;
+        self.unanswered.remove(&batch.first);
     }
 }
 

@@ -6,11 +6,6 @@ const CLASSIFIED_BYTES_MAX: usize = 256;
 const MISSING: &str = r"na n/a #n/a nan null none nil unknown missing \N - -- ? .";
 const BOOLEANS: &str = "true false";
 const MONTHS: &str = "jan feb mar apr may jun jul aug sep oct nov dec";
-/// Words that are frequent as column names and rare as values.
-const NAMES: &str = "id key name date time timestamp ts datetime year month day type value count \
-    amount price total qty quantity item product sku description title text message status \
-    category email city country region code number age score label note comment min max host role \
-    level model username url tags column field kind from";
 /// Words that stand in for a number or a date, but may be ordinary values in a column of text.
 const SUBSTITUTES: &str = "n.a. n.d. tbd tba error timeout pending absent offline failed nat <na> \
     (none) (null) (blank) #div/0! #value! #ref!";
@@ -61,10 +56,9 @@ impl Kind {
     }
 }
 
-/// Whether the cell is a usual column name, such as `price` or `user_id`.
-pub(super) fn is_usual_name(cell: &str) -> bool {
-    cell.rsplit(['_', ' ']).next().is_some_and(|word| is_among(word, NAMES))
-        && cell.split(' ').nth(2).is_none()
+/// Whether the cell is written as programs write column names, such as `price` or `user_id`.
+pub(super) fn is_lower_case_word(cell: &str) -> bool {
+    cell.len() > 1 && cell.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_')
 }
 
 /// Whether the cell is a unit or a type, as the second row of a header has them.
@@ -78,7 +72,7 @@ pub(super) fn is_substitute(cell: &str) -> bool {
 
 /// Whether the cell is a null as programs write it.
 pub(super) fn is_null(cell: &str) -> bool {
-    matches!(cell, "" | "NULL" | r"\N" | "NA" | "N/A" | "NaN")
+    matches!(cell, "NULL" | r"\N" | "NA" | "N/A" | "NaN")
 }
 
 /// Whether the line is the footer of a database shell, such as `(2 rows)`.

@@ -4,7 +4,7 @@ use super::cell::{self, Kind};
 use super::sample::Row;
 
 /// The columns that are compared.
-pub(super) const COLUMNS_COMPARED_MAX: usize = 64;
+const COLUMNS_COMPARED_MAX: usize = 64;
 /// The rows that a row is compared with.
 const ROWS_COMPARED_MAX: usize = 32;
 
@@ -13,50 +13,55 @@ const ROWS_COMPARED_MAX: usize = 32;
 pub(super) struct Evidence<'a> {
     /// Cells of another kind than the values below them, such as a word above numbers.
     pub contrasts: usize,
-    /// Those contrasts that are usual names or units.
-    pub labels: usize,
-    /// Other cells that are usual names.
-    pub names: usize,
+    /// The number of contrasts that are units.
+    pub units: usize,
+    /// Weaker signs of names: a word in lower case above capitalized text, and an unnamed index.
+    names: usize,
     /// Cells that resemble the values below them.
-    pub values: Vec<&'a str>,
-    /// Signs of data that count only if the signs of names are outnumbered: a word that recurs in
-    /// its column, and the row's first cell for each null above values.
-    weak_values: Vec<&'a str>,
+    values: Vec<&'a str>,
+    /// Words that recur in their columns.
+    recurring: Vec<&'a str>,
+    /// A cell such as `NULL` above values.
+    null: Option<&'a str>,
 }
 
 impl<'a> Evidence<'a> {
     pub(super) fn of(row: &'a Row<'_>, below: &[Row<'_>]) -> Evidence<'a> {
         // Joined files repeat their header, which says nothing about the columns.
-        let below = below.iter().filter(|it| it.fits(row) && it.cells != row.cells);
+        let below = below.iter().filter(|other| other.fits(row) && other.cells != row.cells);
         let below = Vec::from_iter(below.take(ROWS_COMPARED_MAX));
-        let (mut evidence, mut has_years_below) = (Evidence::default(), false);
+        let mut evidence = Evidence::default();
+        let mut has_years_below = false;
         for (at, cell) in row.cells.iter().enumerate().take(COLUMNS_COMPARED_MAX) {
-            let column =
-                Vec::from_iter(below.iter().map(|it| it.cell(at)).filter(|it| !it.is_empty()));
+            let column = below.iter().map(|other| other.cell(at));
+            let column = Vec::from_iter(column.filter(|value| !value.is_empty()));
             has_years_below |= cell::is_year(cell) && is_mostly(&column, cell::is_year);
             if at == 0 && cell.is_empty() && !below.is_empty() && column.len() == below.len() {
                 // pandas and R leave the column of their index without a name.
                 evidence.names += 1;
             }
-            let usual = usual_kind(&column);
-            if at > 0 && cell::is_null(cell) && usual.is_some_and(Kind::is_value) {
-                evidence.weak_values.push(row.cell(0));
-            }
-            evidence.add(cell, &column, usual);
+            evidence.add(cell, &column);
         }
         if !has_years_below && evidence.are_numbers_names(row, &below) {
             evidence.values.clear();
         }
-        if evidence.values.len() + evidence.weak_values.len() > evidence.contrasts + evidence.names
-        {
-            evidence.values.append(&mut evidence.weak_values);
+        if !evidence.has_sign_of_names() {
+            evidence.values.extend(evidence.null);
+            if 2 * evidence.recurring.len() > row.filled() {
+                evidence.values.append(&mut evidence.recurring);
+            }
         }
         evidence
     }
 
-    /// A cell that shows the row to be data, unless the signs of names prevail.
+    /// A cell that shows the row to be plainly data.
     pub(super) fn data(&self) -> Option<&'a str> {
-        self.values.first().copied().filter(|_| self.values.len() >= self.contrasts + self.names)
+        let count = self.values.len();
+        if count > self.contrasts && count >= self.contrasts + self.names {
+            self.values.first().copied()
+        } else {
+            None
+        }
     }
 
     /// Whether the row clearly has names.
@@ -64,58 +69,79 @@ impl<'a> Evidence<'a> {
         self.values.is_empty() && (self.contrasts > 0 || self.names > 1)
     }
 
-    fn add(&mut self, cell: &'a str, column: &[&str], usual: Option<Kind>) {
+    fn has_sign_of_names(&self) -> bool {
+        self.contrasts + self.names > 0
+    }
+
+    fn add(&mut self, cell: &'a str, column: &[&str]) {
         let kind = Kind::of(cell);
-        let is_name = cell::is_usual_name(cell);
-        // An account number can name a column of small amounts.
-        let is_far_longer = kind == Kind::Number
-            && cell.len() >= 8
-            && cell.bytes().all(|it| it.is_ascii_digit())
-            && column.iter().all(|it| it.len() + 3 <= cell.len());
+        let usual = usual_kind(column);
+        let is_in_series = is_mostly(column, |value| cell::is_same_series(cell, value));
         match usual {
+            Some(usual) if usual.is_value() && cell::is_null(cell) => self.null = Some(cell),
             _ if kind == Kind::Missing => {}
             None if kind.is_value() && kind != Kind::Code => self.values.push(cell),
-            Some(usual) if usual.is_value() && usual == kind && !is_far_longer => {
-                self.values.push(cell)
-            }
-            _ if !kind.is_value() && is_mostly(column, |it| cell::is_same_series(cell, it)) => {
+            Some(usual) if usual.is_value() && usual == kind && !is_other_number(cell, column) => {
                 self.values.push(cell);
             }
+            _ if !kind.is_value() && is_in_series => self.values.push(cell),
             // Identifiers vary so much that one of them may happen to have few digits.
             Some(Kind::Identifier | Kind::Code)
-                if is_mostly(column, |it| it.len() == cell.len()) && !is_name => {}
+                if is_mostly(column, |value| value.len() == cell.len()) => {}
             Some(usual) if usual.is_value() && cell::is_substitute(cell) => {}
             Some(usual) if usual.is_value() => {
                 self.contrasts += 1;
-                self.labels += usize::from(is_name || cell::is_unit(cell));
+                self.units += usize::from(cell::is_unit(cell));
             }
-            _ if is_name => self.names += usize::from(!is_mostly(column, cell::is_usual_name)),
-            _ if column.contains(&cell) => self.weak_values.push(cell),
-            _ if kind.is_value() && column.iter().any(|it| Kind::of(it) == kind) => {
-                self.values.push(cell)
+            _ if column.contains(&cell) => self.recurring.push(cell),
+            _ if kind.is_value() && column.iter().any(|value| Kind::of(value) == kind) => {
+                self.values.push(cell);
             }
+            _ if differs_in_case(cell, column) => self.names += 1,
             _ => {}
         }
     }
 
     /// Whether the numbers in the row are years or a scale, which name the columns of a wide table.
     fn are_numbers_names(&self, row: &Row<'_>, below: &[&Row<'_>]) -> bool {
-        let numbers: Option<Vec<usize>> =
-            self.values.iter().map(|it| it.trim_end_matches('%').parse().ok()).collect();
-        let Some(numbers) = numbers else { return false };
-        let has_name = self.contrasts + self.names > 0;
-        let rises = numbers.is_sorted_by(|one, next| one < next);
-        if self.values.iter().all(|it| cell::is_year(it)) {
-            let is_series = numbers.windows(2).all(|it| matches!(it[0].abs_diff(it[1]), 1..=10));
-            return has_name || (numbers.len() > 1 && is_series);
+        let numbers = self.values.iter().map(|value| value.parse::<usize>().ok());
+        let Some(numbers) = numbers.collect::<Option<Vec<usize>>>() else { return false };
+        let has_name = self.has_sign_of_names();
+        let has_word = !below.is_empty() && Kind::of(row.cell(0)) == Kind::Text;
+        if self.values.iter().all(|value| cell::is_year(value)) {
+            let is_step = |pair: &[usize]| matches!(pair[0].abs_diff(pair[1]), 1..=10);
+            return has_name || has_word || (numbers.len() > 1 && numbers.windows(2).all(is_step));
         }
         // pandas numbers the columns from 0, but so does a first column of data number its rows.
-        let names = row.cells.iter().skip_while(|it| it.is_empty());
-        let is_numbered = names.enumerate().all(|(at, it)| it.parse() == Ok(at));
-        let counts_rows = (1..).zip(below).all(|(at, it)| it.cell(0).parse::<usize>() == Ok(at));
-        (is_numbered && (has_name || (row.used > 2 && !counts_rows)))
-            || (has_name && rises && (numbers.len() > 2 || numbers == [1, 2]))
+        let names = row.cells.iter().skip_while(|name| name.is_empty());
+        let is_numbered = names.enumerate().all(|(at, name)| name.parse() == Ok(at));
+        let counts_rows =
+            (1..).zip(below).all(|(at, next)| next.cell(0).parse::<usize>() == Ok(at));
+        if is_numbered && (has_name || (row.used > 2 && !counts_rows)) {
+            return true;
+        }
+        // Columns may be numbered from 1 after a name, unless the next row goes on counting.
+        let is_count = numbers.len() > 1 && numbers.iter().copied().eq(1..=numbers.len());
+        let next = below.first().and_then(|next| next.cell(1).parse::<usize>().ok());
+        let goes_on = next.is_some_and(|next| next == 2 || next == numbers.len() + 1);
+        let is_scale = numbers.len() > 2 && numbers.is_sorted_by(|one, next| one < next);
+        (has_name && (is_scale || is_count)) || (has_word && is_count && !goes_on)
     }
+}
+
+/// Whether a number is unlike those below it, as an account number or a percentile above amounts.
+fn is_other_number(cell: &str, column: &[&str]) -> bool {
+    let is_long = cell.len() >= 8 && cell.bytes().all(|byte| byte.is_ascii_digit());
+    let is_far_longer = is_long && column.iter().all(|value| value.len() + 3 <= cell.len());
+    let is_only_percentage =
+        cell.ends_with('%') && !column.iter().any(|value| value.ends_with('%'));
+    is_far_longer || is_only_percentage
+}
+
+fn differs_in_case(cell: &str, column: &[&str]) -> bool {
+    cell::is_lower_case_word(cell)
+        && column.len() > 1
+        && column.iter().all(|value| value.starts_with(char::is_uppercase))
 }
 
 fn is_mostly(column: &[&str], test: impl Fn(&str) -> bool) -> bool {
@@ -124,8 +150,8 @@ fn is_mostly(column: &[&str], test: impl Fn(&str) -> bool) -> bool {
 
 /// The kind of most values in a column, or text if they are mixed. An empty column has no kind.
 fn usual_kind(column: &[&str]) -> Option<Kind> {
-    let mut kinds =
-        Vec::from_iter(column.iter().map(|it| Kind::of(it)).filter(|it| *it != Kind::Missing));
+    let kinds = column.iter().map(|cell| Kind::of(cell));
+    let mut kinds = Vec::from_iter(kinds.filter(|kind| *kind != Kind::Missing));
     kinds.sort_unstable();
     let most = kinds.chunk_by(|one, next| one == next).max_by_key(|same| same.len())?;
     Some(if 2 * most.len() > kinds.len() { most[0] } else { Kind::Text })

@@ -1,18 +1,17 @@
 //! Infers which row has the column names.
 //!
-//! The first row is the header unless the rows below it say otherwise. Rows are skipped only if
-//! they can't be the header and a later row clearly is. Every case in between is refused.
+//! The first row is the header, unless it is plainly data or a title. Titles are skipped only if a
+//! later row clearly is the header. A first row that is neither header nor title is refused.
 
-use super::cell::{self, Kind};
-use super::evidence::{COLUMNS_COMPARED_MAX, Evidence};
+use std::collections::HashSet;
+
+use super::cell::Kind;
+use super::evidence::Evidence;
 use super::is_headerless;
-use super::sample::{Row, Table};
+use super::sample::{Row, Table, Validity};
 use crate::ingest::error::excerpt;
 use crate::ingest::parser::SampleEnd;
 use crate::ingest::{Cause, HeaderRow, Options, ParseError, fields};
-
-/// The rows below a header that are checked for being another header.
-const SECOND_HEADER_ROWS_MAX: usize = 16;
 
 /// The start of a table.
 #[derive(Clone, Default)]
@@ -40,32 +39,24 @@ pub(super) fn infer(
         Some(HeaderRow::Line(line)) => Some(line),
         Some(HeaderRow::None) | None => None,
     };
-    if rows.is_empty()
-        && end == SampleEnd::Limit
-        && options.separator.is_none()
-        && !options.declares_tsv
-    {
-        let cause = Cause::BeyondSample(options.spelling);
-        return Err(ParseError { line: given.unwrap_or(table.line), cause });
-    }
-    if given.is_none()
-        && end == SampleEnd::Limit
-        && rows.len() > 1
-        && rows.iter().all(Row::is_comment)
-    {
-        return Err(ParseError { line: table.line, cause: Cause::BeyondSample(options.spelling) });
+    let line = given.unwrap_or(table.line);
+    let lacks_separator = rows.is_empty() && options.separator.is_none() && !options.declares_tsv;
+    let has_only_comments = given.is_none() && rows.len() > 1 && rows.iter().all(Row::is_comment);
+    if end == SampleEnd::Limit && (lacks_separator || has_only_comments) {
+        return Err(ParseError { line, cause: Cause::BeyondSample(options.spelling) });
     }
     if given.is_some() || rows.is_empty() {
-        return Ok(Header { line: given.unwrap_or(table.line), ..Header::default() });
+        return Ok(Header { line, ..Header::default() });
     }
     let start = find(table, options)?;
-    let (row, below) = (&rows[start], &rows[start + 1..]);
-    let evidence = Evidence::of(row, below);
+    let row = &rows[start];
+    let evidence = Evidence::of(row, &rows[start + 1..]);
     if !options.declares_header
         && !has_fields(row, options)
         && let Some(cell) = evidence.data()
     {
-        return Err(names_or_data(row, cell, options));
+        let skip_lines = if start > 0 { Some(row.line - 1) } else { None };
+        return Err(names_or_data(row, cell, skip_lines, options));
     }
     let doubt = second_header(&rows[start..], options)?;
     Ok(Header { line: row.line, names: None, is_distinct: evidence.contrasts > 0, doubt })
@@ -74,90 +65,111 @@ pub(super) fn infer(
 fn without_header(table: &Table<'_>, options: &Options) -> Header {
     let numbered = || (1..=table.width).map(|number| format!("column_{number}")).collect();
     let names = options.columns.clone().unwrap_or_else(numbered);
-    let doubt = table.rows.split_first().and_then(|(first, below)| {
-        let evidence = Evidence::of(first, below);
-        let has_names = options.header_row.is_none() && evidence.is_header();
-        has_names.then(|| names_or_data(first, first.cell(0), options))
-    });
-    Header { line: table.line, names: Some(names), doubt, ..Header::default() }
+    let mut header = Header { line: table.line, names: Some(names), ..Header::default() };
+    if options.header_row.is_none()
+        && let Some((first, below)) = table.rows.split_first()
+        && Evidence::of(first, below).is_header()
+    {
+        header.doubt = Some(names_or_data(first, first.cell(0), None, options));
+    }
+    header
 }
 
 /// The index of the header among the rows.
 fn find(table: &Table<'_>, options: &Options) -> Result<usize, ParseError> {
     let rows = table.rows.as_slice();
-    let is_above = |at: usize| {
-        let (row, below) = (&rows[at], &rows[at + 1..]);
-        is_misfit(row, below, table.width) || is_caption(row, below, options)
-    };
+    let is_above = |at: usize| is_misfit(table, at) || may_be_title(table, at, options);
     let Some(start @ 1..) = (0..rows.len()).find(|at| !is_above(*at)) else { return Ok(0) };
-    let (first, row, below) = (&rows[0], &rows[start], &rows[start + 1..]);
-    let evidence = Evidence::of(row, below);
+    let first = &rows[0];
+    let row = &rows[start];
+    let evidence = Evidence::of(row, &rows[start + 1..]);
     let is_named = has_fields(row, options);
     let is_data = evidence.data().is_some() && !is_named;
+    let can_be_header = !is_misfit(table, 0) && (first.cells.len() > 1 || !first.is_comment());
+    let is_first_named = has_fields(first, options) && !is_named;
     // The rows that don't fit such a header are refused one by one.
     if (is_data && first.cells.len() != 1 && start == 1)
-        || (has_fields(first, options) && first.used > 1 && !is_named && !evidence.is_header())
+        || (is_first_named && (can_be_header || (first.used > 1 && !evidence.is_header())))
     {
         return Ok(0);
     }
-    if is_data && start > 1 && row.fits(&rows[start - 1]) {
+    let is_title_first = !can_be_header || is_heading(first, table);
+    if is_data && start > 1 && row.fits(&rows[start - 1]) && is_title_first {
         return Ok(start - 1);
     }
-    let is_remark = |it: &Row<'_>| it.is_comment() && !row.fits(it);
-    let is_title = |it: &Row<'_>| it.is_comment() || it.filled() == 1 || is_label(it);
-    let is_clear = is_named || evidence.is_header();
-    match rows[..start].iter().all(|it| is_remark(it) || (is_clear && is_title(it))) {
-        true => Ok(start),
-        false if is_data && table.width > 1 && first.cells.len() == 1 => {
-            Err(title_or_column(first, options))
-        }
-        false => Err(two_headers(first, row, options)),
+    let is_set_apart = row.follows_gap(&rows[start - 1]) || is_heading(first, table);
+    let may_be_names = !is_data && has_form_of_names(row);
+    let is_clear = is_named || evidence.is_header() || (is_set_apart && may_be_names);
+    let is_remark = |above: &Row<'_>| above.is_comment() && !row.fits(above);
+    let is_title = |above: &Row<'_>| above.is_comment() || above.filled() == 1 || is_label(above);
+    if rows[..start].iter().all(|above| is_remark(above) || (is_clear && is_title(above))) {
+        return Ok(start);
     }
+    let is_padded = first.filled() == 1 && first.cells.len() > 2;
+    if can_be_header && !is_clear && !(is_padded && may_be_names) {
+        return Ok(0);
+    }
+    if is_data && table.width > 1 && first.cells.len() == 1 {
+        return Err(title_or_column(first, row, options));
+    }
+    Err(two_headers(first, row, options))
 }
 
 /// Whether most of the table could not be read under this row.
-fn is_misfit(row: &Row<'_>, below: &[Row<'_>], width: usize) -> bool {
-    let regular = below.iter().filter(|it| it.cells.len() == width);
-    2 * regular.clone().filter(|it| !it.fits(row)).count() > regular.count()
+fn is_misfit(table: &Table<'_>, at: usize) -> bool {
+    let regular = table.rows[at + 1..].iter().filter(|row| row.cells.len() == table.width);
+    let misfits = regular.clone().filter(|row| !row.fits(&table.rows[at]));
+    2 * misfits.count() > regular.count()
 }
 
-/// Whether a row that is as wide as the table is a comment, a title or a row of group names.
-fn is_caption(row: &Row<'_>, below: &[Row<'_>], options: &Options) -> bool {
-    let Some((next, rest)) = below.split_first() else { return false };
-    let precedes_header =
-        || has_fields(next, options) || (is_words(next) && Evidence::of(next, rest).is_header());
-    if row.is_comment() {
-        // Many programs mark their header as a comment, as in `#name,score`.
-        if row.used > 1 && has_only_usual_names(row) {
-            return false;
-        }
-        let is_prose = row.cell(0).contains(' ') || row.cell(0).len() <= 2;
-        return (is_prose && (next.is_comment() || is_words(next))) || precedes_header();
-    }
-    if is_label(row) {
+/// Whether a row that is as wide as the table has the form of a title or a comment.
+fn may_be_title(table: &Table<'_>, at: usize, options: &Options) -> bool {
+    let [row, next, rest @ ..] = &table.rows[at..] else { return false };
+    let width = row.cells.len();
+    if width > 1 && (row.filled() == 1 || row.filled() + 2 <= width) {
         return true;
     }
-    let has_values =
-        |at: usize| 2 * below.iter().filter(|it| !it.cell(at).is_empty()).count() >= below.len();
-    let is_unnamed = |at: &usize| row.cell(*at).is_empty() && has_values(*at);
-    match (1..row.cells.len().min(COLUMNS_COMPARED_MAX)).filter(is_unnamed).take(2).count() {
-        0 => {
-            row.filled() == 1
-                && (row.cells.len() > 2 || row.cell(0).is_empty())
-                && (next.filled() == 1 || precedes_header())
-        }
-        1 if row.used == row.cells.len() && row.filled() > 1 => precedes_header(),
-        _ => true,
+    let is_irregular = table.validity() == Validity::Irregular;
+    if is_label(row) {
+        let is_set_apart = next.follows_gap(row) || is_label(next) || row.used < width;
+        return is_irregular || is_set_apart || has_fields(next, options);
     }
+    if !row.is_comment() {
+        return false;
+    }
+    // Many programs mark their header as a comment, as in `# name,score`.
+    let is_sentence = table.is_spaced(row) && !table.is_spaced(next);
+    let precedes_header = is_words(next) && (width == 1 || Evidence::of(next, rest).is_header());
+    is_sentence
+        || has_fields(next, options)
+        || (is_irregular && (next.is_comment() || precedes_header))
+}
+
+/// Whether the row is more likely a title than the only name of a header, as `Stock list` is.
+fn is_heading(row: &Row<'_>, table: &Table<'_>) -> bool {
+    let mut filled = row.cells.iter().filter(|cell| !cell.is_empty());
+    let Some(text) = filled.next() else { return false };
+    if filled.next().is_some() || text.starts_with(char::is_lowercase) {
+        return false;
+    }
+    // The values of a single column may be lists with semicolons or pipes.
+    let is_above_table = row.cells.len() == 1 && matches!(table.dialect.separator, b',' | b'\t');
+    text.contains(' ') || row.cells.len() > 2 || is_above_table
+}
+
+/// Whether the row has several different short texts, and is no sentence.
+fn has_form_of_names(row: &Row<'_>) -> bool {
+    let is_name = |cell: &&str| {
+        Kind::of(cell) == Kind::Text && cell.split_whitespace().count() <= 4 && !cell.contains('\n')
+    };
+    let names: HashSet<&str> = row.cells.iter().filter(is_name).collect();
+    let is_sentence = row.text.contains(", ") || row.text.contains("; ");
+    names.len() > 1 && names.len() == row.used && !is_sentence
 }
 
 /// Whether the row is like `Report:,Stock list`.
 fn is_label(row: &Row<'_>) -> bool {
     row.cell(0).ends_with(':') && row.used > 1 && !row.cell(1).ends_with(':')
-}
-
-fn has_only_usual_names(row: &Row<'_>) -> bool {
-    row.cells.iter().all(|it| cell::is_usual_name(it.trim_start_matches('#')))
 }
 
 fn is_words(row: &Row<'_>) -> bool {
@@ -166,62 +178,36 @@ fn is_words(row: &Row<'_>) -> bool {
 
 /// Whether the row has a field that the user has named.
 fn has_fields(row: &Row<'_>, options: &Options) -> bool {
-    options
-        .key_field
-        .iter()
-        .chain(&options.time_field)
-        .any(|field| row.cells.iter().any(|name| fields::is_alike(name, field)))
+    let mut named = options.key_field.iter().chain(&options.time_field);
+    named.any(|field| row.cells.iter().any(|name| fields::is_alike(name, field)))
 }
 
-/// Looks below the header for a row of further names or units. Such a row may also be one bad
-/// record, so it fails the whole input only if the header itself is in doubt.
+/// Checks the row below the header. A row of units may also be one bad record, so it is only a
+/// doubt. The whole input fails if the header itself is in doubt.
 fn second_header(rows: &[Row<'_>], options: &Options) -> Result<Option<ParseError>, ParseError> {
-    let header = &rows[0];
-    let mut names = Vec::from_iter(header.cells.iter().filter(|name| !name.is_empty()));
-    names.sort_unstable();
-    let has_groups = names.windows(2).any(|pair| pair[0] == pair[1]);
-    for (at, row) in rows.iter().enumerate().skip(1).take(SECOND_HEADER_ROWS_MAX) {
-        let before = &rows[at - 1];
-        let follows_gap = row.line > before.line + 1 && !before.text.contains(['\r', '\n']);
-        if (at > 1 && !follows_gap)
-            || row.cells == header.cells
-            || !row.fits(header)
-            || !is_words(row)
-        {
-            continue;
-        }
-        let found = Evidence::of(row, &rows[at + 1..]);
-        let has_names = found.names > 1 && found.names == row.filled();
-        let has_labels = found.labels > 0 || (has_names && !has_only_usual_names(header));
-        let is_set_apart = at == 1 && (has_groups || follows_gap || header.cell(0).is_empty());
-        let is_doubtful = found.is_header()
-            && (has_labels || found.contrasts > 1 || (is_set_apart && found.contrasts > 0));
-        // A line such as `Account;123;EUR` may stand apart from a table that has no other gaps.
-        let is_below_title = at == 1
-            && follows_gap
-            && !is_words(header)
-            && rows.get(2).is_some_and(|next| next.line == row.line + 1);
-        let is_confirmed = has_fields(header, options);
-        if !is_confirmed
-            && (has_fields(row, options)
-                || is_below_title
-                || (is_doubtful && (has_groups || follows_gap)))
-        {
-            return Err(two_headers(header, row, options));
-        }
-        // A dash stands for "no unit", and database shells underline the names with dashes.
-        let is_rule = at == 1
-            && row.cells.len() > 1
-            && row.cells.as_slice().bytes().all(|it| b"-=:".contains(&it));
-        if is_doubtful || is_rule {
-            return Ok(Some(ParseError { line: row.line, ..two_headers(header, row, options) }));
-        }
+    let [header, row, below @ ..] = rows else { return Ok(None) };
+    if row.cells == header.cells || !row.fits(header) || !is_words(row) {
+        return Ok(None);
+    }
+    let evidence = Evidence::of(row, below);
+    // A line such as `Account;123;EUR` may stand apart from a table that has no other gaps.
+    let stands_apart =
+        row.follows_gap(header) && below.first().is_some_and(|next| !next.follows_gap(row));
+    let is_below_title = stands_apart && (!is_words(header) || evidence.is_header());
+    if !has_fields(header, options) && (is_below_title || has_fields(row, options)) {
+        return Err(two_headers(header, row, options));
+    }
+    // A dash stands for "no unit", and database shells underline the names with dashes.
+    let is_dash = |byte: u8| b"-=:".contains(&byte);
+    let is_rule = row.cells.len() > 1 && row.cells.as_slice().bytes().all(is_dash);
+    if is_rule || (evidence.is_header() && evidence.units > 0) {
+        return Ok(Some(ParseError { line: row.line, ..two_headers(header, row, options) }));
     }
     Ok(None)
 }
 
 fn two_headers(first: &Row<'_>, second: &Row<'_>, options: &Options) -> ParseError {
-    let [one, other] = [first, second].map(|it| options.spelling.option("header_row", it.line));
+    let [one, other] = [first, second].map(|row| options.spelling.option("header_row", row.line));
     let columns = options.spelling.option("columns", "a,b,c");
     let one =
         format!("line {} has the column names and all later rows are data ({one})", first.line);
@@ -233,21 +219,29 @@ fn two_headers(first: &Row<'_>, second: &Row<'_>, options: &Options) -> ParseErr
     ParseError { line: first.line, cause: Cause::ambiguous("the header", one, other) }
 }
 
-fn title_or_column(row: &Row<'_>, options: &Options) -> ParseError {
-    let one = format!(
-        "this line names a single column ({})",
-        options.spelling.option("header_row", row.line)
-    );
+fn title_or_column(first: &Row<'_>, data: &Row<'_>, options: &Options) -> ParseError {
+    let header_row = options.spelling.option("header_row", first.line);
+    let skip_lines = options.spelling.option("skip_lines", data.line - 1);
     let columns = options.spelling.option("columns", "a,b,c");
-    let other = format!("it is a title above rows without a header (remove it and give {columns})");
-    ParseError { line: row.line, cause: Cause::ambiguous("the header", one, other) }
+    let one = format!("this line names a single column ({header_row})");
+    let other = format!("it is a title above rows without a header ({skip_lines} with {columns})");
+    ParseError { line: first.line, cause: Cause::ambiguous("the header", one, other) }
 }
 
-fn names_or_data(row: &Row<'_>, cell: &str, options: &Options) -> ParseError {
+/// `skip_lines` is the number of lines above the row, if they have content.
+fn names_or_data(
+    row: &Row<'_>,
+    cell: &str,
+    skip_lines: Option<u64>,
+    options: &Options,
+) -> ParseError {
     let spelling = options.spelling;
     let mut remedy = spelling.option("header_row", "none");
     if options.columns.is_none() {
         remedy += &format!(", or name the columns with {}", spelling.option("columns", "a,b,c"));
+    }
+    if let Some(count) = skip_lines {
+        remedy = format!("{} with {remedy}", spelling.option("skip_lines", count));
     }
     let data = format!("this row with {:?} is data ({remedy})", excerpt(cell));
     let names = format!("it has the column names ({})", spelling.option("header_row", row.line));

@@ -26,8 +26,9 @@ use self::quoting::Certainty;
 pub(super) use self::rows::Rows;
 use self::sample::{Row, Sample};
 use self::split::{Dialect, Splitter};
+use super::divider::LineCount;
 use super::parser::SampleEnd;
-use super::{HeaderRow, Options, ParseError, Quoting};
+use super::{Cause, HeaderRow, Options, ParseError, Quoting};
 
 /// Columns of a header: as many as a spreadsheet has.
 pub const CSV_COLUMNS_MAX: usize = 16_384;
@@ -48,8 +49,18 @@ pub(super) struct Layout {
 }
 
 /// Infers the parts of the layout that the options leave open.
-pub(super) fn infer(text: &[u8], end: SampleEnd, options: &Options) -> Result<Layout, ParseError> {
-    let sample = Sample::new(text, end, options)?;
+pub(super) fn infer(
+    text: &[u8],
+    lines_before: LineCount,
+    end: SampleEnd,
+    options: &Options,
+) -> Result<Layout, ParseError> {
+    if let Some(HeaderRow::Line(line)) = options.header_row
+        && line <= options.skip_lines
+    {
+        return Err(ParseError { line, cause: Cause::SkippedHeader });
+    }
+    let sample = Sample::new(text, lines_before, end, options)?;
     let table = separator::infer(&sample, options)?;
     quoting::check_single(&table, options)?;
     let header = header::infer(&table, end, options)?;
@@ -62,16 +73,18 @@ pub(super) fn infer(text: &[u8], end: SampleEnd, options: &Options) -> Result<La
 }
 
 /// Whether these first lines of a slow input seem to reach beyond the header.
-pub(super) fn has_data(text: &[u8], options: &Options) -> bool {
-    let Ok(sample) = Sample::new(text, SampleEnd::Pause, options) else { return true };
+pub(super) fn has_data(text: &[u8], lines_before: LineCount, options: &Options) -> bool {
+    let Ok(sample) = Sample::new(text, lines_before, SampleEnd::Pause, options) else {
+        return true;
+    };
     let Ok(table) = separator::infer(&sample, options) else { return true };
     // Of several comments, the last may be the header.
     let comments = table.rows.iter().take_while(|row| row.text.starts_with("# ")).count();
-    let is_data = |row: &Row<'_>| row.cells.iter().any(|it| cell::Kind::of(it).is_value());
+    let is_data = |row: &Row<'_>| row.cells.iter().any(|cell| cell::Kind::of(cell).is_value());
     let has_header = table.rows.get(comments).is_some_and(is_data);
     let rows = table.rows.iter().skip(comments.saturating_sub(usize::from(has_header)));
     let is_divided = |row: &Row<'_>| {
-        row.text.bytes().any(|it| SEPARATORS.contains(&it) || it == table.dialect.separator)
+        row.text.bytes().any(|byte| SEPARATORS.contains(&byte) || byte == table.dialect.separator)
     };
     // A single line with separators below lines without any may be a header below a title.
     let has_columns = table.width > 1

@@ -3,7 +3,8 @@
 //! CSV has double quotes unless its rows show another quoting. TSV has no default: spreadsheets
 //! quote cells, but IANA's media type and most databases treat quotes as text.
 
-use super::sample::{Row, Sample, Table};
+use super::cell::Kind;
+use super::sample::{Row, Sample, Table, Validity};
 use super::split::{Dialect, Quotes, Splitter};
 use crate::ingest::{Cause, Options, ParseError, Quoting, Spelling};
 
@@ -75,17 +76,20 @@ pub(super) fn check_single(table: &Table<'_>, options: &Options) -> Result<(), P
         && table.dialect.quoting == Quoting::Double
         && table.rows.iter().all(|row| row.quotes.enclosed == 0);
     let data = Vec::from_iter(table.regular().skip(1));
-    let is_enclosed = |cell: &str| cell.len() > 1 && cell.starts_with('\'') && cell.ends_with('\'');
-    let is_column_enclosed = |at| data.iter().all(|row| is_enclosed(row.cell(at)));
-    if is_open && data.len() > 1 && (0..table.width).any(is_column_enclosed) {
+    if is_open && data.len() > 1 && has_column_in_single_quotes(table) {
         let cause = doubt(Quoting::Single, Quoting::Double, options.spelling);
         return Err(ParseError { line: data[0].line, cause });
     }
     Ok(())
 }
 
+fn has_column_in_single_quotes(table: &Table<'_>) -> bool {
+    let is_enclosed = |cell: &str| cell.len() > 1 && cell.starts_with('\'') && cell.ends_with('\'');
+    (0..table.width).any(|at| table.regular().skip(1).all(|row| is_enclosed(row.cell(at))))
+}
+
 fn doubt(enclosing: Quoting, literal: Quoting, spelling: Spelling) -> Cause {
-    let [one, other] = [enclosing, literal].map(|it| spelling.option("quoting", it.name()));
+    let [one, other] = [enclosing, literal].map(|style| spelling.option("quoting", style.name()));
     Cause::ambiguous(
         "the quoting",
         format!("the quotes in this row enclose a field ({one})"),
@@ -100,10 +104,17 @@ fn is_better(other: &Table<'_>, double: &Table<'_>) -> bool {
     if is_single && first.quotes.enclosed >= first.filled() {
         return true;
     }
-    let (mut repaired, mut changed) = (0, 0);
+    // A valid table needs no repair.
+    let is_one_cell = |row: &Row<'_>| row.cells.len() == 1 && !row.quotes.has_bare;
+    let is_valid = double.validity() == Validity::Valid || double.rows.iter().all(is_one_cell);
+    if is_valid && !(is_single && has_column_in_single_quotes(double)) {
+        return false;
+    }
+    let mut repaired = 0;
+    let mut changed = 0;
     for row in &other.rows {
-        let before =
-            double.rows.iter().find(|it| it.line == row.line && it.cells.len() == other.width);
+        let is_same = |old: &&Row<'_>| old.line == row.line && old.cells.len() == other.width;
+        let before = double.rows.iter().find(is_same);
         let is_regular = row.cells.len() == other.width;
         // An apostrophe that pairs with another on a later line is no evidence.
         let is_quoted = row.quotes.enclosed > 0 && !is_line_by_line(row.text, other);
@@ -131,17 +142,13 @@ fn lines_fit(text: &str, separator: u8, width: usize) -> bool {
 
 fn certainty_of_tsv(double: &Table<'_>, is_crlf: bool) -> Certainty {
     let width = double.width;
-    if double.regular().next().is_some_and(|it| it.quotes.enclosed > 0 && !it.quotes.has_bare) {
+    if double.regular().next().is_some_and(|row| row.quotes.enclosed > 0 && !row.quotes.has_bare) {
         return Certainty::Settled;
     }
     let is_text = |row: &&Row<'_>| {
         (row.quotes.has_bare || row.cells.len() != width) && lines_fit(row.text, b'\t', width)
     };
-    let is_left_open = double
-        .cut
-        .rfind(['\r', '\n'])
-        .is_some_and(|at| is_line_by_line(double.cut[..at].trim_end_matches('\r'), double));
-    let as_text = double.rows.iter().filter(is_text).count() + usize::from(is_left_open);
+    let as_text = double.rows.iter().filter(is_text).count() + usize::from(is_left_open(double));
     let proofs =
         double.regular().filter(|row| proves_quoting(row.text, row.quotes, width, is_crlf));
     match as_text.cmp(&proofs.count()) {
@@ -151,10 +158,31 @@ fn certainty_of_tsv(double: &Table<'_>, is_crlf: bool) -> Certainty {
     }
 }
 
+/// Whether the sample ends after a quote that is never closed, and not inside a long cell.
+fn is_left_open(double: &Table<'_>) -> bool {
+    let Some(end) = double.cut.rfind(['\r', '\n']) else { return false };
+    let text = double.cut[..end].trim_end_matches('\r');
+    if !is_line_by_line(text, double) {
+        return false;
+    }
+    let lines = Vec::from_iter(text.split(['\r', '\n']).filter(|line| !line.is_empty()));
+    let Some((first, later)) = lines.split_first() else { return false };
+    if later.iter().any(|line| line.contains('"')) {
+        return false;
+    }
+    // A cell in the last column may hold a table, so there the lines must resemble their row.
+    let is_in_last_column = first.rsplit('\t').next().is_some_and(|cell| cell.starts_with('"'));
+    let kind = |line: &str| Kind::of(line.split('\t').next().unwrap_or_default());
+    let alike = later.iter().filter(|line| kind(line) == kind(first)).count();
+    let resembles_row = kind(first).is_value() && 4 * alike > 3 * later.len();
+    lines_fit(first, b'\t', double.width) && (!is_in_last_column || resembles_row)
+}
+
 /// Whether a writer of TSV had a reason for the quotes in a row. Excel also quotes for a comma.
 fn proves_quoting(row: &str, quotes: Quotes, width: usize, is_crlf: bool) -> bool {
     match row.contains(['\r', '\n']) {
-        true => !lines_fit(row, b'\t', width),
+        // The lines of a stack trace begin with a tab, which doesn't make them rows.
+        true => !lines_fit(row, b'\t', width) || (row.contains("\n\t") && !row.starts_with('\t')),
         false => quotes.has_inner || quotes.has_needed || (is_crlf && quotes.has_list),
     }
 }

@@ -11,7 +11,7 @@ use super::{Layout, NO_SEPARATOR, SEPARATORS, cell};
 use crate::ingest::fields::Found;
 use crate::ingest::options::separator_name;
 use crate::ingest::time::Times;
-use crate::ingest::{Cause, HeaderRow, Options, ParseError, SAMPLE_BYTES_MAX, encoding};
+use crate::ingest::{Cause, HeaderRow, Options, ParseError, SAMPLE_BYTES_MAX, Skipped, encoding};
 
 pub(in crate::ingest) struct Rows {
     layout: Layout,
@@ -26,6 +26,8 @@ pub(in crate::ingest) struct Rows {
     known_names: HashSet<String>,
     /// Absent before the header, and after a row has shown that the header no longer applies.
     columns: Option<Columns>,
+    /// The lines that were left out although no option asks for it.
+    pub skipped: Skipped,
 }
 
 impl Rows {
@@ -39,6 +41,7 @@ impl Rows {
             header: StringRecord::new(),
             known_names: HashSet::new(),
             columns: None,
+            skipped: Skipped::default(),
         }
     }
 
@@ -72,7 +75,12 @@ impl Rows {
     ) -> Result<Option<(&[u8], Found<'_>)>, Cause> {
         if self.is_title(line) {
             self.title_bytes = self.title_bytes.saturating_add(row.len());
-            self.titles.extend((self.title_bytes <= SAMPLE_BYTES_MAX).then(|| row.to_vec()));
+            if self.title_bytes <= SAMPLE_BYTES_MAX {
+                self.titles.insert(row.to_vec());
+            }
+            if !matches!(options.header_row, Some(HeaderRow::Line(_))) {
+                self.skipped.add(line, row);
+            }
             return Ok(None);
         }
         if self.columns.is_none() && !row.trim_ascii().is_empty() {
@@ -83,15 +91,20 @@ impl Rows {
         }
         // Above a header that the user has chosen, the skipped lines may be data that recurs.
         if options.header_row.is_none() && self.titles.contains(row) {
+            self.skipped.add(line, row);
             return Ok(None);
         }
         let text = encoding::text(row)?;
         self.splitter.split(text).map_err(|fault| fault.cause(options.spelling))?;
         let cells = &self.splitter.cells;
-        let is_empty =
-            text.trim().is_empty() || (cells.len() > 1 && cells.as_slice().trim().is_empty());
+        let is_padding = cells.len() > 1 && cells.as_slice().trim().is_empty();
+        let is_empty = text.trim().is_empty() || (is_padding && !self.divides_one_column(options));
         let is_footer = self.header.len() > 1 && cells.len() == 1 && cell::is_row_count(text);
-        if is_empty || is_footer || self.repeats_header(line) {
+        if is_empty {
+            return Ok(None);
+        }
+        if is_footer || self.repeats_header(line) {
+            self.skipped.add(line, row);
             return Ok(None);
         }
         self.check(text, line, options)?;
@@ -123,7 +136,10 @@ impl Rows {
             Some(_) => "no header".to_owned(),
             None => format!("header on line {}", header.line),
         };
-        let names = self.columns.as_ref().map(|it| format!(" ({})", it.listed)).unwrap_or_default();
+        let names = match &self.columns {
+            Some(columns) => format!(" ({})", columns.listed),
+            None => String::new(),
+        };
         format!("{separator}, quoting {}, {header}{names}", dialect.quoting.name())
     }
 
@@ -133,10 +149,7 @@ impl Rows {
 
     /// Takes the first row of the table, which is the header if there is one.
     fn begin(&mut self, row: &[u8], line: u64, options: &Options) -> Result<(), Cause> {
-        let separator = self.layout.dialect.separator;
-        let mut after_separators = row.split(|byte| *byte == separator).skip(1).peekable();
-        self.splitter.is_spaced = after_separators.peek().is_some_and(|it| it.starts_with(b" "))
-            && after_separators.all(|it| it.first().is_none_or(|first| *first == b' '));
+        self.splitter.is_spaced = self.is_spaced(row);
         if let Some(names) = &self.layout.header.names {
             if options.header_row.is_none() {
                 self.header = names.iter().collect();
@@ -147,7 +160,7 @@ impl Rows {
         }
         self.splitter.split(encoding::text(row)?).map_err(|fault| fault.cause(options.spelling))?;
         self.header = self.splitter.cells.iter().map(str::trim).collect();
-        let is_missed = options.header_row.is_some_and(|it| it != HeaderRow::Line(line));
+        let is_missed = options.header_row.is_some_and(|given| given != HeaderRow::Line(line));
         if options.header_row.is_some() && (is_missed || self.header.as_slice().is_empty()) {
             return Err(Cause::NoHeader);
         }
@@ -161,11 +174,22 @@ impl Rows {
             None => Vec::from_iter(&self.header),
         };
         let columns = Columns::new(&names, options)?;
-        if !columns.fit(&self.header) {
+        // A header that the user has placed and replaced may have any width, as R's has.
+        if options.header_row.is_none() && !columns.fit(&self.header) {
             return Err(self.ragged(&columns, options));
         }
         self.columns = Some(columns);
         Ok(())
+    }
+
+    /// Whether the row has several cells, and a space after each separator.
+    fn is_spaced(&mut self, row: &[u8]) -> bool {
+        let separator = self.layout.dialect.separator;
+        let mut parts = row.split(|byte| *byte == separator).skip(1);
+        parts.next().is_some_and(|part| part.starts_with(b" "))
+            && parts.all(|part| part.is_empty() || part.starts_with(b" "))
+            && self.splitter.split(&String::from_utf8_lossy(row)).is_ok()
+            && self.splitter.cells.len() > 1
     }
 
     /// In a single column of text, a value may well equal the name.
@@ -181,7 +205,7 @@ impl Rows {
     fn check(&mut self, text: &str, line: u64, options: &Options) -> Result<(), Cause> {
         let option = |line: u64| options.spelling.option("header_row", line);
         let other_header = if self.layout.may_be_title
-            && text.bytes().any(|it| SEPARATORS.contains(&it))
+            && text.bytes().any(|byte| SEPARATORS.contains(&byte))
             && self.splitter.quotes.enclosed == 0
         {
             Some(format!("this row is a header below a title ({})", option(line)))
@@ -197,23 +221,31 @@ impl Rows {
         }
         self.layout.certainty.check(text, &self.splitter, options.spelling)?;
         match &self.columns {
-            Some(columns) if !columns.fit(&self.splitter.cells) => {
+            Some(columns)
+                if !columns.fit(&self.splitter.cells) || self.divides_one_column(options) =>
+            {
                 Err(self.ragged(columns, options))
             }
             _ => Ok(()),
         }
     }
 
+    /// Whether a guessed separator divides the row of a single column. It may be part of the cell.
+    fn divides_one_column(&self, options: &Options) -> bool {
+        let is_guessed = options.separator.is_none() && !options.declares_tsv;
+        is_guessed && self.header.len() == 1 && self.splitter.cells.len() > 1
+    }
+
     /// Whether most cells are names of the header, as in a joined file with reordered columns.
     fn has_known_names(&self) -> bool {
         let cells = &self.splitter.cells;
         // Nearly every row of data ends here, without a look-up.
-        if cells.iter().any(|cell| cell.starts_with(|it: char| it.is_ascii_digit())) {
+        if cells.iter().any(|cell| cell.starts_with(|first: char| first.is_ascii_digit())) {
             return false;
         }
         let lower = cells.as_slice().to_ascii_lowercase();
         let lower = (0..cells.len()).filter_map(|at| lower.get(cells.range(at)?)).map(str::trim);
-        let known: HashSet<&str> = lower.filter(|it| self.known_names.contains(*it)).collect();
+        let known: HashSet<&str> = lower.filter(|cell| self.known_names.contains(*cell)).collect();
         // A table of text may describe columns, so there a single other word makes the row data.
         let needed = if self.layout.header.is_distinct { cells.len() / 2 + 1 } else { cells.len() };
         known.len() >= needed.max(2)
@@ -238,6 +270,14 @@ impl Rows {
         if !open.is_empty() {
             wanted = format!("{wanted}; if these columns are wrong, give {}", open.join(" or "));
         }
-        Cause::Ragged { found: self.splitter.cells.len(), wanted }
+        let found = self.splitter.cells.len();
+        if options.columns.is_none() && found > columns.count() {
+            let mut remedy = options.spelling.option("columns", "a,b,c");
+            if header.names.is_none() {
+                remedy += &format!(" with {}", options.spelling.option("header_row", header.line));
+            }
+            wanted += &format!("; if names are missing, give {remedy}");
+        }
+        Cause::Ragged { found, wanted }
     }
 }

@@ -6,8 +6,8 @@ use std::cmp::Reverse;
 use csv::StringRecord;
 
 use super::quoting::Certainty;
-use super::split::{Dialect, Quotes, RowEnd, Splitter};
-use super::{SEPARATORS, can_separate};
+use super::split::{Dialect, Malformed, Quotes, RowEnd, Splitter};
+use super::{SEPARATORS, can_separate, cell};
 use crate::ingest::divider::LineCount;
 use crate::ingest::parser::SampleEnd;
 use crate::ingest::{Cause, HeaderRow, Options, ParseError, encoding};
@@ -35,6 +35,16 @@ pub(super) struct Table<'a> {
     pub line: u64,
 }
 
+/// The extent to which a sample is a table of two or more columns from its first line.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Validity {
+    /// The sample has a single column, or a row that doesn't fit the first row.
+    Irregular,
+    /// All rows fit, but a cell without quotes around it has a quote inside.
+    BareQuotes,
+    Valid,
+}
+
 pub(super) struct Row<'a> {
     pub line: u64,
     pub text: &'a str,
@@ -48,13 +58,14 @@ pub(super) struct Row<'a> {
 impl<'a> Sample<'a> {
     pub(super) fn new(
         mut text: &'a [u8],
+        mut lines_before: LineCount,
         end: SampleEnd,
         options: &Options,
     ) -> Result<Sample<'a>, ParseError> {
         if let Err(cause @ Cause::NotText(_)) = encoding::text(text) {
             return Err(ParseError { line: 1, cause });
         }
-        let (mut lines_before, mut declared) = (LineCount::default(), None);
+        let mut declared = None;
         for line in text.split_inclusive(|byte| matches!(byte, b'\n' | b'\r')) {
             let named = declared_separator(line);
             let is_skipped = match options.header_row {
@@ -62,7 +73,8 @@ impl<'a> Sample<'a> {
                 // Windows PowerShell's Export-Csv begins with the type of its objects.
                 _ => named.is_some() || line.starts_with(b"#TYPE "),
             };
-            let is_blank = line.iter().all(|it| SEPARATORS.contains(it) || b" \r\n".contains(it));
+            let is_filler = |byte: &u8| SEPARATORS.contains(byte) || b" \r\n".contains(byte);
+            let is_blank = line.iter().all(is_filler);
             if !is_skipped && !is_blank {
                 break;
             }
@@ -74,25 +86,54 @@ impl<'a> Sample<'a> {
     }
 
     pub(super) fn read(&self, dialect: Dialect) -> Table<'_> {
-        let (mut rest, mut lines) = (&*self.text, self.lines_before);
-        let (mut splitter, mut rows) = (Splitter::new(dialect), Vec::new());
+        let mut rest = &*self.text;
+        let mut lines = self.lines_before;
+        let mut splitter = Splitter::new(dialect);
+        let mut rows = Vec::new();
         while !rest.is_empty() {
-            let used = match RowEnd::default().find(rest.as_bytes(), dialect) {
-                Some(at) => at + 1,
-                None if self.end == SampleEnd::Input || rows.is_empty() => rest.len(),
-                None => break,
-            };
+            let end = RowEnd::default().find(rest.as_bytes(), dialect);
+            let is_cut = end.is_none() && self.end != SampleEnd::Input;
+            if is_cut && !rows.is_empty() {
+                break;
+            }
+            let used = end.map_or(rest.len(), |at| at + 1);
             let text = rest[..used].trim_end_matches(['\r', '\n']).trim_start_matches('\u{feff}');
-            rows.extend(Row::new(text, lines.line(), &mut splitter));
+            let mut split = splitter.split(text);
+            if is_cut && self.end == SampleEnd::Limit && split == Err(Malformed::UnclosedQuote) {
+                // The first row is longer than the sample, but its cells so far show the separator.
+                split = splitter.split(&format!("{text}\""));
+            }
+            rows.extend(Row::new(text, lines.line(), split, &splitter));
             lines.add(&rest.as_bytes()[..used]);
             rest = &rest[used..];
         }
-        let (width, line) = (usual_width(&rows), self.lines_before.line());
+        let width = usual_width(&rows);
+        let line = self.lines_before.line();
         Table { dialect, certainty: Certainty::Settled, rows, width, cut: rest, line }
     }
 }
 
 impl<'a> Table<'a> {
+    pub(super) fn validity(&self) -> Validity {
+        let Some(first) = self.rows.first() else { return Validity::Irregular };
+        let is_row = |row: &Row<'_>| row.cells.len() > 1 && row.fits(first);
+        if !is_row(first)
+            || !self.rows.iter().all(|row| is_row(row) || cell::is_row_count(row.text))
+        {
+            Validity::Irregular
+        } else if self.rows.iter().any(|row| row.quotes.has_bare) {
+            Validity::BareQuotes
+        } else {
+            Validity::Valid
+        }
+    }
+
+    /// Whether the row has separators, and a space follows each of them.
+    pub(super) fn is_spaced(&self, row: &Row<'_>) -> bool {
+        let parts = row.text.as_bytes().split(|byte| *byte == self.dialect.separator);
+        row.cells.len() > 1 && parts.skip(1).all(|part| part.starts_with(b" "))
+    }
+
     /// The rows of the usual width.
     pub(super) fn regular(&self) -> impl Iterator<Item = &Row<'a>> {
         self.rows.iter().filter(|row| row.cells.len() == self.width)
@@ -100,13 +141,18 @@ impl<'a> Table<'a> {
 }
 
 impl<'a> Row<'a> {
-    fn new(text: &'a str, line: u64, splitter: &mut Splitter) -> Option<Row<'a>> {
-        let cells = match splitter.split(text) {
+    fn new(
+        text: &'a str,
+        line: u64,
+        split: Result<(), Malformed>,
+        splitter: &Splitter,
+    ) -> Option<Row<'a>> {
+        let cells = match split {
             Ok(()) if splitter.cells.as_slice().trim().is_empty() => return None,
             Ok(()) => splitter.cells.iter().map(str::trim).collect(),
             Err(_) => StringRecord::new(),
         };
-        let used = cells.len() - cells.iter().rev().take_while(|it| it.is_empty()).count();
+        let used = cells.len() - cells.iter().rev().take_while(|cell| cell.is_empty()).count();
         Some(Row { line, text, cells, used, quotes: splitter.quotes })
     }
 
@@ -124,6 +170,11 @@ impl<'a> Row<'a> {
         header.used <= self.cells.len() && self.used <= header.cells.len()
     }
 
+    /// Whether an empty row stands between the row before and this row.
+    pub(super) fn follows_gap(&self, before: &Row<'_>) -> bool {
+        self.line > before.line + 1 && !before.text.contains(['\r', '\n'])
+    }
+
     /// A lone `#` before other cells is the name of a column, as is `# of items`.
     pub(super) fn is_comment(&self) -> bool {
         let is_quantity = ["# of ", "% of "].iter().any(|start| self.text.starts_with(start));
@@ -137,8 +188,8 @@ impl<'a> Row<'a> {
 fn usual_width(rows: &[Row<'_>]) -> usize {
     let table = &rows[rows.iter().position(|row| !row.is_comment()).unwrap_or(0)..];
     let table = if table.len() > 1 { table } else { rows };
-    let widths = Vec::from_iter(table.iter().map(|row| row.cells.len()).filter(|it| *it > 1));
-    let rank = |width: &usize| match widths.iter().filter(|it| *it == width).count() {
+    let widths = Vec::from_iter(table.iter().map(|row| row.cells.len()).filter(|width| *width > 1));
+    let rank = |width: &usize| match widths.iter().filter(|other| *other == width).count() {
         1 => Reverse((1, 0)),
         count => Reverse((count, *width)),
     };
@@ -155,7 +206,8 @@ fn declared_separator(line: &[u8]) -> Option<u8> {
         [named, rest @ ..] => (*named, rest),
         [] => return None,
     };
-    let is_padding = |it: &u8| *it == named || SEPARATORS.contains(it) || b"\" \r\n".contains(it);
+    let is_padding =
+        |byte: &u8| *byte == named || SEPARATORS.contains(byte) || b"\" \r\n".contains(byte);
     (word.eq_ignore_ascii_case(b"sep=") && can_separate(named) && rest.iter().all(is_padding))
         .then_some(named)
 }

@@ -1,10 +1,11 @@
-//! Infers the separator: the character that gives the most rows the same number of cells.
+//! Infers the separator: the character with which the sample is a valid table from its first line.
+//! If there is none, the character that explains the most lines is the separator.
 
 use std::cmp::Reverse;
 
 use super::cell::{self, Kind};
 use super::evidence::Evidence;
-use super::sample::{Row, Sample, Table};
+use super::sample::{Row, Sample, Table, Validity};
 use super::{NO_SEPARATOR, SEPARATORS, quoting};
 use crate::ingest::options::separator_name;
 use crate::ingest::{Cause, HeaderRow, Options, ParseError};
@@ -15,7 +16,10 @@ const POSSIBLE_SEPARATORS: &str = ",;|:^~\x01\x1f ";
 /// The evidence for a separator. An earlier field overrides the later fields.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
-    rows: usize,
+    validity: Validity,
+    /// The lines that the rows of an irregular table cover. To count rows instead would let the
+    /// lines inside one quoted cell outnumber the table.
+    lines: usize,
     /// Tabs are rare inside cells.
     is_tab: bool,
     is_not_punctuation: bool,
@@ -33,14 +37,14 @@ pub(super) fn infer<'a>(
     if let Some(separator) = given {
         return Ok(quoting::infer(sample, separator, options));
     }
-    let present = SEPARATORS.into_iter().filter(|it| sample.text.as_bytes().contains(it));
+    let present = SEPARATORS.into_iter().filter(|byte| sample.text.as_bytes().contains(byte));
     let tables = present.map(|separator| quoting::infer(sample, separator, options));
     let mut tables = Vec::from_iter(tables.filter(|table| is_credible(table, options)));
     tables.sort_by_cached_key(rank);
     match (tables.pop(), tables.pop()) {
         (Some(best), Some(second)) if rank(&best) == rank(&second) => {
-            let [one, other] =
-                [&best, &second].map(|it| reading(it.dialect.separator, it.width, options));
+            let [one, other] = [&best, &second]
+                .map(|table| reading(table.dialect.separator, table.width, options));
             Err(ParseError {
                 line: best.line,
                 cause: Cause::ambiguous("the separator", one, other),
@@ -49,9 +53,11 @@ pub(super) fn infer<'a>(
         (Some(best), _) => Ok(best),
         (None, _) => {
             // Unless the user has confirmed the single column, a later comma is a contradiction.
-            let is_confirmed = options.columns.is_some()
-                || (matches!(options.header_row, Some(HeaderRow::Line(_)))
-                    && !sample.text.is_empty());
+            let is_confirmed = match (&options.columns, options.header_row) {
+                (Some(names), _) => names.len() == 1,
+                (None, Some(HeaderRow::Line(_))) => !sample.text.is_empty(),
+                (None, Some(HeaderRow::None) | None) => false,
+            };
             let table =
                 quoting::infer(sample, if is_confirmed { NO_SEPARATOR } else { b',' }, options);
             Ok(Table { width: 1, ..table })
@@ -93,7 +99,9 @@ fn is_credible(table: &Table<'_>, options: &Options) -> bool {
     let is_divided = |row: &Row<'_>| row.cells.len() > 1;
     let is_in_first = table.rows.first().is_some_and(is_divided);
     match (&options.columns, options.header_row) {
-        (_, Some(HeaderRow::Line(_))) => is_in_first,
+        (None, Some(HeaderRow::Line(_))) => is_in_first,
+        // A header that is replaced need not have the table's separator.
+        (Some(names), Some(HeaderRow::Line(_))) if names.len() > 1 => table.width > 1,
         (Some(names), _) if names.len() == 1 => false,
         (None, None) if is_column_of_lists(table) => false,
         _ => {
@@ -104,21 +112,21 @@ fn is_credible(table: &Table<'_>, options: &Options) -> bool {
     }
 }
 
-/// Whether a name such as `tags` or `url` stands directly above values with semicolons or pipes.
+/// Whether one word in lower case, such as `tags`, stands directly above values with semicolons or pipes.
 fn is_column_of_lists(table: &Table<'_>) -> bool {
     let [first, next, rest @ ..] = table.rows.as_slice() else { return false };
     matches!(table.dialect.separator, b';' | b'|')
-        && first.text.bytes().all(|it| it.is_ascii_lowercase() || it == b'_')
-        && cell::is_usual_name(first.text)
+        && cell::is_lower_case_word(first.text)
         && next.line == first.line + 1
         && !Evidence::of(next, rest).is_header()
 }
 
 fn rank(table: &Table<'_>) -> Rank {
     let first = table.regular().next();
-    let rows = table.rows.iter().filter(|row| row.cells.len() > 1 && !row.text.starts_with("# "));
+    let validity = table.validity();
     Rank {
-        rows: rows.filter(|row| first.is_some_and(|it| row.fits(it))).count(),
+        validity,
+        lines: if validity == Validity::Irregular { lines_covered(table) } else { 0 },
         is_tab: table.dialect.separator == b'\t',
         is_not_punctuation: !is_punctuation(table),
         first_line: Reverse(first.map(|row| row.line)),
@@ -126,10 +134,24 @@ fn rank(table: &Table<'_>) -> Rank {
     }
 }
 
+/// The number of lines in the rows that fit, and in a last row that the sample has only in part.
+fn lines_covered(table: &Table<'_>) -> usize {
+    let Some(first) = table.regular().next() else { return 0 };
+    let count = |text: &str| text.split(['\r', '\n']).filter(|line| !line.is_empty()).count();
+    let fits =
+        |row: &&Row<'_>| row.cells.len() > 1 && row.fits(first) && !row.text.starts_with("# ");
+    let whole: usize = table.rows.iter().filter(fits).map(|row| count(row.text)).sum();
+    whole + count(table.cut)
+}
+
 /// Whether the data has the character only as a decimal comma, or before a space as in a sentence.
 fn is_punctuation(table: &Table<'_>) -> bool {
-    let data = table.regular().skip(usize::from(table.rows.len() > 1));
-    data.flat_map(|row| row.text.as_bytes().windows(3))
-        .filter(|around| around[1] == table.dialect.separator)
-        .all(|around| matches!(around, [b'0'..=b'9', b',', b'0'..=b'9'] | [_, _, b' ']))
+    let mut data = table.regular().skip(usize::from(table.rows.len() > 1));
+    data.all(|row| {
+        let text = row.text.as_bytes();
+        memchr::memchr_iter(table.dialect.separator, text).all(|at| {
+            let around = at.checked_sub(1).and_then(|before| text.get(before..at + 2));
+            matches!(around, Some([b'0'..=b'9', b',', b'0'..=b'9'] | [_, _, b' ']))
+        })
+    })
 }

@@ -1,81 +1,79 @@
 //! Applies the `charset` of a request's `Content-Type` to its body.
 
 use super::memory::Memory;
+use crate::ingest::{self, Transcoder};
 use crate::rest::error::RestError;
 use crate::security::quoted;
+use crate::units::u64_of;
+
+/// The bytes of a body that are converted at once.
+const PIECE_BYTES: usize = 8 << 10;
 
 /// The character encoding that a request declares.
 #[derive(Clone, Debug, Default)]
 pub enum Charset {
-    /// UTF-8, ASCII or no declaration.
+    /// No declaration.
     #[default]
     Utf8,
-    /// A charset of this name, which is accepted as long as the body is ASCII. Java's HTTP clients
-    /// declare ISO-8859-1 by default.
-    Latin(String),
-    /// UTF-16, with the byte order that its name states.
-    Utf16(Option<CodeUnit>),
+    /// UTF-16 without a byte order in its name.
+    Utf16,
+    Named(ingest::Charset),
 }
-
-/// Reads a code unit of UTF-16 in one byte order.
-type CodeUnit = fn([u8; 2]) -> u16;
 
 impl Charset {
     /// Looks up a charset by its name in lower case.
     pub fn named(name: &str) -> Result<Charset, RestError> {
         match name.replace(['-', '_'], "").as_str() {
-            "" | "utf8" | "usascii" | "ascii" => Ok(Charset::Utf8),
-            "iso88591" | "latin1" | "windows1252" => Ok(Charset::Latin(name.to_owned())),
-            "utf16" => Ok(Charset::Utf16(None)),
-            "utf16le" => Ok(Charset::Utf16(Some(u16::from_le_bytes))),
-            "utf16be" => Ok(Charset::Utf16(Some(u16::from_be_bytes))),
-            _ => Err(unsupported(name)),
+            "" => Ok(Charset::Utf8),
+            "utf16" => Ok(Charset::Utf16),
+            _ => ingest::Charset::named(name).map(Charset::Named).ok_or_else(|| unsupported(name)),
         }
     }
 
     /// Converts a body to UTF-8. Returns `None` if the body needs no conversion.
     pub fn decode(&self, body: &[u8], memory: &mut Memory) -> Result<Option<Vec<u8>>, RestError> {
-        let stated = match self {
-            Charset::Latin(name) if !body.is_ascii() => return Err(unsupported(name)),
-            Charset::Utf8 | Charset::Latin(_) => return Ok(None),
-            Charset::Utf16(stated) => *stated,
-        };
-        // Senders disagree on the byte order of UTF-16 without a mark, so it is not guessed.
-        let (unit, text): (CodeUnit, &[u8]) = match (body, stated) {
-            ([], _) => return Ok(None),
-            ([0xff, 0xfe, text @ ..], _) => (u16::from_le_bytes, text),
-            ([0xfe, 0xff, text @ ..], _) => (u16::from_be_bytes, text),
-            (_, Some(unit)) => (unit, body),
-            (_, None) => {
+        let charset = match (self, body) {
+            (Charset::Utf8, _) | (_, []) => return Ok(None),
+            (Charset::Named(charset), _) if charset.leaves_unchanged(body) => return Ok(None),
+            (Charset::Named(charset), _) => *charset,
+            (Charset::Utf16, [0xff, 0xfe, ..]) => ingest::Charset::UTF_16LE,
+            (Charset::Utf16, [0xfe, 0xff, ..]) => ingest::Charset::UTF_16BE,
+            // Senders disagree on the byte order of UTF-16 without a mark, so it is not guessed.
+            (Charset::Utf16, _) => {
                 return Err(RestError::unsupported(
                     "the body has no byte order mark; declare charset=utf-16le or \
                      charset=utf-16be, or send UTF-8",
                 ));
             }
         };
-        from_utf16(text, unit, memory).map(Some)
+        // The first pass only measures, so that the memory is charged before it is allocated.
+        let mut size = 0;
+        convert(body, charset, |text| size += text.len())?;
+        memory.charge(size)?;
+        let mut decoded = Vec::with_capacity(size);
+        convert(body, charset, |text| decoded.extend_from_slice(text))?;
+        Ok(Some(decoded))
     }
 }
 
-fn from_utf16(text: &[u8], unit: CodeUnit, memory: &mut Memory) -> Result<Vec<u8>, RestError> {
-    let (pairs, odd_byte) = text.as_chunks::<2>();
-    let characters = || char::decode_utf16(pairs.iter().copied().map(unit));
-    let invalid = |line| {
-        RestError::bad_request("the body is not valid UTF-16, which its charset declares").at(line)
-    };
-    let (mut size, mut line) = (0, 1);
-    for character in characters() {
-        let character = character.map_err(|_| invalid(line))?;
-        size += character.len_utf8();
-        line += u64::from(character == '\n');
+/// Hands the body to `each` as pieces of UTF-8.
+fn convert(
+    body: &[u8],
+    charset: ingest::Charset,
+    mut each: impl FnMut(&[u8]),
+) -> Result<(), RestError> {
+    let mut transcoder = Transcoder::new(charset);
+    let mut pieces = body.chunks(PIECE_BYTES).peekable();
+    let mut text = Vec::new();
+    let mut line = 1;
+    while let Some(piece) = pieces.next() {
+        text.clear();
+        let converted = transcoder.push(piece, pieces.peek().is_none(), &mut text);
+        line += u64_of(memchr::memchr_iter(b'\n', &text).count());
+        converted.map_err(|cause| RestError::bad_request(cause.to_string()).at(line))?;
+        each(&text);
     }
-    if !odd_byte.is_empty() {
-        return Err(invalid(line));
-    }
-    memory.charge(size)?;
-    let mut decoded = String::with_capacity(size);
-    decoded.extend(characters().flatten());
-    Ok(decoded.into_bytes())
+    Ok(())
 }
 
 fn unsupported(name: &str) -> RestError {

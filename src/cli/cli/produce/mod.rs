@@ -394,8 +394,8 @@ impl Producer<'_> {
         if let Some(warning) = self.rules.expiry(record.timestamp, now) {
             self.warn(&format!("{input}, line {line}: {warning}"));
         }
-        // A record that fills a batch may be too large for the topic. If it is sent alone, a refusal
-        // leaves exactly the earlier records stored.
+        // A record that fills a batch may be too large for the topic. If it is sent alone, a
+        // refusal leaves exactly the earlier records stored.
         let is_sent_alone = self.window.is_largest_yet(record);
         if is_sent_alone {
             self.window.finish().await?;

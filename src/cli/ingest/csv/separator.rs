@@ -112,7 +112,8 @@ fn is_credible(table: &Table<'_>, options: &Options) -> bool {
     }
 }
 
-/// Whether one word in lower case, such as `tags`, stands directly above values with semicolons or pipes.
+/// Whether one word in lower case, such as `tags`, stands directly above values with semicolons or
+/// pipes.
 fn is_column_of_lists(table: &Table<'_>) -> bool {
     let [first, next, rest @ ..] = table.rows.as_slice() else { return false };
     matches!(table.dialect.separator, b';' | b'|')

@@ -99,6 +99,7 @@ fn assert_refused(cases: &[Case]) {
         let mut client = broker.connect();
         client.create("topic", 1, &[]);
         client.accepted("topic", 0, of(&["before"]));
+        let idle = broker.memory_kib("VmHWM");
         for (what, bytes, code) in cases {
             let answer = client.produce("topic", 0, bytes.clone());
             assert_eq!(answer.error_code, *code, "{engine}: {what}: {answer:?}");
@@ -108,8 +109,9 @@ fn assert_refused(cases: &[Case]) {
         assert_eq!(client.accepted("topic", 0, of(&["after"])), 1);
         let stored = batch::consume(&mut client, "topic", 0, 0);
         assert_eq!(stored, [(0, b"before".to_vec()), (1, b"after".to_vec())]);
-        let peak = broker.memory_kib("VmHWM");
-        assert!(peak < 200 << 10, "{engine}: {peak} KiB at the peak");
+        // A batch may decompress to 128 MiB before it is refused. A bomb has 192 MiB.
+        let growth = broker.memory_kib("VmHWM") - idle;
+        assert!(growth < 160 << 10, "{engine}: {growth} KiB more at the peak");
     }
 }
 

@@ -10,7 +10,7 @@ use uringlog::format::journal::{
     BLOCK_BYTES, RECORDS_START, RecordBuilder, RecordHeader, Superblock,
 };
 use uringlog::format::properties::DirectoryId;
-use uringlog::log::journal::{Wanted, make, replay, retire};
+use uringlog::log::journal::{JournalLayout, make, replay, retire};
 use uringlog::units::ByteCount;
 
 const ID: DirectoryId = DirectoryId([7; 16]);
@@ -29,7 +29,7 @@ impl Host {
     fn with_journal() -> (Host, Superblock) {
         let root = tempfile::tempdir().expect("a temporary directory");
         let mut disk = PlainDisk::new(16, None);
-        let wanted = Wanted { directory: ID, shards: 1, length: ByteCount(LENGTH) };
+        let wanted = JournalLayout { directory: ID, shards: 1, length: ByteCount(LENGTH) };
         let made = make(&mut disk, 0, &root.path().into(), wanted, &mut || 5).expect("made");
         (Host { root, disk, late: None, read_bytes: 0 }, made[0])
     }

@@ -2,7 +2,7 @@
 
 use uringlog::disk::Disk;
 use uringlog::disk::sim::SimDisk;
-use uringlog::log::journal::{Conflict, Journal, Wanted, make, replay};
+use uringlog::log::journal::{Conflict, Journal, JournalLayout, make, replay};
 use uringlog::log::{JournalError, JournalReplay, Logs, OpenOptions, Opening, PartitionLog};
 
 use crate::world::{DIRECTORY_ID, JOURNAL_OWNER, MAKER, Phase, World};
@@ -71,7 +71,7 @@ impl World {
         }
         let (root, shards) = (World::root(), self.settings.shards);
         let wanted =
-            Wanted { directory: DIRECTORY_ID, shards, length: self.settings.journal_bytes };
+            JournalLayout { directory: DIRECTORY_ID, shards, length: self.settings.journal_bytes };
         let nonces = &mut self.nonces;
         let made = make(&mut self.disk, MAKER, &root, wanted, &mut || nonces.next());
         let superblocks = match made {

@@ -158,7 +158,7 @@ pub struct LogFile {
 
 /// Where a batch lies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Found {
+pub struct BatchFrame {
     /// Its first byte.
     pub at: u64,
     /// Its bytes.
@@ -169,7 +169,7 @@ pub struct Found {
     pub offset: i64,
 }
 
-impl Found {
+impl BatchFrame {
     /// The byte behind it.
     pub fn end(&self) -> u64 {
         self.at + self.size
@@ -221,7 +221,7 @@ impl LogFile {
     ///
     /// # Errors
     /// [`LogFileError::Read`].
-    pub fn lend(&mut self, found: Found) -> Result<Option<&Window>, LogFileError> {
+    pub fn lend(&mut self, found: BatchFrame) -> Result<Option<&Window>, LogFileError> {
         if LENT_BYTES_MAX < found.size {
             return Ok(None);
         }
@@ -287,7 +287,7 @@ impl LogFile {
     ///
     /// # Errors
     /// [`LogFileError::Read`]; [`LogFileError::Corrupt`] where the size is that of no batch.
-    pub fn batch(&mut self, at: u64, end: u64) -> Result<Option<Found>, LogFileError> {
+    pub fn batch(&mut self, at: u64, end: u64) -> Result<Option<BatchFrame>, LogFileError> {
         if end.saturating_sub(HEAD_BYTES) <= at {
             return Ok(None);
         }
@@ -300,14 +300,14 @@ impl LogFile {
         let (offset, size, magic) = fields(&mut head).expect("17 bytes hold them");
         if size < SIZE_MIN {
             let what = format!(
-                "Found record size {size} smaller than minimum record overhead ({SIZE_MIN}) at \
+                "BatchFrame record size {size} smaller than minimum record overhead ({SIZE_MIN}) at \
                  position {at}"
             );
             return Err(LogFileError::corrupt(&self.path, what));
         }
         let size = u64::from(size.unsigned_abs()) + OVERHEAD_BYTES;
         self.last_size = size;
-        Ok((size <= end - at).then_some(Found { at, size, magic, offset }))
+        Ok((size <= end - at).then_some(BatchFrame { at, size, magic, offset }))
     }
 
     /// The header of a batch of format 2 (or of one that says to be newer, which Kafka reads as
@@ -315,7 +315,7 @@ impl LogFile {
     ///
     /// # Errors
     /// [`LogFileError::Read`]; [`LogFileError::Corrupt`] when the file ends before a header would.
-    pub fn header(&mut self, found: Found) -> Result<(BatchHeader, bool), LogFileError> {
+    pub fn header(&mut self, found: BatchFrame) -> Result<(BatchHeader, bool), LogFileError> {
         let header = self.head(found)?;
         let covered = self.bytes(found.at, found.size)?;
         let is_valid =
@@ -327,7 +327,7 @@ impl LogFile {
     ///
     /// # Errors
     /// As [`LogFile::header`].
-    pub fn head(&mut self, found: Found) -> Result<BatchHeader, LogFileError> {
+    pub fn head(&mut self, found: BatchFrame) -> Result<BatchHeader, LogFileError> {
         if self.length - found.at < u64_of(HEADER_BYTES) {
             let what = format!("the batch at position {} is shorter than its header", found.at);
             return Err(LogFileError::corrupt(&self.path, what));

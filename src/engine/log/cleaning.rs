@@ -20,8 +20,8 @@ use std::collections::VecDeque;
 use bytes::BytesMut;
 
 use super::clean::{
-    CleanError, Cleanable, CleanedTransactions, Measured, Output, Phase, Round, RoundEnd,
-    RoundOptions, RoundReport, Source, With, cleanable, groups,
+    CleanError, Cleanable, CleanedTransactions, InputSegment, Measured, Output, Phase, Round,
+    RoundEnd, RoundOptions, RoundReport, With, cleanable, groups,
 };
 use super::complete::Completed;
 use super::config::LogConfig;
@@ -595,8 +595,8 @@ fn swap_failed(step: &Step, failure: StepFailure) -> LogState {
 }
 
 impl SealedSegment {
-    fn source(&self) -> Source {
-        Source {
+    fn source(&self) -> InputSegment {
+        InputSegment {
             base: self.base,
             next_base: self.next_base,
             size: self.size,

@@ -147,7 +147,7 @@ impl PartitionLog {
     }
 
     /// Advances three offsets: `durable_end` to what is synced or journaled, the high watermark to
-    /// what the tier promises (in a replica only as far as it is committed), and the recovery point
+    /// what the mode promises (in a replica only as far as it is committed), and the recovery point
     /// to what is synced with its indexes.
     pub(super) fn advance_ends(&mut self) {
         let on_file = self.file_target();
@@ -156,7 +156,7 @@ impl PartitionLog {
         if durable.next > self.cursors.durable_end {
             self.cursors.set_durable_end(durable.next);
         }
-        let stored = if self.is_device_tier() { durable } else { self.end };
+        let stored = if self.is_device_mode() { durable } else { self.end };
         let shown = self.store(stored);
         self.show(shown);
         // Kafka does not read the journal, so its recovery point follows the files alone.

@@ -44,7 +44,7 @@ pub struct LogConfig {
     pub file_delete_delay_ms: u64,
     /// `max.message.bytes`: limit of a whole batch.
     pub batch_bytes_max: ByteCount,
-    /// `flush.messages`; 1 is the device tier.
+    /// `flush.messages`; 1 is the device mode.
     pub flush_messages: u64,
     /// `flush.ms`.
     pub flush_ms: u64,
@@ -81,7 +81,7 @@ pub struct LogConfig {
 }
 
 impl LogConfig {
-    /// Kafka's defaults, in the given durability tier.
+    /// Kafka's defaults, in the given durability mode.
     pub fn defaults(durability: Durability) -> LogConfig {
         const DAY_MS: u64 = 86_400_000;
         LogConfig {

@@ -74,13 +74,13 @@ impl Journaled {
 
 impl PartitionLog {
     /// Bytes that the next plan would take in a record; `None` when it can't be made durable that
-    /// way: nothing is staged, another plan comes first, the tier doesn't ask for it, something
+    /// way: nothing is staged, another plan comes first, the mode doesn't ask for it, something
     /// before it isn't durable, or it makes or seals a file.
     pub fn recordable_bytes(&self) -> Option<usize> {
         let is_ready = self.state == LogState::Serving
             && self.retry.is_none()
             && self.in_flight.is_none()
-            && self.is_device_tier()
+            && self.is_device_mode()
             && self.sealing.is_empty()
             && self.active.is_log_present()
             && !self.has_unsynced_name

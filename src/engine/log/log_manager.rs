@@ -80,7 +80,7 @@ pub struct Logs {
 }
 
 impl Logs {
-    /// No logs yet. Without a journal every plan of the device tier syncs its own file.
+    /// No logs yet. Without a journal every plan of the device mode syncs its own file.
     pub fn new(journal: Option<Journal>) -> Logs {
         Logs { journal, ..Logs::default() }
     }

@@ -27,7 +27,7 @@ use super::replication::Replication;
 use super::retention::SegmentInfo;
 use super::roll;
 use super::segment::{ActiveSegment, Beginning, EndSnapshot, Largest, SealedSegment, SegmentFiles};
-use super::truncation::Stage;
+use super::truncation::TruncationStage;
 use super::txn_indexes::TxnIndexes;
 use crate::disk::plan::Parts;
 use crate::disk::{DiskError, FileId, Plan, Step};
@@ -155,7 +155,7 @@ pub struct PartitionLog {
     pub(super) number: u32,
     pub(super) leader_epoch: LeaderEpoch,
     pub(super) state: LogState,
-    pub(super) truncation: Option<Stage>,
+    pub(super) truncation: Option<TruncationStage>,
     /// Whether a `.log` was made whose name is not known to be durable.
     pub(super) has_unsynced_name: bool,
     /// `None` in a standalone log, where all that is stored is committed.
@@ -359,7 +359,7 @@ impl PartitionLog {
     /// with nothing done is to be tried again, or a record that was to make it durable is lost.
     pub fn has_staged(&self) -> bool {
         let is_unsynced =
-            self.is_device_tier() && self.in_flight.is_none() && self.secured() < self.cursors.next;
+            self.is_device_mode() && self.in_flight.is_none() && self.secured() < self.cursors.next;
         let has_more = self.is_dirty() || is_unsynced;
         self.retry.is_some() || (self.state == LogState::Serving && has_more)
     }
@@ -396,7 +396,7 @@ impl PartitionLog {
         self.in_flight.is_some_and(|it| it.has_steps)
     }
 
-    pub(super) fn is_device_tier(&self) -> bool {
+    pub(super) fn is_device_mode(&self) -> bool {
         self.config.durability() == Durability::Device
     }
 

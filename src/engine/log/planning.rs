@@ -1,4 +1,4 @@
-//! Staged batches become a plan: writes to `.log`, then to both indexes, then a sync if the tier
+//! Staged batches become a plan: writes to `.log`, then to both indexes, then a sync if the mode
 //! asks for one. A log has one such plan in flight, and batches that arrive meanwhile form the next
 //! one.
 //!
@@ -51,11 +51,11 @@ impl PartitionLog {
         unsynced >= self.config.flush_messages || waited >= self.config.flush_ms
     }
 
-    /// Whether the next plan syncs. In the device tier a roll is synced even without a new record,
+    /// Whether the next plan syncs. In the device mode a roll is synced even without a new record,
     /// as after retention, because the commit journal may refer only to segments whose names are
     /// durable.
     fn wants_sync(&self, now: Timestamp) -> bool {
-        self.is_sync_due(now) || (self.is_device_tier() && !self.sealing.is_empty())
+        self.is_sync_due(now) || (self.is_device_mode() && !self.sealing.is_empty())
     }
 
     fn plan_staged(&mut self, now: Timestamp) -> Plan {

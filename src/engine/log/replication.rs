@@ -27,7 +27,7 @@ const IDLE_ENDS_MAX: usize = 64;
 /// What a replicated log has beyond a standalone one.
 #[derive(Debug)]
 pub(super) struct Replication {
-    /// The end of what is as durable as the tier promises.
+    /// The end of what is as durable as the mode promises.
     stored: Target,
     /// The end of what is known to be committed. It may be staged only.
     committed: Target,
@@ -100,7 +100,7 @@ impl Replication {
     /// Takes a new end of what is stored; returns how far readers may go.
     fn store(&mut self, end: Target) -> Target {
         let held_at = self.leading.and_then(|it| it.unrecorded_from).unwrap_or(Offset::MAX);
-        // A change to the device tier takes back nothing.
+        // A change to the device mode takes back nothing.
         if (self.stored.next..=held_at).contains(&end.next) {
             self.stored = end;
         }
@@ -140,7 +140,7 @@ impl PartitionLog {
         self.replication.is_some()
     }
 
-    /// First offset that is not as durable as the tier promises. A standalone log shows all that
+    /// First offset that is not as durable as the mode promises. A standalone log shows all that
     /// it has stored, so there it is the high watermark.
     pub fn stored_end(&self) -> Offset {
         self.replication.as_ref().map_or(self.cursors.high_watermark, |it| it.stored.next)

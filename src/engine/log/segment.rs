@@ -225,7 +225,11 @@ impl ActiveSegment {
 
     /// A segment whose three files recovery has opened and sized. The byte counter of the index
     /// starts anew, as Kafka's does.
-    pub fn reopened(beginning: Beginning, config: &LogConfig, found: Found) -> ActiveSegment {
+    pub fn reopened(
+        beginning: Beginning,
+        config: &LogConfig,
+        found: RecoveredSegment,
+    ) -> ActiveSegment {
         ActiveSegment {
             size: found.size,
             largest: found.largest,
@@ -650,7 +654,7 @@ impl ActiveSegment {
 
 /// What recovery found in the segment that becomes active.
 #[derive(Debug)]
-pub(super) struct Found {
+pub(super) struct RecoveredSegment {
     pub size: ByteCount,
     pub index: IndexBytes,
     pub largest: Largest,

@@ -38,7 +38,7 @@ pub enum Truncation {
 
 /// How far a truncation has come.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Stage {
+pub(super) enum TruncationStage {
     Syncing,
     Aborting,
     Cutting,
@@ -70,12 +70,12 @@ impl PartitionLog {
 
     /// Whether a truncation keeps the log from starting work on its files.
     pub(super) fn is_paused(&self) -> bool {
-        self.truncation.is_some_and(|it| it != Stage::Recording)
+        self.truncation.is_some_and(|it| it != TruncationStage::Recording)
     }
 
     /// Whether another thread may be changing the files.
     pub(super) fn is_being_cut(&self) -> bool {
-        self.truncation == Some(Stage::Cutting)
+        self.truncation == Some(TruncationStage::Cutting)
     }
 
     pub(super) fn begin_truncation(&mut self) -> Result<(), AppendError> {
@@ -85,7 +85,7 @@ impl PartitionLog {
         if self.is_truncating() {
             return Err(AppendError::Offline { reason: "a truncation was not ended".to_owned() });
         }
-        self.truncation = Some(Stage::Syncing);
+        self.truncation = Some(TruncationStage::Syncing);
         self.cleaning.abort();
         self.drop_noted_checkpoint();
         Ok(())
@@ -103,7 +103,7 @@ impl PartitionLog {
             self.sync_segments();
             return Ok(false);
         }
-        if self.truncation.replace(Stage::Aborting) == Some(Stage::Syncing) {
+        if self.truncation.replace(TruncationStage::Aborting) == Some(TruncationStage::Syncing) {
             self.abort_all_entries();
         }
         Ok(!self.awaits_abort())
@@ -111,8 +111,8 @@ impl PartitionLog {
 
     /// From here on the log leaves its files alone.
     pub(super) fn truncation_job(&mut self, truncation: Truncation) -> TruncationJob {
-        assert_eq!(self.truncation, Some(Stage::Aborting), "the cut was prepared");
-        self.truncation = Some(Stage::Cutting);
+        assert_eq!(self.truncation, Some(TruncationStage::Aborting), "the cut was prepared");
+        self.truncation = Some(TruncationStage::Cutting);
         let cleaned_to = self.first_dirty().unwrap_or_default().min(self.cursors.high_watermark);
         let (log_start, kept) = match truncation {
             // The cleaner has dropped records for later ones that now go, and markers of
@@ -169,7 +169,7 @@ impl PartitionLog {
     /// This log, which a [`TruncationJob`] has made, takes over what the files do not tell.
     pub(super) fn succeed(&mut self, before: &PartitionLog, keeps_records: bool) {
         assert!(before.is_being_cut(), "its job has made this log");
-        self.truncation = Some(Stage::Recording);
+        self.truncation = Some(TruncationStage::Recording);
         self.config = before.config.clone();
         self.leader_epoch = before.leader_epoch;
         self.cache.is_write_through = before.cache.is_write_through;

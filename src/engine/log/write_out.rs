@@ -57,7 +57,7 @@ impl PartitionLog {
     /// where the next chunk starts and how large it should be.
     pub(super) fn cache_staged(&mut self) -> Option<(Location, usize)> {
         // A direct write could not keep a preallocated file's length.
-        let is_cached = self.is_device_tier() && !self.active.is_preallocated();
+        let is_cached = self.is_device_mode() && !self.active.is_preallocated();
         if !is_cached || self.cache.is_write_through {
             return None;
         }

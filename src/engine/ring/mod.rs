@@ -72,6 +72,6 @@ pub use links::Links;
 pub use setup::{RingOptions, SetupFlags};
 pub(crate) use shared_descriptor::SharedDescriptor;
 pub(crate) use socket_set::SocketSet;
-pub use splice::{SendError, SendFinished, Source, TRANSFERS_MAX};
+pub use splice::{SendError, SendFinished, SpliceFile, TRANSFERS_MAX};
 pub use writeback::sync_range;
 pub(crate) use writeback::take_writeback_error;

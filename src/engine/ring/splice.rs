@@ -37,16 +37,16 @@ pub const TRANSFERS_MAX: usize = 65_536;
 
 /// The file that a transfer reads.
 #[derive(Clone, Debug)]
-pub enum Source<File = FileId> {
+pub enum SpliceFile<File = FileId> {
     /// One of this ring's table.
     Own(File),
     /// One of another disk; see [`RingDisk::lend`].
     Lent(Arc<OwnedFd>),
 }
 
-impl From<FileId> for Source {
-    fn from(file: FileId) -> Source {
-        Source::Own(file)
+impl From<FileId> for SpliceFile {
+    fn from(file: FileId) -> SpliceFile {
+        SpliceFile::Own(file)
     }
 }
 
@@ -89,7 +89,7 @@ pub enum SendError {
 struct Transfer {
     token: u64,
     socket: RawFd,
-    source: Source<FileSlot>,
+    source: SpliceFile<FileSlot>,
     /// Position in the file of the next byte that goes into a pipe.
     at: u64,
     /// Bytes that are not in a pipe yet.
@@ -192,8 +192,10 @@ impl Transfer {
         let at = i64::try_from(self.at).expect("files are shorter than 2^63 bytes");
         let write = types::Fd(pipe.write.as_raw_fd());
         let fill = match &self.source {
-            Source::Own(slot) => opcode::Splice::new(types::Fixed(*slot), at, write, -1, length),
-            Source::Lent(file) => {
+            SpliceFile::Own(slot) => {
+                opcode::Splice::new(types::Fixed(*slot), at, write, -1, length)
+            }
+            SpliceFile::Lent(file) => {
                 opcode::Splice::new(types::Fd(file.as_raw_fd()), at, write, -1, length)
             }
         };
@@ -329,7 +331,7 @@ impl RingDisk {
     /// or whoever gets its number next gets the bytes.
     pub fn send_slice(
         &mut self,
-        file: impl Into<Source>,
+        file: impl Into<SpliceFile>,
         at: Position,
         length: ByteCount,
         socket: BorrowedFd<'_>,
@@ -356,14 +358,14 @@ impl RingDisk {
         self.transfers.ready.push_back(index);
     }
 
-    fn pinned(&mut self, source: Source) -> Result<Source<FileSlot>, SendError> {
+    fn pinned(&mut self, source: SpliceFile) -> Result<SpliceFile<FileSlot>, SendError> {
         match source {
-            Source::Own(file) => {
+            SpliceFile::Own(file) => {
                 let slot = self.files.slot_of(file).ok_or(SendError::File(errors::not_open()))?;
                 self.files.pin(slot);
-                Ok(Source::Own(slot))
+                Ok(SpliceFile::Own(slot))
             }
-            Source::Lent(file) => Ok(Source::Lent(file)),
+            SpliceFile::Lent(file) => Ok(SpliceFile::Lent(file)),
         }
     }
 
@@ -506,7 +508,7 @@ impl RingDisk {
         let transfer = self.transfers.all[index].take().expect("it was under way");
         assert_eq!(transfer.pending, 0, "the kernel still works on this transfer");
         self.transfers.free.push(index);
-        if let Source::Own(slot) = transfer.source {
+        if let SpliceFile::Own(slot) = transfer.source {
             self.files.unpin(slot);
         }
         self.end(transfer.token, result);

@@ -74,7 +74,7 @@ pub struct EngineOptions {
     pub cleaner: CleanerOptions,
     /// How [`Engine::open_directory`] makes the commit journal.
     pub journals: JournalOptions,
-    /// The commit journal, made ready; `None`: every plan of the device tier syncs its own files.
+    /// The commit journal, made ready; `None`: every plan of the device mode syncs its own files.
     pub journal: Option<JournalFile>,
     /// `None`: an append is in its segment's file when it is acknowledged.
     pub write_behind: Option<WriteBehind>,
@@ -121,7 +121,7 @@ pub struct PartitionSpec {
 }
 
 impl PartitionSpec {
-    /// Partition 0 of a topic with a new id, with Kafka's defaults in the given tier.
+    /// Partition 0 of a topic with a new id, with Kafka's defaults in the given mode.
     pub fn new(topic: TopicName, durability: Durability) -> PartitionSpec {
         PartitionSpec {
             topic,

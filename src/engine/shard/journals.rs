@@ -17,7 +17,7 @@ use crate::disk::{fs, thread_group};
 use crate::format::journal::{Superblock, file_name};
 use crate::format::properties::{self, DirectoryId};
 use crate::log::journal::{
-    Conflict, REPLAY_PART_BYTES_MIN, Replay, Wanted, are_retired, make, quarantine, retire,
+    Conflict, JournalLayout, REPLAY_PART_BYTES_MIN, Replay, are_retired, make, quarantine, retire,
 };
 use crate::log::{JournalError, JournalReplay};
 use crate::logger;
@@ -78,7 +78,7 @@ pub struct Journals {
     pub replayed: JournalReplay,
     /// One for each shard; none where journals aren't used.
     pub files: Vec<JournalFile>,
-    /// How the device tier's acknowledgements are made durable here, in a line.
+    /// How the device mode's acknowledgements are made durable here, in a line.
     pub line: String,
 }
 
@@ -268,7 +268,7 @@ pub fn prepare_journals(
     let probed = try_journal(root, options.mode)?;
     let root: Arc<Path> = root.into();
     let mut disk = PlainDisk::new(FILES_MAX, None);
-    let wanted = Wanted { directory, shards, length: options.bytes };
+    let wanted = JournalLayout { directory, shards, length: options.bytes };
     let superblocks = make(&mut disk, OWNER, &root, wanted, &mut nonce)?;
     let place = |shard| Place { directory: root.clone(), name: file_name(shard).into() };
     let file = |(shard, superblock)| JournalFile {

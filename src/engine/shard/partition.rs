@@ -371,7 +371,7 @@ impl Partition {
     }
 
     /// Waits until the high watermark is `due` or more: the batch that ends there is as durable as
-    /// the partition's tier promises, and visible. To be called when the batch was appended, even
+    /// the partition's mode promises, and visible. To be called when the batch was appended, even
     /// if it is awaited later: should the partition stop serving and resume in between, the offset
     /// may belong to another batch by then.
     ///
@@ -510,7 +510,7 @@ impl Partition {
 
     /// New settings from now on.
     pub fn reconfigure(&self, config: LogConfig) {
-        // What was written in the page-cache tier is synced as soon as the device tier goes.
+        // What was written in the page-cache mode is synced as soon as the device mode goes.
         self.core.change(&self.cell, |log| log.reconfigure(config));
     }
 

@@ -71,7 +71,7 @@ impl Partition {
         Ok(end)
     }
 
-    /// Waits until the batches before `due` are as durable as the tier promises, whatever the high
+    /// Waits until the batches before `due` are as durable as the mode promises, whatever the high
     /// watermark does. Like [`Partition::wait_for_high_watermark`] it is to be called at once.
     ///
     /// # Errors
@@ -80,7 +80,7 @@ impl Partition {
         StoredWait { cell: self.cell.clone(), due, term: self.cell.term(), waker: None }
     }
 
-    /// First offset that is not as durable as the tier promises.
+    /// First offset that is not as durable as the mode promises.
     pub fn stored_end(&self) -> Offset {
         self.cell.log().stored_end()
     }
@@ -99,7 +99,7 @@ impl Partition {
         self.cell.log_mut().follow_log_start(offset);
     }
 
-    /// Makes the stored records durable, in the page-cache tier too. Returns `false` if the log
+    /// Makes the stored records durable, in the page-cache mode too. Returns `false` if the log
     /// stops serving or is truncated first. It polls, so it suits only rare events.
     pub async fn sync_stored(&self) -> bool {
         const LOOK_EVERY: std::time::Duration = std::time::Duration::from_millis(10);

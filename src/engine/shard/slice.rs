@@ -18,7 +18,7 @@ use bytes::{Bytes, BytesMut};
 
 use crate::disk::{DiskError, FileId, Plan, PlanTag, Step, plain};
 use crate::log::{CachedSuffix, WeakSuffix};
-use crate::ring::Source;
+use crate::ring::SpliceFile;
 use crate::shard::engine::{Core, Engine};
 use crate::shard::lent;
 use crate::shard::partition::{Partition, PartitionCell};
@@ -200,10 +200,10 @@ impl ReadSlice {
     }
 
     /// The file as a splice names it.
-    pub(crate) fn source(&self) -> Source {
+    pub(crate) fn source(&self) -> SpliceFile {
         match &self.origin {
-            Origin::Own(pin) => Source::Own(pin.file),
-            Origin::Lent(loan) => Source::Lent(loan.file.clone()),
+            Origin::Own(pin) => SpliceFile::Own(pin.file),
+            Origin::Lent(loan) => SpliceFile::Lent(loan.file.clone()),
         }
     }
 

@@ -65,12 +65,14 @@ impl Meter {
 }
 
 /// How long one stage took, each time, in microseconds.
-pub struct Stage(RefCell<Histogram<u64>>);
+pub struct StageTimes(RefCell<Histogram<u64>>);
 
-impl Default for Stage {
+impl Default for StageTimes {
     fn default() -> Self {
         let histogram = Histogram::new_with_bounds(1, LATENCY_MAX_US, 2);
-        Stage(RefCell::new(histogram.expect("the bounds are constants that hdrhistogram takes")))
+        StageTimes(RefCell::new(
+            histogram.expect("the bounds are constants that hdrhistogram takes"),
+        ))
     }
 }
 
@@ -90,7 +92,7 @@ impl Level {
     }
 }
 
-impl Stage {
+impl StageTimes {
     /// Records one passage.
     pub fn record(&self, took: Duration) {
         self.record_many(took, 1);
@@ -118,7 +120,7 @@ macro_rules! stats {
         pub struct Stats {
             $($(#[doc = $count_doc])* pub $count: Count,)*
             $($(#[doc = $level_doc])* pub $level: Level,)*
-            $($(#[doc = $doc])* pub $stage: Stage,)*
+            $($(#[doc = $doc])* pub $stage: StageTimes,)*
         }
 
         /// A copy of everything a shard counts.

@@ -77,7 +77,7 @@ pub(super) struct Cuts {
 pub(super) struct CutFlag(Arc<AtomicBool>);
 
 /// Why a partition goes offline, and the same in more words.
-struct Failure(Cause, String);
+struct OfflineReason(Cause, String);
 
 impl Default for Truncations {
     fn default() -> Truncations {
@@ -193,7 +193,9 @@ impl Partition {
             }
             if PREPARATION_MAX < began.elapsed() {
                 let error = errors::classify(Errno::TIMEDOUT.raw_os_error());
-                return Err(self.fail(Failure::of("waiting for its sync or the journal", error)));
+                return Err(
+                    self.fail(OfflineReason::of("waiting for its sync or the journal", error))
+                );
             }
             tokio::time::sleep(pause).await;
             pause = (2 * pause).min(PAUSE_MAX);
@@ -207,17 +209,17 @@ impl Partition {
         self.cell.pins.borrow().keys().all(|file| storage.forget_name(*file))
     }
 
-    async fn run_cut(&self, job: TruncationJob) -> Result<TruncatedLog, Failure> {
+    async fn run_cut(&self, job: TruncationJob) -> Result<TruncatedLog, OfflineReason> {
         let faults = self.core.options.faults.clone();
         let cut = move || job.run(&mut PlainDisk::new(usize::MAX, faults), now());
         let truncated = on(&self.core.truncations.workers, cut).await;
-        let truncated = truncated.map_err(|error| Failure(error.cause, error.to_string()))?;
+        let truncated = truncated.map_err(|error| OfflineReason(error.cause, error.to_string()))?;
         let Finished { plan, result } = self.core.run(truncated.log.move_in()).await;
         let Err(StepFailure { step, error, .. }) = result else { return Ok(truncated) };
         if 0 < step {
             self.core.run(Plan { tag: plan.tag, steps: left_open(&plan.steps[..step]) }).await;
         }
-        Err(Failure::of("opening its last segment", error))
+        Err(OfflineReason::of("opening its last segment", error))
     }
 
     /// A checkpoint from before the cut would vouch for the batches that take its place.
@@ -230,7 +232,7 @@ impl Partition {
             Some(Ok(())) => Ok(()),
             Some(Err(reason)) if self.check_attached().is_ok() => {
                 let cause = Cause::Write { file: FileName::Other, error: errors::input_output() };
-                Err(self.fail(Failure(cause, reason)))
+                Err(self.fail(OfflineReason(cause, reason)))
             }
             // The log refuses appends until it is closed, and the stop writes the checkpoints.
             Some(Err(_)) | None => {
@@ -240,7 +242,7 @@ impl Partition {
         }
     }
 
-    fn fail(&self, Failure(cause, reason): Failure) -> TruncateError {
+    fn fail(&self, OfflineReason(cause, reason): OfflineReason) -> TruncateError {
         let stopped = self.cell.log_mut().fail_truncation(cause);
         let completed = Completed { stopped: Some(stopped), ..Completed::default() };
         self.cell.moved(&completed, &self.core.stats);
@@ -283,8 +285,8 @@ impl CutFlag {
     }
 }
 
-impl Failure {
-    fn of(what: &str, error: DiskError) -> Failure {
-        Failure(Cause::Write { file: FileName::Other, error }, format!("{what}: {error}"))
+impl OfflineReason {
+    fn of(what: &str, error: DiskError) -> OfflineReason {
+        OfflineReason(Cause::Write { file: FileName::Other, error }, format!("{what}: {error}"))
     }
 }

@@ -20,7 +20,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(10);
 /// ext4 and XFS. Other file systems refuse `O_DIRECT`, ignore it, or make it slow.
 const DIRECT_FILE_SYSTEMS: [u32; 2] = [0xef53, 0x5846_5342];
 
-/// Lets the device tier acknowledge an append when the commit journal has it, and write its segment
+/// Lets the device mode acknowledge an append when the commit journal has it, and write its segment
 /// later, in large direct writes. The files are up to two seconds behind, and after a crash they
 /// are complete only when the directory has been opened again.
 ///

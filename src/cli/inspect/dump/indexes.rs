@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use super::items::Item;
 use super::{DumpError, DumpOptions, Findings, Pairs, Printer};
 use super::{absolute, base_of, bytes_of, log, sibling};
-use crate::disk::log_file::{Found, LogFile, LogFileError, read_whole};
+use crate::disk::log_file::{BatchFrame, LogFile, LogFileError, read_whole};
 use crate::format::index::{OFFSET_ENTRY_BYTES, OffsetEntry, TIME_ENTRY_BYTES, TimeEntry};
 
 /// Bytes at the end of an index that Kafka searches first (`AbstractIndex`): they are in memory.
@@ -247,7 +247,7 @@ pub fn dump_times(
 #[derive(Default)]
 struct Chain {
     from: u64,
-    batches: Vec<(Found, i64)>,
+    batches: Vec<(BatchFrame, i64)>,
 }
 
 impl Chain {
@@ -257,7 +257,7 @@ impl Chain {
         log: &mut LogFile,
         from: u64,
         offset: i64,
-    ) -> Result<Option<(Found, i64)>, LogFileError> {
+    ) -> Result<Option<(BatchFrame, i64)>, LogFileError> {
         let mut first = self.batches.partition_point(|(batch, _)| batch.at < from);
         let is_known = self.batches.get(first).is_some_and(|(batch, _)| batch.at == from);
         if !is_known && (from != self.from || self.batches.is_empty()) {

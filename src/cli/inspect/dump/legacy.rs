@@ -3,7 +3,7 @@
 use super::DumpError;
 use super::items::{Form, Item, OldBatchItem, RecordItem};
 use super::log::{Records, UNPACKED_BYTES_MAX, at};
-use crate::disk::log_file::{Found, LogFile, LogFileError};
+use crate::disk::log_file::{BatchFrame, LogFile, LogFileError};
 use crate::format::batch::Codec;
 use crate::format::legacy::{OldFault, OldRecord};
 
@@ -13,7 +13,7 @@ use crate::format::legacy::{OldFault, OldRecord};
 /// [`DumpError`].
 pub fn dump_batch(
     log: &mut LogFile,
-    found: Found,
+    found: BatchFrame,
     is_deep: bool,
     records: &mut Records<'_, '_>,
 ) -> Result<(), DumpError> {
@@ -40,7 +40,7 @@ pub fn dump_batch(
     Ok(())
 }
 
-fn batch_item(record: &OldRecord, found: Found) -> Result<OldBatchItem, OldFault> {
+fn batch_item(record: &OldRecord, found: BatchFrame) -> Result<OldBatchItem, OldFault> {
     Ok(OldBatchItem {
         last_offset: record.offset,
         at: found.at,
@@ -56,7 +56,7 @@ fn batch_item(record: &OldRecord, found: Found) -> Result<OldBatchItem, OldFault
 
 fn dump_record(
     log: &LogFile,
-    found: Found,
+    found: BatchFrame,
     record: &OldRecord,
     time_label: &'static str,
     records: &mut Records<'_, '_>,
@@ -94,7 +94,7 @@ fn dump_record(
     })
 }
 
-fn read(log: &mut LogFile, found: Found) -> Result<OldRecord, LogFileError> {
+fn read(log: &mut LogFile, found: BatchFrame) -> Result<OldRecord, LogFileError> {
     let bytes = log.bytes(found.at, found.size)?;
     OldRecord::read(bytes).map_err(|error| at(log, found, OldFault::Bytes(error)))
 }
@@ -116,7 +116,7 @@ pub struct OldBatch {
 ///
 /// # Errors
 /// `LogFileError`.
-pub fn old_batch(log: &mut LogFile, found: Found) -> Result<OldBatch, LogFileError> {
+pub fn old_batch(log: &mut LogFile, found: BatchFrame) -> Result<OldBatch, LogFileError> {
     let record = read(log, found)?;
     let (last_offset, is_valid) = (record.offset, record.is_valid());
     let read = record.inner(UNPACKED_BYTES_MAX).and_then(|inner| {
@@ -134,7 +134,7 @@ pub fn old_batch(log: &mut LogFile, found: Found) -> Result<OldBatch, LogFileErr
 ///
 /// # Errors
 /// [`LogFileError`].
-pub fn largest_timestamp(log: &mut LogFile, found: Found) -> Result<i64, LogFileError> {
+pub fn largest_timestamp(log: &mut LogFile, found: BatchFrame) -> Result<i64, LogFileError> {
     old_batch(log, found).map(|it| it.max_timestamp)
 }
 

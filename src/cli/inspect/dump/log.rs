@@ -7,7 +7,7 @@ use super::contents::Decoder;
 use super::items::{self, BatchItem, Control, Form, Item, RecordItem};
 use super::{DumpError, DumpOptions, Findings, Printer};
 use super::{absolute, base_of, bytes_of, java, legacy, shallow};
-use crate::disk::log_file::{Found, LogFile, LogFileError};
+use crate::disk::log_file::{BatchFrame, LogFile, LogFileError};
 use crate::format::batch::{BatchError, BatchHeader, Codec, HEADER_BYTES, MAGIC_V2};
 use crate::format::compact::{CompactError, Reader};
 use crate::format::record::{RecordError, RecordView, RecordsIter};
@@ -145,7 +145,7 @@ fn head(path: &Path, printer: &mut Printer<'_>) -> Result<(), DumpError> {
 
 fn dump_batch(
     log: &mut LogFile,
-    found: Found,
+    found: BatchFrame,
     records: &mut Records<'_, '_>,
 ) -> Result<(), DumpError> {
     let (header, is_valid) = log.header(found)?;
@@ -176,7 +176,7 @@ fn dump_batch(
 
 /// What says that it has records must have a whole header. (What is shown of the batch itself is
 /// read beyond its end, as Kafka does.)
-fn whole_header(log: &LogFile, found: Found) -> Result<(), LogFileError> {
+fn whole_header(log: &LogFile, found: BatchFrame) -> Result<(), LogFileError> {
     let wanted = u64_of(HEADER_BYTES);
     match found.size < wanted {
         true => Err(at(log, found, format!("{} bytes, and a header has {wanted}", found.size))),
@@ -191,7 +191,7 @@ fn whole_header(log: &LogFile, found: Found) -> Result<(), LogFileError> {
 /// [`DumpError`].
 pub fn batch_item(
     log: &LogFile,
-    found: Found,
+    found: BatchFrame,
     header: BatchHeader,
     printer: &mut Printer<'_>,
 ) -> Result<BatchItem, DumpError> {
@@ -210,7 +210,11 @@ pub fn batch_item(
 ///
 /// # Errors
 /// `LogFileError`.
-pub fn payload(log: &mut LogFile, found: Found, codec: Codec) -> Result<Vec<u8>, LogFileError> {
+pub fn payload(
+    log: &mut LogFile,
+    found: BatchFrame,
+    codec: Codec,
+) -> Result<Vec<u8>, LogFileError> {
     let bytes = log.bytes(found.at, found.size)?;
     let packed = bytes.get(HEADER_BYTES..).unwrap_or_default();
     let unpacked = codec::decompress(codec, packed, UNPACKED_BYTES_MAX).map(Cow::into_owned);
@@ -218,13 +222,13 @@ pub fn payload(log: &mut LogFile, found: Found, codec: Codec) -> Result<Vec<u8>,
 }
 
 /// A fault of the batch, with its place.
-pub fn at(log: &LogFile, found: Found, error: impl std::fmt::Display) -> LogFileError {
+pub fn at(log: &LogFile, found: BatchFrame, error: impl std::fmt::Display) -> LogFileError {
     LogFileError::corrupt(log.path(), format!("batch at position {}: {error}", found.at))
 }
 
 fn dump_record(
     log: &LogFile,
-    found: Found,
+    found: BatchFrame,
     batch: &BatchItem,
     record: &RecordView<'_>,
     records: &mut Records<'_, '_>,
@@ -327,7 +331,7 @@ enum ControlFault {
 ///
 /// # Errors
 /// [`LogFileError`].
-pub fn largest_timestamp(log: &mut LogFile, found: Found) -> Result<i64, LogFileError> {
+pub fn largest_timestamp(log: &mut LogFile, found: BatchFrame) -> Result<i64, LogFileError> {
     if found.magic < MAGIC_V2 {
         return legacy::largest_timestamp(log, found);
     }
@@ -349,7 +353,7 @@ pub fn largest_timestamp(log: &mut LogFile, found: Found) -> Result<i64, LogFile
 ///
 /// # Errors
 /// [`LogFileError`].
-pub fn last_offset(log: &mut LogFile, found: Found) -> Result<i64, LogFileError> {
+pub fn last_offset(log: &mut LogFile, found: BatchFrame) -> Result<i64, LogFileError> {
     if found.magic < MAGIC_V2 {
         return Ok(found.offset);
     }

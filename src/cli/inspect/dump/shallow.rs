@@ -13,7 +13,7 @@ use std::thread;
 use super::items::{BatchItem, Item};
 use super::log::{self, Records};
 use super::{DumpError, legacy};
-use crate::disk::log_file::{CRC_FROM, Found, LogFile, LogFileError, Window};
+use crate::disk::log_file::{BatchFrame, CRC_FROM, LogFile, LogFileError, Window};
 use crate::format::batch::{HEADER_BYTES, MAGIC_V2};
 use crate::units::{u64_of, usize_of};
 
@@ -28,7 +28,7 @@ const THREADS_MAX: usize = 8;
 const PIECE_BYTES: u64 = 256 << 10;
 
 /// Batches in a row.
-type Batches = Vec<(Found, BatchItem)>;
+type Batches = Vec<(BatchFrame, BatchItem)>;
 /// Consecutive batches with the results of their CRC checks.
 type Checked = io::Result<Batches>;
 
@@ -90,7 +90,7 @@ enum Stop {
     /// Less than a batch is left.
     End(u64),
     /// This one has a codec that doesn't exist.
-    Codec(Found),
+    Codec(BatchFrame),
 }
 
 impl Stop {
@@ -225,7 +225,7 @@ fn check(
     window: Option<Window>,
     piece: &mut Piece,
 ) -> io::Result<()> {
-    let is_whole = |found: &Found| u64_of(HEADER_BYTES) <= found.size;
+    let is_whole = |found: &BatchFrame| u64_of(HEADER_BYTES) <= found.size;
     if let Some(Window { bytes, at }) = window {
         for (found, item) in batches.iter_mut().filter(|(found, _)| is_whole(found)) {
             let (from, end) = (usize_of(found.at - at), usize_of(found.end() - at));

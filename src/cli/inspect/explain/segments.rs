@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::ExplainError;
-use crate::disk::log_file::{Found, LogFile, LogFileError, read_whole};
+use crate::disk::log_file::{BatchFrame, LogFile, LogFileError, read_whole};
 use crate::format::batch::MAGIC_V2;
 use crate::format::index::{self, OffsetEntry, TimeEntry};
 use crate::format::names::{FileKind, SegmentFile, Suffix};
@@ -140,7 +140,7 @@ pub fn batch(log: &mut LogFile, at: u64) -> Result<Option<Batch>, LogFileError> 
         Err(LogFileError::Corrupt { .. }) => None,
         Err(error) => return Err(error),
     };
-    let Some(found @ Found { size, magic, offset, .. }) = found else { return Ok(None) };
+    let Some(found @ BatchFrame { size, magic, offset, .. }) = found else { return Ok(None) };
     if magic < MAGIC_V2 {
         let old = dump::old_batch(log, found)?;
         let (first, last, max_timestamp) = (old.first_offset, old.last_offset, old.max_timestamp);

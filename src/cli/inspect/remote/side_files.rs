@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use super::{RANGE_BYTES, RemoteError};
-use crate::disk::log_file::{Found, LogFile, LogFileError};
+use crate::disk::log_file::{BatchFrame, LogFile, LogFileError};
 use crate::format::batch::{BatchHeader, HEADER_BYTES};
 use crate::format::record::RecordsIter;
 use crate::format::remote::{BlockTable, IndexPart, ObjectKind, RemoteSegment, Span};
@@ -78,7 +78,7 @@ impl SideFiles {
 }
 
 /// Reads the header of a batch of any format.
-pub(super) fn header(log: &mut LogFile, found: Found) -> Result<BatchHeader, LogFileError> {
+pub(super) fn header(log: &mut LogFile, found: BatchFrame) -> Result<BatchHeader, LogFileError> {
     let header = stored::header(log.bytes(found.at, found.size.min(u64_of(HEADER_BYTES)))?);
     header.map_err(|error| LogFileError::corrupt(log.path(), error))
 }

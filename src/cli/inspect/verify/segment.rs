@@ -9,7 +9,7 @@ use super::index::{Indexes, Passing};
 use super::partition::{Partition, Walked, is_being_renamed};
 use super::transactions::Event;
 use crate::broker::files::member;
-use crate::disk::log_file::{Found, LogFile, LogFileError};
+use crate::disk::log_file::{BatchFrame, LogFile, LogFileError};
 use crate::format::batch::{BatchHeader, Codec, MAGIC_V2};
 use crate::format::control;
 use crate::format::names::{CLUSTER_METADATA, DirectoryState};
@@ -129,7 +129,7 @@ impl Walk<'_> {
         Ok(())
     }
 
-    fn batch(&mut self, log: &mut LogFile, found: Found) -> Result<(), LogFileError> {
+    fn batch(&mut self, log: &mut LogFile, found: BatchFrame) -> Result<(), LogFileError> {
         self.walked.batches += 1;
         if found.magic < MAGIC_V2 {
             if found.at == 0 && 0 <= found.magic {
@@ -183,7 +183,7 @@ impl Walk<'_> {
     }
 
     /// Offsets rise from batch to batch and stay within the segment.
-    fn offsets(&mut self, found: Found, base: i64, last: i64) {
+    fn offsets(&mut self, found: BatchFrame, base: i64, last: i64) {
         let expected = self.walked.end.unwrap_or(self.base);
         if last < base {
             self.found
@@ -211,7 +211,7 @@ impl Walk<'_> {
     fn contents(
         &mut self,
         log: &mut LogFile,
-        found: Found,
+        found: BatchFrame,
         header: &BatchHeader,
         codec: Codec,
     ) -> Result<(), LogFileError> {
@@ -256,7 +256,7 @@ impl Walk<'_> {
         Ok(())
     }
 
-    fn old_batch(&mut self, log: &mut LogFile, found: Found) -> Result<(), LogFileError> {
+    fn old_batch(&mut self, log: &mut LogFile, found: BatchFrame) -> Result<(), LogFileError> {
         match dump::old_batch(log, found) {
             Ok(old) => {
                 if !old.is_valid {

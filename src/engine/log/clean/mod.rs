@@ -22,5 +22,5 @@ pub use group::{Measured, groups};
 pub use map::{OffsetMap, SLOT_BYTES};
 pub(in crate::log) use output::Output;
 pub use round::{CleanError, RoundEnd, RoundOptions, RoundReport};
-pub(in crate::log) use round::{Phase, Round, Source, With};
+pub(in crate::log) use round::{InputSegment, Phase, Round, With};
 pub use transactions::CleanedTransactions;

@@ -123,7 +123,7 @@ pub struct RoundReport {
 
 /// A segment that is read.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::log) struct Source {
+pub(in crate::log) struct InputSegment {
     pub base: Offset,
     pub next_base: Offset,
     pub size: ByteCount,
@@ -133,7 +133,7 @@ pub(in crate::log) struct Source {
 /// How far a segment is read.
 #[derive(Debug)]
 pub(in crate::log) struct Reading {
-    pub source: Source,
+    pub source: InputSegment,
     pub file: Option<FileId>,
     pub at: Position,
     /// The least offset that the batch there may have.
@@ -166,12 +166,12 @@ pub(in crate::log) struct Round {
     pub upper: Offset,
     pub phase: Phase,
     /// Still to be read by this pass.
-    pub queue: VecDeque<Source>,
+    pub queue: VecDeque<InputSegment>,
     pub reading: Option<Reading>,
     /// Still to be written.
-    pub groups: VecDeque<Vec<Source>>,
+    pub groups: VecDeque<Vec<InputSegment>>,
     /// The one that is written.
-    pub group: Vec<Source>,
+    pub group: Vec<InputSegment>,
     pub output: Option<Output>,
     pub transactions: CleanedTransactions,
     /// Files that it has open.
@@ -191,7 +191,7 @@ impl Round {
         options: RoundOptions,
         from: Offset,
         upper: Offset,
-        dirty: VecDeque<Source>,
+        dirty: VecDeque<InputSegment>,
         now: Timestamp,
     ) -> Round {
         let RoundOptions { map, slice_bytes, bytes_per_second } = options;

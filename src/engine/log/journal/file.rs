@@ -23,7 +23,7 @@ const FILL_BYTES: usize = 1 << 20;
 
 /// Which journals there are to be.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Wanted {
+pub struct JournalLayout {
     /// Id of the data directory; all zeros where there is no `meta.properties`.
     pub directory: DirectoryId,
     /// How many: one for each shard.
@@ -203,7 +203,7 @@ pub fn make(
     disk: &mut dyn Disk,
     owner: u32,
     root: &Arc<Path>,
-    wanted: Wanted,
+    wanted: JournalLayout,
     nonce: &mut dyn FnMut() -> u64,
 ) -> Result<Vec<Superblock>, JournalError> {
     let mut files = Files::new(disk, root.clone(), owner);
@@ -216,7 +216,7 @@ pub fn make(
 
 fn make_all(
     files: &mut Files<'_>,
-    wanted: Wanted,
+    wanted: JournalLayout,
     nonce: &mut dyn FnMut() -> u64,
 ) -> Result<Vec<Superblock>, OpenError> {
     let listed = files.list_journals()?;

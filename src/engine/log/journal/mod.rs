@@ -41,7 +41,7 @@ use crate::units::{ByteCount, Position, Timestamp, byte_count, u64_of, usize_of}
 use circle::Circle;
 use holders::Holders;
 
-pub use file::{JournalError, Wanted, make, retire};
+pub use file::{JournalError, JournalLayout, make, retire};
 pub use replay::{
     Conflict, JournalReplay, REPLAY_PART_BYTES_MIN, Replay, Replayed, are_retired, quarantine,
     replay,

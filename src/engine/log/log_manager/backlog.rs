@@ -130,7 +130,7 @@ impl Contribution {
         Contribution {
             tail_bytes: log.tail_bytes().0,
             large_bytes,
-            throttled_bytes: if log.is_device_tier() { 0 } else { large_bytes },
+            throttled_bytes: if log.is_device_mode() { 0 } else { large_bytes },
             is_awaited: is_large && asks_for_syncs,
             unsynced_since_ms: is_unsynced.then_some(since_ms),
         }

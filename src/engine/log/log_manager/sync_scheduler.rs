@@ -6,7 +6,7 @@
 //! A sync of much data costs what the kernel's own writeback would. A sync of little costs a round
 //! trip to the device for next to nothing, so those are rationed, the longest waiting first.
 //!
-//! A busy log of the device tier is synced anyway, by its plans or to free the journal's space.
+//! A busy log of the device mode is synced anyway, by its plans or to free the journal's space.
 //! Its point waits for that sync: it is noted, and asks for no sync until the interval is over.
 //! The point of a log with little in the journal is *deferred*: it is noted when the journal syncs
 //! the log, and gets a sync of its own only after a longer interval.
@@ -45,7 +45,7 @@ pub struct SyncPolicy {
     pub journaled_interval_ms: u64,
     /// A log is synced earlier when all together have grown by this much.
     pub bytes: ByteCount,
-    /// Producers of the page-cache tier wait while so much of large tails is not synced.
+    /// Producers of the page-cache mode wait while so much of large tails is not synced.
     pub unsynced_max: Option<ByteCount>,
     /// The ration of small syncs.
     pub syncs_per_second: u64,
@@ -288,7 +288,7 @@ impl Entry {
         let has_small_tail = self.contribution.tail_bytes < LARGE_BYTES;
         let queue = if !lag.needs_sync || LARGE_BYTES <= lag.bytes.0 {
             Queue::Unrationed
-        } else if self.log.is_device_tier() && has_small_tail && !are_indexes_late {
+        } else if self.log.is_device_mode() && has_small_tail && !are_indexes_late {
             Queue::Journaled
         } else {
             Queue::Small
@@ -296,14 +296,14 @@ impl Entry {
         Some(QueuePlace { queue, since_ms: *self.since.point.get_or_insert(uptime_ms) })
     }
 
-    /// A noted point waits until its records are synced. Outside the device tier no sync comes by
+    /// A noted point waits until its records are synced. Outside the device mode no sync comes by
     /// itself.
     fn queue_of_rider(&self) -> Queue {
         if !self.log.has_unsynced_checkpoint() {
             return Queue::Ready;
         }
         let has_large_tail = LARGE_BYTES <= self.contribution.tail_bytes;
-        match (self.log.is_device_tier(), has_large_tail) {
+        match (self.log.is_device_mode(), has_large_tail) {
             (true, true) => Queue::Riding,
             (true, false) => Queue::Journaled,
             (false, true) => Queue::Ready,
@@ -318,7 +318,7 @@ impl Entry {
         };
         let is_busy = self.log.lag().is_some_and(|lag| lag.needs_sync);
         let is_early = !look.is_old(since_ms) && !self.are_indexes_due(look);
-        is_busy && is_early && self.log.is_device_tier()
+        is_busy && is_early && self.log.is_device_mode()
     }
 
     /// Whether the log's next point is to sync its indexes too. A noted point can't any more, and

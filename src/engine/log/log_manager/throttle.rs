@@ -1,4 +1,4 @@
-//! Back-pressure of the page-cache tier, whose producers would otherwise outrun the device by as
+//! Back-pressure of the page-cache mode, whose producers would otherwise outrun the device by as
 //! much as the kernel lets them: gigabytes that a power cut loses and a start has to check.
 //!
 //! Each look of the pace grants bytes. When they are spent, plans wait for the next look, their
@@ -104,7 +104,7 @@ impl Logs {
 }
 
 fn is_concerned(log: &PartitionLog) -> bool {
-    !log.is_device_tier() && log.state() == LogState::Serving
+    !log.is_device_mode() && log.state() == LogState::Serving
 }
 
 #[cfg(test)]

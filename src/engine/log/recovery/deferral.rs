@@ -1,5 +1,5 @@
 //! Decides whether a log's unsynced tail is served at once and synced in the background. In the
-//! page-cache tier no producer has waited for the device, so a start need not wait either.
+//! page-cache mode no producer has waited for the device, so a start need not wait either.
 
 use super::Recovery;
 use super::checkpoint_validation::Proven;

@@ -13,7 +13,7 @@ use crate::format::durable_points::Prefix;
 use crate::format::index::{self, TIME_ENTRY_BYTES};
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::log::mismatches::Mismatch;
-use crate::log::segment::{Extras, Found, IndexBytes};
+use crate::log::segment::{Extras, IndexBytes, RecoveredSegment};
 use crate::units::{ByteCount, Offset, Position, Timestamp, byte_count, u64_of};
 
 impl Examination<'_, '_> {
@@ -133,7 +133,7 @@ impl Examination<'_, '_> {
         segment: Seen,
         walked: Walked,
         existing: Option<IndexBytes>,
-    ) -> Found {
+    ) -> RecoveredSegment {
         let is_right = has_whole_entries(segment) && walked.is_existing_right;
         if !is_right {
             self.report.indexes_rebuilt.push(base);
@@ -145,7 +145,7 @@ impl Examination<'_, '_> {
         if !is_closed {
             index.push_time(base, walked.largest);
         }
-        Found {
+        RecoveredSegment {
             size: ByteCount(walked.end.0),
             index,
             largest: walked.largest,

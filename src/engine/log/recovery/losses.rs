@@ -10,7 +10,7 @@ use crate::units::Offset;
 /// Evidence from outside a log's directory of where the log ended.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Evidence {
-    /// Whether only unacknowledged writes can be torn, as after a crash in the device tier.
+    /// Whether only unacknowledged writes can be torn, as after a crash in the device mode.
     pub tears_unacknowledged: bool,
     /// The offset of the log's furthest durable point.
     pub point: Option<Offset>,

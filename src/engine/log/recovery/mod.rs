@@ -16,7 +16,7 @@
 //! - Valid batches after damage are kept, and become a new segment. The damaged bytes are
 //!   *quarantined*: copied to `NNNNNNNNNNNNNNNNNNNN.log.quarantine`, which is named by the first
 //!   lost offset and which Kafka ignores. Kafka would delete everything after the damage.
-//! - The exception is a hole in the unsynced part of the last segment, in the device tier. The
+//! - The exception is a hole in the unsynced part of the last segment, in the device mode. The
 //!   batches after it were never acknowledged, so they are quarantined and the log ends at the
 //!   hole.
 //! - Transaction markers that were lost to damage are written again.
@@ -99,7 +99,9 @@ use super::lifecycle::LogParts;
 use super::mismatches::Mismatch;
 use super::partition::{Cause, FileName, LogSpec, LogState, PartitionLog, Target};
 use super::roll;
-use super::segment::{ActiveSegment, Beginning, Extras, Found, IndexBytes, Largest, SegmentFiles};
+use super::segment::{
+    ActiveSegment, Beginning, Extras, IndexBytes, Largest, RecoveredSegment, SegmentFiles,
+};
 use crate::disk::{Disk, DiskError, Listed, Step, errors};
 use crate::format::checkpoint::EPOCHS_NAME;
 use crate::format::durable_points::{Prefix, RecoveryCheckpoint};
@@ -123,7 +125,7 @@ pub struct OpenOptions<'a> {
     pub opening: Opening,
     /// The log's durable points. Recovery starts at the first one that matches the files.
     pub points: &'a [Arc<RecoveryCheckpoint>],
-    /// Whether, in the page-cache tier, an unsynced tail may be left to a background sync.
+    /// Whether, in the page-cache mode, an unsynced tail may be left to a background sync.
     pub may_defer_sync: bool,
     /// The offset up to which the log was once synced. A hole before it counts as damage, and not
     /// as a write that a crash lost. Unlike a recovery point, it does not skip any check.
@@ -353,7 +355,7 @@ struct Recovery<'a> {
 }
 
 impl Recovery<'_> {
-    /// Runs the recovery. If the options allow it, a tail in the page-cache tier is left to a
+    /// Runs the recovery. If the options allow it, a tail in the page-cache mode is left to a
     /// background sync.
     fn run_deferring(
         &self,
@@ -451,7 +453,7 @@ impl Recovery<'_> {
         let known = rebuild.run_confirmed(snapshots, &txn_indexes, rebuilt.has_transactions)?;
         examined.sealed.iter_mut().for_each(|it| it.extras = known.extras(it.base));
         let txn_index = known.aborted_files.get(&base).copied().unwrap_or_default();
-        let found = Found { extras: known.extras(base), txn_index, ..found };
+        let found = RecoveredSegment { extras: known.extras(base), txn_index, ..found };
         let active = self.open_active(files, base, found, proven)?;
         // In the other cases the directory is already durable, or the deferred sync covers it.
         if !(self.how.clean || deferred.is_some()) || !report.is_uneventful() {
@@ -540,14 +542,14 @@ impl Recovery<'_> {
         report: &mut RecoveryReport,
         examined: &mut Examined,
         log_start: Offset,
-    ) -> Result<(Offset, Found, Offset), OpenError> {
+    ) -> Result<(Offset, RecoveredSegment, Offset), OpenError> {
         match examined.last.take() {
             Some(last) if log_start <= last.2 => Ok(last),
             last => {
                 let bases = examined.sealed.drain(..).map(|segment| segment.base);
                 let bases: Vec<Offset> = bases.chain(last.map(|last| last.0)).collect();
                 remove_segments(files, report, &bases)?;
-                Ok((log_start, Found::nothing(log_start, self.now), log_start))
+                Ok((log_start, RecoveredSegment::nothing(log_start, self.now), log_start))
             }
         }
     }
@@ -609,7 +611,7 @@ impl Recovery<'_> {
         &self,
         files: &mut Files<'_>,
         base: Offset,
-        found: Found,
+        found: RecoveredSegment,
         proven: Option<&Proven>,
     ) -> Result<ActiveSegment, OpenError> {
         let name = |kind: FileKind| SegmentFile::new(base, kind).to_string();
@@ -641,10 +643,10 @@ impl Recovery<'_> {
     }
 }
 
-impl Found {
+impl RecoveredSegment {
     /// Describes a new, empty segment.
-    fn nothing(base: Offset, now: Timestamp) -> Found {
-        Found {
+    fn nothing(base: Offset, now: Timestamp) -> RecoveredSegment {
+        RecoveredSegment {
             size: ByteCount(0),
             index: IndexBytes::default(),
             largest: Largest::none(base),

@@ -75,7 +75,7 @@ pub(super) struct Recovered {
 }
 
 /// The segments to replay in full, and the snapshots to write.
-struct Wanted {
+struct ReplayTargets {
     /// Bases of segments that are recovered.
     recovered: BTreeSet<Offset>,
     /// The offsets at which a snapshot is written unless a newer one exists.
@@ -234,13 +234,13 @@ impl Rebuild<'_, '_> {
     /// Chooses the segments to recover and the offsets for snapshots. Each recovered segment gets a
     /// snapshot at both ends. To shorten the next start, so do the bases of the last two segments,
     /// and of the two segments before each one that has no offset index.
-    fn wanted(&self) -> Wanted {
+    fn wanted(&self) -> ReplayTargets {
         let bases: Vec<Offset> = self.spans.iter().map(|span| span.base).collect();
         let unflushed = self.recovered.recovery_point.map(|point| {
             let at_or_before = bases.iter().rfind(|base| **base <= point);
             at_or_before.or(bases.first()).copied().unwrap_or(point)
         });
-        let mut wanted = Wanted { recovered: BTreeSet::new(), at: BTreeSet::new() };
+        let mut wanted = ReplayTargets { recovered: BTreeSet::new(), at: BTreeSet::new() };
         wanted.at.extend(bases.iter().rev().take(2));
         for (number, base) in bases.iter().enumerate() {
             let is_unflushed = unflushed.is_some_and(|from| from <= *base);

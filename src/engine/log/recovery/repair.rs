@@ -288,7 +288,7 @@ impl Examination<'_, '_> {
     }
 
     /// Whether the invalid bytes up to `to` are a hole left by an unsynced write, in the device
-    /// tier. That tier syncs before it acknowledges, so no batch after such a hole was
+    /// mode. That mode syncs before it acknowledges, so no batch after such a hole was
     /// acknowledged.
     pub(super) fn is_unsynced(
         &mut self,

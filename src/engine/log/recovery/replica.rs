@@ -168,7 +168,7 @@ impl Examination<'_, '_> {
     }
 
     /// Whether the offsets that are missing before the next segment are lost records. Compaction
-    /// leaves harmless gaps, but in the page-cache tier a power cut leaves gaps too. An append
+    /// leaves harmless gaps, but in the page-cache mode a power cut leaves gaps too. An append
     /// leaves one only where the leader's log has a gap that no index can span.
     fn is_hole(&self, gap: Range<Offset>, broken: &Broken<'_>) -> bool {
         let is_durable = self.config.durability() == Durability::Device || gap.end <= self.synced;

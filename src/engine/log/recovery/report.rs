@@ -134,7 +134,7 @@ pub struct RecoveryReport {
     pub lost_markers: Vec<LostMarker>,
     /// Whether the damage at the log's end was a single data batch, and so held no marker.
     pub has_torn_records: bool,
-    /// Whether the torn tail is the beginning of a batch; set only in the page-cache tier. An
+    /// Whether the torn tail is the beginning of a batch; set only in the page-cache mode. An
     /// interrupted write leaves such a tail, but so does a power cut after the acknowledgement.
     pub has_unfinished_write: bool,
     /// Names of leftovers that were removed.

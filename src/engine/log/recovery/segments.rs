@@ -20,7 +20,7 @@ use crate::format::scan::are_zeros;
 use crate::log::config::LogConfig;
 use crate::log::index_check::IndexTrust;
 use crate::log::retention::SegmentInfo;
-use crate::log::segment::{Extras, Found, IndexBytes, Largest, SealedSegment};
+use crate::log::segment::{Extras, IndexBytes, Largest, RecoveredSegment, SealedSegment};
 use crate::units::{ByteCount, Offset, Position, Timestamp, u64_of};
 
 /// The largest segment that the positions in an offset index can address.
@@ -61,7 +61,7 @@ pub(super) struct Examination<'a, 'b> {
 pub(super) struct Examined {
     pub sealed: Vec<SealedSegment>,
     /// The last segment's base offset, contents and end offset.
-    pub last: Option<(Offset, Found, Offset)>,
+    pub last: Option<(Offset, RecoveredSegment, Offset)>,
 }
 
 impl Examination<'_, '_> {
@@ -162,7 +162,7 @@ impl Examination<'_, '_> {
             let file = self.files.create(&SegmentFile::new(next, FileKind::Log).to_string())?;
             self.files.close(file)?;
         }
-        examined.last = Some((next, Found::nothing(next, self.now), next));
+        examined.last = Some((next, RecoveredSegment::nothing(next, self.now), next));
         self.files.sync_directory()
     }
 
@@ -437,7 +437,7 @@ pub(super) fn names(base: Offset, segment: Seen) -> Vec<String> {
 
 /// A segment that was walked and stays.
 struct Kept {
-    found: Found,
+    found: RecoveredSegment,
     /// The offset after the segment's last record.
     next: Offset,
     segment: Seen,
@@ -445,7 +445,7 @@ struct Kept {
 
 /// Describes a sealed segment by the listing of its files.
 fn unwalked(base: Offset, next_base: Offset, segment: Seen, largest: Largest) -> SealedSegment {
-    let found = Found {
+    let found = RecoveredSegment {
         size: segment.log_bytes,
         index: IndexBytes::default(),
         largest,
@@ -464,7 +464,12 @@ fn unwalked(base: Offset, next_base: Offset, segment: Seen, largest: Largest) ->
     }
 }
 
-fn sealed(base: Offset, next_base: Offset, segment: Seen, found: &Found) -> SealedSegment {
+fn sealed(
+    base: Offset,
+    next_base: Offset,
+    segment: Seen,
+    found: &RecoveredSegment,
+) -> SealedSegment {
     let length = |bytes: &[u8]| u32::try_from(bytes.len()).expect("an index is that short");
     SealedSegment {
         base,

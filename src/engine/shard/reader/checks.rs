@@ -58,7 +58,7 @@ struct Check {
     is_last: bool,
 }
 
-enum Found {
+enum CheckResult {
     /// And whether a batch there belongs to a transaction.
     Good(Range<Boundary>, bool),
     Bad(CorruptRange),
@@ -172,7 +172,7 @@ impl Partition {
         &self,
         segment: Offset,
         file: FileId,
-        found: Result<Found, ReadError>,
+        found: Result<CheckResult, ReadError>,
     ) -> Result<CheckOutcome, ReadError> {
         if !self.cell.log().has_file(segment, file) {
             return Ok(CheckOutcome::Replaced);
@@ -182,10 +182,10 @@ impl Partition {
             return Ok(CheckOutcome::Sound);
         }
         match found {
-            Ok(Found::Good(range, has_transactions)) => {
+            Ok(CheckResult::Good(range, has_transactions)) => {
                 self.cell.trust.borrow_mut().note_checked(file, range, has_transactions);
             }
-            Ok(Found::Bad(corrupt_range)) => {
+            Ok(CheckResult::Bad(corrupt_range)) => {
                 let segment_bytes = self.cell.log().final_size(segment);
                 let finding = Finding::new(LossKind::Damaged, corrupt_range, segment_bytes);
                 // It fails only when the shard ends.
@@ -210,7 +210,7 @@ impl ReadError {
 }
 
 impl Check {
-    fn run(&self) -> Result<Found, ReadError> {
+    fn run(&self) -> Result<CheckResult, ReadError> {
         let path = self.directory.join(SegmentFile::new(self.segment, FileKind::Log).to_string());
         let (mut file, length) = Uncached::open(&path, &|_| true).map_err(ReadError::Disk)?;
         file.use_page_cache();
@@ -220,7 +220,7 @@ impl Check {
         })?;
         match found {
             // The device has the batches, so the page cache is wrong. The next try reads them anew.
-            Found::Bad(range) if is_whole(&self.directory, range, &|_| true) => {
+            CheckResult::Bad(range) if is_whole(&self.directory, range, &|_| true) => {
                 file.forget();
                 Err(ReadError::Corrupt { at: range.from.at })
             }
@@ -228,9 +228,9 @@ impl Check {
         }
     }
 
-    fn scrub(&self, file: &mut Uncached<'_>, length: Position) -> Result<Found, OpenError> {
+    fn scrub(&self, file: &mut Uncached<'_>, length: Position) -> Result<CheckResult, OpenError> {
         let Range { start, end } = self.stored;
-        let bad = |from, to| Found::Bad(CorruptRange { segment: self.segment, from, to });
+        let bad = |from, to| CheckResult::Bad(CorruptRange { segment: self.segment, from, to });
         let file_end = length.min(end.at);
         if file_end <= start.at {
             return Ok(bad(start, end));
@@ -248,7 +248,7 @@ impl Check {
         scrub.pass_good_before(self.until)?;
         let good = scrub.reached;
         if self.until <= good.at {
-            return Ok(Found::Good(first..good, scrub.has_transactions));
+            return Ok(CheckResult::Good(first..good, scrub.has_transactions));
         }
         scrub.expect_end(file_end);
         scrub.pass_bad()?;

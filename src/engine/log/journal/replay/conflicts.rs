@@ -13,7 +13,7 @@ use std::sync::Arc;
 use super::parts::REPLAY_PART_BYTES_MIN;
 use super::place::OpenJournal;
 use super::scan::Stored;
-use super::source::Source;
+use super::source::ScannedJournal;
 use crate::disk::{Disk, FileId, Step};
 use crate::format::journal::{
     BLOCK_BYTES, Data, ENTRY_HEADER_BYTES, PartitionName, RECORDS_START, RecordBuilder,
@@ -80,7 +80,7 @@ pub(in crate::log::journal) fn advice(folder: &Path) -> String {
 
 /// A conflict's file, open and scanned.
 pub(super) struct Kept {
-    pub source: Source,
+    pub source: ScannedJournal,
     pub name: PartitionName,
     /// The first offset of its first entry.
     pub first: Offset,
@@ -103,7 +103,7 @@ impl Kept {
         let journal =
             OpenJournal { file: files.open(file_name).map_err(failed)?, path: path.clone() };
         let mut source =
-            Source::scan(files, journal, superblock, length, true, REPLAY_PART_BYTES_MIN)
+            ScannedJournal::scan(files, journal, superblock, length, true, REPLAY_PART_BYTES_MIN)
                 .map_err(failed)?;
         let (mut first, mut count) = (None, 0);
         source.each_part(files, |_, entries| {
@@ -122,7 +122,7 @@ impl Kept {
 /// conflict. Its name is the same if a crash has the journal replayed again.
 pub(super) fn keep(
     files: &mut Files<'_>,
-    source: &mut Source,
+    source: &mut ScannedJournal,
     conflicts: &mut [Conflict],
 ) -> Result<(), JournalError> {
     if conflicts.is_empty() {

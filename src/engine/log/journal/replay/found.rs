@@ -13,7 +13,7 @@ use crate::sorting::DynSort;
 use crate::units::{ByteCount, u64_of};
 
 /// All journals, in the order of their shards.
-pub(super) struct Found {
+pub(super) struct JournalFiles {
     pub journals: Vec<Head>,
     /// Files with a journal's name that are none, and that hold nothing by all that is known.
     pub others: Vec<String>,
@@ -34,9 +34,9 @@ pub(super) struct Head {
     pub is_retired: bool,
 }
 
-impl Found {
+impl JournalFiles {
     /// Refuses a directory where a journal is missing, or another's. Changes nothing.
-    pub fn of(files: &mut Files<'_>, own: DirectoryId) -> Result<Found, JournalError> {
+    pub fn of(files: &mut Files<'_>, own: DirectoryId) -> Result<JournalFiles, JournalError> {
         let listed =
             files.list_journals().map_err(|error| JournalError::disk(&files.directory, error))?;
         let mut shards: Vec<(u32, ByteCount)> = listed
@@ -58,7 +58,8 @@ impl Found {
         let is_counted = counted.is_some();
         let conflicts =
             listed.iter().map(|it| it.name.clone()).filter(|it| is_conflict(it)).collect();
-        let mut found = Found { journals: Vec::new(), others: Vec::new(), conflicts, is_counted };
+        let mut found =
+            JournalFiles { journals: Vec::new(), others: Vec::new(), conflicts, is_counted };
         for (shard, length) in shards {
             match head(files, own, shard, length) {
                 Ok((superblock, is_unwritten)) => {

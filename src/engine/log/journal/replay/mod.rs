@@ -39,11 +39,11 @@ use conflicts::Kept;
 pub(super) use conflicts::advice;
 pub use conflicts::{Conflict, quarantine};
 use folders::Folders;
-use found::{Found, Head};
+use found::{Head, JournalFiles};
 pub use parts::REPLAY_PART_BYTES_MIN;
 use place::OpenJournal;
 use placing::Attempt;
-use source::Source;
+use source::ScannedJournal;
 
 /// Holes that a report names one by one.
 const HOLES_NAMED_MAX: usize = 8;
@@ -186,7 +186,7 @@ pub fn are_retired(
     directory: DirectoryId,
 ) -> Result<bool, JournalError> {
     let mut files = Files::new(disk, root.clone(), owner);
-    let found = Found::of(&mut files, directory);
+    let found = JournalFiles::of(&mut files, directory);
     files.abandon();
     found.map(|found| found.conflicts.is_empty() && found.journals.iter().all(|it| it.is_retired))
 }
@@ -221,7 +221,7 @@ impl Replay {
 
     fn all(&self, files: &mut Files<'_>) -> Result<JournalReplay, JournalError> {
         let failed = |error| JournalError::disk(&self.root, error);
-        let mut found = Found::of(files, self.directory)?;
+        let mut found = JournalFiles::of(files, self.directory)?;
         let mut report = JournalReplay::default();
         for name in &found.conflicts {
             self.retry(files, name, &mut report)?;
@@ -266,7 +266,7 @@ impl Replay {
     fn clear(
         &self,
         files: &mut Files<'_>,
-        found: &Found,
+        found: &JournalFiles,
         report: &JournalReplay,
     ) -> Result<(), OpenError> {
         for (head, one) in found.journals.iter().zip(&report.journals) {
@@ -309,8 +309,14 @@ impl Replay {
         let failed = |error| JournalError::disk(&self.root, error);
         let path = self.root.join(file_name(superblock.shard));
         let journal = OpenJournal { file, path: path.clone() };
-        let source =
-            Source::scan(files, journal, superblock, length, is_counted, self.part_bytes_max);
+        let source = ScannedJournal::scan(
+            files,
+            journal,
+            superblock,
+            length,
+            is_counted,
+            self.part_bytes_max,
+        );
         let mut source = source.map_err(failed)?;
         if source.scanned.is_superseded {
             return Err(JournalError::Superblock { path, error: SuperblockError::Checksum });
@@ -318,7 +324,7 @@ impl Replay {
         if source.scanned.is_corrected {
             logger::warn!("{}: a record has a flipped bit, which is corrected", path.display());
         }
-        let Source { records, damaged, .. } = source;
+        let ScannedJournal { records, damaged, .. } = source;
         let mut report = Replayed { records, damaged, ..Replayed::nothing(superblock.shard) };
         if !report.is_uneventful() {
             remove_clean_marker(files).map_err(failed)?;

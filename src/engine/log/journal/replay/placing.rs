@@ -8,7 +8,7 @@ use super::folders::Folders;
 use super::place::{Foreign, OpenJournal, Partition, Written};
 use super::records::Entries;
 use super::scan::Stored;
-use super::source::Source;
+use super::source::ScannedJournal;
 use super::{Replayed, kafka_start};
 use crate::format::id::CLUSTER_METADATA_ID;
 use crate::log::journal::JournalError;
@@ -34,7 +34,7 @@ struct Placing {
 /// Returns the conflicts, whose entries are in this journal still.
 pub(super) fn all(
     files: &mut Files<'_>,
-    source: &mut Source,
+    source: &mut ScannedJournal,
     report: &mut Replayed,
     attempt: Attempt,
 ) -> Result<Vec<Conflict>, JournalError> {

@@ -11,7 +11,7 @@ use crate::log::recovery::files::Files;
 use crate::log::recovery::walk::Window;
 use crate::units::{ByteCount, u64_of};
 
-pub(super) struct Source {
+pub(super) struct ScannedJournal {
     pub journal: OpenJournal,
     pub superblock: Superblock,
     pub scanned: Scanned,
@@ -24,7 +24,7 @@ pub(super) struct Source {
     parts: Vec<Part>,
 }
 
-impl Source {
+impl ScannedJournal {
     /// Scans a file of this length. If it `must_be_whole`, a missing end counts as damage.
     pub fn scan(
         files: &mut Files<'_>,
@@ -33,7 +33,7 @@ impl Source {
         length: ByteCount,
         must_be_whole: bool,
         part_bytes_max: usize,
-    ) -> Result<Source, OpenError> {
+    ) -> Result<ScannedJournal, OpenError> {
         let is_cut = must_be_whole && length < superblock.length;
         let (file, length) = (journal.file, length.min(superblock.length));
         let (mut scanned, mut window) =
@@ -41,7 +41,7 @@ impl Source {
         let whole = usable(&scanned, is_cut);
         let (records, damaged) = (u64_of(whole.records.len()), whole.damaged);
         let parts = scanned.parts(files, &mut window, damaged)?;
-        Ok(Source { journal, superblock, scanned, records, damaged, window, is_cut, parts })
+        Ok(ScannedJournal { journal, superblock, scanned, records, damaged, window, is_cut, parts })
     }
 
     /// Hands out the entries in as few parts as memory allows, oldest first. Returns how many

@@ -157,11 +157,11 @@ impl Examination<'_, '_> {
         let is_marker_sized =
             to_at - at == MARKER_BATCH_BYTES && !window.is_empty_from(self.files, at)?;
         let was_synced = next < self.synced;
-        let is_device_tier = self.config.durability() == Durability::Device;
+        let is_device_mode = self.config.durability() == Durability::Device;
         let is_torn = !was_synced
             && (self.files.coordinator.is_none()
                 || (is_tail && !is_marker_sized)
-                || (is_device_tier && is_lost_write(self.files, window, at, to_at)?));
+                || (is_device_mode && is_lost_write(self.files, window, at, to_at)?));
         if is_torn || to_offset <= next || relative(broken.base, next).is_none() {
             return Ok(None);
         }

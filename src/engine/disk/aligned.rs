@@ -146,7 +146,8 @@ mod tests {
 
     #[test]
     fn only_the_bytes_that_count_are_compared() {
-        let (mut one, mut two) = (Aligned::new(8192), Aligned::new(4096));
+        let mut one = Aligned::new(8192);
+        let mut two = Aligned::new(4096);
         assert_ne!(one.identity(), two.identity());
         one.set_length(4096);
         two.set_length(4096);

@@ -23,7 +23,8 @@ pub fn with_path<T>(path: impl AsRef<Path>, call: impl FnOnce(PathBuf) -> T) -> 
 
 /// Opens a file with the flags of `open(2)`, and `O_CLOEXEC`.
 pub fn open_flags(path: impl AsRef<Path>, flags: OFlags) -> rustix::io::Result<File> {
-    let (at, flags) = (resolve(path.as_ref()), flags | OFlags::CLOEXEC);
+    let at = resolve(path.as_ref());
+    let flags = flags | OFlags::CLOEXEC;
     rustix::fs::openat(at.descriptor(), &at.path, flags, Mode::from(FILE_MODE)).map(File::from)
 }
 

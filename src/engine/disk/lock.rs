@@ -78,7 +78,8 @@ impl DirectoryLock {
         if !held().insert(inode) {
             return Err(held_by(directory, std::process::id()));
         }
-        let (claim, directory) = (Claim(inode), directory.to_owned());
+        let claim = Claim(inode);
+        let directory = directory.to_owned();
         Ok(DirectoryLock { _file: lock(&directory)?, directory, _claim: claim, open: None })
     }
 

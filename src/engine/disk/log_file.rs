@@ -293,7 +293,8 @@ impl LogFile {
         }
         let mut head = Reader::new(self.bytes(at, HEAD_BYTES)?);
         let fields = |head: &mut Reader<'_>| {
-            let (offset, size) = (head.i64()?, head.i32()?);
+            let offset = head.i64()?;
+            let size = head.i32()?;
             head.i32()?;
             Ok::<_, CompactError>((offset, size, head.i8()?))
         };

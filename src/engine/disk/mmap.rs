@@ -65,7 +65,8 @@ impl Chunk {
             let _ = raw.advise(Advice::HugePage);
         }
         total.fetch_add(raw.len(), Ordering::Relaxed);
-        let (start, capacity) = (AtomicPtr::new(raw.as_mut_ptr()), raw.len());
+        let start = AtomicPtr::new(raw.as_mut_ptr());
+        let capacity = raw.len();
         let mapping = Arc::new(Mapping { raw, total: total.clone() });
         Some(Chunk { lease: Arc::new(Lease(mapping)), start, capacity, filled: 0 })
     }

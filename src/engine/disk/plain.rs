@@ -341,7 +341,8 @@ impl PlainDisk {
 /// direct I/O can only write as a whole; an error ends it, whatever was written before.
 fn write_durable(descriptor: &OwnedFd, at: Position, bytes: &[u8]) -> Result<(), (u64, DiskError)> {
     check_alignment(at).map_err(|error| (0, error))?;
-    let (mut done, mut stalls) = (0, 0);
+    let mut done = 0;
+    let mut stalls = 0;
     while done < bytes.len() {
         let from = (at + byte_count(done)).0;
         let rest = [IoSlice::new(&bytes[done..])];
@@ -599,7 +600,8 @@ pub(crate) fn slices_from(
     bytes: u64,
 ) -> SmallVec<[IoSlice<'_>; 8]> {
     let mut slices = SmallVec::new();
-    let (mut skip, mut left) = (usize_of(done), usize_of(bytes));
+    let mut skip = usize_of(done);
+    let mut left = usize_of(bytes);
     for part in parts.iter().map(AsRef::as_ref) {
         let piece = &part[skip.min(part.len())..];
         skip -= part.len() - piece.len();

@@ -114,7 +114,8 @@ impl<T: Send + 'static> Pool<T> {
 
     /// The job, made to send its result home. It counts as in flight, so it must be run.
     fn reporting(&mut self, job: impl FnOnce() -> T + Send + 'static) -> Job {
-        let (results, eventfd) = (self.results.0.clone(), self.eventfd.clone());
+        let results = self.results.0.clone();
+        let eventfd = self.eventfd.clone();
         self.in_flight += 1;
         Box::new(move || {
             // The receiver outlives all jobs, and a count of 64 bits never fills.

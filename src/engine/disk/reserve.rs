@@ -134,7 +134,8 @@ impl Reserve {
                 }
             }
         }
-        (state.whole, state.covered) = (held, held.saturating_sub(self.bytes.0).min(extra.0));
+        state.whole = held;
+        state.covered = held.saturating_sub(self.bytes.0).min(extra.0);
         Ok(ByteCount(state.covered))
     }
 
@@ -183,7 +184,8 @@ impl Reserve {
         let space = fs::statvfs(&self.root).ok().filter(|it| 0 < it.f_blocks);
         let free = space.as_ref().map_or(u64::MAX, available_bytes);
         let size = space.map_or(0, |it| it.f_blocks.saturating_mul(it.f_frsize));
-        let (is_short, ample) = (free < FREE_BYTES_MIN, AMPLE_BYTES.min(size / AMPLE_FRACTION));
+        let is_short = free < FREE_BYTES_MIN;
+        let ample = AMPLE_BYTES.min(size / AMPLE_FRACTION);
         let is_full =
             self.has_run_out.swap(false, Ordering::Relaxed) || is_short || !self.take_back();
         self.is_disk_full.store(is_full, Ordering::Relaxed);
@@ -228,8 +230,8 @@ impl Reserve {
     }
 
     fn shorten(&self, length: u64) -> io::Result<()> {
-        let (file, is_xfs) =
-            (self.open(OFlags::empty())?, file_system_type(&self.root) == Some(XFS));
+        let file = self.open(OFlags::empty())?;
+        let is_xfs = file_system_type(&self.root) == Some(XFS);
         file.set_len(length)?;
         // Other file systems reuse freed blocks only after a commit. XFS offers them at once, to
         // every program, so a sync would only give those a lead.

@@ -63,7 +63,8 @@ impl<'a> Uncached<'a> {
         }
         let first = whole_blocks(at.0);
         let skipped = usize_of(at.0 - first);
-        let (wanted, mut done) = (skipped + bytes.len(), 0);
+        let wanted = skipped + bytes.len();
+        let mut done = 0;
         if self.buffer.capacity() < wanted {
             self.buffer = Aligned::new(wanted);
         }

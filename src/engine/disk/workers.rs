@@ -153,9 +153,11 @@ mod tests {
     }
 
     fn priorities_of_six(workers: &Workers) -> Vec<i32> {
-        let (all_run, (told, priorities)) = (Arc::new(Barrier::new(7)), mpsc::channel());
+        let all_run = Arc::new(Barrier::new(7));
+        let (told, priorities) = mpsc::channel();
         for _ in 0..6 {
-            let (all_run, told) = (all_run.clone(), told.clone());
+            let all_run = all_run.clone();
+            let told = told.clone();
             workers.run(move || {
                 told.send(priority()).expect("the test listens");
                 all_run.wait();
@@ -184,7 +186,8 @@ mod tests {
 
     #[test]
     fn only_a_modest_crowd_of_workers_gives_way_to_the_shards() {
-        let (own, lower) = (priority(), (priority() + 10).min(19));
+        let own = priority();
+        let lower = (priority() + 10).min(19);
         assert_eq!(priorities_of_six(&Workers::new("test", 6)), [own; 6]);
         let low_priority = priorities_of_six(&Workers::low_priority("test", 6));
         assert_eq!((low_priority, priority()), (vec![own, own, own, own, lower, lower], own));

@@ -89,11 +89,14 @@ impl Writeback {
     }
 
     fn write_back(&self, file: &OwnedFd, tail: Range<u64>) -> Result<()> {
-        let (before, began) = (self.appended.load(Ordering::Relaxed), Instant::now());
+        let before = self.appended.load(Ordering::Relaxed);
+        let began = Instant::now();
         let takes_turns =
             matches!(*lock(&self.priority), WritebackPriority::None | WritebackPriority::Behind);
         let _turn = takes_turns.then(|| lock(&self.turn));
-        let (written, mut pieces, mut in_flight) = (tail.end, Pieces::of(tail), None);
+        let written = tail.end;
+        let mut pieces = Pieces::of(tail);
+        let mut in_flight = None;
         loop {
             let priority = *lock(&self.priority);
             let appended = self.appended.load(Ordering::Relaxed) - before;
@@ -148,7 +151,8 @@ struct Pieces {
 
 impl Pieces {
     fn of(tail: Range<u64>) -> Pieces {
-        let (at, end_max) = (tail.start - tail.start % SMALL_BYTES, 2 * tail.end - tail.start);
+        let at = tail.start - tail.start % SMALL_BYTES;
+        let end_max = 2 * tail.end - tail.start;
         Pieces { done: at..at, end_max, appended: (0, Duration::ZERO) }
     }
 

@@ -157,7 +157,8 @@ impl BatchHeader {
     /// [`BatchError::Truncated`] below 61 bytes, [`BatchError::Length`], [`BatchError::Magic`].
     pub fn decode(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
         let Some(head) = bytes.first_chunk::<HEADER_BYTES>() else {
-            let (needed, present) = (u64_of(HEADER_BYTES), u64_of(bytes.len()));
+            let needed = u64_of(HEADER_BYTES);
+            let present = u64_of(bytes.len());
             return Err(BatchError::Truncated { needed, present });
         };
         let length = i32_at(head, LENGTH_AT);
@@ -268,7 +269,8 @@ impl RecordBatch {
     pub fn decode(bytes: BytesMut) -> Result<RecordBatch, BatchError> {
         let header = BatchHeader::decode(&bytes)?;
         if header.size.0 != u64_of(bytes.len()) {
-            let (needed, present) = (header.size.0, u64_of(bytes.len()));
+            let needed = header.size.0;
+            let present = u64_of(bytes.len());
             return Err(BatchError::Truncated { needed, present });
         }
         check_crc(&header, &bytes)?;
@@ -343,7 +345,8 @@ impl RecordBatch {
 /// [`BatchError::Truncated`] when `bytes` are fewer than the header says, [`BatchError::Crc`].
 pub fn check_crc(header: &BatchHeader, bytes: &[u8]) -> Result<(), BatchError> {
     let Some(batch) = bytes.get(..usize_of(header.size.0)) else {
-        let (needed, present) = (header.size.0, u64_of(bytes.len()));
+        let needed = header.size.0;
+        let present = u64_of(bytes.len());
         return Err(BatchError::Truncated { needed, present });
     };
     let computed = crc32c::crc32c(&batch[ATTRIBUTES_AT..]);

@@ -68,7 +68,8 @@ pub type Checksums = BTreeMap<String, Versions>;
 impl OffsetCopy {
     /// What a folder without the file says.
     pub fn none(topic: TopicId) -> OffsetCopy {
-        let (zero, clean_bytes) = (Offset(0), ByteCount(0));
+        let zero = Offset(0);
+        let clean_bytes = ByteCount(0);
         OffsetCopy { topic, log_start: zero, first_segment: zero, first_dirty: zero, clean_bytes }
     }
 
@@ -80,8 +81,8 @@ impl OffsetCopy {
         first_segment: Offset,
         segments: impl Iterator<Item = (Offset, ByteCount)>,
     ) -> OffsetCopy {
-        let (log_start, first_dirty) =
-            (log_start.unwrap_or_default(), first_dirty.unwrap_or_default());
+        let log_start = log_start.unwrap_or_default();
+        let first_dirty = first_dirty.unwrap_or_default();
         let copy = OffsetCopy { log_start, first_dirty, ..OffsetCopy::none(topic) };
         if copy.is_none() {
             return copy;
@@ -114,7 +115,9 @@ impl OffsetCopy {
         let mut words = without_crc(bytes)?.split_whitespace();
         let topic = TopicId(id::decode(words.next()?).ok()?);
         let mut offset = || Offset::from_wire(words.next()?.parse().ok()?);
-        let (log_start, first_segment, first_dirty) = (offset()?, offset()?, offset()?);
+        let log_start = offset()?;
+        let first_segment = offset()?;
+        let first_dirty = offset()?;
         let clean_bytes = ByteCount(words.next()?.parse().ok()?);
         Some(OffsetCopy { topic, log_start, first_segment, first_dirty, clean_bytes })
     }
@@ -139,7 +142,8 @@ pub fn print(checksums: &Checksums) -> String {
 pub fn parse(bytes: &[u8]) -> Option<Checksums> {
     let line = |line: &str| {
         let mut words = line.split(' ');
-        let (name, is_confirmed) = (words.next()?.to_owned(), words.next()?.parse().ok()?);
+        let name = words.next()?.to_owned();
+        let is_confirmed = words.next()?.parse().ok()?;
         let mut checksum = || {
             let length = ByteCount(words.next()?.parse().ok()?);
             Some(Checksum { length, crc: words.next()?.parse().ok()? })

@@ -237,7 +237,8 @@ fn unpack_lz4(payload: &[u8], limit: usize, checks_head: bool) -> Result<Vec<u8>
     let mut out = Vec::new();
     loop {
         let size = lz4_word(&mut rest)?;
-        let (is_plain, size) = (size & LZ4_PLAIN_BLOCK != 0, size & !LZ4_PLAIN_BLOCK);
+        let is_plain = size & LZ4_PLAIN_BLOCK != 0;
+        let size = size & !LZ4_PLAIN_BLOCK;
         if size == 0 {
             if flags & LZ4_CONTENT_CHECKSUM != 0 {
                 lz4_word(&mut rest)?;

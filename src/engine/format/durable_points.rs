@@ -138,7 +138,8 @@ fn take_frame(rest: &mut &[u8]) -> Option<Frame> {
     if crc32c::crc32c(body) != head.get_u32() || body.len() < NAME_BYTES {
         return None;
     }
-    let (kind, topic) = (body.get_u8(), TopicId(body.get_u128().to_be_bytes()));
+    let kind = body.get_u8();
+    let topic = TopicId(body.get_u128().to_be_bytes());
     let name = PartitionName { topic, partition: PartitionId(body.get_u32()) };
     match kind {
         VOID => Some((name, None)),

@@ -44,7 +44,8 @@ pub fn correct_snapshot(mut bytes: &mut [u8], epoch: LeaderEpoch) {
     let mut base = Offset(0);
     while let Some(Whole { size, next, .. }) = correct(bytes, base) {
         bytes[LEADER_EPOCH_AT..MAGIC_AT].copy_from_slice(&epoch.0.to_be_bytes());
-        (bytes, base) = (&mut bytes[size..], next);
+        bytes = &mut bytes[size..];
+        base = next;
     }
 }
 

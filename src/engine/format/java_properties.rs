@@ -24,7 +24,8 @@ pub fn parse(text: &str) -> Vec<Property> {
         if part.is_empty() || part == "\\" || part.starts_with(['#', '!']) {
             continue;
         }
-        let (mut joined, mut inner_names) = (part.to_owned(), Vec::new());
+        let mut joined = part.to_owned();
+        let mut inner_names = Vec::new();
         while (part.len() - part.trim_end_matches('\\').len()) % 2 == 1 {
             joined.pop();
             part = lines.next().map_or("", |(_, next)| next);

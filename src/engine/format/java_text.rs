@@ -15,7 +15,8 @@ pub fn text(bytes: &[u8]) -> Cow<'_, str> {
     if let Ok(text) = str::from_utf8(bytes) {
         return Cow::Borrowed(text);
     }
-    let (mut out, mut rest) = (String::with_capacity(bytes.len()), bytes);
+    let mut out = String::with_capacity(bytes.len());
+    let mut rest = bytes;
     loop {
         match str::from_utf8(rest) {
             Ok(text) => {

@@ -76,7 +76,8 @@ pub fn shard_of(name: &str) -> Option<u32> {
 /// The name of the journal that keeps one partition's entries of a generation, because its folder
 /// has other batches in their place.
 pub fn conflict_name(name: PartitionName, generation: Generation) -> String {
-    let (topic, nonce) = (id::encode(name.topic.0), generation.nonce >> 32);
+    let topic = id::encode(name.topic.0);
+    let nonce = generation.nonce >> 32;
     format!("{CONFLICT_PREFIX}{topic}-{}-{nonce:08x}{SUFFIX}", name.partition)
 }
 

@@ -35,15 +35,18 @@ pub fn is_at(bytes: &[u8]) -> bool {
 /// are at hand don't add up.
 pub(super) fn header(bytes: &[u8]) -> Result<Option<BatchHeader>, CompactError> {
     let mut reader = Reader::new(bytes);
-    let (offset, length) = (reader.i64()?, reader.i32()?);
+    let offset = reader.i64()?;
+    let length = reader.i32()?;
     let crc = u32::from_be_bytes(reader.array()?);
-    let (magic, attributes) = (reader.i8()?, reader.i8()?);
+    let magic = reader.i8()?;
+    let attributes = reader.i8()?;
     let (timestamp, known) = match magic {
         0 => (Timestamp::NONE, CODEC_MASK),
         _ => (Timestamp(reader.i64()?), CODEC_MASK | LOG_APPEND_TIME),
     };
     let count = |length: i32| u64::try_from(length).unwrap_or(0);
-    let (size, key_bytes) = (count(length) + OVERHEAD_BYTES, count(reader.i32()?));
+    let size = count(length) + OVERHEAD_BYTES;
+    let key_bytes = count(reader.i32()?);
     let value_at = u64_of(bytes.len() - reader.left() + size_of::<i32>()) + key_bytes;
     let adds_up = match reader.take(usize_of(key_bytes)).and_then(|_| reader.i32()) {
         Ok(value_bytes) => value_at + count(value_bytes) == size,

@@ -163,7 +163,8 @@ impl Entry {
         // Below 2^63, so that two can be added.
         let number = |name: &str| u64::try_from(object[name].as_i64()?).ok();
         let extent = || {
-            let (at, bytes) = (Position(number("position")?), ByteCount(number("bytes")?));
+            let at = Position(number("position")?);
+            let bytes = ByteCount(number("bytes")?);
             Some(Extent { segment: Offset(number("segment")?), at, bytes })
         };
         let loss = Loss {

@@ -35,7 +35,8 @@ impl SnapshotId {
     /// `None` for the name of any other file.
     pub fn parse(name: &str) -> Option<SnapshotId> {
         let (end, epoch) = name.strip_suffix(SUFFIX)?.split_once('-')?;
-        let (end, epoch) = (Offset::from_wire(end.parse().ok()?)?, epoch.parse().ok()?);
+        let end = Offset::from_wire(end.parse().ok()?)?;
+        let epoch = epoch.parse().ok()?;
         let id = SnapshotId { end, epoch: LeaderEpoch(epoch) };
         (0 <= epoch && id.to_string() == name).then_some(id)
     }

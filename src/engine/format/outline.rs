@@ -20,13 +20,16 @@ const NULL: u32 = 1;
 
 /// The outline of an unpacked payload of `count` records; `None` says nothing about them.
 pub fn outline(mut payload: &[u8], count: u32) -> Option<Outline> {
-    let (mut delta_min, mut delta_max, mut is_keyed) = (i64::MAX, i64::MIN, true);
+    let mut delta_min = i64::MAX;
+    let mut delta_max = i64::MIN;
+    let mut is_keyed = true;
     for index in 0..count {
         let length = zigzagged(&mut payload)?;
         let (_attributes, mut record) = take(&mut payload, length)?.split_first()?;
         let delta = i64::from(zigzagged(&mut record)?);
         let delta = (delta >> 1) ^ -(delta & 1);
-        (delta_min, delta_max) = (delta_min.min(delta), delta_max.max(delta));
+        delta_min = delta_min.min(delta);
+        delta_max = delta_max.max(delta);
         let is_numbered = natural(zigzagged(&mut record)?)? == index;
         is_keyed &= skip_field(&mut record)?;
         skip_field(&mut record)?;

@@ -146,12 +146,14 @@ fn date(now: Timestamp) -> String {
     /// The year 9999: nothing later makes sense, and the loops below end.
     const SECONDS_MAX: u64 = 253_402_300_799;
     let seconds = u64::try_from(now.0 / 1000).unwrap_or(0).min(SECONDS_MAX);
-    let (days, second) = (seconds / 86_400, seconds % 86_400);
+    let days = seconds / 86_400;
+    let second = seconds % 86_400;
     let weekday = WEEKDAYS[usize::try_from(days % 7).expect("below seven")];
     let is_leap = |year: u64| {
         year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400))
     };
-    let (mut year, mut day) = (1970, days);
+    let mut year = 1970;
+    let mut day = days;
     while day >= 365 + u64::from(is_leap(year)) {
         day -= 365 + u64::from(is_leap(year));
         year += 1;
@@ -165,7 +167,9 @@ fn date(now: Timestamp) -> String {
         }
         day -= length;
     }
-    let (hour, minute, second) = (second / 3600, second / 60 % 60, second % 60);
+    let hour = second / 3600;
+    let minute = second / 60 % 60;
+    let second = second % 60;
     format!("{weekday} {month} {:02} {hour:02}:{minute:02}:{second:02} UTC {year}", day + 1)
 }
 

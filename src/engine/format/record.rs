@@ -153,7 +153,8 @@ impl<'a> RecordsIter<'a> {
             };
         }
         if self.rest.is_empty() {
-            let (announced, present) = (self.announced, self.present);
+            let announced = self.announced;
+            let present = self.present;
             return Err(RecordError::Missing { announced, present });
         }
         let body = take_body(&mut self.rest)?;

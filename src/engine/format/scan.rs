@@ -140,7 +140,8 @@ mod tests {
 
     #[test]
     fn batches_follow_one_another() {
-        let (one, two) = (batch(b"one"), batch(b"number two"));
+        let one = batch(b"one");
+        let two = batch(b"number two");
         let both = [&one[..], &two[..]].concat();
         let end = Position(1000) + byte_count(both.len());
         let mut at = Position(1000);
@@ -158,7 +159,8 @@ mod tests {
     #[test]
     fn a_short_window_asks_for_more_and_a_short_file_is_invalid() {
         let one = batch(b"a value of some length");
-        let (at, end) = (Position(1000), Position(1000) + byte_count(one.len()));
+        let at = Position(1000);
+        let end = Position(1000) + byte_count(one.len());
         let header_bytes = ByteCount(u64_of(HEADER_BYTES));
         let need = |bytes| Scan::NeedMore { bytes };
         assert_eq!(header_at(window(&one[..60]), at, end), need(header_bytes));
@@ -171,14 +173,16 @@ mod tests {
         };
         let left = ByteCount(60);
         assert_eq!(fault(Position(1060)), ScanFault::PartialHeader { left });
-        let (size, left) = (byte_count(one.len()), ByteCount(61));
+        let size = byte_count(one.len());
+        let left = ByteCount(61);
         assert_eq!(fault(Position(1061)), ScanFault::PartialBatch { size, left });
     }
 
     #[test]
     fn damage_is_invalid() {
         let mut bad = batch(b"x");
-        let (at, end) = (Position(1000), Position(1000) + byte_count(bad.len()));
+        let at = Position(1000);
+        let end = Position(1000) + byte_count(bad.len());
         let last = bad.len() - 1;
         bad[last] ^= 1;
         assert!(matches!(header_at(window(&bad), at, end), Scan::Batch { .. }));

@@ -60,7 +60,8 @@ pub fn check_crc(header: &BatchHeader, bytes: &[u8]) -> Result<(), BatchError> {
     };
     let mut crc = flate2::Crc::new();
     crc.update(covered);
-    let (stored, computed) = (header.crc, crc.sum());
+    let stored = header.crc;
+    let computed = crc.sum();
     if stored == computed { Ok(()) } else { Err(BatchError::Crc { stored, computed }) }
 }
 
@@ -87,7 +88,8 @@ pub fn unpack<'a>(
 /// [`UnpackError`].
 pub fn take(rest: &mut BytesMut, bytes_max: ByteCount) -> Result<RecordBatch, UnpackError> {
     let header = header(rest)?;
-    let (needed, present) = (header.size.0, u64_of(rest.len()));
+    let needed = header.size.0;
+    let present = u64_of(rest.len());
     if present < needed {
         return Err(BatchError::Truncated { needed, present }.into());
     }

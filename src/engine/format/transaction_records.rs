@@ -88,7 +88,8 @@ pub fn encode_value(it: &Transaction) -> Vec<u8> {
             tagged.push((number, bytes.to_vec()));
         }
     };
-    let (previous, next) = (it.previous_producer_id, it.next_producer_id);
+    let previous = it.previous_producer_id;
+    let next = it.next_producer_id;
     tag(0, previous != ProducerId::NONE, &previous.0.to_be_bytes());
     tag(1, next != ProducerId::NONE, &next.0.to_be_bytes());
     tag(2, it.version != TransactionVersion::Zero, &it.version.level().to_be_bytes());
@@ -226,7 +227,8 @@ mod tests {
         let mut it = Transaction::new(ProducerId(i64::MAX), i32::MAX, Timestamp(i64::MAX));
         it.state = State::Ongoing;
         it.epoch = ProducerEpoch(i16::MAX);
-        (it.previous_producer_id, it.next_producer_id) = (it.producer_id, it.producer_id);
+        it.previous_producer_id = it.producer_id;
+        it.next_producer_id = it.producer_id;
         it.version = TransactionVersion::Two;
         assert!(encode_value(&it).len() <= value_bytes_max(&it));
         for (length, partition) in (1..=249).zip((0..300).rev().cycle()) {
@@ -234,7 +236,8 @@ mod tests {
             let add =
                 |number| TopicPartition { topic: topic.clone(), partition: PartitionId(number) };
             it.partitions.extend([add(partition), add(u32::MAX >> 1)]);
-            let (bytes, most) = (encode_value(&it).len(), value_bytes_max(&it));
+            let bytes = encode_value(&it).len();
+            let most = value_bytes_max(&it);
             assert!(bytes <= most, "{bytes} bytes, {most} at most");
         }
     }

@@ -48,7 +48,8 @@ impl PartitionLog {
         if self.epochs.assign(self.leader_epoch, base_offset) {
             self.housekeeping.has_new_epochs = true;
         }
-        let (size, limit) = (batch.size(), self.config.segment_bytes);
+        let size = batch.size();
+        let limit = self.config.segment_bytes;
         if size > limit {
             return Err(AppendError::RecordListTooLarge { size, limit });
         }
@@ -137,7 +138,8 @@ impl PartitionLog {
         self.active.stage(batch, self.config.index_interval_bytes, now);
         self.cursors.set_next(last_offset + 1);
         self.note_batch_end();
-        let (log_start, due) = (self.cursors.log_start, last_offset + 1);
+        let log_start = self.cursors.log_start;
+        let due = last_offset + 1;
         Appended { base_offset, last_offset, log_append_time, log_start, due, duplicate: false }
     }
 }

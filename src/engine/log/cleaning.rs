@@ -124,7 +124,8 @@ impl PartitionLog {
         // A segment that is not flushed yet is open, and may still be written to.
         let unflushed = self.unflushed().next().map_or(Offset::MAX, |segment| segment.base);
         let limit = self.last_stable().min(unflushed);
-        let (checkpoint, log_start) = (self.cleaning.first_dirty, self.cursors.log_start);
+        let checkpoint = self.cleaning.first_dirty;
+        let log_start = self.cursors.log_start;
         Some(cleanable(&segments, &firsts, checkpoint, log_start, limit, &self.config, now))
     }
 
@@ -268,7 +269,8 @@ impl PartitionLog {
         let file = match reading.file {
             Some(file) => file,
             None => {
-                let (file, base) = (self.new_file(), reading.source.base);
+                let file = self.new_file();
+                let base = reading.source.base;
                 let place = self.place_of(SegmentFile::new(base, FileKind::Log));
                 steps.push(Step::Open { file, place });
                 reading.file = Some(file);
@@ -293,7 +295,8 @@ impl PartitionLog {
 
     /// Which segments become one: all up to where the map came.
     fn group(&self, round: &mut Round) {
-        let (end, upper) = (round.to(), round.upper);
+        let end = round.to();
+        let upper = round.upper;
         if end <= round.from {
             return;
         }
@@ -421,7 +424,8 @@ impl PartitionLog {
         for segment in self.of_group(round).filter(|it| it.base != output.base) {
             if segment.extras.snapshot {
                 let file = SegmentFile::new(segment.base, FileKind::Snapshot);
-                let (from, to) = (self.place_of(file), self.place_of(file.with(Suffix::Deleted)));
+                let from = self.place_of(file);
+                let to = self.place_of(file.with(Suffix::Deleted));
                 steps.push(Step::Rename { from, to });
             }
         }
@@ -587,7 +591,8 @@ fn without_longer_name(step: Step) -> Step {
 
 /// What the names are after a swap that failed, only recovery can tell: it finishes or undoes it.
 fn swap_failed(step: &Step, failure: StepFailure) -> LogState {
-    let (file, error) = (FileName::Other, failure.error);
+    let file = FileName::Other;
+    let error = failure.error;
     LogState::Offline(match step {
         Step::SyncDirectory { .. } => Cause::Sync { file, error },
         _ => Cause::Write { file, error },

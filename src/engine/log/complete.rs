@@ -140,7 +140,8 @@ impl PartitionLog {
         if self.state == LogState::Offline(Cause::Closed) && in_flight.is_synced {
             for segment in &mut self.sealed {
                 segment.unflushed = None;
-                (segment.is_seal_complete, segment.is_log_durable) = (true, true);
+                segment.is_seal_complete = true;
+                segment.is_log_durable = true;
             }
         }
         self.advance_ends();
@@ -212,7 +213,8 @@ impl PartitionLog {
     }
 
     pub(super) fn state_after(&self, step: &Step, failure: StepFailure) -> LogState {
-        let (file, error) = (self.file_of(step), failure.error);
+        let file = self.file_of(step);
+        let error = failure.error;
         if is_failed_sync(step, error) {
             return LogState::Offline(Cause::Sync { file, error });
         }

@@ -104,7 +104,8 @@ impl PartitionLog {
                 return Slice { at, exact, end, next_segment, ..slice };
             }
             if slice.at < corrupt_range.to.at {
-                (slice.at, slice.exact) = (corrupt_range.to.at, false);
+                slice.at = corrupt_range.to.at;
+                slice.exact = false;
             }
         }
         slice

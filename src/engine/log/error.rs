@@ -275,7 +275,8 @@ mod tests {
     /// Pitfall G2: "too large" does not say what was measured, or against which limit.
     #[test]
     fn size_errors_name_both_numbers_and_the_setting() {
-        let (size, limit) = (ByteCount(2_000), ByteCount(1_000));
+        let size = ByteCount(2_000);
+        let limit = ByteCount(1_000);
         let text = AppendError::MessageTooLarge { size, limit }.to_string();
         for part in ["2000", "1000", "max.message.bytes"] {
             assert!(text.contains(part), "{part} is missing in: {text}");

@@ -178,7 +178,8 @@ impl Housekeeping {
     /// Has the files of segments closed that are unlinked already. Unlike those of
     /// [`Housekeeping::close_later`], they stay open for answers that are under way.
     pub fn close_deleted(&mut self, base: Offset, open: Vec<FileId>) {
-        let (extras, unlink_at) = (Extras::default(), Timestamp(0));
+        let extras = Extras::default();
+        let unlink_at = Timestamp(0);
         let pending_delete = PendingDelete { base, extras, open, unlink_at, has_own_names: false };
         self.renamed.push_back(pending_delete);
     }
@@ -291,7 +292,8 @@ impl PartitionLog {
     pub fn clock_set_back(&mut self, now: Timestamp) {
         let latest = self.unlink_at(now);
         self.housekeeping.renamed.iter_mut().for_each(|it| it.unlink_at = it.unlink_at.min(latest));
-        (self.housekeeping.not_before, self.housekeeping.write_out_not_before) = (None, None);
+        self.housekeeping.not_before = None;
+        self.housekeeping.write_out_not_before = None;
         self.last_sync = self.last_sync.min(now);
         self.cleaning.end_pause();
     }
@@ -500,7 +502,8 @@ impl PartitionLog {
     }
 
     fn epochs_job(&mut self) -> (Job, Steps) {
-        (self.housekeeping.has_new_epochs, self.housekeeping.epochs_lack_room) = (false, false);
+        self.housekeeping.has_new_epochs = false;
+        self.housekeeping.epochs_lack_room = false;
         (Job::Epochs, self.epochs_steps())
     }
 
@@ -725,7 +728,8 @@ impl PartitionLog {
             self.housekeeping.not_before = Some(Timestamp(now.0.saturating_add(RETRY_MS)));
         }
         self.housekeeping.close_later(opened(&plan.steps[..failure.step]));
-        let (file, error) = (FileName::Other, failure.error);
+        let file = FileName::Other;
+        let error = failure.error;
         if matches!(job, Job::Catalog | Job::Epochs) {
             self.remote.failed_writes = self.remote.failed_writes.saturating_add(1);
         }
@@ -756,7 +760,8 @@ impl PartitionLog {
             return None;
         }
         let block_sync = self.block_sync();
-        (self.housekeeping.wants_segment_sync, self.housekeeping.wants_write_out) = (false, false);
+        self.housekeeping.wants_segment_sync = false;
+        self.housekeeping.wants_write_out = false;
         self.block_syncs.needs_remainder = false;
         if let Some(sync) = block_sync {
             return Some((Job::SyncBlocks(sync), self.block_sync_steps(sync)));
@@ -799,12 +804,16 @@ impl Housekeeping {
     /// Puts a job back that found no room; `false` when it can't be repeated.
     fn again(&mut self, job: Job) -> bool {
         match job {
-            Job::Epochs => (self.has_new_epochs, self.epochs_lack_room) = (true, true),
+            Job::Epochs => {
+                self.has_new_epochs = true;
+                self.epochs_lack_room = true;
+            }
             Job::Flush(_) | Job::Indexes(_) | Job::Catalog => {}
             Job::SyncSegments(_) => self.wants_segment_sync = true,
             // A new name may need a block, and an unlink needs none.
             Job::Rename(it) => {
-                let (unlink_at, has_own_names) = (Timestamp(0), true);
+                let unlink_at = Timestamp(0);
+                let has_own_names = true;
                 self.renamed.push_front(PendingDelete { unlink_at, has_own_names, ..it });
             }
             // Its files were closed first.

@@ -73,7 +73,8 @@ impl PartitionLog {
         if matches!(self.state, LogState::Offline(_)) {
             return None;
         }
-        let (visible, before) = (replication.commit_to_limit(), self.cursors.high_watermark);
+        let visible = replication.commit_to_limit();
+        let before = self.cursors.high_watermark;
         self.show(visible);
         Some(self.cursors.high_watermark).filter(|after| before < *after)
     }

@@ -143,7 +143,8 @@ impl PartitionLog {
         self.check_readable()?;
         self.cache.was_read = true;
         self.notes.has_readers = true;
-        let (log_start, log_end) = (self.local_start(), self.cursors.next);
+        let log_start = self.local_start();
+        let log_end = self.cursors.next;
         if offset < log_start || offset > log_end {
             return Err(ReadError::OffsetOutOfRange { offset, log_start, log_end });
         }
@@ -192,7 +193,8 @@ impl PartitionLog {
     }
 
     fn locate_active(&self, offset: Offset, limit: Target) -> Slice {
-        let (segment, file) = (self.active.base, self.active.files.log);
+        let segment = self.active.base;
+        let file = self.active.files.log;
         let (at, exact) = self.start(segment, file, &self.active.index.offsets, offset);
         let end = limit.end_in(segment, Position(self.active.size.0));
         let slice = Slice { segment, file, at, end, exact, next_segment: None };
@@ -350,8 +352,10 @@ impl PartitionLog {
         if segment.is_loading || self.is_swapping(segment.base) {
             return Some(Located::Loading);
         }
-        let (base, log) = (segment.base, segment.log);
-        let (offsets, times) = (segment.index_bytes, segment.time_index_bytes);
+        let base = segment.base;
+        let log = segment.log;
+        let offsets = segment.index_bytes;
+        let times = segment.time_index_bytes;
         let mut steps = Steps::new();
         if log.is_none() {
             let file = self.new_file();
@@ -408,7 +412,8 @@ impl PartitionLog {
         if let Some(index) = file.filter(|it| it.kind != FileKind::Log)
             && matches!(error, DiskError::NotFound | DiskError::UnexpectedEnd)
         {
-            (segment.index_bytes, segment.time_index_bytes) = (0, 0);
+            segment.index_bytes = 0;
+            segment.time_index_bytes = 0;
             self.rebuild_indexes(index.base, &[index.kind]);
             return Completed::default();
         }

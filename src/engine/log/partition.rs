@@ -436,7 +436,8 @@ impl PartitionLog {
         if at <= self.last_snapshot {
             return None;
         }
-        (self.last_snapshot, self.has_last_snapshot) = (at, true);
+        self.last_snapshot = at;
+        self.has_last_snapshot = true;
         let bytes = self.producers.snapshot();
         Some(EndSnapshot { file: self.new_file(), at, bytes: bytes.into() })
     }

@@ -117,7 +117,8 @@ impl PartitionLog {
 
     /// Where everything appended so far ends.
     pub(super) fn active_target(&self) -> Target {
-        let (segment, largest) = (self.active.base, self.active.largest);
+        let segment = self.active.base;
+        let largest = self.active.largest;
         let at = Position(self.active.size.0);
         Target { next: self.cursors.next, segment, at, largest }
     }

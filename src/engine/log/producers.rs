@@ -142,7 +142,8 @@ impl Producer {
         if header.producer_epoch != self.epoch {
             return None;
         }
-        let (base, last) = (header.base_sequence, header.last_sequence());
+        let base = header.base_sequence;
+        let last = header.last_sequence();
         let batches = self.batches.as_slice().iter();
         batches.rev().find(|it| it.base_sequence == base && it.last_sequence == last)
     }
@@ -369,7 +370,8 @@ impl Producers {
         coordinator_epoch: Option<i32>,
         now: Timestamp,
     ) -> Option<Ended> {
-        let (base_offset, last_offset) = (header.base()?, header.last_offset()?);
+        let base_offset = header.base()?;
+        let last_offset = header.last_offset()?;
         // A marker whose record was compacted away says nothing any more.
         let is_empty_marker = header.is_control() && header.record_count <= 0;
         if header.producer_id <= ProducerId::NONE || is_empty_marker {
@@ -633,11 +635,13 @@ impl Producers {
         let loaded = Producers::of_entries(&entries, now, expiration_ms);
         for (id, producer) in &mut self.producers {
             if let Some(it) = loaded.producers.get(id) {
-                (producer.arrival, producer.is_unlisted) = (it.arrival, it.is_unlisted);
+                producer.arrival = it.arrival;
+                producer.is_unlisted = it.is_unlisted;
             }
         }
         self.arrivals = loaded.arrivals;
-        (self.listed, self.listed_max) = (loaded.listed, loaded.listed_max);
+        self.listed = loaded.listed;
+        self.listed_max = loaded.listed_max;
     }
 }
 

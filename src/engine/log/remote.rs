@@ -126,7 +126,8 @@ impl PartitionLog {
 
     /// Whether a record that is read from the bucket may have this timestamp or a later one.
     pub fn may_have_remote_time(&self, least: Timestamp) -> bool {
-        let (start, end) = (self.cursors.log_start, self.remote_read_end());
+        let start = self.cursors.log_start;
+        let end = self.remote_read_end();
         let spans = self.catalog().into_iter().flat_map(|it| it.spans_from(start));
         let mut read = spans.take_while(|it| it.segment.base.max(start) < end);
         read.any(|it| least <= it.segment.max_timestamp)
@@ -180,7 +181,8 @@ impl PartitionLog {
         if !continues || self.cursors.high_watermark < end || self.is_truncating() {
             return false;
         }
-        let (start, epochs) = (self.cursors.log_start, self.epochs_before(end));
+        let start = self.cursors.log_start;
+        let epochs = self.epochs_before(end);
         self.remote.catalog.get_or_insert_with(|| Arc::new(Catalog::new(partition.clone(), start)));
         self.change_catalog(base, |catalog| {
             segments.iter().for_each(|it| catalog.push(*it));
@@ -209,7 +211,8 @@ impl PartitionLog {
             true => SegmentInfo { largest_timestamp: Timestamp::NONE, ..it },
             false => it,
         }));
-        let (retention_ms, retention_bytes) = (retention.ms, retention.bytes);
+        let retention_ms = retention.ms;
+        let retention_bytes = retention.bytes;
         let mut config = LogConfig { retention_ms, retention_bytes, ..self.config.clone() };
         config.cleanup_policy.delete = true;
         let count = retention::expired(self.retention_view(&segments), &config, now).count();
@@ -226,7 +229,8 @@ impl PartitionLog {
         if !is_free || self.not_uploaded().next().is_some() {
             return;
         }
-        let (is_needed, committed) = (self.lacks_restart_point(), self.cursors.high_watermark);
+        let is_needed = self.lacks_restart_point();
+        let committed = self.cursors.high_watermark;
         // Without the follower, the leader may be unable to commit a record for a new segment.
         let is_whole = self.first_damage().is_none() && self.is_complete_from(Offset(0));
         if is_needed && committed <= self.uploaded_end() && is_whole {
@@ -265,7 +269,8 @@ impl PartitionLog {
     /// The segments before the local start, as retention sees them. The size of a part of a segment
     /// is not known, so a part counts as one byte, and no byte counts twice.
     pub fn remote_segments(&self) -> Vec<SegmentInfo> {
-        let (start, local) = (self.cursors.log_start, self.local_start());
+        let start = self.cursors.log_start;
+        let local = self.local_start();
         let Some(catalog) = self.catalog().filter(|_| start < local) else { return Vec::new() };
         let info = |Span { segment, end }| SegmentInfo {
             base: segment.base,
@@ -278,7 +283,8 @@ impl PartitionLog {
     }
 
     pub(super) fn retention_view<'a>(&self, segments: &'a [SegmentInfo]) -> RetentionView<'a> {
-        let (high_watermark, log_start) = (self.cursors.high_watermark, self.cursors.log_start);
+        let high_watermark = self.cursors.high_watermark;
+        let log_start = self.cursors.log_start;
         RetentionView { segments, high_watermark, log_start }
     }
 
@@ -295,7 +301,8 @@ impl PartitionLog {
 
     /// The steps that replace or remove the catalog's file.
     pub(super) fn catalog_steps(&mut self) -> Steps {
-        (self.remote.is_dirty, self.remote.lacks_room) = (false, false);
+        self.remote.is_dirty = false;
+        self.remote.lacks_room = false;
         self.remote.writing_end = Some(self.uploaded_end());
         if let Some(bytes) = self.catalog().map(|it| it.encode()) {
             return self.replace_steps(CATALOG_NAME, bytes);
@@ -308,8 +315,8 @@ impl PartitionLog {
     /// Whether a follower needs the upload of a local segment. It restarts at the end of an
     /// uploaded segment, and a truncation or a loss may have left none from the local start on.
     fn lacks_restart_point(&self) -> bool {
-        let (start, is_leader) =
-            (self.local_start(), self.is_replica() && self.leadership().is_some());
+        let start = self.local_start();
+        let is_leader = self.is_replica() && self.leadership().is_some();
         let is_point = |it: &RemoteSegment| (start..=self.uploaded_end()).contains(&it.end);
         is_leader
             && self.cursors.log_start < start

@@ -68,7 +68,8 @@ impl Replication {
     /// One more batch ends here.
     pub fn push(&mut self, end: Target) {
         if let Some(last) = self.ends.back_mut().filter(|_| self.in_last < self.stride) {
-            (*last, self.in_last) = (end, self.in_last + 1);
+            *last = end;
+            self.in_last = self.in_last + 1;
             return;
         }
         if self.ends.len() == UNCOMMITTED_ENDS_MAX {
@@ -158,7 +159,8 @@ impl PartitionLog {
             return None;
         }
         replication.commit(offset);
-        let (visible, before) = (replication.visible(), self.cursors.high_watermark);
+        let visible = replication.visible();
+        let before = self.cursors.high_watermark;
         self.show(visible);
         Some(self.cursors.high_watermark).filter(|after| before < *after)
     }

@@ -35,7 +35,8 @@ impl PartitionLog {
     /// While a plan of the log is in flight.
     pub fn check_room(&mut self, disk: &mut dyn Disk) -> Result<(), DiskError> {
         assert!(!self.is_in_flight(), "a plan is still under way");
-        let (file, directory) = (self.new_file(), self.directory.clone());
+        let file = self.new_file();
+        let directory = self.directory.clone();
         let name = format!("room{TEMPORARY_SUFFIX}").into_boxed_str();
         let place = Place { directory, name };
         let parts = Parts::from_iter([vec![0; ROOM_BYTES].into()]);
@@ -55,7 +56,8 @@ impl PartitionLog {
 
     /// The files that the next `bytes` of appends write to, each with the range that they reach.
     pub fn growth(&self, bytes: ByteCount) -> [(SegmentFile, Position, ByteCount); 3] {
-        let (active, index) = (&self.active, &self.active.index);
+        let active = &self.active;
+        let index = &self.active.index;
         let file = |kind| SegmentFile::new(active.base, kind);
         let entries = |kind, length| (file(kind), Position(u64_of(length)), INDEX_GROWTH_BYTES);
         [

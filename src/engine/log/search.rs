@@ -83,7 +83,8 @@ impl PartitionLog {
     /// are in order, so it holds if either of them is wrong.
     pub(crate) fn time_entry_of(&self, range: &Scan) -> Option<(Timestamp, Offset, Position)> {
         let number = self.sealed.binary_search_by_key(&range.segment, |it| it.base).ok()?;
-        let (base, (_, loaded)) = (range.segment, self.sealed[number].readable()?);
+        let base = range.segment;
+        let (_, loaded) = self.sealed[number].readable()?;
         let entry = index::floor_by_timestamp(&loaded.times, range.timestamp.0)?;
         let before = index::floor_by_timestamp(&loaded.times, entry.timestamp - 1);
         let from = floor_position(&loaded.offsets, base, before.map_or(base, |it| it.offset(base)));
@@ -143,7 +144,8 @@ impl PartitionLog {
                 (sealed.base, file, sealed.size, found)
             }
             None => {
-                let (base, index) = (self.active.base, &self.active.index);
+                let base = self.active.base;
+                let index = &self.active.index;
                 let found = find(&index.offsets, &index.times, base, log_start);
                 (base, self.active.files.log, self.active.size, found)
             }

@@ -435,7 +435,8 @@ impl ActiveSegment {
     pub fn clear_staged(&mut self) {
         self.pending.clear();
         self.has_staged_marker = false;
-        (self.staged_at, self.pending_at) = (Position(self.size.0), Position(self.size.0));
+        self.staged_at = Position(self.size.0);
+        self.pending_at = Position(self.size.0);
     }
 
     /// Whether the `.log` is longer than its data.
@@ -468,8 +469,8 @@ impl ActiveSegment {
         if self.are_indexes_postponed() {
             self.new_indexes = NewIndexes::Planned;
         }
-        let (full_offsets, full_times) =
-            (self.full_bytes(OFFSET_ENTRY_BYTES), self.full_bytes(TIME_ENTRY_BYTES));
+        let full_offsets = self.full_bytes(OFFSET_ENTRY_BYTES);
+        let full_times = self.full_bytes(TIME_ENTRY_BYTES);
         if self.offset_index == Presence::Wanted {
             self.offset_index = Presence::Present;
             out.create(self.files.index, self.base, FileKind::Index, Some(full_offsets));
@@ -519,7 +520,8 @@ impl ActiveSegment {
         if !is_time_index_long {
             out.create(self.files.time_index, self.base, FileKind::TimeIndex, None);
         }
-        (self.offset_index, self.time_index) = (Presence::Present, Presence::Present);
+        self.offset_index = Presence::Present;
+        self.time_index = Presence::Present;
         self.entry_steps(out);
         if is_index_long {
             let length = byte_count(self.index.offsets.len());

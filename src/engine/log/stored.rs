@@ -48,7 +48,8 @@ impl PartitionLog {
 
     /// What a segment's file has between the corrupt ranges before and after a position.
     pub(crate) fn stored_around(&self, segment: Offset, at: Position) -> Range<Boundary> {
-        let (start, written) = (self.sound_from(segment, at), self.cache.written);
+        let start = self.sound_from(segment, at);
+        let written = self.cache.written;
         let end = match self.complete_segment(segment) {
             Some(it) => Boundary { at: Position(it.size.0), offset: it.next_base },
             None if written.segment == segment => Boundary { at: written.at, offset: written.next },

@@ -121,8 +121,10 @@ impl PartitionLog {
     /// come along, because a full disk may have kept a wrong file from being rewritten.
     pub(super) fn inherit_txn_indexes(&mut self, before: &PartitionLog) {
         let bounds = |it: SegmentInfo| (it.base, it.next_base, it.size);
-        let (count, active) = (self.sealed.len(), self.active.base);
-        let (new, old) = (self.segments().take(count), before.segments().take(count));
+        let count = self.sealed.len();
+        let active = self.active.base;
+        let new = self.segments().take(count);
+        let old = before.segments().take(count);
         if !new.map(bounds).eq(old.map(bounds)) {
             return;
         }

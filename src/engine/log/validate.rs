@@ -77,13 +77,15 @@ fn check_base_offset(header: &BatchHeader) -> Result<(), AppendError> {
 }
 
 fn check_size(batch: &RecordBatch, config: &LogConfig) -> Result<(), AppendError> {
-    let (size, limit) = (batch.size(), config.batch_bytes_max);
+    let size = batch.size();
+    let limit = config.batch_bytes_max;
     if limit < size { Err(AppendError::MessageTooLarge { size, limit }) } else { Ok(()) }
 }
 
 /// What needs no look at the records.
 fn check_header(header: &BatchHeader) -> Result<(), AppendError> {
-    let (last, count) = (header.last_offset_delta, header.record_count);
+    let last = header.last_offset_delta;
+    let count = header.record_count;
     if last < 0 {
         return refuse(format!("its last offset delta is {last}, the least is 0"));
     }

@@ -96,7 +96,8 @@ impl Buffers {
             return;
         }
         let number = u16::try_from(self.registered.len()).expect("at most BUFFERS_MAX");
-        let (start, bytes) = (buffer.memory_mut().as_ptr(), buffer.capacity());
+        let start = buffer.memory_mut().as_ptr();
+        let bytes = buffer.capacity();
         let result = match number < BUFFERS_MAX {
             true => self.update(ring, number, start, bytes),
             false => Err(table_full()),
@@ -196,7 +197,8 @@ impl Charge {
     fn take(bytes: u64) -> io::Result<Charge> {
         static LIMIT: OnceLock<Option<u64>> = OnceLock::new();
         let limit = LIMIT.get_or_init(limits::pinned_bytes_max);
-        let (before, charge) = (PINNED_BYTES.fetch_add(bytes, Ordering::Relaxed), Charge(bytes));
+        let before = PINNED_BYTES.fetch_add(bytes, Ordering::Relaxed);
+        let charge = Charge(bytes);
         match limit.is_none_or(|limit| before + bytes <= limit / MEMLOCK_SHARE) {
             true => Ok(charge),
             false => Err(io::Error::other("the write cache has used its share of locked memory")),

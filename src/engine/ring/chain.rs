@@ -406,7 +406,8 @@ pub(super) fn vectors_from<'a>(
     bytes: u64,
     vectors: &'a mut Vec<libc::iovec>,
 ) -> (&'a [libc::iovec], u64) {
-    let (from, slices) = (vectors.len(), slices_from(parts, done, bytes));
+    let from = vectors.len();
+    let slices = slices_from(parts, done, bytes);
     assert!(from + slices.len() <= vectors.capacity(), "entries point into this memory");
     vectors.extend(slices.iter().map(|slice| libc::iovec {
         iov_base: slice.as_ptr().cast_mut().cast(),

@@ -23,7 +23,8 @@ pub fn set_unsent_max(socket: BorrowedFd<'_>, bytes: usize) -> io::Result<()> {
 }
 
 fn set_option(socket: RawFd, level: c_int, name: c_int, number: c_int) -> io::Result<()> {
-    let (value, length) = ((&raw const number).cast(), c_int::BITS / 8);
+    let value = (&raw const number).cast();
+    let length = c_int::BITS / 8;
     // SAFETY: the kernel reads one `int`, which outlives the call; the socket is borrowed.
     match unsafe { libc::setsockopt(socket, level, name, value, length) } {
         0 => Ok(()),
@@ -52,7 +53,9 @@ pub(crate) fn undelivered_bytes(socket: &OwnedFd) -> io::Result<libc::c_int> {
 pub fn peer_of(socket: BorrowedFd<'_>) -> io::Result<libc::ucred> {
     let mut peer = libc::ucred { pid: 0, uid: u32::MAX, gid: u32::MAX };
     let mut length = libc::socklen_t::try_from(size_of_val(&peer)).expect("it has 12 bytes");
-    let (socket, value, length) = (socket.as_raw_fd(), (&raw mut peer).cast(), &raw mut length);
+    let socket = socket.as_raw_fd();
+    let value = (&raw mut peer).cast();
+    let length = &raw mut length;
     // SAFETY: the kernel writes at most `length` bytes to `peer`, and both outlive the call; the
     // socket is borrowed.
     match unsafe { libc::getsockopt(socket, libc::SOL_SOCKET, libc::SO_PEERCRED, value, length) } {

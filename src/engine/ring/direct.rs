@@ -54,7 +54,8 @@ pub(super) fn push_direct(
     if let Some((_, _, errno)) = cut.filter(|_| bytes_max == 0) {
         return Err(OffChain::Fail(errors::classify(errno)));
     }
-    let (at, rest) = ((*at + ByteCount(done)).0, parts_bytes(parts) - done);
+    let at = (*at + ByteCount(done)).0;
+    let rest = parts_bytes(parts) - done;
     let (vectors, wanted) = vectors_from(parts, done, rest.min(bytes_max), &mut slot.vectors);
     let write =
         Member { wanted: Some(wanted), ..Member::new(step, Role::Operation, wanted == rest) };
@@ -65,7 +66,8 @@ pub(super) fn push_direct(
         slot.members.push(Member { pins: Some(file), ..write });
         pin(means.files, Some(file));
     } else {
-        let (scratch, flags) = (means.scratch, libc::O_WRONLY | libc::O_DIRECT);
+        let scratch = means.scratch;
+        let flags = libc::O_WRONLY | libc::O_DIRECT;
         let number = means.buffers.number_of_blocks(parts);
         entries.push(open_scratch(&mut slot.paths, &path, flags, scratch));
         entries.push(match (number, vectors) {

@@ -50,7 +50,8 @@ pub(super) fn push_durable(
 /// The bytes must stay where they are until the entry's completion: they belong to the slot's plan.
 fn entry(file: FileSlot, at: u64, bytes: &[u8], number: Option<u16>) -> Entry {
     let length = u32::try_from(bytes.len()).expect("an entry moves at most 1 GiB");
-    let (file, start) = (types::Fixed(file), bytes.as_ptr());
+    let file = types::Fixed(file);
+    let start = bytes.as_ptr();
     match number {
         Some(number) => opcode::WriteFixed::new(file, start, length, number)
             .offset(at)

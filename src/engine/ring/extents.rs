@@ -83,7 +83,8 @@ fn has_unwritten(file: &OwnedFd, mut range: Range<u64>, flags: u32) -> io::Resul
 }
 
 fn first_extent(file: &OwnedFd, range: &Range<u64>, flags: u32) -> io::Result<Option<Extent>> {
-    let (start, length) = (range.start, range.end - range.start);
+    let start = range.start;
+    let length = range.end - range.start;
     let header = Header { start, length, flags, extent_count: 1, ..Header::default() };
     let mut request = Request { header, extent: Extent::default() };
     let fiemap = libc::_IOWR::<Header>(b'f'.into(), 11);

@@ -35,7 +35,8 @@ impl RingDisk {
         self.clock_runs = false;
         let Some(faults) = self.options.faults.clone() else { return };
         let now = Instant::now();
-        let (holding, mut kept) = (faults.is_holding(), Vec::new());
+        let holding = faults.is_holding();
+        let mut kept = Vec::new();
         for (index, until) in std::mem::take(&mut self.held) {
             if until.map_or(holding, |until| now < until) {
                 kept.push((index, until));

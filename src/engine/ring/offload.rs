@@ -75,7 +75,8 @@ impl RingDisk {
             return false;
         };
         let pool = self.pool();
-        let (tail, writeback) = (pool.take_tail(file), pool.writeback().clone());
+        let tail = pool.take_tail(file);
+        let writeback = pool.writeback().clone();
         // The job drops its descriptor before the plan can close the file. Otherwise the thread
         // might keep a deleted file's space in use.
         pool.spawn(Queue::Housekeeping, move || {

@@ -133,7 +133,8 @@ fn cause(slot: &Slot, index: usize) -> i32 {
 }
 
 fn failed(slot: &mut Slot, errno: i32) -> ChainOutcome {
-    let (index, done) = (slot.progress.step, slot.progress.done);
+    let index = slot.progress.step;
+    let done = slot.progress.done;
     let step = &slot.plan.steps[index];
     let error = errors::classify(errno);
     let is_denied = matches!((step, error), (Step::Open { .. }, DiskError::Denied(_)));

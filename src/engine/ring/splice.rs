@@ -122,7 +122,8 @@ enum Next {
 impl Transfer {
     /// Books what the hops returned and says what is next.
     fn book(&mut self) -> Next {
-        let (filled, drained) = (self.filled.take(), self.drained.take());
+        let filled = self.filled.take();
+        let drained = self.drained.take();
         if let Some(result) = filled {
             match u64::try_from(result) {
                 Ok(0) => return Next::End(Err(SendError::FileEnded)),

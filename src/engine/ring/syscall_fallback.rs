@@ -16,15 +16,18 @@ impl RingDisk {
         // The step leaves its plan for the time of the call: nothing of it is in the kernel.
         match &slot.plan.steps[slot.progress.step] {
             Step::Create { file, place } => {
-                let (file, place) = (*file, place.clone());
+                let file = *file;
+                let place = place.clone();
                 self.open_registered(file, &place, OFlags::CREATE)
             }
             Step::Open { file, place } => {
-                let (file, place) = (*file, place.clone());
+                let file = *file;
+                let place = place.clone();
                 self.open_registered(file, &place, OFlags::empty())
             }
             Step::OpenDirect { file, place } => {
-                let (file, place) = (*file, place.clone());
+                let file = *file;
+                let place = place.clone();
                 self.open_registered(file, &place, OFlags::DIRECT)
             }
             Step::Close { file } => {

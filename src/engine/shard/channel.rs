@@ -206,7 +206,8 @@ mod tests {
             std::thread::spawn(move || {
                 let channel = Rc::new(channel);
                 let play = channel.clone().drive(async move {
-                    let (other, over) = (1 - channel.shard, Notify::new());
+                    let other = 1 - channel.shard;
+                    let over = Notify::new();
                     channel.send(other, 0);
                     let handle = |it| {
                         if it == LAST { over.notify_one() } else { channel.send(other, it + 1) }

@@ -157,7 +157,8 @@ impl Core {
         self.cleaner.is_confirming.set(true);
         let partition = Partition::new(self.clone(), cell);
         runtime::spawn(async move {
-            let (confirmed, core) = (partition.confirm_all().await, &partition.core);
+            let confirmed = partition.confirm_all().await;
+            let core = &partition.core;
             core.cleaner.is_confirming.set(false);
             match confirmed {
                 Ok(()) => core.keep_clean(now()),
@@ -228,7 +229,8 @@ impl Core {
         if self.background.keeps_all(now) {
             return None;
         }
-        let (mut best, mut most_dirty) = (None::<(Rc<PartitionCell>, Cleanable)>, 0);
+        let mut best = None::<(Rc<PartitionCell>, Cleanable)>;
+        let mut most_dirty = 0;
         let mut uncleanable = 0;
         for cell in self.compacted_cells(now) {
             let is_corrupt = cell.log().has_corrupt_ranges() && self.is_the_cleaners(&cell);

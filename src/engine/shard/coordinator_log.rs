@@ -79,7 +79,8 @@ fn read_folder(folder: &Path, inquiries: &mut [Inquiry<'_>]) {
 
 /// Reads up to a torn or preallocated end. Fails at damage that hides where the next batch begins.
 fn read_segment(path: &Path, next: &mut Offset, inquiries: &mut [Inquiry<'_>]) -> io::Result<()> {
-    let (mut file, mut head) = (BufReader::new(fs::open(path)?), [0; HEADER_BYTES]);
+    let mut file = BufReader::new(fs::open(path)?);
+    let mut head = [0; HEADER_BYTES];
     loop {
         match file.read_exact(&mut head) {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),

@@ -45,7 +45,8 @@ impl Engine {
         let (log, plan) = create(spec, now());
         let cell = self.core.add(number, log, directory);
         cell.is_being_created.set(true);
-        let (core, making) = (self.core.clone(), cell.clone());
+        let core = self.core.clone();
+        let making = cell.clone();
         let (outcome, made) = oneshot::channel();
         runtime::spawn(async move {
             let made = core.made(&making, plan).await;
@@ -73,7 +74,8 @@ impl Core {
                 self.complete(finished);
                 return Ok(());
             };
-            let (tag, open) = (finished.plan.tag, left_open(&finished.plan.steps[..failure.step]));
+            let tag = finished.plan.tag;
+            let open = left_open(&finished.plan.steps[..failure.step]);
             self.complete(finished);
             let again = cell.log_mut().plan(now());
             match again {

@@ -33,7 +33,8 @@ impl Finding {
     ) -> Finding {
         let CorruptRange { segment, from, to } = corrupt_range;
         let extent = Some(Extent { segment, at: from.at, bytes: to.at - from.at });
-        let (from, to) = (Some(from.offset), Some(to.offset));
+        let from = Some(from.offset);
+        let to = Some(to.offset);
         let loss = Loss { kind, from, to, extent, segment_bytes, kept_in: None };
         Finding { corrupt_range, loss }
     }
@@ -54,9 +55,11 @@ impl Partition {
             });
             return reported;
         }
-        let (partition, directory) = (self.clone(), self.cell.directory.clone());
+        let partition = self.clone();
+        let directory = self.cell.directory.clone();
         runtime::spawn(async move {
-            let (core, epoch) = (&partition.core, partition.leader_epoch());
+            let core = &partition.core;
+            let epoch = partition.leader_epoch();
             // Also for what is known: whoever found it first may still be writing its line.
             let add = move || add(&directory, (!is_known).then_some(loss), epoch);
             let (tally, least) = on(&core.reporter, add).await;

@@ -378,7 +378,8 @@ impl Engine {
     /// Counters and stage histograms as of now.
     pub fn stats(&self) -> ShardStats {
         let ring = self.core.storage.borrow_mut().below().ring().map(|ring| ring.counters());
-        let (stats, cache) = (&self.core.stats, self.core.logs.borrow().cache_stats());
+        let stats = &self.core.stats;
+        let cache = self.core.logs.borrow().cache_stats();
         let cache = cache.unwrap_or_default();
         stats.write_cache_bytes.set(cache.bytes.0);
         stats.unwritten_bytes.set(cache.unwritten.0);
@@ -406,7 +407,8 @@ impl Engine {
         self.core.sync_in_pool();
         let cells = self.core.all_drained().await;
         self.core.background.retention_log.borrow_mut().write_all();
-        let (mut closing, mut failed) = (Vec::new(), Vec::new());
+        let mut closing = Vec::new();
+        let mut failed = Vec::new();
         for cell in &cells {
             if let LogState::ReadOnly(cause) | LogState::Offline(cause) = cell.log().state() {
                 failed.push((cell.directory.to_path_buf(), cause.to_string()));

@@ -29,7 +29,8 @@ impl Core {
     /// Runs about once a second. While the disk is full, retention does not wait for its interval,
     /// nor deleted files for their delay.
     pub(super) fn relieve_full_disk(&self, now: Timestamp) {
-        let (cells, reserve) = (self.active_cells(), self.background.reserve.get());
+        let cells = self.active_cells();
+        let reserve = self.background.reserve.get();
         let has_run_out = cells.iter().any(|cell| lacks_space(cell));
         if let Some(reserve) = reserve.filter(|_| has_run_out) {
             reserve.note_no_space();

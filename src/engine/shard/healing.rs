@@ -38,7 +38,8 @@ impl Partition {
         if is_first {
             self.set_damaged_from(Some(from));
         }
-        let (core, directory) = (self.core.clone(), self.cell.directory.clone());
+        let core = self.core.clone();
+        let directory = self.cell.directory.clone();
         async move {
             if is_first {
                 let keep = move || LossReport::load(&directory).keep_until_healed(loss);
@@ -50,7 +51,8 @@ impl Partition {
     /// A sealed segment could not be loaded. In a replica, one that is gone counts as damage.
     pub(super) async fn note_failed_load(&self, segment: Offset, error: Option<DiskError>) {
         if error == Some(DiskError::NotFound) && self.is_replica() {
-            let (kind, from) = (LossKind::Unreadable, Some(segment));
+            let kind = LossKind::Unreadable;
+            let from = Some(segment);
             self.keep_until_healed(Loss { kind, from, ..Loss::default() }).await;
         }
     }
@@ -58,7 +60,8 @@ impl Partition {
     /// Damage in a segment has taken a marker. The leader still has it, so the transaction's end
     /// is not guessed. Returns the error for whoever needed it.
     pub(super) async fn note_lost_marker(&self, segment: Offset) -> ReadError {
-        let (kind, from) = (LossKind::Damaged, Some(segment));
+        let kind = LossKind::Damaged;
+        let from = Some(segment);
         self.keep_until_healed(Loss { kind, from, ..Loss::default() }).await;
         ReadError::Disk(errors::input_output())
     }
@@ -102,7 +105,8 @@ impl Partition {
         let Some(first) = self.locate_stored(offset, ByteCount(1), true).await? else {
             return Ok(ByteCount(0));
         };
-        let (log, base) = (self.cell.log(), first.pin().expect("a slice of this log").segment);
+        let log = self.cell.log();
+        let base = first.pin().expect("a slice of this log").segment;
         let bytes: u64 = log.segments().filter(|it| base <= it.base).map(|it| it.size.0).sum();
         Ok(ByteCount(bytes.saturating_sub(first.at.0)))
     }
@@ -142,7 +146,8 @@ impl Partition {
 impl Engine {
     /// The partitions that are damaged or out of service, among a few others.
     pub(crate) fn suspects(&self) -> Vec<PartitionName> {
-        let (logs, damaged) = (self.core.logs.borrow(), self.core.damaged.borrow());
+        let logs = self.core.logs.borrow();
+        let damaged = self.core.damaged.borrow();
         let numbers = logs.active().chain(damaged.iter().copied());
         numbers.filter_map(|number| logs.log(number).name()).collect()
     }

@@ -30,7 +30,8 @@ impl JournalFile {
     /// [`JournalError::Disk`]; it must not be left aside then, having been announced.
     pub fn open(self, disk: &mut dyn Disk, owner: u32) -> Result<Journal, JournalError> {
         let JournalFile { place, superblock, plan_bytes_max } = self;
-        let (directory, name) = (place.directory.to_path_buf(), place.name.clone());
+        let directory = place.directory.to_path_buf();
+        let name = place.name.clone();
         let (mut journal, plan) = Journal::new(owner, place, superblock, plan_bytes_max);
         if let Some(buffer) = journal.buffer() {
             disk.register(buffer);
@@ -50,7 +51,8 @@ impl Core {
         let owner = self.next_number();
         let path = path_of(&file.place);
         let journal = self.blocking(owner, |disk| file.open(disk, owner))?;
-        let (preparation, mut logs) = (journal.write_behind_plan(), Logs::new(Some(journal)));
+        let preparation = journal.write_behind_plan();
+        let mut logs = Logs::new(Some(journal));
         if let Some(wanted) = self.options.write_behind
             && check_direct_writes(&path).is_ok()
         {

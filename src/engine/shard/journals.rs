@@ -158,7 +158,8 @@ pub fn start(
     let (files, line) = match prepare_journals(root, directory, shards, options) {
         Ok((files, probed)) => {
             let mib = options.bytes.0 >> 20;
-            let (direct, append) = (probed.in_place.as_micros(), probed.appended.as_micros());
+            let direct = probed.in_place.as_micros();
+            let append = probed.appended.as_micros();
             let line = format!(
                 "small appends share one journal write, {mib} MiB per shard (a direct write takes \
                  {direct} us here, an append with fdatasync {append} us)"
@@ -365,7 +366,8 @@ fn directory_id(root: &Path) -> Result<DirectoryId, EngineError> {
 pub fn probe_journal(root: &Path) -> Result<JournalProbe, NoJournal> {
     let mut disk = PlainDisk::new(FILES_MAX, None);
     let place = |name: &str| Place { directory: root.into(), name: name.into() };
-    let (in_place, appended) = (place("in-place.journal.tmp"), place("appended.journal.tmp"));
+    let in_place = place("in-place.journal.tmp");
+    let appended = place("appended.journal.tmp");
     let measured = measure(&mut disk, &in_place, &appended);
     // What failed may have made neither.
     let removed = [in_place, appended].map(|place| run(&mut disk, Step::Remove { place }));
@@ -385,7 +387,9 @@ fn measure(
         NoJournal::Untried(error) => NoJournal::Refused(error),
         other => other,
     };
-    let (written, direct, by_append) = (file(0), file(1), file(2));
+    let written = file(0);
+    let direct = file(1);
+    let by_append = file(2);
     // What a copy has left under these names may be read-only, or a link.
     run(Step::Remove { place: in_place.clone() })?;
     run(Step::Remove { place: appended.clone() })?;

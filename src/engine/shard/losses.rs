@@ -53,7 +53,8 @@ pub(crate) struct Unsynced {
 impl LossReport {
     /// Reads it. What can't be read is named and left as it is.
     pub fn load(directory: &Path) -> LossReport {
-        let (path, mut bytes) = (directory.join(FILE_NAME), Vec::new());
+        let path = directory.join(FILE_NAME);
+        let mut bytes = Vec::new();
         // A pipe of that name must not hold up the partition.
         let file = fs::open_with(&path, File::options().read(true).custom_flags(libc::O_NONBLOCK));
         if let Err(error) = file.and_then(|it| it.take(REPORT_BYTES_MAX).read_to_end(&mut bytes))
@@ -148,7 +149,8 @@ impl LossReport {
     pub fn add(&mut self, losses: Vec<Loss>, epoch: Option<LeaderEpoch>) -> bool {
         let ended = epoch.and(epoch.max(self.epoch()));
         let epoch = ended.map(|it| LeaderEpoch(it.0.saturating_add(1)));
-        let (path, mut text) = (self.path.display(), String::new());
+        let path = self.path.display();
+        let mut text = String::new();
         for loss in losses {
             match loss.kind {
                 LossKind::Torn => logger::info!("{path}: never acknowledged: {loss}"),
@@ -243,7 +245,8 @@ impl Unsynced {
     /// `None` unless a failed sync has stopped the log while it had such records. A replica gets
     /// them from its leader again.
     fn of(log: &PartitionLog) -> Option<Unsynced> {
-        let (from, to) = (Some(log.cursors().durable_end), Some(log.stored_end()));
+        let from = Some(log.cursors().durable_end);
+        let to = Some(log.stored_end());
         let has_failed = matches!(log.state(), LogState::Offline(Cause::Sync { .. }));
         (has_failed && from < to && !log.is_replica()).then(|| Unsynced {
             directory: log.directory().to_path_buf(),
@@ -324,7 +327,8 @@ fn hide_again(log: &mut PartitionLog, loss: &Loss) {
     let end = Position((at.0 + bytes.0).min(found.size.0));
     let fits =
         found.base == segment && at < end && [segment, from, to, found.next_base].is_sorted();
-    let (from, to) = (Boundary { at, offset: from }, Boundary { at: end, offset: to });
+    let from = Boundary { at, offset: from };
+    let to = Boundary { at: end, offset: to };
     let corrupt_range = CorruptRange { segment, from, to };
     let is_same = || match loss.segment_bytes {
         Some(length) => length == found.size,
@@ -348,7 +352,8 @@ fn begins_batch(directory: &Path, segment: Offset, Boundary { at, offset }: Boun
 
 fn append(path: &Path, mut text: String) -> io::Result<()> {
     let mut file = fs::open_with(path, File::options().read(true).append(true).create(true))?;
-    let (length, mut last) = (file.metadata()?.len(), *b"\n");
+    let length = file.metadata()?.len();
+    let mut last = *b"\n";
     if REPORT_BYTES_MAX <= length + u64_of(text.len()) {
         return Err(io::Error::other(format!(
             "it may have {REPORT_BYTES_MAX} bytes; move it away"

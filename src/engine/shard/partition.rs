@@ -228,7 +228,8 @@ impl PartitionCell {
     /// The offsets that are not reached now may be given again: whoever waits for one gets `error`.
     pub(super) fn end_term(&self, error: AppendError) {
         let log = self.log();
-        let (high_watermark, stored_end) = (log.cursors().high_watermark, log.stored_end());
+        let high_watermark = log.cursors().high_watermark;
+        let stored_end = log.stored_end();
         let over = std::mem::take(&mut *self.term.borrow_mut());
         assert!(over.set(Stop { high_watermark, stored_end, error }).is_ok(), "a time ends once");
         self.waiting.borrow_mut().release_all();
@@ -408,7 +409,8 @@ impl Partition {
         let place = self.cell.waiting.borrow_mut().place();
         let waits = Waits { cell: &self.cell, place };
         poll_fn(|context| {
-            let (log, mut waiting) = (waits.cell.log(), waits.cell.waiting.borrow_mut());
+            let log = waits.cell.log();
+            let mut waiting = waits.cell.waiting.borrow_mut();
             let goes_on = log.check_readable().is_ok() && !waiting.is_interrupted(place);
             let Some(beyond) = awaited(&log).filter(|_| goes_on) else { return Poll::Ready(()) };
             waiting.for_more(place, limit, beyond, context.waker());
@@ -560,7 +562,8 @@ impl Partition {
             self.core.blocking(self.cell.number, |disk| self.cell.log_mut().write_out_now(disk));
         let plan = self.cell.log_mut().retire(renamed);
         self.cell.waiting.borrow_mut().release_all();
-        let (running, partition) = (self.core.run(plan), self.clone());
+        let running = self.core.run(plan);
+        let partition = self.clone();
         let (outcome, retired) = oneshot::channel();
         runtime::spawn(async move {
             let finished = running.await;

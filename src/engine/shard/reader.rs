@@ -148,7 +148,8 @@ impl Partition {
     /// reads from `offset` on in `slice`.
     #[doc(hidden)]
     pub fn aborted_in(&self, offset: Offset, slice: &ReadSlice) -> Vec<Ended> {
-        let (log, pin) = (self.cell.log(), slice.pin().expect("a slice of this partition"));
+        let log = self.cell.log();
+        let pin = slice.pin().expect("a slice of this partition");
         let end = log.offset_bound(pin.segment, pin.file, slice.at + slice.length);
         // A transaction whose marker is passed over would hide its producer's later ones.
         let from = log.offset_past_corruption(offset.max(pin.segment));
@@ -199,7 +200,9 @@ impl Partition {
     ) -> Result<Option<Start>, ReadError> {
         loop {
             let Some(slice) = self.slice(offset, limit).await? else { return Ok(None) };
-            let (segment, file, mut from) = (slice.segment, slice.file, slice.at);
+            let segment = slice.segment;
+            let file = slice.file;
+            let mut from = slice.at;
             let pin = FilePin::new(self, slice.segment, slice.file);
             let is_known = slice.exact && self.entry_at(segment, file, slice.at).is_none();
             let mut headers = Headers::default();
@@ -249,7 +252,8 @@ impl Partition {
     /// Loads a sealed segment's index and opens its file. In a task of its own: others may wait for
     /// the same load, and whoever began it may give up.
     async fn load(&self, plan: Plan) -> Result<(), ReadError> {
-        let (running, partition) = (self.core.run(plan), self.clone());
+        let running = self.core.run(plan);
+        let partition = self.clone();
         let (outcome, loaded) = oneshot::channel();
         runtime::spawn(async move {
             let finished = running.await;

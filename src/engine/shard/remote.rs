@@ -23,7 +23,8 @@ impl Partition {
 
     /// The shard waits for this rare write, so that no deletion or truncation can come between.
     pub(crate) fn restore_snapshot(&self, base: Offset, bytes: Vec<u8>) -> Result<(), OpenError> {
-        let (core, owner) = (&self.core, self.core.next_number());
+        let core = &self.core;
+        let owner = self.core.next_number();
         core.blocking(owner, |disk| self.cell.log_mut().restore_snapshot(disk, owner, base, bytes))
     }
 }

@@ -63,7 +63,8 @@ impl Partition {
         let count = u64_of(batches.len());
         let bytes = ByteCount(batches.iter().map(|it| it.size().0).sum());
         let records = batches.iter().map(|it| u64::try_from(it.header().record_count).unwrap_or(0));
-        let (records, number) = (records.sum(), self.cell.number);
+        let records = records.sum();
+        let number = self.cell.number;
         let end = self.core.in_turn(|logs| logs.append_replicated(number, batches, now()))?;
         if 0 < count {
             self.count_staged(count, bytes, records, Instant::now());

@@ -218,7 +218,9 @@ impl ReadSlice {
     /// Its first `length` bytes.
     pub fn prefix(&self, length: ByteCount) -> ReadSlice {
         assert!(length <= self.length);
-        let (origin, core, cut) = (self.origin.clone(), self.core.clone(), self.cut.clone());
+        let origin = self.origin.clone();
+        let core = self.core.clone();
+        let cut = self.cut.clone();
         ReadSlice { origin, at: self.at, length, core, cut }
     }
 
@@ -334,7 +336,8 @@ impl PartitionCell {
     fn give_up(&self, file: FileId) -> bool {
         let mut pins = self.pins.borrow_mut();
         let Some(pinned) = pins.get_mut(&file) else { return false };
-        (pinned.is_given_up, pinned.count) = (true, pinned.count + 1);
+        pinned.is_given_up = true;
+        pinned.count = pinned.count + 1;
         true
     }
 }

@@ -122,7 +122,8 @@ impl Partition {
         truncation: Truncation,
         remote: Option<RemoteStart>,
     ) -> Result<Offset, TruncateError> {
-        let ((outcome, truncated), partition) = (oneshot::channel(), self.clone());
+        let (outcome, truncated) = oneshot::channel();
+        let partition = self.clone();
         runtime::spawn(async move {
             let _turn = partition.cell.cuts.turn.lock().await;
             // Whoever waited may have given up.
@@ -184,7 +185,8 @@ impl Partition {
 
     /// Returns in the turn in which the log has become ready.
     async fn prepare_cut(&self) -> Result<(), TruncateError> {
-        let (began, mut pause) = (Instant::now(), PAUSE_MIN);
+        let began = Instant::now();
+        let mut pause = PAUSE_MIN;
         loop {
             self.check_attached()?;
             let is_ready = self.core.in_turn(|logs| logs.prepare_cut(self.cell.number, now()))?;

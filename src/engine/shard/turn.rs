@@ -24,7 +24,8 @@ pub async fn flusher(core: Rc<Core>) {
         core.stats.turns.add(u64::from(core.logs.borrow().is_dirty()));
         core.cleaner.turn_ends();
         core.in_turn(|logs| logs.end(now(), &mut plans));
-        let (submitted, cached) = (Instant::now(), core.logs.borrow().cached());
+        let submitted = Instant::now();
+        let cached = core.logs.borrow().cached();
         core.stats.plans.add(cached);
         if 0 < cached {
             core.record_submitted.set(Some((submitted, cached)));
@@ -60,7 +61,8 @@ impl Core {
     /// Changes the logs, and wakes the tasks for which that makes work.
     pub fn in_turn<T>(&self, act: impl FnOnce(&mut Logs) -> T) -> T {
         let mut logs = self.logs.borrow_mut();
-        let (was_begun, had_unwritten) = (logs.wants_end(), logs.has_unwritten());
+        let was_begun = logs.wants_end();
+        let had_unwritten = logs.has_unwritten();
         let outcome = act(&mut logs);
         if logs.wants_end() && !was_begun {
             self.turn_begun.notify_one();

@@ -113,9 +113,11 @@ impl Partition {
         guard: OwnedMutexGuard<()>,
         next: impl Fn(&PartitionLog) -> Option<Offset> + 'static,
     ) -> oneshot::Receiver<Result<(), ReadError>> {
-        let ((outcome, confirmed), partition) = (oneshot::channel(), self.clone());
+        let (outcome, confirmed) = oneshot::channel();
+        let partition = self.clone();
         runtime::spawn(async move {
-            let (wanted, mut result) = (|| next(&partition.cell.log()), Ok(()));
+            let wanted = || next(&partition.cell.log());
+            let mut result = Ok(());
             while let Some(segment) = wanted().filter(|_| result.is_ok()) {
                 result = partition.confirm_one(segment).await;
             }
@@ -174,7 +176,8 @@ impl Partition {
             // and take a transaction without its marker and the next one for the same.
             self.cell.is_uncleanable.set(true);
             let directory = self.cell.directory.clone();
-            let (place, count) = (directory.display(), found.lost.len());
+            let place = directory.display();
+            let count = found.lost.len();
             logger::warn!(
                 "{place}: transaction markers lost: {count}; no compaction until `repair`"
             );

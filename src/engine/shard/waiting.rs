@@ -220,11 +220,13 @@ mod tests {
 
     #[test]
     fn acks_wake_at_their_offset_and_readers_beyond_theirs() {
-        let (mut waiting, (ack, ack_waker), (reader, reader_waker)) =
-            (Waiting::default(), counted(), counted());
+        let mut waiting = Waiting::default();
+        let (ack, ack_waker) = counted();
+        let (reader, reader_waker) = counted();
         waiting.for_ack(Offset(5), &ack_waker);
         waiting.for_ack(Offset(3), &ack_waker);
-        let (place, gone) = (waiting.place(), waiting.place());
+        let place = waiting.place();
+        let gone = waiting.place();
         for place in [place, place, gone] {
             waiting.for_more(place, ReadLimit::HighWatermark, Offset(3), &reader_waker);
         }

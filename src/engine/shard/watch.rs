@@ -81,7 +81,8 @@ impl Watch {
         let place = cell.waiting.borrow_mut().place();
         let mut watched = Watched { cell, place, beyond, has_moved: false };
         if let Some(Summary { high_watermark, .. }) = unmoved {
-            let (limit, wakeup) = (ReadLimit::HighWatermark, Wakeup::Watch(self.signal.clone()));
+            let limit = ReadLimit::HighWatermark;
+            let wakeup = Wakeup::Watch(self.signal.clone());
             watched.cell.waiting.borrow_mut().for_more(place, limit, high_watermark, wakeup);
         } else {
             watched.has_moved = !watched.register(self.end, &self.signal);
@@ -118,7 +119,8 @@ impl Drop for Watch {
 impl Watched {
     /// Asks for a signal at the partition's next move. Returns `false` if the wait is over.
     fn register(&self, end: ReaderEnd, signal: &Rc<Notify>) -> bool {
-        let (log, mut waiting) = (self.cell.log(), self.cell.waiting.borrow_mut());
+        let log = self.cell.log();
+        let mut waiting = self.cell.waiting.borrow_mut();
         let goes_on = end.of(&log) <= self.beyond
             && log.check_readable().is_ok()
             && !waiting.is_interrupted(self.place)

@@ -116,7 +116,8 @@ impl Partition {
 impl Core {
     /// What the write cache has of the end of a range of a file.
     pub(crate) fn cached(&self, file: FileId, at: Position, length: ByteCount) -> CachedSuffix {
-        let (logs, end) = (self.logs.borrow(), at + length);
+        let logs = self.logs.borrow();
+        let end = at + length;
         logs.get(file.owner).map_or(CachedSuffix::empty(end), |log| log.cached(file, at..end))
     }
 }

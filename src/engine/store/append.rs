@@ -46,7 +46,8 @@ impl Append {
         }
         // The log checks the exact size. This spares it the building of a hopeless batch.
         let content_bytes: usize = self.records.iter().map(Record::content_bytes).sum();
-        let (bytes, limit) = (u64_of(content_bytes + self.records.len()), options.batch_limit());
+        let bytes = u64_of(content_bytes + self.records.len());
+        let limit = options.batch_limit();
         if limit < bytes { Err(Error::TooLarge { bytes, limit }) } else { Ok(()) }
     }
 }

@@ -167,11 +167,13 @@ impl Catalog {
         }
         // A server could not take both logs over.
         if let Some(existing) = self.logs.keys().find(|it| it.collides_with(&name)) {
-            let (name, existing) = (name.to_string(), existing.to_string());
+            let name = name.to_string();
+            let existing = existing.to_string();
             return Err(Error::NameCollision { name, existing });
         }
         let entry = self.new_entry(&name, first_config(TopicId::random(), &options), options);
-        let (log, config) = (entry.log.clone(), entry.config.clone());
+        let log = entry.log.clone();
+        let config = entry.config.clone();
         opening::start(&log, &config, History::New).wait()?;
         self.logs.insert(name.clone(), Ok(entry));
         if let Err(error) = self.store_config(&log, config) {
@@ -205,7 +207,8 @@ impl Catalog {
     }
 
     pub fn delete_before(&mut self, log: &Log, offset: u64) -> Result<(), Error> {
-        let (config, end) = (self.config_of(log)?, log.end());
+        let config = self.config_of(log)?;
+        let end = log.end();
         if end < offset {
             return Err(Error::BeyondEnd { offset, end });
         }
@@ -225,7 +228,8 @@ impl Catalog {
     }
 
     fn retire(&self, log: Log) -> Result<(), Error> {
-        let (queue, topic) = (log.queue().clone(), log.id());
+        let queue = log.queue().clone();
+        let topic = log.id();
         let place = self.directory.deleted_place(log.topic());
         let folder = place.name.clone();
         queue.call(move |shard| async move { shard.retire(&log, place).await }).wait()?;
@@ -286,7 +290,8 @@ impl Catalog {
 }
 
 fn first_config(topic: TopicId, options: &LogOptions) -> StoredConfig {
-    let (was_compacted, configs) = (options.is_compacted, options.to_topic_configs());
+    let was_compacted = options.is_compacted;
+    let configs = options.to_topic_configs();
     StoredConfig { topic, log_start: Offset(0), was_compacted, configs }
 }
 

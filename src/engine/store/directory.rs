@@ -152,7 +152,8 @@ impl Directory {
 
     /// Deletes the folder of a log that is not open, if there is one.
     pub fn delete_folder(&self, name: &TopicName) -> Result<(), Error> {
-        let (folder, deleted) = (self.folder(name), self.deleted_place(name).name);
+        let folder = self.folder(name);
+        let deleted = self.deleted_place(name).name;
         if fs::symlink_metadata(&folder).is_err_and(|it| it.kind() == io::ErrorKind::NotFound) {
             return Ok(());
         }

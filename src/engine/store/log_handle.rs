@@ -134,7 +134,9 @@ impl Log {
         queue: Arc<Queue>,
         control: Control,
     ) -> Log {
-        let (start, end, options) = (AtomicU64::new(0), AtomicU64::new(0), Mutex::new(options));
+        let start = AtomicU64::new(0);
+        let end = AtomicU64::new(0);
+        let options = Mutex::new(options);
         Log(Arc::new(Shared { name, id, queue, control, start, end, options }))
     }
 

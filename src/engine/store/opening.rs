@@ -32,7 +32,9 @@ pub(super) fn start(log: &Log, config: &StoredConfig, history: History) -> Pendi
         config: log.options().to_log_config(),
         leader_epoch: LeaderEpoch(0),
     };
-    let (handle, log_start, was_compacted) = (log.clone(), config.log_start, config.was_compacted);
+    let handle = log.clone();
+    let log_start = config.log_start;
+    let was_compacted = config.was_compacted;
     log.queue().call(move |shard| async move {
         let engine = &shard.engine;
         let opened = if history == History::New {
@@ -63,7 +65,8 @@ impl Recovery {
         spec: LogSpec,
     ) -> Result<(PartitionLog, Vec<Range<Offset>>), EngineError> {
         let name = PartitionName { topic: spec.topic_id, partition: PartitionId(0) };
-        let (points, reached) = (self.checkpoints.found(name), self.checkpoints.reached(name));
+        let points = self.checkpoints.found(name);
+        let reached = self.checkpoints.reached(name);
         let clean = self.history == History::Closed;
         // A checkpoint does not apply once retention has changed the segments before it. This
         // offset spares them the check all the same.

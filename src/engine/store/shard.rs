@@ -47,7 +47,8 @@ impl ShardThread {
     pub fn start(setup: ShardSetup) -> Result<ShardThread, Error> {
         let queue = Arc::new(Queue::default());
         let (reply, started) = Pending::new();
-        let (options, receiver) = (setup.thread.clone(), Receiver(queue.clone()));
+        let options = setup.thread.clone();
+        let receiver = Receiver(queue.clone());
         let thread = start_thread(options, move || run(setup, receiver, reply));
         let shard = ShardThread { queue, thread: Some(thread.map_err(Error::of_thread)?) };
         match started.wait() {
@@ -125,7 +126,8 @@ impl Shard {
         was_compacted: bool,
         quarantined: Vec<Range<Offset>>,
     ) {
-        let (options, was_compacted) = (RefCell::new(handle.options()), Cell::new(was_compacted));
+        let options = RefCell::new(handle.options());
+        let was_compacted = Cell::new(was_compacted);
         let log = OpenLog { handle, partition, options, was_compacted, quarantined };
         log.publish_offsets();
         self.logs.borrow_mut().insert(log.handle.id(), Rc::new(log));
@@ -152,7 +154,8 @@ impl Shard {
 
     /// Carries out the commands until the queue is closed and every append is answered.
     async fn serve(self: &Rc<Self>) {
-        let (mut commands, mut batches) = (Vec::new(), Batches::default());
+        let mut commands = Vec::new();
+        let mut batches = Batches::default();
         while self.queue.receive(&mut commands).await {
             let now = now();
             for command in commands.drain(..) {
@@ -184,7 +187,8 @@ impl Shard {
     }
 
     async fn schedule_syncs(self: Rc<Self>) {
-        let (core, started) = (&self.engine.core, Instant::now());
+        let core = &self.engine.core;
+        let started = Instant::now();
         while !core.is_stopped() {
             let uptime_ms = u64::try_from(started.elapsed().as_millis()).expect("an uptime");
             core.schedule_syncs(SyncPolicy::DEFAULT, uptime_ms);
@@ -238,7 +242,8 @@ impl OpenLog {
     /// Checks that a read may start at an offset, and returns the end of the log.
     pub fn check_offset(&self, offset: u64) -> Result<u64, Error> {
         let cursors = self.partition.cursors();
-        let (start, end) = (cursors.log_start.0, cursors.high_watermark.0);
+        let start = cursors.log_start.0;
+        let end = cursors.high_watermark.0;
         if offset < start {
             return Err(Error::Overtaken { offset, start });
         }

@@ -86,7 +86,8 @@ impl PlainDisk {
         };
         // Only housekeeping has the time to write a tail back in pieces.
         let tail = if queue == Queue::Housekeeping { tail } else { 0..0 };
-        let (writeback, direct_bytes) = (pool.writeback().clone(), self.direct_bytes.clone());
+        let writeback = pool.writeback().clone();
+        let direct_bytes = self.direct_bytes.clone();
         pool.spawn(queue, move || {
             if let Some(faults) = &faults {
                 faults.sleep(delay);

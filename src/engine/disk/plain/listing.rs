@@ -67,7 +67,8 @@ pub(super) fn sample(
 }
 
 fn list(directory: &Path, part: &str) -> Outcome<Vec<Listed>> {
-    let (mut directory, mut entries) = (Dir::new(open_by_path(directory)?)?, Vec::new());
+    let mut directory = Dir::new(open_by_path(directory)?)?;
+    let mut entries = Vec::new();
     for entry in &mut directory {
         let entry = entry?;
         let name = entry.file_name();

@@ -101,7 +101,8 @@ impl Table {
 
     /// How many steps can go below now. Takes room for what they open, and holds their files.
     pub fn admit<'a>(&mut self, steps: impl IntoIterator<Item = &'a Step>) -> (usize, FileIds) {
-        let (mut count, mut files) = (0, FileIds::new());
+        let mut count = 0;
+        let mut files = FileIds::new();
         for step in steps {
             if self.obstacle(step).is_some() {
                 break;
@@ -152,7 +153,8 @@ impl Table {
         let Some(file) = self.files.get_mut(&id).filter(|it| it.state == State::Open) else {
             return false;
         };
-        (file.is_shared, file.was_used) = (0 < file.users, true);
+        file.is_shared = 0 < file.users;
+        file.was_used = true;
         file.users += 1;
         true
     }
@@ -212,7 +214,8 @@ impl Table {
             self.room += 1;
             return;
         };
-        (file.state, file.failed) = (State::Open, Some(failure.error));
+        file.state = State::Open;
+        file.failed = Some(failure.error);
         // One that can't even be closed is not asked again.
         if was_dirty {
             self.enqueue(id);

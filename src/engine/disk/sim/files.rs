@@ -503,8 +503,10 @@ fn apply_torn(changes: &[Change], sparse: &mut Sparse, random: &mut Random) {
 fn by_sector(mut at: u64, mut bytes: &[u8]) -> impl Iterator<Item = (u64, &[u8])> {
     std::iter::from_fn(move || {
         let room = SECTOR_BYTES - usize_of(at % u64_of(SECTOR_BYTES));
-        let (from, (piece, rest)) = (at, bytes.split_at(room.min(bytes.len())));
-        (at, bytes) = (at + u64_of(piece.len()), rest);
+        let from = at;
+        let (piece, rest) = bytes.split_at(room.min(bytes.len()));
+        at = at + u64_of(piece.len());
+        bytes = rest;
         (!piece.is_empty()).then_some((from, piece))
     })
 }

@@ -156,7 +156,8 @@ impl SimDisk {
         if !self.is_crashed {
             self.orphan_direct_writes();
         }
-        let (now, late) = (self.now, self.late);
+        let now = self.now;
+        let late = self.late;
         SimDisk { now, late, ..SimDisk::with(self.files, self.options) }
     }
 

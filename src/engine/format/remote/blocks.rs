@@ -62,7 +62,8 @@ impl BlockTable {
             self.blocks.push(Block { at, size: ByteCount(0), end, max_timestamp: time, crc: 0 });
         }
         let block = self.blocks.last_mut().expect("there is a block now");
-        (block.end, block.max_timestamp) = (end, block.max_timestamp.max(time));
+        block.end = end;
+        block.max_timestamp = block.max_timestamp.max(time);
         block.size += size;
         &mut block.crc
     }
@@ -95,7 +96,8 @@ impl BlockTable {
         let mut reader = Reader::new(covered);
         let length = bytes.len().checked_sub(usize_of(table_bytes(segment.size)))?;
         let transactions = reader.take(length).ok()?.to_vec();
-        let (count, first_open) = (reader.i32().ok()?, Offset::from_wire(reader.i64().ok()?));
+        let count = reader.i32().ok()?;
+        let first_open = Offset::from_wire(reader.i64().ok()?);
         let mut table = BlockTable { blocks: Vec::new(), first_open, transactions };
         for _ in 0..count {
             table.blocks.push(Block {

@@ -124,7 +124,8 @@ impl Catalog {
     /// The file's content.
     pub fn encode(&self) -> Vec<u8> {
         let count = |length: usize| i32::try_from(length).expect("the lists have limits");
-        let (mut out, name) = (VERSION.to_be_bytes().to_vec(), self.partition.topic.as_str());
+        let mut out = VERSION.to_be_bytes().to_vec();
+        let name = self.partition.topic.as_str();
         out.put_i16(name.len().try_into().expect("a topic's name is short"));
         out.put_slice(name.as_bytes());
         out.put_slice(&self.partition.topic_id.0);

@@ -16,7 +16,8 @@ fn segment(base: u64, end: u64) -> RemoteSegment {
 }
 
 fn catalog(segments: &[(u64, u64)]) -> Catalog {
-    let (topic, topic_id) = (TopicName::new("a-b").expect("a valid name"), TopicId([7; 16]));
+    let topic = TopicName::new("a-b").expect("a valid name");
+    let topic_id = TopicId([7; 16]);
     let partition = RemotePartition { topic, topic_id, partition: PartitionId(3) };
     let mut catalog = Catalog::new(partition, Offset(0));
     segments.iter().for_each(|it| catalog.push(segment(it.0, it.1)));
@@ -63,7 +64,8 @@ fn a_damaged_catalog_is_refused() {
 #[test]
 fn a_damaged_manifest_never_describes_another_segment() {
     let Catalog { partition, epochs, .. } = catalog(&[]);
-    let (broker, uploaded) = (BrokerId(1), Timestamp(5));
+    let broker = BrokerId(1);
+    let uploaded = Timestamp(5);
     let mut manifest = Manifest { partition, segment: segment(0, 10), epochs, broker, uploaded };
     manifest.segment.id.manifest = manifest.checksum();
     let bytes = manifest.encode();
@@ -83,7 +85,8 @@ fn the_table_has_room_for_the_worst_sizes_of_batches() {
         }
         assert_eq!(table.blocks.len(), sizes.len());
         let segment = RemoteSegment { size: ByteCount(sizes.iter().sum()), ..segment(0, 10) };
-        let (bytes, range) = (table.encode(segment.id.log), segment.table_range());
+        let bytes = table.encode(segment.id.log);
+        let range = segment.table_range();
         assert_eq!(u64_of(bytes.len()), range.end - range.start);
         assert_eq!(BlockTable::decode(&segment, &table.encode([9; 8])), None);
         assert_eq!(BlockTable::decode(&segment, &bytes), Some(table));

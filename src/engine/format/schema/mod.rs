@@ -215,7 +215,8 @@ fn fields(rest: &mut &[&'static str], depth: usize) -> Option<Vec<Field>> {
         }
         *rest = others;
         let mut words = line.split_whitespace();
-        let (name, kind) = (words.next()?, words.next()?);
+        let name = words.next()?;
+        let kind = words.next()?;
         let mut field = Field {
             name,
             kind: kind_of(kind, rest, depth)?,

@@ -68,7 +68,8 @@ impl Encoding {
         reader: &mut Reader<'_>,
     ) -> Result<(), SchemaError> {
         for _ in 0..reader.uvarint()? {
-            let (tag, size) = (reader.uvarint()?, reader.uvarint()?);
+            let tag = reader.uvarint()?;
+            let size = reader.uvarint()?;
             match fields.iter().position(|it| it.tag_in(self.version) == Some(tag)) {
                 Some(at) => {
                     let value = self.field(&fields[at], reader)?;
@@ -130,7 +131,8 @@ impl Encoding {
         reader: &mut Reader<'_>,
     ) -> Result<Value, SchemaError> {
         if reader.left() < length {
-            let (announced, left) = (u64_of(length), u64_of(reader.left()));
+            let announced = u64_of(length);
+            let left = u64_of(reader.left());
             return Err(CompactError::Items { announced, left }.into());
         }
         let mut items = Vec::new();

@@ -52,7 +52,8 @@ pub struct CacheLimits {
 impl CacheLimits {
     /// The usual sizes for a cache of so many bytes.
     pub fn new(bytes_max: ByteCount) -> CacheLimits {
-        let (chunk_bytes_min, direct_bytes_min) = (ByteCount(16 << 10), ByteCount(32 << 10));
+        let chunk_bytes_min = ByteCount(16 << 10);
+        let direct_bytes_min = ByteCount(32 << 10);
         CacheLimits { bytes_max, chunk_bytes_min, direct_bytes_min, unwritten_ms_max: 1_000 }
     }
 }
@@ -195,7 +196,8 @@ impl LogCache {
 
     /// Adds the steps that bring a segment's `.log` up to `to.at`, all of which is cached.
     pub fn write_steps(&self, to: Location, place: impl FnOnce() -> Place, steps: &mut Steps) {
-        let (file, from) = (to.file, self.file_length(to.segment));
+        let file = to.file;
+        let from = self.file_length(to.segment);
         if from == to.at {
             return;
         }
@@ -237,13 +239,15 @@ impl LogCache {
         range: Range<Position>,
     ) -> impl Iterator<Item = &[u8]> {
         let newest = self.newest.as_ref().filter(|_| !range.is_empty());
-        let (mut start, mut count) = (range.end, 0);
+        let mut start = range.end;
+        let mut count = 0;
         for extent in self.older.iter().chain(newest).rev() {
             if start <= range.start {
                 break;
             }
             assert_eq!((extent.file, extent.range.end), (file, start));
-            (start, count) = (extent.range.start, count + 1);
+            start = extent.range.start;
+            count = count + 1;
         }
         assert!(start <= range.start, "staged bytes are never evicted");
         let older = self.older.range(self.older.len() + 1 - count.max(1)..);
@@ -395,7 +399,8 @@ mod tests {
 
     /// A cache that holds this range of a file, which is written up to the range's start.
     fn filled(range: Range<u64>) -> LogCache {
-        let (mut cache, mut at) = (LogCache::new(target(range.start)), range.start);
+        let mut cache = LogCache::new(target(range.start));
+        let mut at = range.start;
         while at < range.end {
             let chunk = Chunk::new(CHUNK_BYTES, &Arc::default()).expect("a few pages");
             cache.add(location(at), at, chunk, LIMITS);
@@ -406,7 +411,8 @@ mod tests {
 
     /// The writes from `written` on: whether each is direct, and its range.
     fn writes(cached: Range<u64>, written: u64) -> Vec<(bool, Range<u64>)> {
-        let (mut cache, mut steps) = (filled(cached.clone()), Steps::new());
+        let mut cache = filled(cached.clone());
+        let mut steps = Steps::new();
         cache.advance_written(target(written));
         let place = || Place { directory: Path::new("").into(), name: "".into() };
         cache.write_steps(location(cached.end), place, &mut steps);

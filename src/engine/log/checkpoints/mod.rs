@@ -99,21 +99,24 @@ impl PartitionLog {
     /// Recovery began at this point.
     pub(super) fn opened_at(&mut self, point: Arc<RecoveryCheckpoint>) {
         let is_current = point.sealed == self.sealed_crc(point.segment);
-        let (end, is_indexed) = ((point.segment, point.at), point.is_indexed);
+        let end = (point.segment, point.at);
+        let is_indexed = point.is_indexed;
         self.checkpoints.seen = is_current.then_some(Seen { end, shape: self.shape(), is_indexed });
         self.checkpoints.last = Some(point);
     }
 
     /// A truncation voids the log's points, so the next one is due even if nothing is appended.
     pub(super) fn drop_noted_checkpoint(&mut self) {
-        (self.checkpoints.noted, self.checkpoints.seen) = (None, None);
+        self.checkpoints.noted = None;
+        self.checkpoints.seen = None;
     }
 
     /// Recovery has left what lies behind this place in the page cache, names included.
     pub(super) fn has_only_synced(&mut self, place: Target) {
         // Else the segment was repaired, which syncs.
         if place.segment == self.active.base {
-            (self.synced, self.journaled.end) = (place, place);
+            self.synced = place;
+            self.journaled.end = place;
             self.cursors = self.cursors.durable_only_to(place.next);
         }
         self.has_unsynced_name = true;
@@ -272,8 +275,8 @@ impl PartitionLog {
         let last = self.checkpoints.last.as_ref().filter(|it| it.segment == active.base);
         let [offsets, times, _] = last.map(|it| it.indexes).unwrap_or_default();
         let grown = |known: Prefix, all: &[u8]| known.and(&all[usize_of(known.length.0)..]);
-        let (offsets, times) =
-            (grown(offsets, &active.index.offsets), grown(times, &active.index.times));
+        let offsets = grown(offsets, &active.index.offsets);
+        let times = grown(times, &active.index.times);
         Some(RecoveryCheckpoint {
             segment: active.base,
             next: self.cursors.next,

@@ -109,7 +109,8 @@ mod tests {
     fn of(checkpoint: Option<u64>, stable: u64, change: impl FnOnce(&mut LogConfig)) -> Cleanable {
         let mut config = LogConfig::defaults(Durability::PageCache);
         change(&mut config);
-        let (checkpoint, now) = (checkpoint.map(Offset), Timestamp(10_000));
+        let checkpoint = checkpoint.map(Offset);
+        let now = Timestamp(10_000);
         cleanable(&segments(), &FIRSTS, checkpoint, Offset(0), Offset(stable), &config, now)
     }
 
@@ -141,9 +142,11 @@ mod tests {
 
     #[test]
     fn an_empty_segment_is_never_young() {
-        let (mut all, mut config) = (segments(), LogConfig::defaults(Durability::PageCache));
+        let mut all = segments();
+        let mut config = LogConfig::defaults(Durability::PageCache);
         config.compaction_lag_min_ms = 1_000;
-        let (size, largest_timestamp) = (ByteCount(0), Timestamp::NONE);
+        let size = ByteCount(0);
+        let largest_timestamp = Timestamp::NONE;
         all[0] = SegmentInfo { size, largest_timestamp, modified_ms: 9_999, ..all[0] };
         let now = Timestamp(10_000);
         let found = cleanable(&all, &FIRSTS, None, Offset(0), Offset(40), &config, now);

@@ -126,7 +126,8 @@ impl Filter<'_> {
         self.seen.unpacked += u64_of(payload.len());
         let judged = self.judge(header, &payload)?;
         let mut kept = Vec::new();
-        let (mut count, mut has_tombstones) = (0_i32, false);
+        let mut count = 0_i32;
+        let mut has_tombstones = false;
         for record in RecordsIter::new(header, &payload) {
             let record = record?;
             count += 1;
@@ -411,7 +412,8 @@ mod tests {
     fn the_last_batch_of_a_producer_and_of_the_round_leaves_its_header() {
         let map = map(&[(b"a", 15)], 20);
         let batch = batch(10, Codec::Gzip, &[(b"a", Some(b"1"))]);
-        let (header, bytes) = (batch.header(), batch.as_bytes());
+        let header = batch.header();
+        let bytes = batch.as_bytes();
         assert_eq!(filter(&map, &Nobody).next(header, bytes), Ok(Kept::Nothing));
         let kept = filter(&map, &Last(Offset(10))).next(header, bytes);
         let Ok(Kept::Rewritten(emptied)) = kept else { panic!("its header stays") };

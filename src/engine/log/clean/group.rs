@@ -26,8 +26,9 @@ pub fn groups<'a>(segments: &'a [Measured], config: &LogConfig) -> Vec<&'a [Meas
     let mut rest = segments;
     while let [first, ..] = rest {
         let mut count = 1;
-        let (mut size, mut index, mut times) =
-            (first.size, first.index_bytes, first.time_index_bytes);
+        let mut size = first.size;
+        let mut index = first.index_bytes;
+        let mut times = first.time_index_bytes;
         for next in &rest[1..] {
             size += next.size;
             index += next.index_bytes;

@@ -184,7 +184,8 @@ mod tests {
     proptest! {
         #[test]
         fn it_is_a_map(keys in proptest::collection::vec(0_u8..60, 0..200)) {
-            let (mut map, mut model) = (map(64), HashMap::new());
+            let mut map = map(64);
+            let mut model = HashMap::new();
             for (offset, key) in (0_u64..).zip(keys) {
                 prop_assert!(map.put(&[key], Offset(offset)));
                 model.insert(key, Offset(offset));

@@ -313,7 +313,8 @@ impl Round {
         }?;
         let reading = self.reading.as_mut().expect("it is being read");
         reading.at += ByteCount(taken.bytes);
-        (reading.next, reading.wanted) = (taken.next, taken.wanted);
+        reading.next = taken.next;
+        reading.wanted = taken.wanted;
         match self.phase {
             Phase::Map => self.report.mapped += taken.bytes,
             Phase::Copy | Phase::Swap => self.report.read += taken.bytes,
@@ -414,7 +415,8 @@ impl Round {
             }
         }
         let Filter { transactions, aborted, seen, .. } = filter;
-        (self.transactions, output.aborted) = (transactions, aborted);
+        self.transactions = transactions;
+        output.aborted = aborted;
         self.report.seen.add(seen);
         self.report.written += (output.size.0) - before.0;
         Ok(batches.taken())

@@ -70,7 +70,8 @@ impl SoundBatches {
             }
             if partial.is_right() {
                 found(self.at, &partial.header);
-                (self.at, self.is_searching) = (end, false);
+                self.at = end;
+                self.is_searching = false;
             } else {
                 self.false_headers += usize::from(self.is_searching);
                 let is_over = self.false_headers == FALSE_HEADERS_MAX;
@@ -81,7 +82,9 @@ impl SoundBatches {
 
     /// Goes on after bytes that are damaged or can't be read.
     pub fn search_from(&mut self, at: Position) {
-        (self.at, self.is_searching, self.partial) = (at, true, None);
+        self.at = at;
+        self.is_searching = true;
+        self.partial = None;
     }
 
     fn next_header(&mut self, piece: Window<'_>) -> Option<Partial> {

@@ -109,7 +109,8 @@ impl Check {
         *self = match std::mem::replace(self, Check::OffsetIndex) {
             Check::LastTime { compares_all } => match last_time(bytes, segment) {
                 Some(largest) => {
-                    (segment.largest, segment.trust.is_unread) = (largest, false);
+                    segment.largest = largest;
+                    segment.trust.is_unread = false;
                     if compares_all { Check::OffsetIndex } else { Check::LastEntries }
                 }
                 None => Check::OffsetIndex,
@@ -190,7 +191,8 @@ impl Headers {
             }
             self.has_met_newest |= header.max_timestamp == largest.timestamp
                 && (self.next..=last).contains(&largest.offset);
-            (self.at, self.next) = (end, Offset(last.0 + 1));
+            self.at = end;
+            self.next = Offset(last.0 + 1);
             let is_large = SLICE_BYTES / 4 < header.size.0;
             self.slice_bytes = if is_large { HEADER_SLICE_BYTES } else { SLICE_BYTES };
         }

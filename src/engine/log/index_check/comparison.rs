@@ -68,7 +68,8 @@ impl IndexComparison {
         [offsets, times]: [Option<&[u8]>; 2],
     ) -> IndexComparison {
         let existing = PendingEntries::new(offsets.unwrap_or_default(), times.unwrap_or_default());
-        let (range, length) = (segment.base..segment.next_base, Position(segment.size.0));
+        let range = segment.base..segment.next_base;
+        let length = Position(segment.size.0);
         let mut new = Self::of_entries(range, length, config.index_interval_bytes, existing);
         new.index_bytes_max = config.segment_index_bytes;
         new.offsets.is_wrong |=
@@ -107,7 +108,8 @@ impl IndexComparison {
     pub(in crate::log) fn skip_to(&mut self, point: &RecoveryCheckpoint, index: &IndexBytes) {
         let (timestamp, offset) = point.largest;
         self.largest = Largest { timestamp, offset };
-        (self.end, self.next) = (point.at, point.next);
+        self.end = point.at;
+        self.next = point.next;
         self.rebuilt.clone_from(index);
         let indexed = index.offsets.last_chunk().map_or(0, |it| OffsetEntry::decode(it).position);
         self.bytes_since_entry = point.at.0.saturating_sub(indexed.into());
@@ -134,7 +136,8 @@ impl IndexComparison {
         self.bytes_since_entry += header.size.0;
         self.pass_offset_entries(at, last);
         self.pass_time_entries(last);
-        (self.end, self.next) = (at + header.size, last + 1);
+        self.end = at + header.size;
+        self.next = last + 1;
     }
 
     /// The indexes that disagree with the batches. `None` unless these have filled the segment: a
@@ -183,7 +186,8 @@ impl IndexComparison {
     }
 
     fn pass_time_entries(&mut self, last: Offset) {
-        let (base, largest) = (self.base, self.largest);
+        let base = self.base;
+        let largest = self.largest;
         while let Some((_, entry)) = self.existing.next_time((last - base).cast_signed()) {
             let is_usable =
                 entry.timestamp == largest.timestamp.0 && entry.offset(base) <= largest.offset;
@@ -202,7 +206,8 @@ impl IndexComparison {
             let count = index::offset_entries(&self.rebuilt.offsets).count();
             return MISSING_ENTRIES_MAX < count && times.len() != TIME_ENTRY_BYTES;
         };
-        let (mut last, mut widest) = (0, 0);
+        let mut last = 0;
+        let mut widest = 0;
         for entry in index::offset_entries(offsets) {
             widest = widest.max(entry.position.saturating_sub(last));
             last = entry.position;

@@ -143,7 +143,8 @@ impl PartitionLog {
     }
 
     fn read_file_steps(&mut self, name: SegmentFile, at: Position, length: u64) -> Steps {
-        let (file, place) = (self.new_file(), self.place_of(name));
+        let file = self.new_file();
+        let place = self.place_of(name);
         let mut steps = Steps::from_iter([Step::Open { file, place }]);
         if 0 < length {
             steps.push(Step::Read { file, at, bytes: BytesMut::zeroed(usize_of(length)) });
@@ -212,7 +213,8 @@ impl PartitionLog {
 
     /// Whoever needs the segment asks again later.
     fn give_up_check(&mut self, number: usize, error: DiskError) {
-        let (partition, segment) = (self.directory.display(), &mut self.sealed[number]);
+        let partition = self.directory.display();
+        let segment = &mut self.sealed[number];
         segment.trust.failure = Some(error);
         if !segment.trust.is_confirmed {
             self.index_checks.retention_awaits = None;
@@ -231,14 +233,16 @@ impl PartitionLog {
         known_wrong: &mut Vec<FileKind>,
     ) -> Option<Phase> {
         let segment = &mut self.sealed[number];
-        let (base, before) = (segment.base, segment.largest.timestamp);
+        let base = segment.base;
+        let before = segment.largest.timestamp;
         segment.trust.is_confirmed = true;
         segment.trust.is_compared |= !matches!(outcome, CheckOutcome::Confirmed);
         let mut next = None;
         match outcome {
             CheckOutcome::Confirmed => {}
             CheckOutcome::Compared { largest, rebuilt, wrong } => {
-                (segment.largest, segment.trust.is_unread) = (largest, false);
+                segment.largest = largest;
+                segment.trust.is_unread = false;
                 if known_wrong.is_empty() {
                     *known_wrong = wrong;
                 }
@@ -323,7 +327,8 @@ impl Mismatch {
 impl SealedSegment {
     /// The next read loads so many bytes of each index.
     fn use_indexes(&mut self, index_bytes: u32, time_index_bytes: u32) {
-        (self.index_bytes, self.time_index_bytes) = (index_bytes, time_index_bytes);
+        self.index_bytes = index_bytes;
+        self.time_index_bytes = time_index_bytes;
         self.loaded = None;
         self.trust.is_load_stale = self.is_loading;
     }

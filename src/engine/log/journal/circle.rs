@@ -144,7 +144,9 @@ mod tests {
     #[test]
     fn needed_records_never_overlap() {
         let mut circle = circle();
-        let (mut sequence, mut tail, mut state) = (0, 0, 7_u64);
+        let mut sequence = 0;
+        let mut tail = 0;
+        let mut state = 7_u64;
         for _ in 0..10_000 {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             let bytes = 1 + (state >> 33) % 50;

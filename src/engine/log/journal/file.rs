@@ -175,7 +175,8 @@ impl JournalError {
     }
 
     pub(super) fn disk(directory: &Path, error: OpenError) -> JournalError {
-        let (directory, (what, error)) = (directory.to_owned(), cause(error));
+        let directory = directory.to_owned();
+        let (what, error) = cause(error);
         JournalError::Disk { directory, what, error }
     }
 

@@ -441,7 +441,8 @@ impl Journal {
     fn started_anew(&mut self, superblock: Superblock, closes: bool) {
         self.superblock = superblock;
         self.circle.clear();
-        (self.tail, self.was_full) = (self.next, false);
+        self.tail = self.next;
+        self.was_full = false;
         self.state = if closes { JournalState::Closed } else { JournalState::Serving };
     }
 

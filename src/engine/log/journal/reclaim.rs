@@ -99,8 +99,8 @@ impl Journal {
 
     fn due_holder(&mut self) -> Option<u32> {
         let is_frozen = matches!(self.state, JournalState::Frozen(_));
-        let (syncing, eighths) =
-            (self.holders.syncing(), if is_frozen { 7 } else { self.eighths() });
+        let syncing = self.holders.syncing();
+        let eighths = if is_frozen { 7 } else { self.eighths() };
         if SYNCS_MAX[eighths] <= syncing {
             return None;
         }

@@ -13,7 +13,8 @@ pub type Moved = SmallVec<[(u32, Completed); 1]>;
 impl Logs {
     /// Takes the outcome of a plan: of a log, or of the journal.
     pub fn complete(&mut self, finished: Finished, now: Timestamp) -> Moved {
-        let (owner, mut moved) = (finished.plan.tag.owner, Moved::new());
+        let owner = finished.plan.tag.owner;
+        let mut moved = Moved::new();
         if self.is_journal(owner) {
             self.complete_record(finished, now, |log, high_watermark| {
                 moved.push((log.number(), Completed { high_watermark, ..Completed::default() }));

@@ -57,13 +57,16 @@ impl Throttle {
     /// Returns whether half of the limit is reached.
     fn look(&mut self, unsynced: u64, limit: u64) -> bool {
         let half = limit.div_ceil(2);
-        let (before, planned) = (replace(&mut self.unsynced, unsynced), take(&mut self.planned));
+        let before = replace(&mut self.unsynced, unsynced);
+        let planned = take(&mut self.planned);
         let (bytes, looks) = &mut self.synced;
         if half <= before {
-            (*bytes, *looks) = (*bytes + (before + planned).saturating_sub(unsynced), *looks + 1);
+            *bytes = *bytes + (before + planned).saturating_sub(unsynced);
+            *looks = *looks + 1;
         }
         if limit < *bytes / 2 {
-            (*bytes, *looks) = (*bytes / 2, *looks / 2);
+            *bytes = *bytes / 2;
+            *looks = *looks / 2;
         }
         // Until a sync is over, a guess that falls with every look.
         let rate = ((*bytes + half / 4) / (*looks + 1)).min(half);
@@ -117,14 +120,20 @@ mod tests {
     /// One log whose producer never rests, on a device that syncs so many bytes in a look. Returns
     /// the most that was unsynced, the most looks between two plans, and the looks without a sync.
     fn flat_out(device: u64) -> (u64, u64, u64) {
-        let (mut throttle, mut unsynced) = (Throttle::default(), 0);
-        let (mut syncing, mut left) = (0_u64, 0_u64);
-        let (mut most, mut pause, mut longest, mut idle) = (0, 0, 0, 0);
+        let mut throttle = Throttle::default();
+        let mut unsynced = 0;
+        let mut syncing = 0_u64;
+        let mut left = 0_u64;
+        let mut most = 0;
+        let mut pause = 0;
+        let mut longest = 0;
+        let mut idle = 0;
         for _ in 0..20_000 {
             left = left.saturating_sub(device);
             if left == 0 {
                 unsynced -= syncing;
-                (syncing, left) = (unsynced, unsynced);
+                syncing = unsynced;
+                left = unsynced;
                 idle += u64::from(left == 0);
             }
             throttle.look(unsynced, LIMIT);

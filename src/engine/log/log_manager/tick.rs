@@ -57,7 +57,8 @@ impl Logs {
             } else {
                 self.compacted.remove(&entry.log.number());
             }
-            let (log, due) = (&entry.log, entry.log.next_due());
+            let log = &entry.log;
+            let due = entry.log.next_due();
             if let Some(before) = entry.alarm {
                 self.alarms.remove(&(before, log.number()));
             }

@@ -164,7 +164,8 @@ impl Logs {
         let entries = &mut self.entries;
         while let Some((to, wanted)) = entries.known(number).log.cache_staged() {
             let Some(chunk) = cache.allocate(wanted, entries, now) else {
-                (cache.is_short, cache.full) = (true, cache.full + 1);
+                cache.is_short = true;
+                cache.full = cache.full + 1;
                 return;
             };
             cache.serials += 1;

@@ -20,7 +20,8 @@ const BATCH_BYTES: usize = 2 * 4 + 3 * 8;
 impl Producers {
     /// All that the log's batches have left in it.
     pub fn save(&self) -> Vec<u8> {
-        let (mut all, mut out) = (Vec::from_iter(&self.producers), Vec::new());
+        let mut all = Vec::from_iter(&self.producers);
+        let mut out = Vec::new();
         all.sort_by_key(|(_, producer)| producer.arrival);
         for (id, producer) in all {
             out.put_i64(id.0);
@@ -72,7 +73,8 @@ impl Producers {
 fn batches(saved: &[u8]) -> Option<Batches> {
     let mut batches = Batches::EMPTY;
     for mut it in saved.chunks(BATCH_BYTES) {
-        let (base_sequence, last_sequence) = (Sequence(it.get_i32()), Sequence(it.get_i32()));
+        let base_sequence = Sequence(it.get_i32());
+        let last_sequence = Sequence(it.get_i32());
         let base_offset = Offset::from_wire(it.get_i64())?;
         let last_offset = Offset::from_wire(it.get_i64()).filter(|last| base_offset <= *last)?;
         let timestamp = Timestamp(it.get_i64());

@@ -62,7 +62,8 @@ impl Recovery<'_> {
     ) -> Result<(), OpenError> {
         let Opening { clean, recovery_point, .. } = self.how;
         for point in self.points.iter().filter(|it| !clean && recovery_point < Some(it.next)) {
-            let (mark, length) = (point.last_batch, u64_of(HEADER_BYTES));
+            let mark = point.last_batch;
+            let length = u64_of(HEADER_BYTES);
             let seen = directory.segments.get(&point.segment);
             if seen.is_none_or(|it| it.log_bytes.0.saturating_sub(mark.at.0) < length) {
                 continue;
@@ -108,7 +109,8 @@ impl Recovery<'_> {
             aborted::entries(&aborted).map(|it| Ended::of_entry(&it.ok()?)).collect();
         let state = Producers::restore(&point.producers, self.now).zip(aborted);
         let Some((producers, aborted)) = state.filter(|_| is_sound) else { return Ok(None) };
-        let (point, index) = (point.clone(), IndexBytes { offsets, times });
+        let point = point.clone();
+        let index = IndexBytes { offsets, times };
         Ok(Some(Proven { point, index, producers, aborted, knows_sealed }))
     }
 }
@@ -140,7 +142,8 @@ fn has_last_batch(
         return Ok(false);
     }
     let file = files.open(&SegmentFile::new(point.segment, FileKind::Log).to_string())?;
-    let (mut window, mark) = (Window::new(file, ByteCount(point.at.0)), point.last_batch);
+    let mut window = Window::new(file, ByteCount(point.at.0));
+    let mark = point.last_batch;
     let ends_there = window.whole_batch(files, mark.at)?.is_some_and(|(_, last, end)| {
         (last.0 + 1, end) == (point.next.0, point.at) && relative(point.segment, last).is_some()
     });

@@ -119,7 +119,8 @@ fn replace_with_start(
     log: SegmentFile,
     end: Position,
 ) -> Result<(), OpenError> {
-    let (name, copy) = (log.to_string(), log.with(Suffix::Cleaned).to_string());
+    let name = log.to_string();
+    let copy = log.with(Suffix::Cleaned).to_string();
     let file = files.open(&name)?;
     files.copy(file, Position(0), end, &copy)?;
     files.close(file)?;

@@ -113,7 +113,8 @@ impl Directory {
                 continue;
             };
             if file.suffix == Suffix::None && file.kind == FileKind::Log {
-                let (log_bytes, modified_ms) = (entry.length, entry.modified_ms);
+                let log_bytes = entry.length;
+                let modified_ms = entry.modified_ms;
                 let seen = Seen { log_bytes, modified_ms, ..Seen::default() };
                 directory.segments.insert(file.base, seen);
             }

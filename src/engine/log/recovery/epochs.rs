@@ -39,7 +39,8 @@ impl PartitionLog {
     /// batches if one disagrees. The log must have just been opened on `disk`. Nothing is read if
     /// its epoch never changed.
     pub fn confirm_epochs(&mut self, disk: &mut dyn Disk) {
-        let (start, end) = (self.local_start(), self.cursors.log_end);
+        let start = self.local_start();
+        let end = self.cursors.log_end;
         let is_plain = |it: &EpochStart| it.epoch == self.leader_epoch && it.start <= start;
         if start == end || matches!(self.epochs.entries(), [only] if is_plain(only)) {
             return;
@@ -76,7 +77,8 @@ impl PartitionLog {
     }
 
     fn do_epochs_hold(&self, files: &mut Files<'_>) -> Result<bool, OpenError> {
-        let (start, end) = (self.local_start(), self.cursors.log_end);
+        let start = self.local_start();
+        let end = self.cursors.log_end;
         // A replica's file that lacked the epochs of the tail may lack earlier ones too.
         let is_old = self.is_replica() && self.housekeeping.has_new_epochs;
         let count = if is_old { usize::MAX } else { EPOCHS_CHECKED_MAX };
@@ -93,12 +95,14 @@ impl PartitionLog {
     /// Whether the batches around an offset have the recorded epochs. If a replica's segment begins
     /// with a gap, the check continues in the segment before it.
     fn do_epochs_hold_at(&self, files: &mut Files<'_>, offset: Offset) -> Result<bool, OpenError> {
-        let (start, mut wanted, mut do_hold) = (self.local_start(), Some(offset), true);
+        let start = self.local_start();
+        let mut wanted = Some(offset);
+        let mut do_hold = true;
         while let Some(offset) = wanted
             && let Some(segment) = self.segments().find(|it| offset < it.next_base)
         {
-            let (from, mut left) =
-                (self.position_before(files, segment, offset)?, HEADERS_READ_MAX);
+            let from = self.position_before(files, segment, offset)?;
+            let mut left = HEADERS_READ_MAX;
             wanted =
                 (self.is_replica() && start < segment.base).then(|| Offset(segment.base.0 - 1));
             self.read_headers(files, segment, from, |batch| {
@@ -115,7 +119,8 @@ impl PartitionLog {
     /// Derives the leader epochs from all batch headers. No checksum covers a batch's epoch, so a
     /// single batch that is out of order is ignored.
     fn epochs_of_batches(&self, files: &mut Files<'_>) -> Result<LeaderEpochs, OpenError> {
-        let (mut epochs, mut pending) = (LeaderEpochs::default(), None::<Stamped>);
+        let mut epochs = LeaderEpochs::default();
+        let mut pending = None::<Stamped>;
         let mut take = |batch: Stamped, next: Option<Stamped>| {
             let latest = epochs.latest().map(|it| it.epoch);
             let is_too_high =
@@ -154,14 +159,16 @@ impl PartitionLog {
         };
         let file = files.open(&SegmentFile::new(segment.base, FileKind::Index).to_string())?;
         let entry_bytes = u64_of(OFFSET_ENTRY_BYTES);
-        let (mut left, mut found) = (0..u64::from(sealed.index_bytes) / entry_bytes, Position(0));
+        let mut left = 0..u64::from(sealed.index_bytes) / entry_bytes;
+        let mut found = Position(0);
         while !left.is_empty() {
             let middle = left.start.midpoint(left.end);
             let buffer = BytesMut::zeroed(OFFSET_ENTRY_BYTES);
             let bytes = files.read(file, Position(middle * entry_bytes), buffer)?;
             match bytes.first_chunk().map(OffsetEntry::decode) {
                 Some(entry) if entry.offset(segment.base) <= offset => {
-                    (left.start, found) = (middle + 1, position(entry));
+                    left.start = middle + 1;
+                    found = position(entry);
                 }
                 Some(_) | None => left.end = middle,
             }
@@ -181,7 +188,8 @@ impl PartitionLog {
         let newest = self.epochs.latest().map_or(self.leader_epoch, |it| it.epoch);
         let epochs = LeaderEpoch(0)..=newest.max(self.leader_epoch);
         let file = files.open(&SegmentFile::new(segment.base, FileKind::Log).to_string())?;
-        let (mut window, mut least) = (Window::new(file, segment.size), segment.base);
+        let mut window = Window::new(file, segment.size);
+        let mut least = segment.base;
         let end = window.length;
         while at < end {
             let bytes = window.get(files, at, u64_of(HEADER_BYTES), READ_BYTES)?;

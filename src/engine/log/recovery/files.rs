@@ -141,13 +141,15 @@ impl Files<'_> {
     }
 
     pub fn open(&mut self, name: &str) -> Result<FileId, OpenError> {
-        let (file, place) = (self.new_file(), self.place(name));
+        let file = self.new_file();
+        let place = self.place(name);
         self.step(Step::Open { file, place })?;
         Ok(file)
     }
 
     pub fn create(&mut self, name: &str) -> Result<FileId, OpenError> {
-        let (file, place) = (self.new_file(), self.place(name));
+        let file = self.new_file();
+        let place = self.place(name);
         self.step(Step::Create { file, place })?;
         Ok(file)
     }
@@ -175,7 +177,8 @@ impl Files<'_> {
         if length == 0 {
             return Ok(BytesMut::new());
         }
-        let (file, place) = (self.new_file(), self.place(name));
+        let file = self.new_file();
+        let place = self.place(name);
         let bytes = BytesMut::zeroed(usize_of(length));
         let mut plan = self.run(Steps::from_iter([
             Step::Open { file, place },
@@ -210,7 +213,8 @@ impl Files<'_> {
         from: Position,
         length: ByteCount,
     ) -> Result<(), OpenError> {
-        let (file, place) = (self.new_file(), self.place(name));
+        let file = self.new_file();
+        let place = self.place(name);
         let opened = [Step::Create { file, place }, Step::Truncate { file, length }];
         // A read-only file can have had no failed write by this server.
         let file =
@@ -224,7 +228,8 @@ impl Files<'_> {
     /// Whether all of these files, which exist, may be written.
     pub fn are_writable(&mut self, names: &[String]) -> Result<bool, OpenError> {
         let steps = names.iter().flat_map(|name| {
-            let (file, place) = (self.new_file(), self.place(name));
+            let file = self.new_file();
+            let place = self.place(name);
             [Step::Create { file, place }, Step::Close { file }]
         });
         let steps = steps.collect();
@@ -267,7 +272,8 @@ impl Files<'_> {
     }
 
     pub fn rename(&mut self, from: &str, to: &str) -> Result<(), OpenError> {
-        let (from, to) = (self.place(from), self.place(to));
+        let from = self.place(from);
+        let to = self.place(to);
         self.step(Step::Rename { from, to })
     }
 

@@ -99,7 +99,8 @@ impl Examination<'_, '_> {
     ) -> Result<Walked, OpenError> {
         let is_closed =
             (self.clean || is_flushed) && walk.from.is_none() && has_whole_entries(segment);
-        let (base, closing) = (walk.base, walk.existing.last_time(walk.base));
+        let base = walk.base;
+        let closing = walk.existing.last_time(walk.base);
         // An entry for time 0 at the base offset is all zeros, and so looks absent.
         let is_cut =
             |it: &Walked| is_closed && closing.timestamp.max(Timestamp(0)) < it.largest.timestamp;
@@ -211,6 +212,7 @@ pub(super) fn has_whole_entries(segment: Seen) -> bool {
 fn has_most_of(existing: &IndexBytes, walked: &IndexBytes) -> bool {
     const RESTARTS: usize = 4;
     let entries = |index: &IndexBytes| index.offsets.len() / index::OFFSET_ENTRY_BYTES;
-    let (existing, walked) = (entries(existing), entries(walked));
+    let existing = entries(existing);
+    let walked = entries(walked);
     walked <= (existing + RESTARTS).max(2 * existing)
 }

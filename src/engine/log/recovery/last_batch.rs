@@ -38,7 +38,8 @@ impl Examination<'_, '_> {
         broken: &Broken<'_>,
         window: &mut Window,
     ) -> Result<Option<Offset>, OpenError> {
-        let (at, next) = (broken.walked.end, broken.walked.next);
+        let at = broken.walked.end;
+        let next = broken.walked.next;
         let Some(point) = self.points.iter().max_by_key(|it| it.next).filter(|it| {
             (it.segment, it.last_batch.at) == (broken.base, at)
                 && (at + byte_count(HEADER_BYTES)..=window.length).contains(&it.at)
@@ -49,7 +50,8 @@ impl Examination<'_, '_> {
         };
         let header = window.get(self.files, at, u64_of(HEADER_BYTES), 0)?;
         let is_named = header[CRC_AT..ATTRIBUTES_AT] == point.last_batch.crc.to_be_bytes();
-        let (covered, mut crc) = (at + byte_count(ATTRIBUTES_AT), 0);
+        let covered = at + byte_count(ATTRIBUTES_AT);
+        let mut crc = 0;
         window.each(self.files, covered, point.at, |it| crc = crc32c::crc32c_append(crc, it))?;
         Ok((is_named || crc == point.last_batch.crc).then_some(point.next))
     }

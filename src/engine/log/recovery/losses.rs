@@ -39,7 +39,8 @@ impl RecoveryReport {
             if known().any(names_it) || losses.iter().any(names_it) {
                 continue;
             }
-            let (kind, from) = (LossKind::Quarantined, first_offset(name));
+            let kind = LossKind::Quarantined;
+            let from = first_offset(name);
             let gap = losses.iter().position(|it| (it.kind, it.from) == (LossKind::Missing, from));
             let to = gap.and_then(|at| losses.remove(at).to);
             losses.push(Loss { kind, from, to, kept_in: Some(name.clone()), ..Loss::default() });

@@ -299,11 +299,13 @@ impl PartitionLog {
             Ok(opened) => opened,
             Err(error) => {
                 if let (OpenError::Disk { error, .. }, true) = (&error, files.has_failed_sync) {
-                    let (file, error) = (FileName::Other, *error);
+                    let file = FileName::Other;
+                    let error = *error;
                     self.state = LogState::Offline(Cause::Sync { file, error });
                 } else if let Some(cut) = files.damage {
                     // A replica is cut at its damage only when it is opened anew.
-                    let (file, error) = (FileName::Segment(cut.segment), errors::input_output());
+                    let file = FileName::Segment(cut.segment);
+                    let error = errors::input_output();
                     self.state = LogState::Offline(Cause::Write { file, error });
                 }
                 return Err(error);
@@ -395,7 +397,8 @@ impl Recovery<'_> {
         mut self,
         files: &mut Files<'_>,
     ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
-        let (mut report, mut listed) = (RecoveryReport::default(), files.list()?);
+        let mut report = RecoveryReport::default();
+        let mut listed = files.list()?;
         report.strangers = strangers::among(&listed)?;
         let has_id = self.has_topic_id(files, &listed)?;
         let catalog = self.read_catalog(files, &mut listed)?;
@@ -421,10 +424,12 @@ impl Recovery<'_> {
     ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
         report.epochs_rebuilt = on_disk.is_none();
         let mut rebuilt = Rebuilt::new(on_disk.clone().unwrap_or_default());
-        let (snapshots, mut txn_indexes) = (directory.snapshots.clone(), directory.txn_indexes());
+        let snapshots = directory.snapshots.clone();
+        let mut txn_indexes = directory.txn_indexes();
         let proven = self.prove(files, &directory, on_disk.as_ref())?;
         self.raise_synced(files, &directory)?;
-        let (proven, recovered) = (proven.as_ref(), self.recovered(&directory));
+        let proven = proven.as_ref();
+        let recovered = self.recovered(&directory);
         let deferred = self.deferred_tail(files, &directory, proven)?;
         let mut examined =
             self.examine(files, directory, proven, deferred.is_some(), &mut report, &mut rebuilt)?;
@@ -460,7 +465,9 @@ impl Recovery<'_> {
             files.sync_directory()?;
         }
         report.segments = examined.sealed.len() + 1;
-        (report.log_start, report.active, report.log_end) = (log_start, base, log_end);
+        report.log_start = log_start;
+        report.active = base;
+        report.log_end = log_end;
         rebuilt.epochs.truncate_from_end(log_end);
         // As Kafka does, use the checkpointed log start and not the base of the first segment.
         rebuilt.epochs.truncate_from_start(start);
@@ -514,7 +521,8 @@ impl Recovery<'_> {
         files: &mut Files<'_>,
         listed: &[Listed],
     ) -> Result<bool, OpenError> {
-        let (name, expected) = (partition_metadata::FILE_NAME, self.spec.topic_id);
+        let name = partition_metadata::FILE_NAME;
+        let expected = self.spec.topic_id;
         let Some(entry) = listed.iter().find(|entry| entry.name == name) else { return Ok(false) };
         let bytes = files.read_range(name, 0, entry.length.0.min(SMALL_FILE_BYTES_MAX))?;
         match partition_metadata::parse(&bytes) {

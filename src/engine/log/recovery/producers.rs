@@ -141,8 +141,10 @@ impl Rebuild<'_, '_> {
         let mut snapshots: BTreeSet<Offset> = snapshots.into_keys().collect();
         let mut newest = snapshots.last().copied().unwrap_or(self.log_start);
         let end = self.spans.last().map_or(self.log_start, |last| last.end);
-        let (mut at, mut follows_recovered) = (loaded_at, false);
-        let (mut aborted, mut aborted_files) = (Vec::new(), BTreeMap::new());
+        let mut at = loaded_at;
+        let mut follows_recovered = false;
+        let mut aborted = Vec::new();
+        let mut aborted_files = BTreeMap::new();
         for span in self.spans {
             let is_recovered = wanted.recovered.contains(&span.base);
             // A snapshot can be written only where the replay stands.
@@ -172,7 +174,8 @@ impl Rebuild<'_, '_> {
                 ended = replay(self, *span, from, producers)?;
             }
             if let Some((_, all)) = unflushed.take_if(|(base, _)| *base == span.base) {
-                (is_whole, ended) = (true, all);
+                is_whole = true;
+                ended = all;
             }
             let length = match is_whole {
                 true => self.rewrite(span.base, &ended, listed)?,
@@ -427,7 +430,8 @@ impl Rebuild<'_, '_> {
         let Some(last) = sealed.find(|it| self.recovered.recovery_point == Some(it.end)) else {
             return Ok(None);
         };
-        let ((at, mut producers), mut ended) = (self.state_before(last.base, snapshots)?, None);
+        let (at, mut producers) = self.state_before(last.base, snapshots)?;
+        let mut ended = None;
         for span in self.spans.iter().filter(|it| at < it.end && it.base <= last.base) {
             ended = Some((span.base, replay(self, *span, span.base, &mut producers)?));
         }
@@ -460,11 +464,13 @@ pub(super) fn replay(
     from: Offset,
     producers: &mut Producers,
 ) -> Result<Vec<Ended>, OpenError> {
-    let (mut at, mut aborted) = (Position(0), Vec::new());
+    let mut at = Position(0);
+    let mut aborted = Vec::new();
     let is_ahead = |it: &&Proven| it.point.segment == span.base && from <= it.point.next;
     if let Some(proven) = rebuild.proven.filter(is_ahead) {
         producers.clone_from(&proven.producers);
-        (at, aborted) = (proven.point.at, proven.aborted.clone());
+        at = proven.point.at;
+        aborted = proven.aborted.clone();
     }
     let name = SegmentFile::new(span.base, FileKind::Log).to_string();
     let file = rebuild.files.open(&name)?;
@@ -484,7 +490,8 @@ pub(super) fn entries_of(ended: &[Ended]) -> Vec<u8> {
 
 fn write(files: &mut Files<'_>, producers: &Producers, at: Offset) -> Result<(), OpenError> {
     let bytes = Bytes::from(producers.snapshot());
-    let (file, place) = (files.new_file(), files.place(&name(at)));
+    let file = files.new_file();
+    let place = files.place(&name(at));
     files.run(snapshot_steps(file, place, bytes).into_iter().collect()).map(drop)
 }
 

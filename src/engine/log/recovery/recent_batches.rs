@@ -72,7 +72,8 @@ impl Search<'_> {
         let index = read_whole(files, span.base, FileKind::Index)?;
         let file = files.open(&SegmentFile::new(span.base, FileKind::Log).to_string())?;
         let mut entries = index::offset_entries(&index).rev();
-        let (mut end, mut outcome) = (Position(span.bytes.0), Ok(()));
+        let mut end = Position(span.bytes.0);
+        let mut outcome = Ok(());
         while let Some(before) = self.wanted_before().filter(|it| span.base < *it)
             && Position(0) < end
             && outcome.is_ok()

@@ -76,7 +76,8 @@ impl PartitionLog {
         mut catalog: Catalog,
         noted: Option<Offset>,
     ) -> Result<(), OpenError> {
-        let (local_start, listed_end) = (self.cursors.log_start, catalog.end);
+        let local_start = self.cursors.log_start;
+        let listed_end = catalog.end;
         if catalog.end < local_start && Some(local_start) <= noted {
             catalog.advance_log_start(local_start);
         }
@@ -110,7 +111,8 @@ impl PartitionLog {
         };
         let incomplete = self.sealed.iter().rfind(lacks_batches);
         self.remote.incomplete_end = incomplete.map_or(Offset(0), |it| it.next_base);
-        (self.remote.listed_end, self.remote.catalog) = (catalog.end, Some(Arc::new(catalog)));
+        self.remote.listed_end = catalog.end;
+        self.remote.catalog = Some(Arc::new(catalog));
         let epochs = self.with_remote_epochs(self.epochs.clone());
         self.housekeeping.has_new_epochs |= epochs != self.epochs;
         self.epochs = epochs;
@@ -119,7 +121,8 @@ impl PartitionLog {
 
     /// Replaces the epochs before the local start with the catalog's, which have a checksum.
     pub(super) fn with_remote_epochs(&self, mut local: LeaderEpochs) -> LeaderEpochs {
-        let (start, mut all) = (self.local_start(), LeaderEpochs::default());
+        let start = self.local_start();
+        let mut all = LeaderEpochs::default();
         local.truncate_from_start(start);
         let remote = self.catalog().into_iter().flat_map(|it| &it.epochs);
         for entry in remote.filter(|it| it.start < start).chain(local.entries()) {

@@ -44,7 +44,8 @@ impl Examination<'_, '_> {
         seen: &mut BTreeMap<Offset, Seen>,
     ) -> Result<Left, OpenError> {
         let Broken { base, limit, segment, walked, .. } = *broken;
-        let (from, end) = (walked.end, Position(segment.log_bytes.0));
+        let from = walked.end;
+        let end = Position(segment.log_bytes.0);
         if self.repair_markers(broken, window, seen)? {
             return Ok(Left::Replaced);
         }
@@ -125,7 +126,8 @@ impl Examination<'_, '_> {
     ) -> Result<bool, OpenError> {
         let next = seen.first_key_value().filter(|(_, it)| window.length - from <= it.log_bytes);
         let Some((base, _)) = next else { return Ok(false) };
-        let (name, mut at) = (SegmentFile::new(*base, FileKind::Log).to_string(), from);
+        let name = SegmentFile::new(*base, FileKind::Log).to_string();
+        let mut at = from;
         while at < window.length {
             let own = window.get(self.files, at, WINDOW_BYTES, WINDOW_BYTES)?;
             let length = byte_count(own.len());
@@ -159,7 +161,8 @@ impl Examination<'_, '_> {
             return Ok(Left::Replaced);
         }
         let walked = broken.walked;
-        let (from, end) = (walked.end, window.length);
+        let from = walked.end;
+        let end = window.length;
         if (following.batch, broken.next_base) == (None, None)
             && let Some(log_end) = self.end_of_damaged(broken, window)?
         {
@@ -314,7 +317,8 @@ impl Examination<'_, '_> {
         let quarantine = self.keep(broken, window, to)?;
         let was_unsynced = lost_to.is_none();
         let lost_to = lost_to.unwrap_or(lost_from);
-        let (segment, bytes) = (broken.base, to - at);
+        let segment = broken.base;
+        let bytes = to - at;
         self.report.damages.push(Damage {
             segment,
             at,
@@ -343,7 +347,8 @@ impl Examination<'_, '_> {
         let txn_index_bytes = self.split_txn_index(broken, new_base)?;
         self.files.rename(&cleaned, &file.to_string())?;
         self.files.sync_directory()?;
-        let (log_bytes, modified_ms) = (window.length - from, broken.segment.modified_ms);
+        let log_bytes = window.length - from;
+        let modified_ms = broken.segment.modified_ms;
         seen.insert(new_base, Seen { log_bytes, modified_ms, txn_index_bytes, ..Seen::default() });
         if new_base == broken.base {
             // Garbage in front of the first batch: the copy has taken the segment's name.

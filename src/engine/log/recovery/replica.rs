@@ -69,7 +69,8 @@ impl Recovery<'_> {
         replica: ReplicaOpening,
     ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
         let Recovery { spec, mut how, now, start, points } = self;
-        let (mut points, mut removed) = (points.to_vec(), None::<Truncated>);
+        let mut points = points.to_vec();
+        let mut removed = None::<Truncated>;
         how.leader_epoch_bump = false;
         let (mut log, report) = loop {
             let recovery = Recovery { spec: spec.clone(), how, now, start, points: &points };
@@ -133,7 +134,8 @@ impl Examination<'_, '_> {
         while at < window.length
             && let Some(header) = window.header_at(self.files, at, HEADER_WINDOW_BYTES)?
         {
-            (at, next) = (at + header.size, header.last_offset().map(|last| Offset(last.0 + 1)));
+            at = at + header.size;
+            next = header.last_offset().map(|last| Offset(last.0 + 1));
         }
         self.files.close(window.file)?;
         let is_compacted = self.is_compacted_before(next_base);
@@ -191,7 +193,8 @@ impl Examination<'_, '_> {
         window: &mut Window,
         replica: ReplicaOpening,
     ) -> Result<bool, OpenError> {
-        let (from, next) = (broken.walked.end, broken.walked.next);
+        let from = broken.walked.end;
+        let next = broken.walked.next;
         if replica.has_readers {
             return window.is_empty_from(self.files, from);
         }

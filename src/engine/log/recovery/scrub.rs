@@ -91,7 +91,8 @@ impl<'a> Scrub<'a> {
             && let Some(batch) = self.good_batch(self.reached)?
         {
             if self.reached.offset < batch.first {
-                let (at, room) = (self.reached.at, self.reached.offset..self.end.offset);
+                let at = self.reached.at;
+                let room = self.reached.offset..self.end.offset;
                 if let Some(overlap) =
                     self.window.overlap(&mut self.files, at, &batch.header, room)?
                     && overlap.is_first_wrong(self.index.0, &self.index.1())
@@ -102,7 +103,8 @@ impl<'a> Scrub<'a> {
             }
             self.has_transactions |= batch.header.is_transactional();
             if let Some(observer) = &mut self.observer {
-                let (at, header) = (self.reached.at, &batch.header);
+                let at = self.reached.at;
+                let header = &batch.header;
                 observer(at, header, kind_of(&mut self.files, &mut self.window, at, header)?);
             }
             self.reached = batch.end;
@@ -160,7 +162,9 @@ impl<'a> Scrub<'a> {
     /// # Errors
     /// A read failed.
     pub fn search_from(&mut self, from: Position) -> Result<(), OpenError> {
-        let (next, limit, from) = (self.reached.offset, self.end.offset, from.min(self.end.at));
+        let next = self.reached.offset;
+        let limit = self.end.offset;
+        let from = from.min(self.end.at);
         let search = Search { base: self.base, next, limit, from, unpacked_max: UNPACKED_MAX };
         let found = search.run(&mut self.files, &mut self.window)?.batch;
         self.reached = found.map_or(self.end, |(at, offset)| Boundary { at, offset });

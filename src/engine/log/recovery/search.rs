@@ -39,9 +39,11 @@ pub(super) struct Following {
 impl Search {
     pub fn run(&self, files: &mut Files<'_>, window: &mut Window) -> Result<Following, OpenError> {
         let has_misfit = window.whole_batch(files, self.from)?.is_some();
-        let (mut at, mut following) = (self.from, Following { batch: None, has_misfit });
+        let mut at = self.from;
+        let mut following = Following { batch: None, has_misfit };
         while following.batch.is_none() && at + byte_count(legacy::BYTES_MIN) <= window.length {
-            let (least, left) = (u64_of(batch::HEADER_BYTES), (window.length - at).0);
+            let least = u64_of(batch::HEADER_BYTES);
+            let left = (window.length - at).0;
             let bytes = window.get(files, at, least, WINDOW_BYTES)?;
             let is_end = u64_of(bytes.len()) == left;
             let shortest = if is_end { legacy::BYTES_MIN } else { batch::HEADER_BYTES };

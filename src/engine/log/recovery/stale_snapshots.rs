@@ -28,7 +28,8 @@ impl Rebuild<'_, '_> {
         let Some(from) = entries.iter().filter_map(|it| it.transaction).min() else {
             return Ok(());
         };
-        let (mut found, replayed) = (Producers::default(), self.report.replayed);
+        let mut found = Producers::default();
+        let replayed = self.report.replayed;
         for span in self.spans.iter().filter(|it| from < it.end && it.base < at) {
             replay(self, *span, from.max(span.base), &mut found)?;
         }

@@ -85,7 +85,8 @@ impl PartitionLog {
 
 impl Tail {
     fn new(high_watermark: Offset, stored: Target) -> Tail {
-        let (begun, markers) = (BTreeMap::new(), Vec::new());
+        let begun = BTreeMap::new();
+        let markers = Vec::new();
         Tail { high_watermark, committed: stored, replication: None, stored, begun, markers }
     }
 
@@ -110,7 +111,8 @@ impl Tail {
             self.take_transaction(&header, after.next);
             self.take_end(after);
             let is_large = header.size.0 > WINDOW_BYTES / 16;
-            (place, ahead) = (after, if is_large { HEADER_WINDOW_BYTES } else { WINDOW_BYTES });
+            place = after;
+            ahead = if is_large { HEADER_WINDOW_BYTES } else { WINDOW_BYTES };
         }
         if place.next < end.next {
             self.take_end(end);
@@ -127,11 +129,13 @@ impl Tail {
         segment: Offset,
         index: &IndexBytes,
     ) -> Result<Target, OpenError> {
-        let (start, last) = (Target::base_of(segment), self.high_watermark.0.saturating_sub(1));
+        let start = Target::base_of(segment);
+        let last = self.high_watermark.0.saturating_sub(1);
         let entry = relative(segment, Offset(last))
             .and_then(|distance| index::floor_by_offset(&index.offsets, distance));
         let Some(entry) = entry else { return Ok(start) };
-        let (offset, at) = (entry.offset(segment), Position(entry.position.into()));
+        let offset = entry.offset(segment);
+        let at = Position(entry.position.into());
         let times = index::time_entries(&index.times);
         let time = times.take_while(|it| it.offset(segment) <= offset).last();
         let largest = time.map_or(start.largest, |it| Largest {

@@ -55,8 +55,10 @@ pub(in crate::log) struct Window {
 
 impl Window {
     pub fn new(file: FileId, length: ByteCount) -> Window {
-        let (length, at) = (Position(length.0), Position(0));
-        let (known_end, segment) = (None, None);
+        let length = Position(length.0);
+        let at = Position(0);
+        let known_end = None;
+        let segment = None;
         let expected_end = Position(u64::MAX);
         let bytes = BytesMut::new();
         Window { file, length, writes_back: false, known_end, segment, expected_end, at, bytes }
@@ -213,7 +215,8 @@ impl Window {
         header: &BatchHeader,
     ) -> Result<bool, OpenError> {
         if self.is_legacy(files, at)? {
-            let (from, mut crc) = (at + byte_count(legacy::CRC_FROM), flate2::Crc::new());
+            let from = at + byte_count(legacy::CRC_FROM);
+            let mut crc = flate2::Crc::new();
             self.each(files, from, at + header.size, |bytes| crc.update(bytes))?;
             return Ok(crc.sum() == header.crc);
         }
@@ -232,7 +235,8 @@ impl Window {
         at: Position,
         header: &BatchHeader,
     ) -> Result<bool, OpenError> {
-        let (from, end) = (at + ByteCount(CHECKSUMMED_FROM), at + header.size);
+        let from = at + ByteCount(CHECKSUMMED_FROM);
+        let end = at + header.size;
         let mut crc = 0;
         self.each(files, from, end, |bytes| crc = crc32c::crc32c_append(crc, bytes))?;
         Ok(crc == header.crc)
@@ -323,7 +327,8 @@ impl Walk<'_> {
             IndexComparison::of_entries(offsets, window.length, self.interval, existing);
         window.segment = Some(self.base);
         if let Some(Proven { point, index, .. }) = self.from {
-            (walked.end, walked.next) = (point.at, point.next);
+            walked.end = point.at;
+            walked.next = point.next;
             walked.first_timestamp = Some(point.first_timestamp);
             walked.last_batch = Some(point.last_batch);
             indexes.skip_to(point, index);
@@ -393,7 +398,8 @@ pub(super) struct Replay<'a> {
 impl Replay<'_> {
     /// Applies batches up to the segment's end or the first invalid header.
     pub fn run(&mut self, files: &mut Files<'_>, window: &mut Window) -> Result<(), OpenError> {
-        let (mut at, end) = (self.at, window.length);
+        let mut at = self.at;
+        let end = window.length;
         let mut ahead = HEADER_WINDOW_BYTES;
         loop {
             let bytes = window.get(files, at, u64_of(HEADER_BYTES), ahead)?;

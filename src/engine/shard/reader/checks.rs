@@ -127,7 +127,8 @@ impl Partition {
         let Some(check) = self.needed_check(segment, file, range) else {
             return Ok(CheckOutcome::Sound);
         };
-        let ((outcome, checked), partition) = (oneshot::channel(), self.clone());
+        let (outcome, checked) = oneshot::channel();
+        let partition = self.clone();
         // In a task of its own, so that the work is not lost if the reader gives up.
         runtime::spawn(async move {
             let found = on(&partition.core.checkers, move || check.run()).await;
@@ -137,12 +138,14 @@ impl Partition {
     }
 
     fn needed_check(&self, segment: Offset, file: FileId, range: Range<Position>) -> Option<Check> {
-        let (at, trust) = (range.start, self.cell.trust.borrow());
+        let at = range.start;
+        let trust = self.cell.trust.borrow();
         let is_own = trust.is_own((segment, at));
         if trust.is_strict || (is_own && trust.is_tail((segment, at))) {
             return None;
         }
-        let (partition, checked_to) = (self.cell.log(), trust.checked_to(file, at));
+        let partition = self.cell.log();
+        let checked_to = trust.checked_to(file, at);
         let mut stored = partition.stored_around(segment, at);
         let until = range.end.min(stored.end.at);
         if until <= at {

@@ -81,7 +81,8 @@ impl Partition {
         let entry = self.cell.log().time_entry_of(range);
         let Some((timestamp, offset, from)) = entry else { return Ok(range.from) };
         let past_damage = |at| self.cell.log().position_past_corruption(range.segment, at);
-        let (segment, file) = (range.segment, range.file);
+        let segment = range.segment;
+        let file = range.file;
         let from = past_damage(from);
         let known = self.cell.log().sound_from(range.segment, from).at;
         let mut walk = self.walk(segment, file, from..range.to, known).await?;

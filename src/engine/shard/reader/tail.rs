@@ -24,8 +24,10 @@ impl Partition {
     ) -> Option<ReadSlice> {
         self.cell.between_cuts().await;
         let slice = self.cell.log_mut().locate_exact_tail(offset, limit)?;
-        let (log, mut trust) = (self.cell.log(), self.cell.trust.borrow_mut());
-        let (start, length) = ((slice.segment, slice.at), slice.end - slice.at);
+        let log = self.cell.log();
+        let mut trust = self.cell.trust.borrow_mut();
+        let start = (slice.segment, slice.at);
+        let length = slice.end - slice.at;
         let is_stable = stable.is_none_or(|stable| {
             log.cursors().high_watermark <= stable && log.unconfirmed_for(slice.segment).is_none()
         });

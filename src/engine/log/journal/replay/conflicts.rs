@@ -53,7 +53,8 @@ impl Conflict {
 
 impl fmt::Display for Conflict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (file, offset) = (self.file.display(), self.offset);
+        let file = self.file.display();
+        let offset = self.offset;
         match &self.folder {
             Some(folder) => write!(
                 f,
@@ -105,7 +106,8 @@ impl Kept {
         let mut source =
             ScannedJournal::scan(files, journal, superblock, length, true, REPLAY_PART_BYTES_MIN)
                 .map_err(failed)?;
-        let (mut first, mut count) = (None, 0);
+        let mut first = None;
+        let mut count = 0;
         source.each_part(files, |_, entries| {
             for entry in entries.into_values().flatten() {
                 first.get_or_insert((entry.name, entry.first));
@@ -128,8 +130,9 @@ pub(super) fn keep(
     if conflicts.is_empty() {
         return Ok(());
     }
-    let (root, journal, superblock) =
-        (files.directory.clone(), source.journal.file, source.superblock);
+    let root = files.directory.clone();
+    let journal = source.journal.file;
+    let superblock = source.superblock;
     let failed = |error| JournalError::disk(&root, error);
     let mut writers = BTreeMap::new();
     for conflict in conflicts {
@@ -181,7 +184,8 @@ impl Writer {
             record.data(&mut memory, data, std::iter::once(data.bytes));
         }
         self.sequence += 1;
-        let (generation, sequence) = (self.superblock.generation, self.sequence);
+        let generation = self.superblock.generation;
+        let sequence = self.sequence;
         let length = record.finish(&mut memory, RecordHeader { generation, sequence, tail: 1 });
         files.write(self.file, Position(self.superblock.length.0), memory.into())?;
         self.superblock.length += byte_count(length);
@@ -234,8 +238,9 @@ fn move_to_folder(files: &mut Files<'_>, conflict: &Conflict) -> Result<String, 
     let root = std::mem::replace(&mut files.directory, folder.into());
     let listed = files.list().map_err(failed)?;
     let name = free_quarantine_name(first, |name| listed.iter().any(|it| it.name == name));
-    let (file, journal, mut end) =
-        (files.create(&name).map_err(failed)?, source.journal.file, Position(0));
+    let file = files.create(&name).map_err(failed)?;
+    let journal = source.journal.file;
+    let mut end = Position(0);
     source.each_part(files, |files, entries| {
         for entry in entries.into_values().flatten().filter(|it| first <= it.first) {
             let batches = entry.batches(files, journal).map_err(failed)?;

@@ -32,7 +32,8 @@ pub(super) struct Folders {
 impl Folders {
     /// Looks into those with these partition numbers only.
     pub fn of(files: &mut Files<'_>, wanted: &BTreeSet<PartitionId>) -> Result<Folders, OpenError> {
-        let (root, listed) = (files.directory.clone(), files.list()?);
+        let root = files.directory.clone();
+        let listed = files.list()?;
         let served = served(files, &listed)?;
         let mut folders = Folders::default();
         let named = listed.iter().filter(|entry| !entry.is_file).filter_map(|entry| {
@@ -44,7 +45,8 @@ impl Folders {
         let named = Vec::from_iter(named);
         let glimpsed = glimpse(files, named.iter().map(|(name, _)| name.as_str()));
         for ((name, named), head) in named.into_iter().zip(glimpsed) {
-            let (path, was_served) = (root.join(name), served.contains(&named));
+            let path = root.join(name);
+            let was_served = served.contains(&named);
             let glimpsed = head.as_ref().and_then(|it| partition_metadata::parse(it).ok());
             folders.heads.extend(head.map(|it| (named.partition, it, path.clone())));
             files.directory = path.as_path().into();
@@ -65,7 +67,8 @@ impl Folders {
     /// The partition's directory; `None` when it was deleted.
     pub fn find(&self, name: PartitionName, journal: &Path) -> Result<Option<&Path>, JournalError> {
         let unplaced = |partition: &Path, why| {
-            let (journal, partition) = (journal.to_owned(), partition.to_owned());
+            let journal = journal.to_owned();
+            let partition = partition.to_owned();
             Err(JournalError::Unplaced { journal, partition, why })
         };
         let all = self.by_id.get(&name).map_or(&[][..], Vec::as_slice);
@@ -126,7 +129,8 @@ fn glimpse<'a>(
 /// `None` for what a kill in the making of a partition leaves.
 fn topic_id(files: &mut Files<'_>, was_served: bool) -> Result<Option<TopicId>, String> {
     let unread = |error: OpenError| format!("can't be read ({error})");
-    let (name, listed) = (partition_metadata::FILE_NAME, files.list().map_err(unread)?);
+    let name = partition_metadata::FILE_NAME;
+    let listed = files.list().map_err(unread)?;
     if was_served && is_bare(&listed) {
         return Err("is empty of segments, as a mount point without its disk is".to_owned());
     }

@@ -89,7 +89,8 @@ impl Head {
     /// system lets direct writes end before it shortens a file.
     pub fn await_late_writes(&mut self, files: &mut Files<'_>) -> Result<(), JournalError> {
         let Superblock { directory, shard, .. } = self.superblock;
-        let (file, place) = (files.new_file(), files.place(&file_name(shard)));
+        let file = files.new_file();
+        let place = files.place(&file_name(shard));
         let steps = [
             Step::Create { file, place },
             Step::Lock { file, is_exclusive: true },
@@ -141,7 +142,8 @@ fn count(
     let name = journal_count::FILE_NAME;
     let bytes = files.read_range(name, 0, length.0.min(journal_count::BYTES_MAX));
     let bytes = bytes.map_err(|error| JournalError::disk(&files.directory, error))?;
-    let (path, count) = (files.directory.join(name), journal_count::parse(&bytes));
+    let path = files.directory.join(name);
+    let count = journal_count::parse(&bytes);
     // The file has no checksum, so a superblock is asked before it stops a start.
     if count.is_none_or(|it| u64_of(journals.len()) < u64::from(it))
         && let Some(&(shard, length)) = journals.first()

@@ -105,7 +105,8 @@ fn has_only_lifecycle_records(files: &mut Files<'_>, tail: Tail) -> Result<bool,
     }
     let name = SegmentFile::new(tail.segment, FileKind::Log).to_string();
     let bytes = files.read_range(&name, tail.from.0, length)?;
-    let (window, mut at) = (Window { bytes: &bytes, at: tail.from }, tail.from);
+    let window = Window { bytes: &bytes, at: tail.from };
+    let mut at = tail.from;
     while let Scan::Batch { header, next, .. } = scan::batch_at(window, at, tail.end) {
         let payload = scan::bytes_of(window, at, &header).get(batch::HEADER_BYTES..);
         let mut records = RecordsIter::new(&header, payload.unwrap_or_default());

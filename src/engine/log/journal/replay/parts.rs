@@ -55,7 +55,8 @@ impl Origins {
 impl Scanned {
     /// Counts the memory of the record that was just taken in, and keeps within the limit.
     pub(super) fn account(&mut self, record: Record<'_>, bytes: &[u8], at: Position) {
-        let (sequence, length) = (record.header.sequence, record.padded_length());
+        let sequence = record.header.sequence;
+        let length = record.padded_length();
         let notes = self.records.get_mut(&sequence).expect("it was just taken in");
         let notes_bytes = notes.iter().map(Noted::memory_bytes).sum();
         let corrected =
@@ -84,7 +85,8 @@ impl Scanned {
         }
         let end = damaged.unwrap_or(u64::MAX);
         self.note_taken_back(files, journal, end)?;
-        let (mut parts, mut bytes) = (Vec::<Part>::new(), 0);
+        let mut parts = Vec::<Part>::new();
+        let mut bytes = 0;
         for (&sequence, origin) in self.origins.by_sequence.range(..end) {
             bytes += origin.notes_bytes;
             match parts.last_mut() {

@@ -124,9 +124,11 @@ impl Piece<'_> {
         let batches = last
             .batches(files, journal.file)
             .map_err(|it| JournalError::disk(&journal.path, it))?;
-        let (mut at, mut base) = (0, None);
+        let mut at = 0;
+        let mut base = None;
         while let Some(header) = header_at(&batches, at, Position(last.length.0)) {
-            (at, base) = (at + usize_of(header.size.0), header.base());
+            at = at + usize_of(header.size.0);
+            base = header.base();
         }
         Ok(Some(offset) <= base)
     }
@@ -153,7 +155,8 @@ fn pieces<'a>(entries: &'a [&'a Stored]) -> Vec<Piece<'a>> {
             if !is_behind || PIECE_BYTES_MAX < longer {
                 break;
             }
-            (bytes, count) = (longer, count + 1);
+            bytes = longer;
+            count = count + 1;
         }
         let (entries, behind) = rest.split_at(count);
         pieces.push(Piece { entries, bytes });
@@ -193,7 +196,8 @@ impl Partition {
         let failed = |error| JournalError::replay(&journal.path, &self.directory, error);
         let listed = files.list().map_err(failed)?;
         if let Err(error) = strangers::among(&listed) {
-            let (journal, partition) = (journal.path.clone(), self.directory.to_path_buf());
+            let journal = journal.path.clone();
+            let partition = self.directory.to_path_buf();
             let why = format!("can't be opened ({error})");
             return Err(JournalError::Unplaced { journal, partition, why });
         }
@@ -220,7 +224,8 @@ impl Partition {
                         }
                         continue;
                     };
-                    let (path, file) = (self.directory.join(&name), files.create(&name));
+                    let path = self.directory.join(&name);
+                    let file = files.create(&name);
                     entry.insert(OpenLog {
                         path,
                         file: file.map_err(failed)?,
@@ -321,7 +326,8 @@ impl OpenLog {
         journal: &OpenJournal,
         piece: &Piece<'_>,
     ) -> Result<Option<Foreign>, JournalError> {
-        let (length, path) = (self.length, self.path.clone());
+        let length = self.length;
+        let path = self.path.clone();
         let failed = |error| JournalError::replay(&journal.path, &path, error);
         for data in piece.entries.iter().filter(|it| it.at.0 < length) {
             let batches = data.batches(files, journal.file);
@@ -371,7 +377,8 @@ impl OpenLog {
         files: &mut Files<'_>,
         position: Position,
     ) -> Result<Option<Offset>, OpenError> {
-        let (mut window, mut at) = (Window::new(self.file, ByteCount(self.length)), Position(0));
+        let mut window = Window::new(self.file, ByteCount(self.length));
+        let mut at = Position(0);
         let behind = window.get(files, position, UNWRITTEN_BYTES, 0)?;
         if u64_of(behind.len()) == UNWRITTEN_BYTES && are_zeros(behind) {
             return Ok(None);

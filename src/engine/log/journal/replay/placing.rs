@@ -55,7 +55,8 @@ impl Placing {
         mut entries: Entries<'_>,
         report: &mut Replayed,
     ) -> Result<(), JournalError> {
-        let (mut written, journal) = (Written::new(self.journal.clone()), &self.journal.path);
+        let mut written = Written::new(self.journal.clone());
+        let journal = &self.journal.path;
         for conflict in &self.conflicts {
             entries.remove(&conflict.name);
         }
@@ -71,7 +72,8 @@ impl Placing {
             match self.one(files, folder, entries, report, &mut written)? {
                 None => placed.push((folder, entries)),
                 Some(Foreign { offset, .. }) => {
-                    let (file, folder) = (journal.clone(), Some(folder.to_owned()));
+                    let file = journal.clone();
+                    let folder = Some(folder.to_owned());
                     self.conflicts.push(Conflict { name, file, folder, offset });
                 }
             }
@@ -85,7 +87,8 @@ impl Placing {
             self.one(files, folder, entries, &mut Replayed::nothing(0), &mut written)?;
         }
         let Some((log, error)) = written.sync(files)?.pop() else { return Ok(()) };
-        let (journal, what) = (journal.clone(), "sync a file".to_owned());
+        let journal = journal.clone();
+        let what = "sync a file".to_owned();
         Err(JournalError::Replay { journal, log, what, error })
     }
 
@@ -97,7 +100,8 @@ impl Placing {
         report: &mut Replayed,
         written: &mut Written,
     ) -> Result<Option<Foreign>, JournalError> {
-        let (partition, holes) = (Partition { directory: folder.into() }, report.holes.len());
+        let partition = Partition { directory: folder.into() };
+        let holes = report.holes.len();
         let Some(foreign) = partition.apply(files, entries, report, written)? else {
             return Ok(None);
         };

@@ -71,7 +71,8 @@ pub(super) fn scan(
     let mut scanned = Scanned { origins: Origins::new(part_bytes_max), ..Scanned::default() };
     let mut window = Window::new(file, length);
     let is_doubtful = Superblock::is_doubtful(window.get(files, Position(0), RECORDS_START, 0)?);
-    let (mut at, mut broken) = (Position(RECORDS_START), Vec::new());
+    let mut at = Position(RECORDS_START);
+    let mut broken = Vec::new();
     while at < window.length {
         let head = window.get(files, at, u64_of(RECORD_HEADER_BYTES), WINDOW_BYTES)?;
         let is_nearly_own = Record::is_nearly_of(head, own);

@@ -35,11 +35,13 @@ impl ScannedJournal {
         part_bytes_max: usize,
     ) -> Result<ScannedJournal, OpenError> {
         let is_cut = must_be_whole && length < superblock.length;
-        let (file, length) = (journal.file, length.min(superblock.length));
-        let (mut scanned, mut window) =
-            (scan(files, file, length, superblock, part_bytes_max)?, Window::new(file, length));
+        let file = journal.file;
+        let length = length.min(superblock.length);
+        let mut scanned = scan(files, file, length, superblock, part_bytes_max)?;
+        let mut window = Window::new(file, length);
         let whole = usable(&scanned, is_cut);
-        let (records, damaged) = (u64_of(whole.records.len()), whole.damaged);
+        let records = u64_of(whole.records.len());
+        let damaged = whole.damaged;
         let parts = scanned.parts(files, &mut window, damaged)?;
         Ok(ScannedJournal { journal, superblock, scanned, records, damaged, window, is_cut, parts })
     }

@@ -46,7 +46,8 @@ pub(super) fn read(
     mut take: impl FnMut(&mut Files<'_>, Item) -> Result<bool, OpenError>,
 ) -> Result<(), OpenError> {
     let file = files.open(&SegmentFile::new(span.base, FileKind::Log).to_string())?;
-    let (mut window, mut ahead) = (Window::new(file, span.bytes), WINDOW_BYTES);
+    let mut window = Window::new(file, span.bytes);
+    let mut ahead = WINDOW_BYTES;
     window.segment = Some(span.base);
     while reached.at < window.length {
         let from = reached;
@@ -129,7 +130,8 @@ fn end_of_damage(
     Boundary { at, offset }: Boundary,
 ) -> Result<Boundary, OpenError> {
     // Messages of old formats have no transactions, so none needs to be unpacked.
-    let (from, unpacked_max) = (at + ByteCount(1), ByteCount(0));
+    let from = at + ByteCount(1);
+    let unpacked_max = ByteCount(0);
     let search = Search { base: span.base, next: offset, limit: span.end, from, unpacked_max };
     let (at, offset) = search.run(files, window)?.batch.unwrap_or((window.length, span.end));
     Ok(Boundary { at, offset })

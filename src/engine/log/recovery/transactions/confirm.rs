@@ -116,7 +116,8 @@ pub(super) fn open_at(
     if let Some(open) = folder::snapshot(files, base)?.or_else(|| known.cloned()) {
         return Ok(open);
     }
-    let (mut earlier, mut unread) = (Folder::list(files)?.spans, Vec::new());
+    let mut earlier = Folder::list(files)?.spans;
+    let mut unread = Vec::new();
     earlier.retain(|it| it.base < base);
     let mut open = OpenTransactions::none_known(earlier.first().map_or(base, |it| it.base));
     while let Some(span) = earlier.pop() {
@@ -158,7 +159,8 @@ fn confirm(
     is_compacted: bool,
 ) -> Result<Confirmation, OpenError> {
     let index = folder::read_whole(files, span.base, FileKind::TxnIndex)?;
-    let (mut tracker, mut is_whole) = (Tracker::new(span.base, open.clone(), &index), true);
+    let mut tracker = Tracker::new(span.base, open.clone(), &index);
+    let mut is_whole = true;
     batches::read(files, span, start_of(span), Checksums::Markers, |_, item| {
         match item {
             Item::Batch(header, kind) => tracker.take(&header, kind),
@@ -222,7 +224,8 @@ fn pass(
 ) -> Result<Vec<LostMarker>, OpenError> {
     let mut lost = lost::markers_in(files, hole, tracker)?;
     lost.dyn_sort_by_key(|it| it.offset);
-    let (mut next, end) = (hole.range.from.offset, hole.range.to.offset);
+    let mut next = hole.range.from.offset;
+    let end = hole.range.to.offset;
     for marker in lost.iter_mut().filter(|it| it.needs_marker) {
         marker.offset = marker.offset.max(next).min(Offset(end.0 - 1));
         next = marker.offset + 1;

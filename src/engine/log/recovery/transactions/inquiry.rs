@@ -66,7 +66,8 @@ impl<'a> Inquiry<'a> {
         if it.producer_id != producer_id && it.previous_producer_id != producer_id {
             return;
         }
-        (self.state, self.updated) = (Some(it.state), it.updated);
+        self.state = Some(it.state);
+        self.updated = it.updated;
         self.is_current = it.version.raises_epoch()
             && (it.state, it.producer_id, it.epoch) == (State::Ongoing, producer_id, epoch);
         self.is_pending = (it.producer_id, it.epoch) == (producer_id, epoch)

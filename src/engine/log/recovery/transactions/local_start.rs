@@ -23,7 +23,8 @@ pub(in crate::log::recovery) fn replace_lost_snapshot(
     if folder::snapshot(files, base)?.is_some() {
         return Ok(false);
     }
-    let (Folder { spans, snapshots }, mut producers) = (Folder::list(files)?, BTreeMap::new());
+    let Folder { spans, snapshots } = Folder::list(files)?;
+    let mut producers = BTreeMap::new();
     for at in snapshots.into_iter().rev().take_while(|it| base < *it) {
         let bytes = folder::read_whole(files, at, FileKind::Snapshot)?;
         for entry in producer_snapshot::decode(&bytes).unwrap_or_default() {

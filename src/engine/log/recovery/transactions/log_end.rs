@@ -139,7 +139,9 @@ impl PartitionLog {
         let questions = open.by_producer.iter().map(|(&producer_id, begun)| {
             let Neighbours { previous_marker, is_adjacent, .. } =
                 found.get(&producer_id).copied().unwrap_or_default();
-            let (epoch, has_ended, next_marker) = (begun.epoch, false, None);
+            let epoch = begun.epoch;
+            let has_ended = false;
+            let next_marker = None;
             Question {
                 producer_id,
                 epoch,

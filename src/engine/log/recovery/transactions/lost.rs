@@ -135,7 +135,8 @@ struct Case {
 impl Hole {
     /// Describes a lost range of a `.log` that has `length` bytes.
     pub fn new(range: CorruptRange, length: ByteCount, is_loss: bool) -> Hole {
-        let (offsets, bytes) = (range.to.offset - range.from.offset, range.to.at - range.from.at);
+        let offsets = range.to.offset - range.from.offset;
+        let bytes = range.to.at - range.from.at;
         let fitting = bytes.0 / MARKER_BATCH_BYTES.0;
         let is_full = fitting == offsets && bytes.0.is_multiple_of(MARKER_BATCH_BYTES.0);
         // A hole at the file's end may have had more bytes. Elsewhere, bytes that markers do not
@@ -258,7 +259,8 @@ fn cases(
     remains: Remains,
     tracker: &Tracker,
 ) -> Result<Vec<Case>, OpenError> {
-    let (folder, open) = (Folder::list(files)?, &tracker.open);
+    let folder = Folder::list(files)?;
+    let open = &tracker.open;
     let named = match remains {
         Remains::MarkerSized(id) if open.by_producer.contains_key(&id) => Some(id),
         _ => None,
@@ -284,7 +286,8 @@ impl Case {
     /// one marker and that no other transaction is open.
     fn question(&self, is_sole: bool) -> Question {
         let Neighbours { previous_marker, is_adjacent, next_marker, .. } = self.neighbours;
-        let (producer_id, epoch) = (self.producer_id, self.begun.epoch);
+        let producer_id = self.producer_id;
+        let epoch = self.begun.epoch;
         let next_marker = next_marker.map(|it| (it.epoch, it.time));
         let has_ended = self.has_ended.unwrap_or(is_sole);
         Question {

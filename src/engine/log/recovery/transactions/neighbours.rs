@@ -60,7 +60,8 @@ fn find_next(
     range: CorruptRange,
     found: &mut ByProducer,
 ) -> Result<(), OpenError> {
-    let (mut left, mut has_more_damage) = (found.len(), false);
+    let mut left = found.len();
+    let mut has_more_damage = false;
     for span in folder.spans.iter().filter(|it| range.segment <= it.base) {
         if left == 0 {
             break;
@@ -69,7 +70,10 @@ fn find_next(
         let mut at = from.at;
         batches::read(files, *span, from, Checksums::Markers, |_, item| {
             match item {
-                Item::Damage(range) => (has_more_damage, at) = (true, range.to.at),
+                Item::Damage(range) => {
+                    has_more_damage = true;
+                    at = range.to.at;
+                }
                 Item::Batch(header, kind) => {
                     if let Some(neighbours) = found.get_mut(&header.producer_id)
                         && neighbours.next_marker.is_none()
@@ -100,7 +104,8 @@ pub(super) fn find_previous(
     found: &mut ByProducer,
 ) -> Result<(), OpenError> {
     let Some(last) = open.by_producer.values().map(|it| it.first).max() else { return Ok(()) };
-    let (mut markers, mut gaps) = (BTreeMap::new(), Vec::new());
+    let mut markers = BTreeMap::new();
+    let mut gaps = Vec::new();
     for span in folder.spans.iter().rev().filter(|it| it.base < last) {
         if markers.len() == found.len() {
             break;
@@ -137,7 +142,9 @@ pub(super) fn find_previous(
 impl Neighbours {
     /// Records a batch of the producer that follows the corrupt range.
     fn take_next(&mut self, segment: Offset, at: Position, header: &BatchHeader, kind: BatchKind) {
-        let (epoch, time, size) = (header.producer_epoch, header.max_timestamp, header.size);
+        let epoch = header.producer_epoch;
+        let time = header.max_timestamp;
+        let size = header.size;
         match (kind, header.base()) {
             (BatchKind::Commit | BatchKind::Abort, Some(offset)) => {
                 let commits = kind == BatchKind::Commit;

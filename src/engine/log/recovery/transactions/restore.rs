@@ -169,22 +169,26 @@ impl Examination<'_, '_> {
             true => next < self.recovery_point || (was_synced && is_marker_sized),
             false => at < to_at,
         };
-        let (from, to) = (Boundary { at, offset: next }, Boundary { at: to_at, offset: to_offset });
+        let from = Boundary { at, offset: next };
+        let to = Boundary { at: to_at, offset: to_offset };
         let range = CorruptRange { segment: broken.base, from, to };
         Ok(Some(Hole::new(range, ByteCount(window.length.0), is_loss)))
     }
 
     /// Gives the markers the first offsets of the hole; returns their batches and the next offset.
     fn encode(&self, lost: &mut [LostMarker], hole: Hole) -> (Vec<u8>, Offset) {
-        let (mut bytes, first) = (Vec::new(), hole.range.from.offset);
-        let (mut next, epoch) = (first, self.rebuilt.epochs.epoch_of(first));
+        let mut bytes = Vec::new();
+        let first = hole.range.from.offset;
+        let mut next = first;
+        let epoch = self.rebuilt.epochs.epoch_of(first);
         for lost in lost.iter_mut().filter(|it| it.needs_marker) {
             if next - first == hole.room {
                 lost.basis = Basis::NoRoom;
                 lost.offset = lost.next_marker.map_or(lost.offset, |it| it.offset);
                 continue;
             }
-            (lost.offset, next) = (next, next + 1);
+            lost.offset = next;
+            next = next + 1;
             bytes.extend_from_slice(lost.batch(epoch.unwrap_or(LeaderEpoch::NONE)).as_bytes());
         }
         (bytes, next)

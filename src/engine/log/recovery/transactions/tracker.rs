@@ -192,7 +192,8 @@ impl Tracker {
         if offset <= self.next {
             return;
         }
-        (self.has_gaps, self.open.is_complete) = (true, false);
+        self.has_gaps = true;
+        self.open.is_complete = false;
         while let Some((&last, _)) = self.listed.range(self.next..offset).next() {
             self.listed.remove(&last);
         }

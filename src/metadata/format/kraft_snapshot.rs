@@ -86,7 +86,8 @@ impl Quorum {
 impl Snapshot {
     /// The file's bytes. All records get `time`: Kafka refuses a batch whose records differ in it.
     pub fn encode(&self, epoch: LeaderEpoch, time: Timestamp) -> Vec<u8> {
-        let (mut out, mut next) = (Vec::new(), Offset(0));
+        let mut out = Vec::new();
+        let mut next = Offset(0);
         let mut put = |builder: BatchBuilder| {
             let mut batch = builder.build();
             batch.assign(next, epoch);
@@ -116,8 +117,11 @@ impl Snapshot {
     /// # Errors
     /// [`SnapshotError`].
     pub fn decode(bytes: &[u8]) -> Result<Snapshot, SnapshotError> {
-        let (mut snapshot, mut rest) = (Snapshot::default(), BytesMut::from(bytes));
-        let (mut next, mut epoch, mut last_kind) = (0, None, None);
+        let mut snapshot = Snapshot::default();
+        let mut rest = BytesMut::from(bytes);
+        let mut next = 0;
+        let mut epoch = None;
+        let mut last_kind = None;
         while !rest.is_empty() {
             let at = bytes.len() - rest.len();
             let damaged = |why: String| SnapshotError { at, why };

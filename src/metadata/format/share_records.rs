@@ -117,7 +117,8 @@ impl ShareRecord {
             (kind @ (SNAPSHOT | UPDATE), Some(value)) => decode_value(kind == SNAPSHOT, value)?,
             _ => return Ok(None),
         };
-        let (group, topic) = (key.plain_string()?.into(), TopicId(key.array()?));
+        let group = key.plain_string()?.into();
+        let topic = TopicId(key.array()?);
         let number = u32::try_from(key.i32()?).map_err(|_| ShareRecordError::Partition)?;
         Ok(Some((ShareKey { group, topic, partition: PartitionId(number) }, record)))
     }
@@ -131,7 +132,8 @@ fn decode_value(is_snapshot: bool, value: &[u8]) -> Result<ShareRecord, ShareRec
     }
     let epoch = value.i32()?;
     let state_epoch = if is_snapshot { value.i32()? } else { 0 };
-    let (leader_epoch, start) = (LeaderEpoch(value.i32()?), Offset::from_wire(value.i64()?));
+    let leader_epoch = LeaderEpoch(value.i32()?);
+    let start = Offset::from_wire(value.i64()?);
     let times = if is_snapshot { Some([value.i64()?, value.i64()?].map(Timestamp)) } else { None };
     let batches = value.items(StateBatch::BYTES, |it| {
         let batch = StateBatch::from_wire(it.i64()?..=it.i64()?, it.i8()?, it.i16()?);

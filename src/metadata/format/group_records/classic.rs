@@ -113,8 +113,8 @@ fn plain(version: i16, reader: &mut Reader<'_>) -> Result<GroupMetadata, Compact
     for _ in 0..count {
         let id = reader.plain_string()?.to_owned();
         let instance = if version >= 3 { owned(reader.nullable_plain_string()?) } else { None };
-        let (client_id, client_host) =
-            (reader.plain_string()?.to_owned(), reader.plain_string()?.to_owned());
+        let client_id = reader.plain_string()?.to_owned();
+        let client_host = reader.plain_string()?.to_owned();
         let rebalance = if version >= 1 { reader.i32()? } else { -1 };
         let session_timeout_ms = reader.i32()?;
         members.push(MemberMetadata {
@@ -147,7 +147,8 @@ fn flexible(reader: &mut Reader<'_>) -> Result<GroupMetadata, CompactError> {
 fn flexible_member(reader: &mut Reader<'_>) -> Result<MemberMetadata, CompactError> {
     let id = reader.string()?.to_owned();
     let instance = reader.nullable_string()?.map(str::to_owned);
-    let (client_id, client_host) = (reader.string()?.to_owned(), reader.string()?.to_owned());
+    let client_id = reader.string()?.to_owned();
+    let client_host = reader.string()?.to_owned();
     let rebalance = reader.i32()?;
     let session_timeout_ms = reader.i32()?;
     let member = MemberMetadata {

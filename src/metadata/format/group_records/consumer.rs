@@ -323,7 +323,8 @@ impl RegularExpression {
     pub fn decode(bytes: &[u8]) -> Result<RegularExpression, RecordError> {
         let mut reader = reader(16, bytes)?;
         let topics = texts(&mut reader)?;
-        let (version, timestamp) = (reader.i64()?, Timestamp(reader.i64()?));
+        let version = reader.i64()?;
+        let timestamp = Timestamp(reader.i64()?);
         reader.tagged(|_, _| Ok(()))?;
         reader.end()?;
         Ok(RegularExpression { topics, version, timestamp })

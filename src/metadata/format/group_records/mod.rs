@@ -185,7 +185,8 @@ mod tests {
 
     #[test]
     fn keys_come_back_as_written() {
-        let (group, other) = ("g".to_owned(), "other".to_owned());
+        let group = "g".to_owned();
+        let other = "other".to_owned();
         for key in [
             Key::Offset { group: group.clone(), topic: other.clone(), partition: 7 },
             Key::Group(group.clone()),

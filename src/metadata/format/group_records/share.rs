@@ -137,7 +137,8 @@ impl ShareGroupRecord {
     /// [`RecordError`].
     pub fn decode<'a>(key: &'a [u8], value: Option<&[u8]>) -> Result<(&'a str, Self), RecordError> {
         let mut key = Reader::new(key);
-        let (number, group) = (key.i16()?, key.plain_string()?);
+        let number = key.i16()?;
+        let group = key.plain_string()?;
         let mut member = || key.plain_string().map(Arc::from);
         let record = match number {
             MEMBER => Self::Member(member()?, read_value(number, value, subscription)?),
@@ -228,7 +229,9 @@ fn assignment(reader: &mut Reader<'_>) -> Result<ShareAssignment, CompactError> 
 }
 
 fn current(reader: &mut Reader<'_>) -> Result<ShareCurrent, CompactError> {
-    let (epoch, previous_epoch, _state) = (reader.i32()?, reader.i32()?, reader.i8()?);
+    let epoch = reader.i32()?;
+    let previous_epoch = reader.i32()?;
+    let _state = reader.i8()?;
     Ok(ShareCurrent { epoch, previous_epoch, assigned: assignment(reader)? })
 }
 
@@ -276,7 +279,8 @@ mod tests {
     }
 
     fn check(record: ShareGroupRecord, json: &str) {
-        let (key, value) = (record.key("g"), record.value().expect("no tombstone"));
+        let key = record.key("g");
+        let value = record.value().expect("no tombstone");
         let read = GROUPS.values[&i16::from(key[1])].decode(0, &value[2..]);
         let read = read.expect("the value has Kafka's fields").to_json();
         assert!(read.contains(json), "{read}");
@@ -307,7 +311,8 @@ mod tests {
     #[test]
     fn a_partition_that_kafka_was_resetting_stays_initialized() {
         let both = topic(&[0, 1], &[0]);
-        let (key, value) = (both.key("g"), both.value());
+        let key = both.key("g");
+        let value = both.value();
         assert_eq!(ShareGroupRecord::decode(&key, value.as_deref()), Ok(("g", topic(&[1], &[0]))));
     }
 }

@@ -172,7 +172,8 @@ pub(super) fn take(
         }
         REGISTER_CONTROLLER => {
             let id = BrokerId(reader.i32()?);
-            let (_incarnation, _can_migrate) = (reader.array::<16>()?, reader.i8()?);
+            let _incarnation = reader.array::<16>()?;
+            let _can_migrate = reader.i8()?;
             reader.items(ITEM_BYTES_MIN, take_endpoint)?;
             reader.items(ITEM_BYTES_MIN, take_feature)?;
             ClusterRecord::RegisterController(id)
@@ -196,8 +197,10 @@ pub(super) fn take_for_member(
             return Ok(ClusterRecord::UnregisterController(BrokerId(reader.i32()?)));
         }
         DELEGATION_TOKEN => {
-            let (_owner, _requester) = (reader.string()?, reader.string()?);
-            let (_renewers, _times) = (reader.items(1, Reader::string)?, reader.array::<24>()?);
+            let _owner = reader.string()?;
+            let _requester = reader.string()?;
+            let _renewers = reader.items(1, Reader::string)?;
+            let _times = reader.array::<24>()?;
             (vec![text(reader)?], false)
         }
         REMOVE_DELEGATION_TOKEN => (vec![text(reader)?], true),
@@ -263,13 +266,16 @@ fn take_change(reader: &mut Reader<'_>) -> Result<ClusterRecord, CompactError> {
 
 /// A broker's id and epoch, as a change of nothing.
 fn take_broker(reader: &mut Reader<'_>) -> Result<BrokerChange, CompactError> {
-    let (id, epoch) = (BrokerId(reader.i32()?), reader.i64()?);
+    let id = BrokerId(reader.i32()?);
+    let epoch = reader.i64()?;
     Ok(BrokerChange { id, epoch, ..BrokerChange::default() })
 }
 
 fn take_endpoint(reader: &mut Reader<'_>) -> Result<Endpoint, CompactError> {
-    let (name, host) = (reader.string()?.to_owned(), reader.string()?.to_owned());
-    let (port, protocol) = (u16::from_be_bytes(reader.array()?), reader.i16()?);
+    let name = reader.string()?.to_owned();
+    let host = reader.string()?.to_owned();
+    let port = u16::from_be_bytes(reader.array()?);
+    let protocol = reader.i16()?;
     reader.tagged(|_, _| Ok(()))?;
     Ok(Endpoint { name, host, port, protocol })
 }

@@ -178,12 +178,14 @@ pub struct PartitionChange {
 impl PartitionChange {
     /// What a ClearElr record does to a partition that has eligible replicas.
     pub fn clearing_eligible() -> PartitionChange {
-        let (eligible, last_known_eligible) = (Some(Vec::new()), Some(Vec::new()));
+        let eligible = Some(Vec::new());
+        let last_known_eligible = Some(Vec::new());
         PartitionChange { eligible, last_known_eligible, ..PartitionChange::default() }
     }
 
     pub(super) fn take(reader: &mut Reader<'_>) -> Result<Self, KraftError> {
-        let (partition, topic_id) = (partition_id(reader)?, TopicId(reader.array()?));
+        let partition = partition_id(reader)?;
+        let topic_id = TopicId(reader.array()?);
         let mut change = PartitionChange { partition, topic_id, ..PartitionChange::default() };
         reader.tagged(|tag, mut field| {
             match tag {

@@ -141,7 +141,8 @@ impl Broker {
             return Ok(());
         }
         self.change_version = self.change_version.max(version);
-        let (_id, _epoch) = (fields.i32()?, fields.i64()?);
+        let _id = fields.i32()?;
+        let _epoch = fields.i64()?;
         // A field that doesn't change is left out.
         Ok(fields.tagged(|tag, mut field| {
             self.changes.insert(tag, field.take(field.left())?.to_vec());

@@ -121,7 +121,8 @@ fn record() -> impl Strategy<Value = MetadataRecord> {
         (".{0,20}", any::<i16>())
             .prop_map(|(name, level)| MetadataRecord::FeatureLevel { name, level }),
         (any::<i32>(), any::<i64>(), any::<i64>()).prop_map(|(broker, broker_epoch, next)| {
-            let (broker, next) = (BrokerId(broker), ProducerId(next));
+            let broker = BrokerId(broker);
+            let next = ProducerId(next);
             MetadataRecord::ProducerIds { broker, broker_epoch, next }
         }),
         change().prop_map(MetadataRecord::PartitionChange),

@@ -63,7 +63,8 @@ mod tests {
         let is_called = |key| guard::answer_fields(key).is_some() && !elsewhere.contains(&key);
         for one in versions::ADVERTISED.iter().filter(|it| is_called(it.key)) {
             let key = kafka_protocol::messages::ApiKey::try_from(one.key).expect("known");
-            let (range, theirs) = (range(one.key).expect("advertised"), key.valid_versions());
+            let range = range(one.key).expect("advertised");
+            let theirs = key.valid_versions();
             assert_eq!(range.min, theirs.min, "{key:?}");
             // Versions that name topics by id are not for a client that has names.
             let by_id = [api::OFFSET_COMMIT, api::OFFSET_FETCH].contains(&one.key);

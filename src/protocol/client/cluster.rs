@@ -198,8 +198,10 @@ impl Client {
         connect: Option<Connect>,
         options: ClientOptions,
     ) -> Client {
-        let (bootstrap, given) = (vec![connection.address().to_owned()], Some(connection));
-        let (security, state) = (Security::default(), Mutex::default());
+        let bootstrap = vec![connection.address().to_owned()];
+        let given = Some(connection);
+        let security = Security::default();
+        let state = Mutex::default();
         Client { inner: Arc::new(Inner { bootstrap, options, security, given, connect, state }) }
     }
 
@@ -244,7 +246,8 @@ impl Client {
 
     /// Those that it was given, then those of the other brokers that it knows.
     pub(super) fn addresses(&self) -> Vec<String> {
-        let (mut all, state) = (self.inner.bootstrap.clone(), self.state());
+        let mut all = self.inner.bootstrap.clone();
+        let state = self.state();
         if state.has_several_brokers {
             let mut others = Vec::from_iter(state.brokers.values().cloned());
             others.retain(|it| !all.contains(it));
@@ -520,7 +523,8 @@ impl Tries<'_> {
     where
         F: Future<Output = Result<T, ClientError>> + Send,
     {
-        let (mut current, mut value) = (pin!(None::<F>), None);
+        let mut current = pin!(None::<F>);
+        let mut value = None;
         let mut poll = |context: &mut Context<'_>| {
             if current.is_none() {
                 current.set(Some(attempt()));
@@ -600,7 +604,8 @@ impl Tries<'_> {
     }
 
     fn timeout(&self) -> ClientError {
-        let (what, last) = (self.what.clone(), self.last.clone());
+        let what = self.what.clone();
+        let last = self.last.clone();
         ClientError::Timeout { what, after: self.client.options().timeout, last }
     }
 }

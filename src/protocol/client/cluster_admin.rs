@@ -266,7 +266,8 @@ impl Client {
             .with_transaction_timeout_ms(i32::MAX);
         let answer = connection.call(&request).await?;
         ClientError::check(answer.error_code, || "ask for a producer id".to_owned())?;
-        let (id, epoch) = (answer.producer_id.0, answer.producer_epoch);
+        let id = answer.producer_id.0;
+        let epoch = answer.producer_epoch;
         Ok(ProducerIdentity { id: ProducerId(id), epoch: ProducerEpoch(epoch) })
     }
 }

@@ -270,7 +270,8 @@ impl Connection {
         let receiving = Receiving::Apart(Some(budget));
         let (read, write) = stream.map_err(failed)?.into_split();
         let inner = Inner::start(Box::new(read), Box::new(write), ADDRESS, options, receiving);
-        let (what, after) = (format!("connecting to {ADDRESS}"), options.connect_timeout);
+        let what = format!("connecting to {ADDRESS}");
+        let after = options.connect_timeout;
         let greeted = tokio::time::timeout(after, Connection::greet(inner)).await;
         greeted.map_err(|_| ClientError::Timeout { what, after, last: String::new() })?
     }
@@ -435,7 +436,8 @@ impl Connection {
         header: RequestHeader,
         request: &Q,
     ) -> Result<Q::Response, ClientError> {
-        let (api_key, version) = (header.api_key, header.version);
+        let api_key = header.api_key;
+        let version = header.version;
         let frame = encode_guarded(header, request)?;
         let mut body = self.exchange_guarded(frame).await?;
         let decoded = Q::Response::decode(&mut body, version);

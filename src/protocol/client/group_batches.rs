@@ -56,7 +56,8 @@ async fn describe(
     let check = |name: &str, code, message: Option<&str>| {
         ClientError::check_message(code, message, || format!("describe group {name:?}"))
     };
-    let (mut found, mut absent) = (HashMap::new(), Vec::new());
+    let mut found = HashMap::new();
+    let mut absent = Vec::new();
     for group in connection.ask(&DescribeGroupsRequest::default().with_groups(ids)).await?.groups {
         let name = group.group_id.to_string();
         if group.error_code == GROUP_ID_NOT_FOUND || &*group.group_state == DEAD {
@@ -100,7 +101,8 @@ async fn offsets(
         }
     }
     let read = |(id, answer): (GroupId, OffsetFetchResponse)| {
-        let (name, (code, mut committed)) = (id.to_string(), read_committed(answer));
+        let name = id.to_string();
+        let (code, mut committed) = read_committed(answer);
         committed.retain(|it| 0 <= it.offset);
         let checked = ClientError::check(code, || format!("ask for the offsets of group {name:?}"));
         (name, checked.map(|()| committed))

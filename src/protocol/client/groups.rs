@@ -482,7 +482,8 @@ pub(super) fn read_committed(answer: OffsetFetchResponse) -> (i16, Vec<Committed
         for topic in &group.topics {
             for one in &topic.partitions {
                 code = if code == 0 { one.error_code } else { code };
-                let (offset, epoch) = (one.committed_offset, one.committed_leader_epoch);
+                let offset = one.committed_offset;
+                let epoch = one.committed_leader_epoch;
                 add(&topic.name, one.partition_index, (offset, epoch, one.metadata.as_deref()));
             }
         }
@@ -513,7 +514,8 @@ pub(super) fn check_commit(
 ) -> Result<(), ClientError> {
     for topic in &answer.topics {
         for one in &topic.partitions {
-            let (name, index) = (&topic.name, one.partition_index);
+            let name = &topic.name;
+            let index = one.partition_index;
             ClientError::check(one.error_code, || {
                 format!("commit for group {group:?} in partition {index} of topic {name:?}")
             })?;

@@ -85,7 +85,8 @@ impl Client {
         target: i64,
         asker: Asker,
     ) -> Result<Vec<Lookup>, ClientError> {
-        let (mut leaders, mut found) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+        let mut leaders = BTreeMap::<_, Vec<_>>::new();
+        let mut found = Vec::new();
         for one in wanted {
             match self.leader_address(&one.topic, one.partition).await {
                 Ok(address) => leaders.entry(address).or_default().push(one.clone()),

@@ -144,7 +144,8 @@ impl Client {
 pub async fn features(connection: &Connection) -> Result<Vec<Feature>, ClientError> {
     let header = connection.header(api::API_VERSIONS)?;
     if header.version < 3 {
-        let (address, api) = (connection.address().to_owned(), "features".to_owned());
+        let address = connection.address().to_owned();
+        let api = "features".to_owned();
         return Err(ClientError::Unsupported { address, api });
     }
     let request = ApiVersionsRequest::default()

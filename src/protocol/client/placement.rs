@@ -58,7 +58,9 @@ impl Client {
         let mut all = BTreeMap::new();
         for topic in self.metadata(None).await?.topics {
             for it in topic.partitions {
-                let (leader, replicas, in_sync) = (it.leader, it.replicas, it.in_sync);
+                let leader = it.leader;
+                let replicas = it.replicas;
+                let in_sync = it.in_sync;
                 let assignment = Assignment { leader, replicas, in_sync, ..Assignment::default() };
                 all.insert(TopicPartition::new(&topic.name, it.index), assignment);
             }
@@ -150,7 +152,8 @@ impl Client {
 async fn described(
     connection: &Connection,
 ) -> Result<BTreeMap<TopicPartition, Assignment>, ClientError> {
-    let (mut all, mut cursor) = (BTreeMap::new(), None);
+    let mut all = BTreeMap::new();
+    let mut cursor = None;
     loop {
         let request = DescribeTopicPartitionsRequest::default()
             .with_response_partition_limit(PARTITIONS_PER_ANSWER)

@@ -80,7 +80,8 @@ fn refresh(address: &str) -> io::Result<watch::Receiver<Name>> {
     }
     let name = names.entry(address.to_owned()).or_default().clone();
     if name.send_if_modified(|it| it.begin(Instant::now())) {
-        let (own, address) = (name.clone(), address.to_owned());
+        let own = name.clone();
+        let address = address.to_owned();
         let look_up = move || {
             let outcome = address.to_socket_addrs().map(Vec::from_iter);
             own.send_modify(|it| it.complete(outcome, Instant::now()));
@@ -105,7 +106,8 @@ impl Name {
     }
 
     fn complete(&mut self, outcome: io::Result<Vec<SocketAddr>>, now: Instant) {
-        (self.is_pending, self.ended) = (false, Some(now));
+        self.is_pending = false;
+        self.ended = Some(now);
         self.failure = outcome.map(|addresses| self.found = Some((addresses, now))).err();
     }
 
@@ -131,7 +133,8 @@ mod tests {
 
     #[test]
     fn a_name_has_one_lookup_at_a_time_and_a_pause_after_it() {
-        let (mut name, start) = (Name::default(), Instant::now());
+        let mut name = Name::default();
+        let start = Instant::now();
         assert!(name.begin(start));
         assert!(!name.begin(start + ADDRESSES_VALID_FOR));
         name.complete(Ok(Vec::new()), start);
@@ -142,7 +145,8 @@ mod tests {
     #[test]
     fn addresses_outlast_a_failed_lookup_for_a_limited_time() {
         let [one, two] = [1, 2].map(|it| SocketAddr::from(([127, 0, 0, it], 9)));
-        let (mut name, start) = (Name { preferred: Some(two), ..Name::default() }, Instant::now());
+        let mut name = Name { preferred: Some(two), ..Name::default() };
+        let start = Instant::now();
         name.complete(Ok(vec![one, two]), start);
         name.complete(Err(io::Error::other("no such name")), start + LOOKUP_PAUSE);
         assert_eq!(name.addresses(start + LOOKUP_PAUSE).expect("still valid"), [two, one]);

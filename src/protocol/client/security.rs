@@ -32,7 +32,8 @@ pub(super) enum Credentials {
 
 impl fmt::Debug for Security {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (has_tls, has_sasl) = (self.tls.is_some(), self.sasl.is_some());
+        let has_tls = self.tls.is_some();
+        let has_sasl = self.sasl.is_some();
         f.write_str(SecurityProtocol { has_tls, has_sasl }.name())
     }
 }

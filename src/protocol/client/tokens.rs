@@ -108,7 +108,8 @@ impl Tokens {
     }
 
     async fn fetch(&self) -> Result<String, String> {
-        let (started, mut pause) = (Instant::now(), self.pause);
+        let started = Instant::now();
+        let mut pause = self.pause;
         loop {
             let request = self.request.clone();
             let fetched = tasks::spawn_blocking(move || request.0.fetch(Some(&request.1))).await;

@@ -41,7 +41,8 @@ impl FromStr for JaasFile {
     fn from_str(text: &str) -> Result<JaasFile, &'static str> {
         const FORM: &str = "write each entry as: NAME { MODULE; ... }; (with the semicolons)";
         let tokens = tokens(text, "{}").ok_or(NOT_CLOSED)?;
-        let (mut entries, mut rest) = (BTreeMap::new(), &tokens[..]);
+        let mut entries = BTreeMap::new();
+        let mut rest = &tokens[..];
         let is_hashed = |it: &[Token]| match it {
             [before, Token::Text(word)] => *before != Token::Equals && word.starts_with('#'),
             _ => false,
@@ -122,7 +123,8 @@ fn tokens(mut text: &str, braces: &str) -> Option<Vec<Token>> {
 
 /// The quoted text at the start, with the escapes of Java's `StreamTokenizer`, and what follows.
 fn unquoted(text: &str) -> Option<(String, &str)> {
-    let (mut rest, mut value) = (text.chars(), String::new());
+    let mut rest = text.chars();
+    let mut value = String::new();
     let quote = rest.next()?;
     loop {
         value.push(match rest.next()? {

@@ -38,9 +38,11 @@ pub fn read(file: &[u8], password: Option<&str>) -> Result<Vec<Item>, &'static s
         _ => return Err("it is damaged, or a version of JKS after 2"),
     };
     // An entry replaces an earlier one with the same alias.
-    let (mut entries, mut positions) = (BTreeMap::new(), BTreeMap::new());
+    let mut entries = BTreeMap::new();
+    let mut positions = BTreeMap::new();
     for at in 0..reader.number()? {
-        let (kind, alias) = (reader.number()?, reader.text()?);
+        let kind = reader.number()?;
+        let alias = reader.text()?;
         let _created: [u8; 8] = reader.array()?;
         if is_jceks && kind == SECRET_KEY {
             return Err("it has a secret key, which is a serialized Java object; remove that \
@@ -74,7 +76,8 @@ impl<'a> Reader<'a> {
                 Ok(vec![Item::Certificate { der: self.certificate()?, is_trusted: is_found }])
             }
             PRIVATE_KEY => {
-                let (der, count) = (self.bytes()?.to_vec(), self.number()?);
+                let der = self.bytes()?.to_vec();
+                let count = self.number()?;
                 let chain = (0..count).map(|_| self.certificate());
                 let chain = chain.collect::<Result<Vec<_>, _>>()?;
                 let mut items = Vec::from_iter(chain.iter().enumerate().map(|(at, der)| {

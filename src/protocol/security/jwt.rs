@@ -77,8 +77,8 @@ impl KeySet {
         let (signed, signature) = token.rsplit_once('.').ok_or(TokenError::Malformed)?;
         let parts = signed.split_once('.').filter(|it| it.0.len() <= HEADER_BYTES_MAX);
         let (header, claims) = parts.ok_or(TokenError::Malformed)?;
-        let (header, signature) =
-            (object(header)?, decode(signature).ok_or(TokenError::Malformed)?);
+        let header = object(header)?;
+        let signature = decode(signature).ok_or(TokenError::Malformed)?;
         let algorithm = header["alg"].as_str().filter(|_| header["crit"].is_null());
         let algorithm = algorithm.ok_or(TokenError::Malformed)?;
         let id = header["kid"].as_str();
@@ -98,7 +98,8 @@ impl Expected {
             let seconds = claims[name].as_f64().and_then(|it| it.floor().to_string().parse().ok());
             seconds.ok_or_else(|| fault(name, "is missing or no time"))
         };
-        let (expires, _issued): (i64, _) = (time("exp")?, time("iat")?);
+        let expires: i64 = time("exp")?;
+        let _issued: _ = time("iat")?;
         if expires <= now - self.skew_seconds {
             return Err(fault("exp", "says that it has expired"));
         }

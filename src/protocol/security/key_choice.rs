@@ -89,7 +89,8 @@ impl ResolvesClientCert for Keys {
 impl Candidate {
     fn new(certified: CertifiedKey) -> Candidate {
         let own = Certificate::parse(&certified.cert[0]).expect("it was parsed before");
-        let (subject, validity) = (own.subject.clone(), own.not_before..=own.not_after);
+        let subject = own.subject.clone();
+        let validity = own.not_before..=own.not_after;
         Candidate { certified: Arc::new(certified), subject, validity }
     }
 

@@ -243,7 +243,9 @@ fn identity(
 }
 
 fn chain<'a>(own: &Certificate<'a>, all: &[Certificate<'a>]) -> Vec<Vec<u8>> {
-    let (mut chain, mut others, mut next) = (Vec::new(), Vec::from_iter(all), Some(own));
+    let mut chain = Vec::new();
+    let mut others = Vec::from_iter(all);
+    let mut next = Some(own);
     while let Some(last) = next {
         chain.push(last.der.to_vec());
         others.retain(|it| it.der != last.der);

@@ -64,7 +64,8 @@ impl Path<'_> {
         // Java applies the name constraints of an intermediate to the subjects below it.
         let with_subject =
             self.intermediates.iter().any(|it| it.extension(NAME_CONSTRAINTS).is_some());
-        let (mut left_out, mut intermediates) = (None, Vec::new());
+        let mut left_out = None;
+        let mut intermediates = Vec::new();
         for it in &self.intermediates {
             match check_intermediate(it) {
                 Ok(()) => intermediates.push(copy(it, true, with_subject)),

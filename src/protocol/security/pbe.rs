@@ -51,8 +51,10 @@ pub fn is_authentic(mut mac: Der<'_>, content: &[u8], password: &str) -> Option<
         "2.16.840.1.101.3.4.2.3" => hmac::HMAC_SHA512,
         _ => return None,
     };
-    let (salt, count) = (mac.take(OCTETS)?, iterations(mac.number().unwrap_or(1))?);
-    let (hash, tag) = (algorithm.digest_algorithm(), info.take(OCTETS)?);
+    let salt = mac.take(OCTETS)?;
+    let count = iterations(mac.number().unwrap_or(1))?;
+    let hash = algorithm.digest_algorithm();
+    let tag = info.take(OCTETS)?;
     Some(spellings(password).iter().any(|password| {
         let key = derive(hash, password.as_str(), salt, count, MAC_KEY, hash.output_len());
         hmac::verify(&hmac::Key::new(algorithm, &key), content, tag).is_ok()
@@ -84,7 +86,8 @@ fn decrypt_bytes(mut scheme: Der<'_>, data: &[u8], password: &str) -> Option<Vec
         "1.3.6.1.4.1.42.2.19.1" => jceks_key(scheme.inside(SEQUENCE)?, data, password),
         other => {
             let mut parameters = scheme.inside(SEQUENCE)?;
-            let (salt, count) = (parameters.take(OCTETS)?, iterations(parameters.number()?)?);
+            let salt = parameters.take(OCTETS)?;
+            let count = iterations(parameters.number()?)?;
             let hash = &digest::SHA1_FOR_LEGACY_USE_ONLY;
             let derive = |id, bytes| derive(hash, password, salt, count, id, bytes);
             match other.strip_prefix("1.2.840.113549.1.12.1.")? {
@@ -131,10 +134,12 @@ fn iterations(count: u32) -> Option<NonZeroU32> {
 }
 
 fn pbes2(mut parameters: Der<'_>, data: &[u8], password: &str) -> Option<Vec<u8>> {
-    let (mut derivation, mut cipher) = (parameters.inside(SEQUENCE)?, parameters.inside(SEQUENCE)?);
+    let mut derivation = parameters.inside(SEQUENCE)?;
+    let mut cipher = parameters.inside(SEQUENCE)?;
     derivation.oid().filter(|oid| oid == "1.2.840.113549.1.5.12")?;
     let mut pbkdf2 = derivation.inside(SEQUENCE)?;
-    let (salt, count) = (pbkdf2.take(OCTETS)?, iterations(pbkdf2.number()?)?);
+    let salt = pbkdf2.take(OCTETS)?;
+    let count = iterations(pbkdf2.number()?)?;
     let _key_bytes = pbkdf2.number();
     let hash = match pbkdf2.inside(SEQUENCE).and_then(|mut it| it.oid()).as_deref() {
         None | Some("1.2.840.113549.2.7") => pbkdf2::PBKDF2_HMAC_SHA1,
@@ -145,7 +150,8 @@ fn pbes2(mut parameters: Der<'_>, data: &[u8], password: &str) -> Option<Vec<u8>
     };
     let mut key = [0; 32];
     pbkdf2::derive(hash, count, salt, password.as_bytes(), &mut key);
-    let (oid, iv) = (cipher.oid()?, cipher.take(OCTETS)?);
+    let oid = cipher.oid()?;
+    let iv = cipher.take(OCTETS)?;
     match oid.as_str() {
         "2.16.840.1.101.3.4.1.2" => cbc::<aes::Aes128Dec>(&key[..16], iv, data),
         "2.16.840.1.101.3.4.1.22" => cbc::<aes::Aes192Dec>(&key[..24], iv, data),

@@ -74,7 +74,8 @@ fn bags(content: &[u8], password: &str) -> Option<Vec<Bag>> {
     for safe in Der(&content).inside(SEQUENCE)?.all(SEQUENCE)? {
         let safe = open(safe, password)?;
         for (at, mut bag) in Der(&safe).inside(SEQUENCE)?.all(SEQUENCE)?.into_iter().enumerate() {
-            let (oid, mut value) = (bag.oid()?, bag.inside(EXPLICIT)?);
+            let oid = bag.oid()?;
+            let mut value = bag.inside(EXPLICIT)?;
             let item = match oid.strip_prefix("1.2.840.113549.1.12.10.1.") {
                 Some("1") => Some(Item::Key(value.0.to_vec())),
                 Some("2") => Some(Item::encrypted_key(value.0.to_vec())),
@@ -97,7 +98,8 @@ fn bags(content: &[u8], password: &str) -> Option<Vec<Bag>> {
 fn attributes(set: Der<'_>) -> Option<Bag> {
     let mut bag = Bag::default();
     for mut attribute in set.all(SEQUENCE)? {
-        let (oid, mut values) = (attribute.oid()?, attribute.inside(SET)?);
+        let oid = attribute.oid()?;
+        let mut values = attribute.inside(SET)?;
         match oid.as_str() {
             FRIENDLY_NAME => {
                 let pairs = values.any()?.content.as_chunks().0.iter().copied();
@@ -121,8 +123,10 @@ fn trusted(bags: &[Bag]) -> Vec<usize> {
         Key { id: &'a [u8] },
         Secret,
     }
-    let (mut entries, mut unmarked) = (BTreeMap::new(), Vec::new());
-    let (mut keys, mut unnamed) = (0, 0);
+    let mut entries = BTreeMap::new();
+    let mut unmarked = Vec::new();
+    let mut keys = 0;
+    let mut unnamed = 0;
     for (at, bag) in bags.iter().enumerate() {
         let id =
             |has_default: bool| bag.key_id.as_deref().or(has_default.then_some(KEY_ID_DEFAULT));
@@ -158,7 +162,8 @@ fn trusted(bags: &[Bag]) -> Vec<usize> {
 }
 
 fn open(mut safe: Der<'_>, password: &str) -> Option<Vec<u8>> {
-    let (oid, mut content) = (safe.oid()?, safe.inside(EXPLICIT)?);
+    let oid = safe.oid()?;
+    let mut content = safe.inside(EXPLICIT)?;
     match oid.as_str() {
         DATA => Some(ber::to_der(content.take(OCTETS)?)?.0),
         ENCRYPTED_DATA => {

@@ -34,7 +34,8 @@ impl FromStr for MappingRules {
 
     fn from_str(mut text: &str) -> Result<MappingRules, String> {
         let syntax = r"^\s*(?:DEFAULT|RULE:((?:\\.|[^\\/])*)/((?:\\.|[^\\/])*)/([LU]?))\s*(?:,|$)";
-        let (syntax, mut rules) = (Regex::new(syntax).expect("valid"), Vec::new());
+        let syntax = Regex::new(syntax).expect("valid");
+        let mut rules = Vec::new();
         while !text.trim().is_empty() {
             let parts = syntax.captures(text).ok_or_else(|| {
                 format!("{text:?} is neither DEFAULT nor RULE:pattern/replacement/[LU]")
@@ -56,7 +57,8 @@ fn rule(pattern: &str, replacement: &str, case: &str) -> Result<Rule, String> {
         })
     };
     let translated = with_java_escapes(pattern);
-    let (pattern, whole) = (compile(&translated)?, compile(&format!("^(?:{translated})$"))?);
+    let pattern = compile(&translated)?;
+    let whole = compile(&format!("^(?:{translated})$"))?;
     let case = match case {
         "L" => str::to_lowercase,
         "U" => str::to_uppercase,
@@ -68,7 +70,9 @@ fn rule(pattern: &str, replacement: &str, case: &str) -> Result<Rule, String> {
 
 /// Unlike `Regex::replace_all`, Java also replaces an empty match right after another match.
 fn replace_all(pattern: &Regex, subject: &str, replacement: &str) -> String {
-    let (mut result, mut copied, mut next) = (String::new(), 0, Some(0));
+    let mut result = String::new();
+    let mut copied = 0;
+    let mut next = Some(0);
     while let Some(found) = next.and_then(|at| pattern.captures_at(subject, at)) {
         let whole = found.get_match();
         result.push_str(&subject[copied..whole.start()]);

@@ -69,7 +69,8 @@ impl Scram {
 
     /// What a server keeps of a password.
     pub fn credential(self, user: &str, password: &str, salt: Vec<u8>) -> ScramRecord {
-        let (user, iterations) = (user.to_owned(), *ITERATIONS.start());
+        let user = user.to_owned();
+        let iterations = *ITERATIONS.start();
         let (stored_key, server_key) = self.keys(&self.salted(password, &salt, iterations));
         ScramRecord { user, mechanism: self.code(), salt, stored_key, server_key, iterations }
     }
@@ -169,7 +170,8 @@ impl Challenge {
         if bare.split(',').any(|it| it.eq_ignore_ascii_case("tokenauth=true")) {
             return Err("there are no delegation tokens");
         }
-        let (credential, nonce) = (credential(&user), format!("{client_nonce}{own_nonce}"));
+        let credential = credential(&user);
+        let nonce = format!("{client_nonce}{own_nonce}");
         let salt = BASE64.encode(&credential.salt);
         Ok(Challenge {
             scram,
@@ -244,7 +246,8 @@ mod tests {
 
     #[test]
     fn the_exchange_of_rfc_7677() {
-        let (scram, first) = (Scram::Sha256, client_first("user", "rOprNGfwEbeRWgbNEkqO"));
+        let scram = Scram::Sha256;
+        let first = client_first("user", "rOprNGfwEbeRWgbNEkqO");
         let salt = BASE64.decode("W22ZaJ0SNY7soEsUEjb6gQ==").expect("base64");
         let nonce = "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
         let server =

@@ -193,7 +193,8 @@ fn extension(messages: &[u8], kind: [u8; 2]) -> Option<(usize, &[u8])> {
     let mut extensions = field(&mut hello, 2)?;
     loop {
         let at = messages.len() - rest.len() - hello.len() - extensions.len();
-        let (found, content) = (extensions.split_off(..2)?, field(&mut extensions, 2)?);
+        let found = extensions.split_off(..2)?;
+        let content = field(&mut extensions, 2)?;
         if found == kind {
             return Some((at, content));
         }

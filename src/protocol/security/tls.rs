@@ -152,8 +152,10 @@ impl TlsSettings {
     }
 
     fn server(&self) -> Result<Loaded, SettingError> {
-        let (provider, keys) = (self.provider()?, self.keys()?);
-        let (algorithms, expires) = (keys.algorithms(), keys.expires());
+        let provider = self.provider()?;
+        let keys = self.keys()?;
+        let algorithms = keys.algorithms();
+        let expires = keys.expires();
         let suites = &provider.cipher_suites;
         let has_suite = |key| suites.iter().any(|it| it.usable_for_signature_algorithm(key));
         if let Some(algorithm) = algorithms.first()

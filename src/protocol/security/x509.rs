@@ -107,7 +107,8 @@ impl<'a> Certificate<'a> {
     /// `None` stands for a damaged one.
     pub fn extensions(&self) -> impl Iterator<Item = Option<Extension<'a>>> {
         self.extensions.iter().copied().map(|mut it| {
-            let (oid, is_critical) = (it.oid()?, it.take(BOOLEAN).is_some_and(|it| it != [0]));
+            let oid = it.oid()?;
+            let is_critical = it.take(BOOLEAN).is_some_and(|it| it != [0]);
             Some(Extension { oid, is_critical, value: it.inside(OCTETS)? })
         })
     }
@@ -163,7 +164,8 @@ fn name(name: Der<'_>) -> Option<Vec<String>> {
 }
 
 fn attribute(mut pair: Der<'_>) -> Option<String> {
-    let (oid, value) = (pair.oid()?, pair.any()?);
+    let oid = pair.oid()?;
+    let value = pair.any()?;
     let keyword = KEYWORDS.iter().find(|it| it.0 == oid).map(|it| it.1);
     Some(match keyword.zip(text(&value)) {
         Some((keyword, text)) => format!("{keyword}={}", escaped(&text)),
@@ -232,10 +234,14 @@ mod tests {
         let of = |tag, parts: &[&[u8]]| super::super::der::encode(tag, parts).expect("small");
         let list = |parts: &[&[u8]]| of(SEQUENCE, parts);
         let name = list(&[&of(SET, &[&list(&[b"\x06\x03\x55\x04\x03\x0c\x02ab"])])]);
-        let (none, time, bits) = (list(&[]), of(0x17, &[b"240229235959Z"]), [3, 2, 0, 7]);
+        let none = list(&[]);
+        let time = of(0x17, &[b"240229235959Z"]);
+        let bits = [3, 2, 0, 7];
         let flag = list(&[b"\x06\x03\x55\x1d\x13\x04\x05\x30\x03\x01\x01\xff"]);
-        let (key, extensions) = (list(&[&none, &bits]), of(EXPLICIT + 3, &[&list(&[&flag])]));
-        let (head, validity) = ([EXPLICIT, 3, 2, 1, 2, 2, 1, 1], list(&[&time, &time]));
+        let key = list(&[&none, &bits]);
+        let extensions = of(EXPLICIT + 3, &[&list(&[&flag])]);
+        let head = [EXPLICIT, 3, 2, 1, 2, 2, 1, 1];
+        let validity = list(&[&time, &time]);
         let signed = list(&[&head, &none, &name, &validity, &name, &key, &extensions]);
         let whole = list(&[&signed, &none, &bits]);
         let read = |der: &[u8]| Certificate::parse(der).map(|it| (it.is_authority(), it.subject));

@@ -217,7 +217,8 @@ impl Answer for DescribeLogDirsResponse {
         }
         if version < 4 {
             for directory in &mut self.results {
-                (directory.total_bytes, directory.usable_bytes) = (-1, -1);
+                directory.total_bytes = -1;
+                directory.usable_bytes = -1;
             }
         }
     }

@@ -115,7 +115,8 @@ pub fn decode_counted(
     body: BytesMut,
     ids: InvalidIds,
 ) -> Result<(Request, u64), WireError> {
-    let (key, version) = (header.api_key, header.version);
+    let key = header.api_key;
+    let version = header.version;
     versions::check(key, version)?;
     let elements = guard::check_request(key, version, &body)?;
     decode_checked(header, body, ids).map(|request| (request, elements))
@@ -126,7 +127,8 @@ fn decode_checked(
     body: BytesMut,
     ids: InvalidIds,
 ) -> Result<Request, WireError> {
-    let (key, version) = (header.api_key, header.version);
+    let key = header.api_key;
+    let version = header.version;
     if version >= offsets::IDS_FROM {
         match key {
             api::OFFSET_COMMIT => {
@@ -459,7 +461,8 @@ pub(crate) fn request_frame(
     codec: i16,
     request: &dyn Message,
 ) -> Result<Bytes, WireError> {
-    let (api_key, version) = (header.api_key, header.version);
+    let api_key = header.api_key;
+    let version = header.version;
     let error = |text| WireError::Malformed { api_key, version, text };
     let size = request.encoded_bytes(codec).map_err(error)?;
     let mut writer = header.start(range, size);

@@ -118,7 +118,8 @@ impl ShareRequest {
         let mut body = Body { reader: Reader::new(body, true), elements: 0, elements_max };
         let group = body.id("group id", ids)?;
         let member = body.id("member id", InvalidIds::Replace)?;
-        let (reader, is_fetch) = (&mut body.reader, header.api_key == api::SHARE_FETCH);
+        let reader = &mut body.reader;
+        let is_fetch = header.api_key == api::SHARE_FETCH;
         let epoch = reader.i32("session epoch")?;
         let mut request = ShareRequest { group, member, epoch, ..ShareRequest::default() };
         if is_fetch {
@@ -160,7 +161,9 @@ impl Body {
     fn array(&mut self, what: &'static str) -> Result<usize, WireError> {
         let length = self.reader.array(size_of::<i32>(), what)?;
         self.elements += u64_of(length);
-        let (what, count, limit) = ("array elements", self.elements, self.elements_max);
+        let what = "array elements";
+        let count = self.elements;
+        let limit = self.elements_max;
         if count <= limit { Ok(length) } else { Err(WireError::TooMany { what, count, limit }) }
     }
 
@@ -181,7 +184,8 @@ impl Body {
 
     fn acknowledgements(&mut self, all: &mut Vec<Acknowledgement>) -> Result<(), WireError> {
         for _ in 0..self.array("acknowledgements")? {
-            let (first, last) = (self.reader.i64("first offset")?, self.reader.i64("last offset")?);
+            let first = self.reader.i64("first offset")?;
+            let last = self.reader.i64("last offset")?;
             let types = self.reader.records("acknowledge types")?.freeze();
             all.push(Acknowledgement { first, last, types });
             self.reader.skip_tags("acknowledgement")?;
@@ -201,7 +205,8 @@ impl ShareAnswer {
     /// # Errors
     /// [`WireError::AnswerTooLarge`].
     pub fn encode(&self, header: &RequestHeader) -> Result<Vec<Bytes>, WireError> {
-        let (is_fetch, mut cuts) = (header.api_key == api::SHARE_FETCH, vec![0]);
+        let is_fetch = header.api_key == api::SHARE_FETCH;
+        let mut cuts = vec![0];
         let mut writer =
             Writer::answer(header.correlation_id, true, 64 * (1 + self.partitions.len()));
         writer.i32(self.throttle_ms);

@@ -95,7 +95,8 @@ impl ShareStateRequest {
         let body = &mut Reader::new(body, true);
         let group = body.id("group", ids)?;
         if TEXT_BYTES_MAX < group.len() {
-            let (count, limit) = (u64_of(group.len()), u64_of(TEXT_BYTES_MAX));
+            let count = u64_of(group.len());
+            let limit = u64_of(TEXT_BYTES_MAX);
             return Err(WireError::TooMany { what: "bytes of a group id", count, limit });
         }
         let (items, has_empty_topic) = read_items(body, |it| read_operation(it, key, version))?;
@@ -133,7 +134,8 @@ pub fn encode_answer(
     const USUAL_BYTES: usize = 128;
     let mut writer = Writer::answer(header.correlation_id, true, USUAL_BYTES);
     write_items(&mut writer, items, |writer, outcome| {
-        let (error, state) = (outcome.as_ref().err().copied(), outcome.as_ref().unwrap_or(REFUSED));
+        let error = outcome.as_ref().err().copied();
+        let state = outcome.as_ref().unwrap_or(REFUSED);
         writer.i16(error.unwrap_or(ErrorCode::None).to_wire());
         writer.text(error.map(explain));
         if header.api_key == api::READ_SHARE_GROUP_STATE {
@@ -173,11 +175,13 @@ fn read_items<T>(
     body: &mut Body,
     read: impl Fn(&mut Body) -> Result<T, WireError>,
 ) -> Result<(Vec<Item<T>>, bool), WireError> {
-    let (mut items, mut has_empty_topic) = (Vec::new(), false);
+    let mut items = Vec::new();
+    let mut has_empty_topic = false;
     for _ in 0..body.array(ELEMENT_BYTES_MIN, "topics")? {
         let topic = body.topic_id("topic id")?;
         let partitions = body.array(ELEMENT_BYTES_MIN, "partitions")?;
-        let (count, limit) = (u64_of(items.len() + partitions), REQUEST_ELEMENTS_MAX);
+        let count = u64_of(items.len() + partitions);
+        let limit = REQUEST_ELEMENTS_MAX;
         if limit < count {
             return Err(WireError::TooMany { what: "partitions", count, limit });
         }
@@ -211,7 +215,8 @@ fn write_items<T>(writer: &mut Writer, items: &[Item<T>], write: impl Fn(&mut Wr
 fn read_operation(body: &mut Body, key: i16, version: i16) -> Result<StateOperation, WireError> {
     Ok(match key {
         api::INITIALIZE_SHARE_GROUP_STATE => {
-            let (state_epoch, start) = (body.i32("state epoch")?, read_start(body)?);
+            let state_epoch = body.i32("state epoch")?;
+            let start = read_start(body)?;
             StateOperation::Initialize(Initialization { state_epoch, start })
         }
         api::READ_SHARE_GROUP_STATE => StateOperation::Read(LeaderEpoch(body.i32("leader epoch")?)),
@@ -259,7 +264,8 @@ fn read_batches(body: &mut Body) -> Result<Vec<StateBatch>, WireError> {
     let mut batches = Vec::new();
     for _ in 0..body.array(StateBatch::BYTES, "state batches")? {
         let offsets = body.i64("first offset")?..=body.i64("last offset")?;
-        let (state, count) = (body.i8("delivery state")?, body.i16("delivery count")?);
+        let state = body.i8("delivery state")?;
+        let count = body.i16("delivery count")?;
         batches.extend(StateBatch::from_wire(offsets, state, count));
         body.skip_tags("batch tags")?;
     }

@@ -124,6 +124,7 @@ pub(super) fn check_count(count: usize) -> Result<(), WireError> {
     if count <= PARTITIONS_MAX {
         return Ok(());
     }
-    let (count, limit) = (u64_of(count), u64_of(PARTITIONS_MAX));
+    let count = u64_of(count);
+    let limit = u64_of(PARTITIONS_MAX);
     Err(WireError::TooMany { what: "topics and partitions", count, limit })
 }

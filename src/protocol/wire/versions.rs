@@ -185,7 +185,8 @@ const fn range(
     versions: RangeInclusive<i16>,
     flexible: i16,
 ) -> ApiRange {
-    let (min, max) = (*versions.start(), *versions.end());
+    let min = *versions.start();
+    let max = *versions.end();
     ApiRange { key, name, min, max, served_min: min, flexible_from: flexible }
 }
 

@@ -85,7 +85,8 @@ fn a_bad_setting_is_named() {
 #[test]
 fn a_changed_credentials_file_is_read_again() {
     let text = |id| format!("[default]\naws_access_key_id = {id}\naws_secret_access_key = #s\n");
-    let (mock, keys) = (Mock::start(None), file(&text("one")));
+    let mock = Mock::start(None);
+    let keys = file(&text("one"));
     let variable = ("AWS_SHARED_CREDENTIALS_FILE", path(&keys));
     let bucket = mock.bucket(&[NO_KEYS[0], NO_KEYS[1], variable]);
     let wide = format!("\u{feff}{}", text("two"));
@@ -100,7 +101,9 @@ fn a_changed_credentials_file_is_read_again() {
 
 #[test]
 fn a_web_identity_is_exchanged_again_when_its_keys_are_rejected() {
-    let (store, sts, token) = (Mock::start(None), Mock::start(None), file("HIDDEN+1\n"));
+    let store = Mock::start(None);
+    let sts = Mock::start(None);
+    let token = file("HIDDEN+1\n");
     let identity = [
         ("AWS_WEB_IDENTITY_TOKEN_FILE", path(&token)),
         ("AWS_ROLE_ARN", "arn:r"),
@@ -119,7 +122,8 @@ fn a_web_identity_is_exchanged_again_when_its_keys_are_rejected() {
 
 #[test]
 fn a_session_is_renewed_early_and_outlasts_a_failure_of_sts() {
-    let (sts, token) = (Mock::start(None), file("token"));
+    let sts = Mock::start(None);
+    let token = file("token");
     let environment = environment(&[("AWS_ROLE_ARN", "r"), ("AWS_ENDPOINT_URL", &sts.url)]);
     let settings = environment.settings().expect("there are no files");
     let identity = WebIdentity::new(&settings, token.path().into()).expect("valid settings");

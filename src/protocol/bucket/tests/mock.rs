@@ -47,7 +47,8 @@ impl Mock {
         std::thread::spawn(move || {
             for socket in listener.incoming().flatten() {
                 socket.set_nodelay(true).expect("a TCP socket");
-                let (state, tls) = (state.clone(), tls.clone());
+                let state = state.clone();
+                let tls = tls.clone();
                 std::thread::spawn(move || match tls.map(ServerConnection::new) {
                     Some(session) => serve(StreamOwned::new(session.ok()?, socket), &state),
                     None => serve(socket, &state),

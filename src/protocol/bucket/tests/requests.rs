@@ -74,7 +74,8 @@ fn a_hang_ends_after_two_timeouts() {
 fn objects_are_absent_cut_or_whole() {
     let mock = Mock::start(None);
     let bucket = mock.bucket(&[]);
-    let (absent, text) = (error(404, "", "NoSuchKey", ""), "<Error><Code>X</Code></Error>");
+    let absent = error(404, "", "NoSuchKey", "");
+    let text = "<Error><Code>X</Code></Error>";
     mock.script(&[absent.clone(), absent, ok("12345"), answer(200, "etag: 1\r\n", text)]);
     assert_eq!(bucket.get("k", 0), Ok(None));
     assert_eq!(bucket.delete("k"), Ok(()));
@@ -85,7 +86,8 @@ fn objects_are_absent_cut_or_whole() {
 #[test]
 fn the_store_corrects_the_region_the_clock_and_the_url() {
     let mock = Mock::start(None);
-    let (region, moved) = ("%2Feu-west-1%2Fs3", "location: /x/logs/a%20b%2B%C3%A9/k?a\r\n");
+    let region = "%2Feu-west-1%2Fs3";
+    let moved = "location: /x/logs/a%20b%2B%C3%A9/k?a\r\n";
     let date = "date: Sat, 01 Jan 2000 10:30:00 GMT\r\n";
     for (correction, second, third) in [
         (answer(301, "x-amz-bucket-region: eu-west-1\r\n", ""), region, region),

@@ -107,7 +107,8 @@ impl ControllerClient {
         call: &mut AnyCall<'_>,
         worst: &mut Option<ControllerError>,
     ) -> Result<(), ControllerError> {
-        let (mut permanent, mut is_first) = (Vec::new(), true);
+        let mut permanent = Vec::new();
+        let mut is_first = true;
         if let Some(address) = self.interrupted.take() {
             self.untried.push_front(address);
         }
@@ -179,7 +180,8 @@ impl ControllerClient {
     }
 
     fn silence(&self, limit: Duration) -> ControllerError {
-        let (addresses, limit) = (self.controllers.addresses().join(", "), limit.as_millis());
+        let addresses = self.controllers.addresses().join(", ");
+        let limit = limit.as_millis();
         let text = format!("no controller at {addresses} has answered within {limit} ms");
         ControllerError::new(ControllerFault::Unreachable, text)
     }

@@ -80,8 +80,10 @@ impl Controllers {
             in_flight_max: 1,
             connect_timeout: request_timeout,
         };
-        let (active, learnt) = (watch::Sender::new(None), Mutex::default());
-        let (voters, cluster_id) = (BTreeMap::new(), OnceLock::new());
+        let active = watch::Sender::new(None);
+        let learnt = Mutex::default();
+        let voters = BTreeMap::new();
+        let cluster_id = OnceLock::new();
         Controllers { bootstrap, voters, security, options, active, learnt, cluster_id }
     }
 

@@ -98,7 +98,8 @@ fn range(subscribers: &[&Subscriber], counts: &BTreeMap<String, i32>) -> Assignm
         let readers: Vec<_> = subscribers.iter().filter(|one| one.topics.contains(topic)).collect();
         let count = counts.get(topic).copied().unwrap_or(0);
         let members = i32::try_from(readers.len()).unwrap_or(i32::MAX);
-        let (each, more) = (count / members, count % members);
+        let each = count / members;
+        let more = count % members;
         let mut next = 0;
         for (index, reader) in (0..).zip(readers) {
             let share = each + i32::from(index < more);
@@ -306,8 +307,10 @@ mod tests {
                     assert_eq!(all.len(), given.values().map(Vec::len).sum::<usize>());
                     assert_eq!(i32::try_from(all.len()), Ok(count), "{assignor:?}");
                     let sizes: Vec<_> = given.values().map(Vec::len).collect();
-                    let (min, max) = (sizes.iter().min(), sizes.iter().max());
-                    let (min, max) = (min.expect("a member"), max.expect("a member"));
+                    let min = sizes.iter().min();
+                    let max = sizes.iter().max();
+                    let min = min.expect("a member");
+                    let max = max.expect("a member");
                     assert!(max - min <= 1, "{assignor:?}: {sizes:?}");
                 }
             }

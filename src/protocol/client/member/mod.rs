@@ -198,7 +198,9 @@ impl Member {
             .with_member_id(text(&identity.member_id))
             .with_group_instance_id(instance)
             .with_topics(commit_topics(offsets));
-        let (client, group, request) = (&self.client, self.options.group.as_str(), &request);
+        let client = &self.client;
+        let group = self.options.group.as_str();
+        let request = &request;
         let attempt = move || async move {
             check_commit(group, client.coordinator(group).await?.ask(request).await?)
         };

@@ -30,7 +30,8 @@ pub fn write_assignment(partitions: &[TopicPartition]) -> Bytes {
 /// What a member has said of itself; `None` when it isn't a consumer's subscription.
 pub fn read_subscription(id: &str, instance: Option<&str>, bytes: &Bytes) -> Option<Subscriber> {
     let Subscription { topics, owned, generation, .. } = Subscription::decode(bytes).ok()?;
-    let (id, instance) = (id.to_owned(), instance.map(str::to_owned));
+    let id = id.to_owned();
+    let instance = instance.map(str::to_owned);
     Some(Subscriber { id, instance, topics, owned: one_by_one(&owned), generation })
 }
 

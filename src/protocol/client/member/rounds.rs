@@ -202,7 +202,8 @@ impl Rounds {
 
     /// Sends signs of life until it is time to join again.
     async fn keep_alive(&mut self) -> Result<(), ClientError> {
-        let (mut heard, mut looked) = (Instant::now(), Instant::now());
+        let mut heard = Instant::now();
+        let mut looked = Instant::now();
         loop {
             tokio::time::sleep(self.link.options.heartbeat_pause).await;
             match self.heartbeat().await {

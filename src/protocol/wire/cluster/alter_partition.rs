@@ -111,7 +111,9 @@ impl Call for AlterPartition<'_> {
 }
 
 fn outcome(body: &mut Body) -> Result<Result<AlteredIsr, ErrorCode>, WireError> {
-    let (error, leader, mut isr) = (body.error_code()?, body.current_leader()?, Vec::new());
+    let error = body.error_code()?;
+    let leader = body.current_leader()?;
+    let mut isr = Vec::new();
     body.each("ISR", NAMES_MAX, |body| body.i32("replica").map(|it| isr.push(BrokerId(it))))?;
     body.i8("recovery state")?;
     let partition_epoch = body.i32("partition epoch")?;

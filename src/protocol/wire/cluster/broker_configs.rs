@@ -43,7 +43,8 @@ impl Call for DescribeBroker<'_> {
     const API: ApiRange = api(DESCRIBE_CONFIGS, "DescribeConfigs", 4, 4);
 
     fn encode(&self, writer: &mut Writer, _: i16) {
-        let (wants_synonyms, wants_documentation) = (true, false);
+        let wants_synonyms = true;
+        let wants_documentation = false;
         writer.list(&[self.broker], |writer, broker| {
             writer.i8(BROKER);
             writer.text(Some(&broker.0.to_string()));
@@ -100,10 +101,12 @@ fn outcome(body: &mut Body) -> Result<(ErrorCode, StrBytes), WireError> {
 }
 
 fn setting(body: &mut Body) -> Result<BrokerSetting, WireError> {
-    let (name, value) = (body.text("config name")?, body.nullable_text("config value")?);
+    let name = body.text("config name")?;
+    let value = body.nullable_text("config value")?;
     body.skip(3, "read-only flag, source and sensitivity")?;
     let synonyms = body.list("synonyms", NAMES_MAX, |body| {
-        let (synonym, value) = (body.text("synonym")?, body.nullable_text("synonym's value")?);
+        let synonym = body.text("synonym")?;
+        let value = body.nullable_text("synonym's value")?;
         let source = body.i8("synonym's source")?;
         Ok(value.filter(|_| synonym == name && source != CLUSTER_DEFAULT))
     })?;

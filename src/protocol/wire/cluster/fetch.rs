@@ -219,8 +219,10 @@ impl Call for ReplicaFetch<'_> {
     }
 
     fn decode(body: &mut Body, _: i16) -> Result<ReplicaFetched, WireError> {
-        let (error, session_id) = (body.throttle_and_error()?, body.i32("session id")?);
-        let (mut partitions, mut nodes) = (Vec::new(), Vec::new());
+        let error = body.throttle_and_error()?;
+        let session_id = body.i32("session id")?;
+        let mut partitions = Vec::new();
+        let mut nodes = Vec::new();
         body.each("topics", LIST_ELEMENTS_MAX, |body| {
             let topic = body.topic_id("topic id")?;
             body.each("partitions", LIST_ELEMENTS_MAX, |body| {
@@ -241,7 +243,8 @@ impl Call for ReplicaFetch<'_> {
 
 impl FetchedPartition {
     fn decode(body: &mut Body, topic: TopicId) -> Result<FetchedPartition, WireError> {
-        let (partition, error) = (body.partition_id()?, body.error_code()?);
+        let partition = body.partition_id()?;
+        let error = body.error_code()?;
         let high_watermark = body.offset("high watermark")?;
         body.i64("last stable offset")?;
         let log_start = body.offset("log start offset")?;
@@ -249,7 +252,9 @@ impl FetchedPartition {
         body.list("aborted transactions", LIST_ELEMENTS_MAX, skip)?;
         body.i32("preferred read replica")?;
         let records = body.records("records")?;
-        let (mut diverging, mut leader, mut snapshot) = (None, None, None);
+        let mut diverging = None;
+        let mut leader = None;
+        let mut snapshot = None;
         body.each_tag(|number, field| {
             match number {
                 0 => diverging = epoch_end(field.i32("epoch")?, field.i64("end offset")?)?,
@@ -275,7 +280,8 @@ impl FetchedPartition {
 
 impl Body {
     pub(super) fn snapshot_id(&mut self) -> Result<Option<SnapshotId>, WireError> {
-        let (end, epoch) = (self.i64("end offset")?, self.i32("epoch")?);
+        let end = self.i64("end offset")?;
+        let epoch = self.i32("epoch")?;
         Ok(epoch_end(epoch, end)?.map(|(epoch, end)| SnapshotId { end, epoch }))
     }
 }

@@ -56,7 +56,8 @@ impl Call for Envelope<'_> {
     }
 
     fn decode(body: &mut Body, _: i16) -> Result<EnvelopeAnswer, WireError> {
-        let (answer, error) = (body.records("answer")?, body.error_code()?);
+        let answer = body.records("answer")?;
+        let error = body.error_code()?;
         body.skip_tags("tagged fields")?;
         if !error.is_none() {
             return Ok(Err(error));

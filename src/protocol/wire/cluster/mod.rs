@@ -196,7 +196,8 @@ impl Body {
 
     /// Id, host, a port of four bytes and the rack, which is dropped.
     fn node_endpoint(&mut self) -> Result<NodeEndpoint, WireError> {
-        let (id, host) = (BrokerId(self.i32("node id")?), self.name("host")?);
+        let id = BrokerId(self.i32("node id")?);
+        let host = self.name("host")?;
         let port = self.i32("port")?;
         let wrong = WireError::Length { what: "port", length: port.into() };
         self.nullable_text("rack")?;

@@ -108,7 +108,8 @@ fn replica(body: &mut Body, version: i16) -> Result<QuorumReplica, WireError> {
         true => body.i64(what).map(|ms| (0 <= ms).then_some(ms)),
         false => Ok(None),
     };
-    let (fetched_ms, caught_up_ms) = (time("last fetch")?, time("last caught up")?);
+    let fetched_ms = time("last fetch")?;
+    let caught_up_ms = time("last caught up")?;
     Ok(QuorumReplica { id, directory, end, fetched_ms, caught_up_ms })
 }
 
@@ -116,7 +117,8 @@ fn endpoint(body: &mut Body) -> Result<Option<NodeEndpoint>, WireError> {
     let id = BrokerId(body.i32("node id")?);
     let listeners = body.list("listeners", NAMES_MAX, |body| {
         body.text("listener name")?;
-        let (host, port) = (body.name("host")?, body.i16("port")?.cast_unsigned());
+        let host = body.name("host")?;
+        let port = body.i16("port")?.cast_unsigned();
         Ok(NodeEndpoint { id, host, port, rack: None })
     })?;
     Ok(listeners.into_iter().next())

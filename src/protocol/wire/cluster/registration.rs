@@ -88,7 +88,8 @@ impl Call for BrokerRegistration {
     }
 
     fn decode(body: &mut Body, _: i16) -> Result<Registered, WireError> {
-        let (error, epoch) = (body.throttle_and_error()?, body.i64("broker epoch")?);
+        let error = body.throttle_and_error()?;
+        let epoch = body.i64("broker epoch")?;
         body.skip_tags("tagged fields")?;
         match error {
             ErrorCode::None if epoch < 0 => {
@@ -195,7 +196,8 @@ impl Call for AllocateProducerIds {
 
     fn decode(body: &mut Body, _: i16) -> Result<ProducerIdBlock, WireError> {
         let error = body.throttle_and_error()?;
-        let (start, length) = (body.i64("first id")?, i64::from(body.i32("number of ids")?));
+        let start = body.i64("first id")?;
+        let length = i64::from(body.i32("number of ids")?);
         body.skip_tags("tagged fields")?;
         match start.checked_add(length) {
             _ if !error.is_none() => Ok(Err(error)),

@@ -97,9 +97,11 @@ impl Call for FetchSnapshot<'_> {
 impl SnapshotPiece {
     fn decode(body: &mut Body) -> Result<SnapshotPiece, WireError> {
         body.partition_id()?;
-        let (error, id) = (body.error_code()?, body.snapshot_id()?);
+        let error = body.error_code()?;
+        let id = body.snapshot_id()?;
         body.skip_tags("snapshot id tags")?;
-        let (size, position) = (body.i64("size")?, body.i64("position")?);
+        let size = body.i64("size")?;
+        let position = body.i64("position")?;
         Ok(SnapshotPiece { error, id, size, position, bytes: body.records("records")? })
     }
 }

@@ -99,7 +99,8 @@ impl<E: TxnEntry> Call for TxnRequest<'_, E> {
 
     fn decode(body: &mut Body, _: i16) -> Result<Self::Answer, WireError> {
         let error = if E::HAS_COMMON_ERROR { body.throttle_and_error()? } else { ErrorCode::None };
-        let (mut transactions, mut count) = (BTreeMap::new(), 0);
+        let mut transactions = BTreeMap::new();
+        let mut count = 0;
         body.list("transactions", REQUEST_ELEMENTS_MAX, |body| {
             let errors = transactions.entry(E::decode_key(body)?).or_default();
             decode_topics(body, errors, &mut count)

@@ -87,7 +87,8 @@ impl Answer for EndTxnResponse {
 
     fn fit(&mut self, version: i16) {
         if version < 5 {
-            (self.producer_id, self.producer_epoch) = ((-1).into(), -1);
+            self.producer_id = (-1).into();
+            self.producer_epoch = -1;
         }
     }
 }

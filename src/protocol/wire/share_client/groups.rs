@@ -79,9 +79,11 @@ impl Call for DescribeGroups<'_> {
         body.i32("throttle time")?;
         structs(body, "groups", &mut |body| {
             let status = Status::read(body)?;
-            let (id, state) = (body.text("group id")?, body.text("group state")?);
+            let id = body.text("group id")?;
+            let state = body.text("group state")?;
             body.skip(2 * size_of::<i32>(), "epochs")?;
-            let (assignor, mut members) = (body.text("assignor")?, Vec::new());
+            let assignor = body.text("assignor")?;
+            let mut members = Vec::new();
             structs(body, "members", &mut |body| decode_member(body).map(|it| members.push(it)))?;
             groups.push(DescribedGroup { status, id, state, assignor, members });
             body.i32("authorized operations").map(drop)
@@ -94,7 +96,8 @@ fn decode_member(body: &mut Body) -> Result<DescribedMember, WireError> {
     let id = body.text("member id")?;
     body.nullable_text("rack")?;
     body.i32("member epoch")?;
-    let (client_id, host) = (body.text("client id")?, body.text("client host")?);
+    let client_id = body.text("client id")?;
+    let host = body.text("client host")?;
     for _ in 0..body.array(1, "subscribed topics")? {
         body.text("topic name")?;
     }
@@ -147,7 +150,8 @@ impl Call for DescribeOffsets<'_> {
         let mut groups = Vec::new();
         body.i32("throttle time")?;
         structs(body, "groups", &mut |body| {
-            let (group, mut partitions) = (body.text("group id")?, Vec::new());
+            let group = body.text("group id")?;
+            let mut partitions = Vec::new();
             structs(body, "topics", &mut |body| decode_offsets(body, version, &mut partitions))?;
             groups.push(DescribedOffsets { status: Status::read(body)?, group, partitions });
             Ok(())
@@ -161,7 +165,8 @@ fn decode_offsets(
     version: i16,
     partitions: &mut Vec<PartitionOffset>,
 ) -> Result<(), WireError> {
-    let (name, topic) = (body.text("topic name")?, body.topic_id("topic id")?);
+    let name = body.text("topic name")?;
+    let topic = body.topic_id("topic id")?;
     structs(body, "partitions", &mut |body| {
         let key = PartitionKey { topic, index: body.i32("partition index")? };
         let start = body.i64("start offset")?;

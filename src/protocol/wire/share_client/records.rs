@@ -68,7 +68,9 @@ impl Call for Fetch<'_> {
 
     fn encode(&self, writer: &mut Writer, _: i16) {
         const EXACT_LIMIT: i8 = 1;
-        let (bytes_min, batch_size, is_renewal) = (1, self.records_max, false);
+        let bytes_min = 1;
+        let batch_size = self.records_max;
+        let is_renewal = false;
         self.step.encode(writer);
         for limit in [self.wait_max_ms, bytes_min, self.bytes_max, self.records_max, batch_size] {
             writer.i32(limit);
@@ -93,7 +95,8 @@ impl Call for Fetch<'_> {
 
     fn decode(body: &mut Body, _: i16) -> Result<FetchAnswer, WireError> {
         let status = Status::after_throttle(body)?;
-        let (lock_duration_ms, mut partitions) = (body.i32("lock duration")?, Vec::new());
+        let lock_duration_ms = body.i32("lock duration")?;
+        let mut partitions = Vec::new();
         structs(body, "topics", &mut |body| {
             let topic = body.topic_id("topic id")?;
             structs(body, "partitions", &mut |body| {
@@ -110,9 +113,11 @@ fn decode_partition(body: &mut Body, topic: TopicId) -> Result<AcquiredPartition
     let mut status = Status::read(body)?;
     status.merge(body)?;
     skip_leader(body)?;
-    let (records, mut ranges) = (body.records("records")?.freeze(), Vec::new());
+    let records = body.records("records")?.freeze();
+    let mut ranges = Vec::new();
     structs(body, "acquired records", &mut |body| {
-        let (first, last) = (body.i64("first offset")?, body.i64("last offset")?);
+        let first = body.i64("first offset")?;
+        let last = body.i64("last offset")?;
         ranges.push(AcquiredRange { first, last, delivery_count: body.i16("delivery count")? });
         Ok(())
     })?;

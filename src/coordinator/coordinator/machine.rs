@@ -30,7 +30,8 @@ impl BatchSize {
     /// Bytes of the batch with one more record.
     pub fn with(self, record: &Record) -> usize {
         let Record { key, value } = record;
-        let (key, value) = (Some(key.as_slice()), value.as_deref());
+        let key = Some(key.as_slice());
+        let value = value.as_deref();
         // All have the time of the batch.
         let record = NewRecord { timestamp: Timestamp(0), key, value, headers: &[] };
         self.bytes.max(HEADER_BYTES) + record::size(self.records, 0, &record)

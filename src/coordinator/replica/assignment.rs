@@ -213,7 +213,8 @@ impl Assignments {
     /// Takes all replicas of a new image, or of the same one after a replica has failed or healed.
     pub fn follow(&mut self, replicas: impl IntoIterator<Item = Replica>) {
         let wanted = replicas.into_iter().filter_map(|replica| {
-            let (directory, partition_epoch) = (replica.wanted()?, replica.partition_epoch);
+            let directory = replica.wanted()?;
+            let partition_epoch = replica.partition_epoch;
             let is_same =
                 |it: &&Wanted| (it.directory, it.partition_epoch) == (directory, partition_epoch);
             let known = self.wanted.get(&replica.id).filter(is_same);

@@ -111,7 +111,8 @@ impl Healing {
     /// Whether an attempt to cut or reopen the replica is due, which then counts as made. The first
     /// attempt that may cut does not wait for the pause.
     pub fn begin_attempt(&mut self, replica: &Replica, now_ms: u64) -> bool {
-        let (last, may_cut) = (self.attempts.get(&replica.id).copied(), replica.may_be_cut());
+        let last = self.attempts.get(&replica.id).copied();
+        let may_cut = replica.may_be_cut();
         let is_due = last.is_none_or(|it| it.next_ms <= now_ms || (may_cut && !it.may_cut));
         if is_due {
             let Timing { pause_ms_min, pause_ms_max, .. } = self.timing;

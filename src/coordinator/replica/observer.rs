@@ -119,7 +119,8 @@ impl Observer {
     /// The next request, for one of `addresses` or for a leader that has been named. Answers to
     /// earlier requests no longer count.
     pub fn request(&mut self, addresses: &[String], now_ms: u64) -> Request {
-        (self.requests, self.is_waiting) = (self.requests + 1, true);
+        self.requests = self.requests + 1;
+        self.is_waiting = true;
         let address = self.search.address(addresses, now_ms);
         Request { number: self.requests, address, epoch: self.epoch, wanted: self.wanted() }
     }
@@ -132,7 +133,8 @@ impl Observer {
         let mut actions = Vec::new();
         let download = self.download.take();
         if !matches!(answer, Answer::Failed | Answer::NotLeader { .. }) {
-            (self.served_epoch, self.old_leader) = (self.epoch, OldLeader::default());
+            self.served_epoch = self.epoch;
+            self.old_leader = OldLeader::default();
         }
         match (answer, download) {
             (Answer::Failed, _) => self.search.failed(now_ms),
@@ -222,7 +224,8 @@ impl Observer {
         now_ms: u64,
         actions: &mut Vec<Action>,
     ) {
-        let (before, has_bytes) = (self.end(), !records.is_empty());
+        let before = self.end();
+        let has_bytes = !records.is_empty();
         let appended = self.append(&mut records);
         if self.witness.is_some() && (appended.is_err() || !has_bytes) {
             self.discard(actions);
@@ -263,7 +266,8 @@ impl Observer {
     }
 
     fn check(&self, header: &BatchHeader) -> Result<(), String> {
-        let (end, epoch) = (self.end(), header.leader_epoch);
+        let end = self.end();
+        let epoch = header.leader_epoch;
         if header.base() != Some(end.offset) || LogEnd::after(header).is_none() {
             return Err(format!("it has the offset {}", header.base_offset));
         }
@@ -320,7 +324,9 @@ impl Observer {
     }
 
     fn discard(&mut self, actions: &mut Vec<Action>) {
-        (self.applied, self.high_watermark, self.witness) = (LogEnd::default(), None, None);
+        self.applied = LogEnd::default();
+        self.high_watermark = None;
+        self.witness = None;
         self.last_batch = LastBatch::Contradicted;
         self.pending.clear();
         actions.push(Action::Discard);
@@ -332,7 +338,8 @@ impl Observer {
         match download.take(piece) {
             Ok(None) => self.download = Some(download),
             Ok(Some(snapshot)) => {
-                (self.applied, self.witness) = (LogEnd { offset: id.end, epoch: id.epoch }, None);
+                self.applied = LogEnd { offset: id.end, epoch: id.epoch };
+                self.witness = None;
                 self.high_watermark = Some(id.end);
                 self.pending.clear();
                 self.search.succeeded(now_ms);
@@ -350,7 +357,8 @@ impl Observer {
 impl Download {
     /// Gives the snapshot with its last piece.
     fn take(&mut self, piece: &Piece) -> Result<Option<Snapshot>, String> {
-        let (size, at) = (*self.size.get_or_insert(piece.size), u64_of(self.bytes.len()));
+        let size = *self.size.get_or_insert(piece.size);
+        let at = u64_of(self.bytes.len());
         if SNAPSHOT_BYTES_MAX < size {
             return Err(format!("it has {size} bytes, and the limit is {SNAPSHOT_BYTES_MAX}"));
         }

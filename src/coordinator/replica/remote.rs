@@ -31,7 +31,9 @@ pub fn fit(manifest: &Manifest, epochs: &LeaderEpochs, end: Offset) -> Option<(S
 pub fn cover_with(mut fitting: Vec<(Span, Timestamp)>, start: Offset) -> Vec<Span> {
     fitting.dyn_sort_by_key(|(span, _)| span.segment.base);
     let mut later = fitting.into_iter().peekable();
-    let (mut at, mut candidates, mut spans) = (start, Vec::new(), Vec::new());
+    let mut at = start;
+    let mut candidates = Vec::new();
+    let mut spans = Vec::new();
     loop {
         candidates.extend(std::iter::from_fn(|| later.next_if(|it| it.0.segment.base <= at)));
         // A whole segment that ends with a cut one adds no offset, but a place to restart at.
@@ -65,7 +67,8 @@ pub fn first_gap(spans: &[Span], start: Offset) -> Option<Range<Offset>> {
 /// objects, so its readers get an error. They would pass over a gap without notice.
 pub fn with_placeholders(spans: &[Span], start: Offset) -> impl Iterator<Item = RemoteSegment> {
     with_gaps(spans, start).flat_map(|(gap, segment)| {
-        let (id, size) = (SegmentId::default(), ByteCount(1));
+        let id = SegmentId::default();
+        let size = ByteCount(1);
         let placeholder = RemoteSegment { id, base: gap.start, end: gap.end, size, ..segment };
         (!gap.is_empty()).then_some(placeholder).into_iter().chain([segment])
     })

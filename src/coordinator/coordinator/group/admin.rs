@@ -158,7 +158,8 @@ impl GroupCoordinator {
     /// Writes records, in as many batches as they take. They come in an order that a crash may cut
     /// off anywhere: what is lost is done again.
     pub(super) fn write_all(&self, output: &mut GroupOutput, records: Vec<Record>) {
-        let (mut batch, mut size) = (Vec::new(), BatchSize::default());
+        let mut batch = Vec::new();
+        let mut size = BatchSize::default();
         for record in records {
             if self.settings.write_bytes_max < size.with(&record) {
                 output.write(std::mem::take(&mut batch));

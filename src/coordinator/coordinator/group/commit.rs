@@ -159,7 +159,8 @@ impl GroupCoordinator {
         let mut output = GroupOutput::answer(ticket, Answer::Commit(Ok(accepted.outcomes)));
         let records = accepted.records;
         if !records.is_empty() {
-            let (producer_id, producer_epoch) = (commit.producer_id, commit.producer_epoch);
+            let producer_id = commit.producer_id;
+            let producer_epoch = commit.producer_epoch;
             output.writes.push(Write::Transactional { producer_id, producer_epoch, records });
         }
         output

@@ -26,7 +26,9 @@ impl GroupCoordinator {
         event: impl FnOnce(&mut Transition<'_>) -> T,
     ) -> Option<T> {
         let group = self.consumers.get_mut(group)?;
-        let (timers, settings, topics) = (&mut self.timers, &self.settings, &*self.topics);
+        let timers = &mut self.timers;
+        let settings = &self.settings;
+        let topics = &*self.topics;
         let records = Vec::new();
         let room_bytes = self.room.existing_bytes;
         let mut transition =
@@ -170,7 +172,8 @@ impl GroupCoordinator {
         if outcome.ok_or(GroupError::GroupIdNotFound)?? {
             self.take_out(&beat.group, &[beat.member.as_str().into()], now, out);
         }
-        let (member, epoch) = (beat.member.clone(), beat.epoch);
+        let member = beat.member.clone();
+        let epoch = beat.epoch;
         Ok(Beat { member, epoch, interval_ms: 0, assignment: None })
     }
 

@@ -140,7 +140,8 @@ fn modern(member: &classic::Member, group: &ClassicGroup, topics: &dyn Topics) -
             }),
         },
     );
-    (modern.epoch, modern.previous_epoch) = (group.generation, group.generation);
+    modern.epoch = group.generation;
+    modern.previous_epoch = group.generation;
     modern.standing = MemberState::Stable;
     for (name, numbers) in assignment.partitions {
         let Some((topic, _)) = topics.by_name(&name) else { continue };

@@ -107,7 +107,8 @@ impl GroupCoordinator {
         event: impl FnOnce(&mut Transition<'_>) -> T,
     ) -> Option<T> {
         let group = self.groups.get_mut(group)?;
-        let (timers, settings) = (&mut self.timers, &self.settings);
+        let timers = &mut self.timers;
+        let settings = &self.settings;
         Some(event(&mut Transition { group, timers, settings, now, out }))
     }
 

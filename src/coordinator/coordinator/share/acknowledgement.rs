@@ -42,7 +42,8 @@ pub enum AcknowledgeError {
 impl Acknowledgements {
     /// Returns `None` if they are malformed. Only a request that says so may renew.
     pub fn new(all: Vec<Acknowledgement>, is_renewal: bool) -> Option<Acknowledgements> {
-        let (mut previous, known) = (-1, TYPES.len() - usize::from(!is_renewal));
+        let mut previous = -1;
+        let known = TYPES.len() - usize::from(!is_renewal);
         let is_sound = all.iter().all(|Acknowledgement { first, last, types }| {
             (std::mem::replace(&mut previous, *last)..=*last).contains(first)
                 && [1, last.abs_diff(*first) + 1].contains(&u64_of(types.len()))
@@ -59,7 +60,8 @@ impl Acknowledgements {
         let later = self.0.iter().filter(move |it| start.to_wire() <= it.last);
         later.flat_map(move |Acknowledgement { first, last, types }| {
             let mut at = start.max(Offset::from_wire(*first).unwrap_or(start));
-            let (end, is_single) = (Offset(last.unsigned_abs() + 1), types.len() == 1);
+            let end = Offset(last.unsigned_abs() + 1);
+            let is_single = types.len() == 1;
             let passed = if is_single { 0 } else { usize_of(at.to_wire().abs_diff(*first)) };
             types[passed..].chunk_by(u8::eq).map(move |run| {
                 let next = if is_single { end } else { at + u64_of(run.len()) };

@@ -215,8 +215,8 @@ mod tests {
 
     #[test]
     fn a_refused_request_changes_neither_epoch_nor_partitions() {
-        let (mut sessions, [a, b, c]) =
-            (ShareSessions::default(), [0, 1, 2].map(|it| (TopicId::ZERO, it)));
+        let mut sessions = ShareSessions::default();
+        let [a, b, c] = [0, 1, 2].map(|it| (TopicId::ZERO, it));
         sessions.open(&key("a"), &mut None, Arc::new([b]), LIMITS).expect("there is room");
         let mut advance = |epoch, named: &[_], forgotten: &[_]| {
             let advanced = sessions.advance(&key("a"), epoch, named, forgotten, LIMITS);

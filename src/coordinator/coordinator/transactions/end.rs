@@ -181,7 +181,8 @@ impl Entry {
             }
             raise_epoch(&mut to, version);
         } else {
-            (to.epoch, to.last_epoch) = (raised(to.epoch), ProducerEpoch(-1));
+            to.epoch = raised(to.epoch);
+            to.last_epoch = ProducerEpoch(-1);
             to.version = TransactionVersion::Zero;
         }
         Some(Change { is_fence: true, ..self.change(id, to) })

@@ -38,7 +38,8 @@ impl Transactions {
         if request.id.is_empty() {
             return Err(Refused::EmptyId);
         }
-        let (timeout_ms, limit) = (request.timeout_ms, self.settings.timeout_ms_max);
+        let timeout_ms = request.timeout_ms;
+        let limit = self.settings.timeout_ms_max;
         if !(1..=limit).contains(&timeout_ms) {
             return Err(Refused::Timeout { timeout_ms, limit });
         }
@@ -77,7 +78,8 @@ impl Transactions {
                 };
                 to.timeout_ms = timeout_ms;
                 to.partitions.clear();
-                (to.started, to.updated) = (Timestamp::NONE, now);
+                to.started = Timestamp::NONE;
+                to.updated = now;
                 Ok(Outcome::Change(entry.change(&request.id, to)))
             }
         }
@@ -104,14 +106,19 @@ impl Entry {
         let mut to = self.now.next(State::Empty);
         if is_exhausted(epoch) && expected.is_none_or(|expected| expected.epoch == epoch) {
             let Some(id) = fresh else { return Ok(None) };
-            (to.producer_id, to.epoch) = (id, ProducerEpoch(0));
+            to.producer_id = id;
+            to.epoch = ProducerEpoch(0);
             to.last_epoch = if expected.is_some() { epoch } else { EPOCH_NONE };
             return Ok(Some(to));
         }
         match expected {
-            None => (to.epoch, to.last_epoch) = (raised(epoch), EPOCH_NONE),
+            None => {
+                to.epoch = raised(epoch);
+                to.last_epoch = EPOCH_NONE;
+            }
             Some(expected) if epoch == EPOCH_NONE || expected.epoch == epoch => {
-                (to.epoch, to.last_epoch) = (raised(epoch), epoch);
+                to.epoch = raised(epoch);
+                to.last_epoch = epoch;
             }
             // It asks again: the answer was lost.
             Some(expected) if expected.epoch == self.now.last_epoch => {}

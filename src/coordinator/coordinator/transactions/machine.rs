@@ -294,7 +294,8 @@ impl Transactions {
     }
 
     fn forget_unused(&mut self, now: Timestamp, output: &mut Output<Answer, Effect>) {
-        let (mut tombstones, mut bytes) = (Vec::new(), 0);
+        let mut tombstones = Vec::new();
+        let mut bytes = 0;
         for change in self.expire_ids(now) {
             bytes += change.id().len();
             tombstones.push(record_of(&change));

@@ -53,7 +53,8 @@ impl Transactions {
         if !is_ongoing {
             to.started = now;
         }
-        (to.updated, to.version) = (now, version);
+        to.updated = now;
+        to.version = version;
         Ok(Outcome::Change(entry.change(id, to)))
     }
 

@@ -147,7 +147,8 @@ fn a_transaction_from_begin_to_end_with_version_2() {
     assert_eq!(due.producer(), producer(1, 1));
     assert_eq!(desk.state(), State::PrepareCommit);
     // Whatever is asked now has to wait, but for what makes no sense.
-    let (again, other) = (first, producer(1, 1));
+    let again = first;
+    let other = producer(1, 1);
     assert_eq!(desk.decide(again, true, TransactionVersion::Two), Err(Refused::Concurrent));
     assert_eq!(desk.decide(other, true, TransactionVersion::Two), Err(Refused::Concurrent));
     assert_eq!(desk.init(None), Err(Refused::Concurrent));
@@ -177,7 +178,8 @@ fn the_table_of_ends_that_end_nothing_with_version_2() {
         let found = found.map(|decided| decided.is_ok());
         assert_eq!(found, expected, "{complete:?} {commits} {is_retry}");
     };
-    let (raises, as_answered) = (Ok(true), Ok(false));
+    let raises = Ok(true);
+    let as_answered = Ok(false);
     let state = |state| Err(Refused::State(state));
     check(None, false, false, raises);
     check(None, false, true, Err(Refused::Fenced));

@@ -93,7 +93,8 @@ pub fn select(
     let mut selected = Selected::nothing(ends);
     let mut least = ends.last_epoch;
     while !records.is_empty() {
-        let (at, is_first) = (selected.next, selected.batches.is_empty());
+        let at = selected.next;
+        let is_first = selected.batches.is_empty();
         if at < ends.high_watermark {
             least = BatchHeader::decode(&records).map_or(least, |it| least.min(it.leader_epoch));
         }

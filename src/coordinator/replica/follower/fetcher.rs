@@ -143,7 +143,8 @@ impl Fetcher {
         self.begin_answer(now);
         let mut is_first = true;
         for row in answer.rows.into_iter().filter(|_| answer.error == code::NONE) {
-            let (key, has_records) = (row.key, !row.records.is_empty());
+            let key = row.key;
+            let has_records = !row.records.is_empty();
             let replica = self.replicas.get(&key).filter(|it| it.phase == Phase::Fetching);
             let current = replica.zip(self.current(key, self.session.asked(key), logs));
             // The leader takes this high watermark for known, and a session would not repeat it.
@@ -335,7 +336,8 @@ impl Fetcher {
 
     fn begin_answer(&mut self, now: Timestamp) {
         self.in_flight = None;
-        (self.failures, self.not_before) = (0, None);
+        self.failures = 0;
+        self.not_before = None;
         self.tasks.await_until(after(now, STORE_WAIT_MS_MAX));
     }
 
@@ -359,7 +361,8 @@ impl Fetcher {
                 self.start(key, Action::Append(append), context);
             }
             Reaction::Cut(action) => {
-                (replica.phase, replica.lag) = (Phase::Fetching, None);
+                replica.phase = Phase::Fetching;
+                replica.lag = None;
                 self.start(key, action, context);
             }
             Reaction::IgnoreEpoch { epoch, next } => {

@@ -245,7 +245,8 @@ impl Follower {
         }
         let leader = *self.leaders.get(&ticket.key)?;
         let reason = if ticket.reads_bucket { Reason::Bucket } else { Reason::Log };
-        let (fetcher, failure) = (self.fetchers.get_mut(&leader)?, outcome.err().map(reason));
+        let fetcher = self.fetchers.get_mut(&leader)?;
+        let failure = outcome.err().map(reason);
         fetcher.end_task(ticket, failure, now, &mut self.context).then_some(leader)
     }
 

@@ -133,7 +133,9 @@ impl Replica {
 
     /// The leader has sent something usable, and the log has taken it.
     pub fn succeed(&mut self) {
-        (self.failures, self.reason, self.is_reported) = (0, None, false);
+        self.failures = 0;
+        self.reason = None;
+        self.is_reported = false;
     }
 
     /// Notes a failure. Gives the delay before the next try, and the reason if it should be told.

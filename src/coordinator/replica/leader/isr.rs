@@ -115,7 +115,8 @@ impl Leadership {
 
     pub(super) fn commit(&mut self, isr: &[BrokerId], epoch: i32, now: Timestamp) -> IsrMoves {
         let mut moves = IsrMoves::default();
-        (self.partition_epoch, self.pending) = (epoch, None);
+        self.partition_epoch = epoch;
+        self.pending = None;
         for follower in &mut self.followers {
             let is_in_isr = isr.contains(&follower.broker);
             if is_in_isr && !follower.is_in_isr {

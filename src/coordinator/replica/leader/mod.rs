@@ -190,7 +190,9 @@ impl Leadership {
     fn begin_epoch(&mut self, epoch: LeaderEpoch, next: Offset, now: Timestamp) {
         // In an epoch that this broker never saw, another leader may have truncated the followers.
         let has_missed_one = epoch.0 - 1 != self.leader_epoch.0;
-        (self.leader_epoch, self.epoch_start, self.pending) = (epoch, next, None);
+        self.leader_epoch = epoch;
+        self.epoch_start = next;
+        self.pending = None;
         for follower in &mut self.followers {
             if has_missed_one {
                 follower.last_fetch = None;

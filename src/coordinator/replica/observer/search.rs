@@ -46,7 +46,8 @@ impl Search {
     }
 
     pub(super) fn succeeded(&mut self, now_ms: u64) {
-        (self.backoff_ms, self.not_before_ms) = (0, now_ms);
+        self.backoff_ms = 0;
+        self.not_before_ms = now_ms;
     }
 
     /// Asks the same controller again after a pause.

@@ -55,7 +55,8 @@ impl Mixed {
                 let takers = u64::try_from(takers[topic].len()).expect("a count fits 64 bits");
                 (u64::from(subscribers.partitions[topic]), takers)
             };
-            let ((a_count, a_takers), (b_count, b_takers)) = (share(a), share(b));
+            let (a_count, a_takers) = share(a);
+            let (b_count, b_takers) = share(b);
             // Fractions are compared crosswise.
             let by_share = (b_count * a_takers).cmp(&(a_count * b_takers));
             by_share.then(a_takers.cmp(&b_takers)).then(a.cmp(b))

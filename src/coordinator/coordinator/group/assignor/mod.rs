@@ -63,7 +63,8 @@ pub fn assign(assignor: Assignor, subscribers: &Subscribers<'_>) -> Vec<Partitio
     let had = possible(subscribers);
     let members = subscribers.members.iter().zip(&had);
     let members = members.map(|(it, has)| Subscriber { has: has.as_ref(), ..it.clone() }).collect();
-    let (partitions, are_same) = (subscribers.partitions.clone(), subscribers.are_same);
+    let partitions = subscribers.partitions.clone();
+    let are_same = subscribers.are_same;
     let subscribers = &Subscribers { members, partitions, are_same };
     match assignor {
         Assignor::Range => range::assign(subscribers),

@@ -26,7 +26,8 @@ pub fn assign(subscribers: &Subscribers<'_>) -> Vec<Partitions> {
     for (topic, takers) in by_topic {
         let count = subscribers.partitions[&topic];
         let all = usize_of(u64::from(count));
-        let (least, more) = (all / takers.len(), all % takers.len());
+        let least = all / takers.len();
+        let more = all % takers.len();
         let mut left = numbers(count);
         for (place, index) in takers.into_iter().enumerate() {
             let share = least + usize::from(place < more);

@@ -176,7 +176,8 @@ proptest! {
         group.has.truncate(stay);
         group.assign(Assignor::Uniform);
         let sizes = group.sizes();
-        let (most, least) = (sizes.iter().max(), sizes.iter().min());
+        let most = sizes.iter().max();
+        let least = sizes.iter().min();
         prop_assert!(most.expect("one") - least.expect("one") <= 1, "{:?}", sizes);
     }
 }

@@ -66,7 +66,10 @@ impl ConsumerGroup {
                 }
             }
             Change::Member(id, None) => self.remove(&id),
-            Change::Epoch(epoch, hash) => (self.epoch, self.hash) = (epoch, hash),
+            Change::Epoch(epoch, hash) => {
+                self.epoch = epoch;
+                self.hash = hash;
+            }
             Change::TargetEpoch(target) => self.target_epoch = target,
             Change::Target(id, Some(target)) => drop(self.targets.insert(id, target)),
             Change::Target(id, None) => drop(self.targets.remove(&id)),

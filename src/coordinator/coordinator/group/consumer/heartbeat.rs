@@ -217,7 +217,8 @@ impl Transition<'_> {
             self.write(Change::Member(id.clone(), Some(said.clone())));
         }
         let regex = |said: &ModernMember| said.regex.clone().filter(|it| !it.is_empty());
-        let (old, new) = (regex(&before), regex(&said));
+        let old = regex(&before);
+        let new = regex(&said);
         let regex_differs = old != new;
         let topics_differ = self.follow_regexes(old.as_deref(), new.as_deref(), client);
         self.follow_topics(is_new || names_differ || topics_differ);

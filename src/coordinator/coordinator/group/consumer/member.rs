@@ -89,7 +89,9 @@ impl Member {
     /// Takes what a record says that it has; `None` for a tombstone.
     pub fn take(&mut self, current: Option<CurrentAssignment>) {
         let Some(current) = current else {
-            (self.epoch, self.previous_epoch, self.standing) = (-1, -1, MemberState::Stable);
+            self.epoch = -1;
+            self.previous_epoch = -1;
+            self.standing = MemberState::Stable;
             self.assigned.clear();
             self.revoking.clear();
             return;

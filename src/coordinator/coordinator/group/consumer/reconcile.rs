@@ -133,7 +133,8 @@ impl Transition<'_> {
 
 /// What the target leaves to a member, and what it takes away.
 fn split(assigned: &Held, target: &Partitions) -> (Held, Held) {
-    let (mut kept, mut revoking) = (Held::new(), Held::new());
+    let mut kept = Held::new();
+    let mut revoking = Held::new();
     let nothing = BTreeSet::new();
     for (topic, partitions) in assigned {
         let target = target.get(topic).unwrap_or(&nothing);

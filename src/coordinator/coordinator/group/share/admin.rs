@@ -22,7 +22,8 @@ pub enum Waiting {
 impl Transition<'_> {
     pub fn reset(&mut self, ticket: Ticket, starts: Vec<StartOffset>) -> Result<(), GroupError> {
         self.check_idle()?;
-        let (mut headroom, mut seen) = (self.headroom(), BTreeSet::new());
+        let mut headroom = self.headroom();
+        let mut seen = BTreeSet::new();
         for id in starts.iter().map(|it| it.key.topic).filter(|it| seen.insert(*it)) {
             // The sender's shard may have seen a new topic before this one.
             let (name, count) = self.topics.by_id(id).ok_or(GroupError::ShareGroupBusy)?;

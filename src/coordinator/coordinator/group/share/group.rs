@@ -77,7 +77,10 @@ impl ShareGroup {
         match record {
             ShareGroupRecord::Member(id, Some(it)) => self.member(id).subscription = it,
             ShareGroupRecord::Member(id, None) => drop(self.members.remove(&id)),
-            ShareGroupRecord::Epoch(Some(it)) => (self.epoch, self.hash) = (it.epoch, it.hash),
+            ShareGroupRecord::Epoch(Some(it)) => {
+                self.epoch = it.epoch;
+                self.hash = it.hash;
+            }
             ShareGroupRecord::Epoch(None) => self.is_stored = false,
             ShareGroupRecord::TargetEpoch(it) => {
                 self.target_epoch = it.map_or(FIRST_EPOCH, |it| it.epoch);

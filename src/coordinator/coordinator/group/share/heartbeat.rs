@@ -52,7 +52,8 @@ impl ShareHeartbeat {
 impl Transition<'_> {
     pub fn heartbeat(&mut self, beat: ShareHeartbeat) -> Result<Beat, GroupError> {
         self.check_member(&beat)?;
-        let (id, member) = (beat.member.clone(), beat.member.to_string());
+        let id = beat.member.clone();
+        let member = beat.member.to_string();
         if beat.epoch == LEAVE_EPOCH {
             self.remove_member(&id);
             return Ok(Beat { member, epoch: LEAVE_EPOCH, interval_ms: 0, assignment: None });
@@ -149,7 +150,8 @@ impl Transition<'_> {
 
     /// Gives the member its target, and returns whether its partitions have changed.
     fn reconcile(&mut self, id: &Arc<str>) -> bool {
-        let (member, epoch) = (&self.group.members[id], self.group.target_epoch);
+        let member = &self.group.members[id];
+        let epoch = self.group.target_epoch;
         let target = member.target.as_deref().unwrap_or_default();
         let has_changed = member.current.assigned != target;
         if has_changed || member.current.epoch != epoch {

@@ -76,7 +76,8 @@ pub struct Headroom<'a> {
 
 impl<'a> Headroom<'a> {
     pub fn of(group: &'a ShareGroup, settings: &GroupSettings, limits: &ShareLimits) -> Self {
-        let (mut record, mut partitions) = (BATCH_OVERHEAD_BYTES + group.id.len(), 0);
+        let mut record = BATCH_OVERHEAD_BYTES + group.id.len();
+        let mut partitions = 0;
         for topic in group.topics.values() {
             record += entry_bytes(&topic.name, partition_count(topic));
             partitions += partition_count(topic);

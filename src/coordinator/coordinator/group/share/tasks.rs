@@ -59,7 +59,8 @@ impl Transition<'_> {
     pub fn start_task(&mut self, change: StateChange, waiting: Option<Waiting>) {
         assert!(self.group.running.is_none());
         self.raise_epoch();
-        let (group, epoch) = (self.group.id.clone(), self.group.epoch);
+        let group = self.group.id.clone();
+        let epoch = self.group.epoch;
         let task = Arc::new(StateTask { group, epoch, change });
         self.out.effects.push(task.clone());
         self.group.running = Some(Running { task, waiting });
@@ -139,7 +140,9 @@ impl Transition<'_> {
 
     /// The subscribed partitions that lack state, and the limit that has kept any others out.
     fn uninitialized(&self) -> (Vec<StartOffset>, Option<GroupError>) {
-        let (mut starts, mut refusal, mut headroom) = (Vec::new(), None, self.headroom());
+        let mut starts = Vec::new();
+        let mut refusal = None;
+        let mut headroom = self.headroom();
         for name in self.group.subscribed() {
             let Some((id, count)) = self.topics.by_name(name) else { continue };
             let room = headroom.reserve_topic(id, name, count);

@@ -51,7 +51,8 @@ impl Transition<'_> {
     /// A group that Kafka has created by a reset has no epoch yet, and lists only the partitions
     /// that were reset. The others must not count as added later.
     fn list_remaining_partitions(&mut self) {
-        let (mut topics, mut headroom) = (self.group.topics.clone(), self.headroom());
+        let mut topics = self.group.topics.clone();
+        let mut headroom = self.headroom();
         for (id, topic) in topics.iter_mut().filter(|(_, it)| !it.is_deleting) {
             if let Some((name, count)) = self.topics.by_id(*id)
                 && headroom.reserve_topic(*id, name, count).is_ok()

@@ -27,7 +27,8 @@ impl Classic {
     fn rejoin(&mut self, world: &mut World) {
         let joined = self.join(world);
         assert_eq!(joined.error, None);
-        (self.id, self.generation) = (joined.member.clone(), joined.generation);
+        self.id = joined.member.clone();
+        self.generation = joined.generation;
         let sync = Sync {
             identity: identity(&self.id, self.generation),
             protocol_type: joined.protocol_type,

@@ -116,7 +116,8 @@ fn check(world: &World) {
     let Some(mut read) = reloaded.consumers.get(GROUP).cloned() else {
         panic!("the log doesn't have the group");
     };
-    (read.seen, read.resolved) = (group.seen, group.resolved);
+    read.seen = group.seen;
+    read.resolved = group.resolved;
     assert_eq!(format!("{read:?}"), format!("{group:?}"));
 }
 

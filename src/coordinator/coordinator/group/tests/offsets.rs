@@ -118,7 +118,9 @@ fn a_commit_is_as_large_as_a_batch_may_be_and_no_larger() {
     let mut batch = BatchBuilder::new(Codec::None);
     for logged in &world.log {
         let Logged::Record(Record { key, value }, _) = logged else { panic!("{logged:?}") };
-        let (key, value, timestamp) = (Some(key.as_slice()), value.as_deref(), Timestamp(5));
+        let key = Some(key.as_slice());
+        let value = value.as_deref();
+        let timestamp = Timestamp(5);
         batch.push(&NewRecord { timestamp, key, value, headers: &[] });
     }
     assert_eq!(batch.count(), 300);

@@ -212,7 +212,8 @@ fn a_share_group_keeps_its_id_until_it_is_deleted() {
 #[test]
 fn a_consumer_group_that_has_taken_the_id_hides_the_share_group_until_it_is_deleted() {
     for offset in [Some(5), None] {
-        let (mut world, mut consumers) = (emptied(), World::new());
+        let mut world = emptied();
+        let mut consumers = World::new();
         match offset {
             Some(offset) => assert_eq!(consumers.commit(identity("", -1), offset), Ok(())),
             None => drop(consumers.new_id()),
@@ -234,7 +235,8 @@ fn a_consumer_group_that_has_taken_the_id_hides_the_share_group_until_it_is_dele
 
 #[test]
 fn deleted_offsets_do_not_hide_a_later_share_group() {
-    let (mut world, mut consumers) = (emptied(), World::new());
+    let mut world = emptied();
+    let mut consumers = World::new();
     assert_eq!(consumers.commit(identity("", -1), 5), Ok(()));
     consumers.ask(Request::Delete(GROUP.to_owned()));
     consumers.log.pop().expect("the group's own tombstone");

@@ -28,8 +28,11 @@ impl History {
     }
 
     fn step(&mut self) {
-        let (member, first, kind) = (MEMBERS[self.below(2)], self.below(2), self.below(18));
-        let (topic, world) = (TOPICS[first], &mut self.world);
+        let member = MEMBERS[self.below(2)];
+        let first = self.below(2);
+        let kind = self.below(18);
+        let topic = TOPICS[first];
+        let world = &mut self.world;
         match (kind, world.topic_id(topic)) {
             (0..=1, _) => drop(world.share_beat(member, 0, &TOPICS[first..])),
             (2..=4, _) => drop(world.share_beat(member, -1, &[])),
@@ -56,7 +59,8 @@ impl History {
             }
             StateChange::Delete(keys) => keys.clone(),
         };
-        let (in_use, mut failed) = (self.initialized(), BTreeMap::new());
+        let in_use = self.initialized();
+        let mut failed = BTreeMap::new();
         for key in keys {
             let is_reset = matches!(task.change, StateChange::Reset(_));
             assert!(is_reset || !in_use.contains(&key), "seed {}: progress is lost", self.seed);
@@ -80,8 +84,10 @@ impl History {
 
     /// Keeps the last record of each key in a prefix of the log, with or without tombstones.
     fn compact(&mut self) {
-        let (end, keeps_tombstones) = (self.below(self.world.log.len() + 1), self.below(2) == 0);
-        let (log, mut seen) = (&mut self.world.log, BTreeSet::new());
+        let end = self.below(self.world.log.len() + 1);
+        let keeps_tombstones = self.below(2) == 0;
+        let log = &mut self.world.log;
+        let mut seen = BTreeSet::new();
         for at in (0..end).rev() {
             let Logged::Record(record, _) = &log[at] else { continue };
             if !seen.insert(record.key.clone()) || (record.value.is_none() && !keeps_tombstones) {
@@ -95,7 +101,8 @@ impl History {
     }
 
     fn check(&mut self) {
-        let (world, seed) = (&self.world, self.seed);
+        let world = &self.world;
+        let seed = self.seed;
         let state = |machine: &GroupCoordinator| {
             machine.shares.by_id.get(GROUP).map(|it| (it.describe(), it.topics.clone(), it.hash))
         };

@@ -118,7 +118,8 @@ impl World {
         let mut machine = GroupCoordinator::new(&context(&settings, &topics, &share_limits));
         let output = machine.loaded(now);
         assert!(output.writes.is_empty());
-        let (log, answers) = (Vec::new(), BTreeMap::new());
+        let log = Vec::new();
+        let answers = BTreeMap::new();
         World {
             machine,
             settings,

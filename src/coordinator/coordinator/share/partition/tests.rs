@@ -85,7 +85,8 @@ fn loaded_holes_are_available_and_ranges_may_cut_through_batches() {
 #[test]
 fn a_failed_write_that_arrives_late_undoes_no_acceptance() {
     let mut durable = stored(Some(Offset(0)), Vec::new());
-    let (mut failed, mut next) = (load(&durable), load(&durable));
+    let mut failed = load(&durable);
+    let mut next = load(&durable);
     for _ in 0..2 {
         fetch(&mut failed, demand(0, 2, true), 0);
         failed.release(&owner(0), &config());
@@ -104,7 +105,8 @@ fn a_failed_write_that_arrives_late_undoes_no_acceptance() {
 fn a_bad_acknowledgement_changes_nothing() {
     let mut state = load(&stored(Some(Offset(0)), Vec::new()));
     (0..2).for_each(|member| drop(fetch(&mut state, demand(member, 5, true), 0)));
-    let (before, config) = (state.clone(), ShareGroupConfig { may_renew: false, ..config() });
+    let before = state.clone();
+    let config = ShareGroupConfig { may_renew: false, ..config() };
     for (bad, expected) in [
         ((3, 2, &[ACCEPT][..]), None),
         ((0, 2, &[ACCEPT]), None),
@@ -125,7 +127,8 @@ fn a_bad_acknowledgement_changes_nothing() {
 
 #[test]
 fn a_large_batch_is_cut_to_the_span_and_holds_the_partition_up() {
-    let (mut state, mut acquired) = (load(&stored(None, Vec::new())), Vec::new());
+    let mut state = load(&stored(None, Vec::new()));
+    let mut acquired = Vec::new();
     state.acquire(span(0..1 << 30), &mut demand(0, 1, false), Timestamp(0), &mut acquired);
     assert_eq!(acquired, [Acquired { offsets: span(0..SPAN_MAX), count: 1 }]);
     state.release(&Owner { session: 0, ..owner(0) }, &config());
@@ -163,7 +166,8 @@ struct Model(Vec<Entry>);
 
 impl Entry {
     fn unlock(&mut self, is_done: bool) {
-        (self.lock, self.is_done) = (None, is_done || 3 <= self.count);
+        self.lock = None;
+        self.is_done = is_done || 3 <= self.count;
         self.has_untaken_release |= !self.is_done;
     }
 }
@@ -183,7 +187,8 @@ impl Model {
         }
         let touched = (1..).zip(&self.0).filter(|(_, it)| it.is_done || it.count != 0).last();
         let end = touched.map_or(0, |it| it.0).max(self.start() + 12);
-        let (mut taken, mut skipped_batch) = (Vec::<(u64, i16)>::new(), None);
+        let mut taken = Vec::<(u64, i16)>::new();
+        let mut skipped_batch = None;
         for (at, entry) in (0..).zip(&mut self.0).filter(|(_, it)| !it.is_done && it.lock.is_none())
         {
             let rounds_up = !is_exact && taken.last().is_some_and(|it| it.0 / 5 == at / 5);
@@ -191,7 +196,8 @@ impl Model {
                 skipped_batch = Some(at / 5);
             }
             if skipped_batch != Some(at / 5) && (rounds_up || (left != 0 && at < end)) {
-                (entry.count, entry.lock) = (entry.count + 1, Some((member, now + 30)));
+                entry.count = entry.count + 1;
+                entry.lock = Some((member, now + 30));
                 taken.push((at, entry.count));
                 left = left.saturating_sub(1);
                 if entry.count == 3 {
@@ -203,7 +209,8 @@ impl Model {
     }
 
     fn acknowledge(&mut self, member: u64, offsets: Range<u64>, types: &[u8], now: i64) -> bool {
-        let (mut next, start) = (self.clone(), self.start());
+        let mut next = self.clone();
+        let start = self.start();
         for ((at, kind), entry) in
             offsets.clone().zip(types.iter().cycle()).zip(next.entries(offsets))
         {
@@ -244,15 +251,17 @@ fn check_history(seed: u64) -> u64 {
         (bits >> 33) % end
     };
     let mut model = Model((0..LOG_END).map(|_| Entry::default()).collect());
-    let (mut durable, mut durable_model) = (stored(Some(Offset(0)), Vec::new()), model.clone());
+    let mut durable = stored(Some(Offset(0)), Vec::new());
+    let mut durable_model = model.clone();
     let mut state = load(&durable);
     for now in 0..300 {
-        let (member, first) =
-            (below(2), (model.start() + below(12)).saturating_sub(2).min(LOG_END - 4));
+        let member = below(2);
+        let first = (model.start() + below(12)).saturating_sub(2).min(LOG_END - 4);
         let offsets = first..first + 1 + below(4);
         match below(40) {
             0..10 => {
-                let (most, is_exact) = (below(8), below(2) == 0);
+                let most = below(8);
+                let is_exact = below(2) == 0;
                 let expected = model.fetch(member, most, is_exact, now);
                 assert_eq!(
                     fetch(&mut state, demand(member, most, is_exact), now),
@@ -284,7 +293,10 @@ fn check_history(seed: u64) -> u64 {
                 state.advance_start(Offset(first));
                 model.entries(0..first).for_each(|it| it.unlock(true));
             }
-            34 | 35 => (state, model) = (load(&durable), durable_model.clone()),
+            34 | 35 => {
+                state = load(&durable);
+                model = durable_model.clone();
+            }
             _ => {
                 state.take_change().iter().for_each(|it| merge(&mut durable, it));
                 model.0.iter_mut().for_each(|it| it.has_untaken_release = false);

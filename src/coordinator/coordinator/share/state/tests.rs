@@ -107,7 +107,8 @@ fn initialize(state_epoch: i32, start: Option<u64>) -> StateOperation {
 }
 
 fn change(start: u64, done_count: i32, batches: Vec<StateBatch>) -> StoredState {
-    let (leader_epoch, start) = (LeaderEpoch::NONE, Some(Offset(start)));
+    let leader_epoch = LeaderEpoch::NONE;
+    let start = Some(Offset(start));
     StoredState { state_epoch: -1, leader_epoch, start, done_count, batches }
 }
 
@@ -118,7 +119,8 @@ fn write(start: u64, done_count: i32, batches: Vec<StateBatch>) -> StateOperatio
 /// Apache Kafka 4.3.1 wrote these bytes for the same requests at the same times.
 #[test]
 fn the_records_are_kafkas() {
-    let (mut world, key) = (World::new(500, 9), key(1));
+    let mut world = World::new(500, 9);
+    let key = key(1);
     world.now = Timestamp(0x1a2_cd87_27a2);
     world.ok(&key, initialize(3, None));
     world.ok(&key, Read(LeaderEpoch(2)));
@@ -158,7 +160,8 @@ fn the_records_are_kafkas() {
 
 #[test]
 fn a_write_never_lowers_the_start_offset_but_a_record_of_kafka_does() {
-    let (mut world, key) = (World::new(500, 9), key(0));
+    let mut world = World::new(500, 9);
+    let key = key(0);
     world.ok(&key, initialize(1, Some(0)));
     world.ok(&key, write(10, 1, vec![batch(15..16, Archived, 1)]));
     world.ok(&key, write(2, 9, vec![batch(3..12, Acknowledged, 1)]));
@@ -261,7 +264,8 @@ fn the_largest_state_fits_a_batch_and_can_shrink_but_not_grow() {
     world.snapshot_all();
     let largest = world.log.iter().map(|it| byte_count(BatchSize::default().with(it))).max();
     assert!(largest <= Some(SNAPSHOT_BYTES_MAX));
-    let (free, refused) = (65 * RANGES_PER_STATE, Err(StateError::TooManyRanges));
+    let free = 65 * RANGES_PER_STATE;
+    let refused = Err(StateError::TooManyRanges);
     assert_eq!(world.ask(&large, write(0, 0, vec![batch(0..1, Available, 1)])), refused);
     assert_eq!(world.ask(&key(0), write(0, 0, apart(free + 1))), refused);
     world.ok(&key(0), write(0, 0, apart(free)));
@@ -299,7 +303,8 @@ impl Model {
             StateOperation::Initialize(wanted) => {
                 let model = slot.get_or_insert_default();
                 model.check(wanted.state_epoch, model.leader_epoch)?;
-                (model.state_epoch, model.start) = (wanted.state_epoch, wanted.start);
+                model.state_epoch = wanted.state_epoch;
+                model.start = wanted.start;
                 model.done_count = wanted.start.map_or(-1, |_| 0);
                 model.offsets.clear();
             }
@@ -327,7 +332,8 @@ impl Model {
         for (offset, new) in entries(&change.batches) {
             self.offsets.entry(offset).and_modify(|old| *old = new.max(*old)).or_insert(new);
         }
-        (self.start, self.done_count) = (self.start.max(change.start), change.done_count);
+        self.start = self.start.max(change.start);
+        self.done_count = change.done_count;
         self.offsets = self.offsets.split_off(&self.start.unwrap_or_default().0);
         if change.start.is_some() && change.start < self.start {
             self.done_count = self.offsets.values().map(|it| i32::from(it.1 != Available)).sum();
@@ -356,7 +362,8 @@ impl Dice {
     /// An operation whose epochs and offsets are near those of the model.
     fn operation(&mut self, model: &Model) -> StateOperation {
         let mut near = |epoch: i32| (epoch + self.among(&[-1, 0, 0, 0, 0, 1, 1])).max(0);
-        let (state_epoch, leader_epoch) = (near(model.state_epoch), near(model.leader_epoch.0));
+        let state_epoch = near(model.state_epoch);
+        let leader_epoch = near(model.leader_epoch.0);
         let base = model.start.unwrap_or_default().0.saturating_sub(2);
         let start = Some(base + self.below(7)).filter(|_| self.below(8) != 0);
         let batches = Vec::from_iter((0..self.below(4)).map(|_| {
@@ -364,7 +371,8 @@ impl Dice {
             let state = self.among(&[Available, Acknowledged, Archiving, Archived]);
             batch(first..first + 1 + self.below(6), state, self.among(&[0, 1, 2]))
         }));
-        let (leader_epoch, done_count) = (LeaderEpoch(leader_epoch), self.among(&[-1, 0, 7]));
+        let leader_epoch = LeaderEpoch(leader_epoch);
+        let done_count = self.among(&[-1, 0, 7]);
         match self.below(30) {
             0 => Delete,
             1..5 => initialize(state_epoch, start),
@@ -401,7 +409,8 @@ fn any_history_matches_the_model() {
         let mut models: [Option<Model>; 3] = Default::default();
         for _ in 0..200 {
             let number: u32 = dice.among(&[0, 0, 0, 1, 2]);
-            let (key, slot) = (key(number), &mut models[usize_of(number.into())]);
+            let key = key(number);
+            let slot = &mut models[usize_of(number.into())];
             let operation = dice.operation(slot.as_ref().unwrap_or(&Model::default()));
             let wanted = Model::operate(slot, &operation);
             assert_eq!(world.ask(&key, operation).map(drop), wanted, "seed {seed}");

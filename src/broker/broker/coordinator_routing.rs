@@ -49,7 +49,8 @@ impl<C: Coordinator> Router<C> {
         key: &str,
         request: C::Request,
     ) -> Result<C::Answer, ErrorCode> {
-        let (location, store) = (locate(broker, self.kind, key)?, self.store);
+        let location = locate(broker, self.kind, key)?;
+        let store = self.store;
         let call = move |broker: Rc<BrokerShard>| async move {
             broker.open_all([location]).await;
             store(&broker.coordinators).ask_partition(location.partition, request).await
@@ -67,7 +68,9 @@ impl<C: Coordinator> Router<C> {
         request: impl Fn() -> C::Request + Clone + Send + 'static,
     ) -> Result<Vec<C::Answer>, ErrorCode> {
         let ask = |shard| {
-            let (kind, store, request) = (self.kind, self.store, request.clone());
+            let kind = self.kind;
+            let store = self.store;
+            let request = request.clone();
             broker.peers.ask(shard, move |broker| async move {
                 open_own_partitions(&broker, kind).await?;
                 store(&broker.coordinators).list_each(request).await

@@ -41,7 +41,8 @@ impl Service for BrokerShard {
             return after_pause(self.clone(), connection.clone(), frame);
         }
         if self.shared.cluster.is_some() && api::forwarded::is_forwarded(&frame, connection) {
-            let (broker, connection) = (self.clone(), connection.clone());
+            let broker = self.clone();
+            let connection = connection.clone();
             return Reply::Later(Box::pin(api::forwarded::answer(broker, connection, frame)));
         }
         let bytes = u64_of(frame.len());
@@ -72,7 +73,8 @@ impl Service for BrokerShard {
                 share_fetch(self, header, connection, body)
             }
             _ if body.len() > CONTROL_BYTES_AT_ONCE => {
-                let (broker, connection) = (self.clone(), connection.clone());
+                let broker = self.clone();
+                let connection = connection.clone();
                 Reply::Later(Box::pin(answer_large(broker, header, connection, body)))
             }
             _ => match control::decode_counted(&header, body, self.invalid_ids()) {
@@ -142,7 +144,8 @@ fn share_fetch(
     let elements_max = budget.unwrap_or(u64::MAX).min(REQUEST_ELEMENTS_MAX);
     match share_fetch::ShareRequest::decode(&header, body, elements_max, broker.invalid_ids()) {
         Ok(request) => {
-            let (broker, connection) = (broker.clone(), connection.clone());
+            let broker = broker.clone();
+            let connection = connection.clone();
             Reply::Later(Box::pin(api::share_fetch::answer(broker, header, connection, request)))
         }
         Err(error) => close(Some(&header), &error),

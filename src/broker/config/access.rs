@@ -60,7 +60,8 @@ impl Access {
         let mut ports = Vec::from_iter(config.listeners.iter().map(|it| Port::of(config, it)));
         let (logins, tls) = config.rest_listeners();
         let rest = config.rest.address.as_ref().zip(ports.get(logins)).map(|(address, rules)| {
-            let (name, is_loopback) = ("the REST port".to_owned(), is_loopback(address));
+            let name = "the REST port".to_owned();
+            let is_loopback = is_loopback(address);
             Port { name, is_loopback, has_tls: tls.is_some(), ..*rules }
         });
         ports.extend(rest);
@@ -150,7 +151,8 @@ impl Access {
 
 impl Port {
     fn of(config: &ServerConfig, listener: &ListenerConfig) -> Port {
-        let (has_tls, has_sasl) = (listener.protocol.has_tls, listener.protocol.has_sasl);
+        let has_tls = listener.protocol.has_tls;
+        let has_sasl = listener.protocol.has_sasl;
         Port {
             name: format!("listener {}", listener.name),
             is_loopback: is_loopback(&listener.address),
@@ -171,7 +173,8 @@ impl Port {
     }
 
     fn contrast(&self, before: &Port) -> String {
-        let (had, has) = (before.protection(), self.protection());
+        let had = before.protection();
+        let has = self.protection();
         format!("{} had {had}, and {} has {has}", before.name, self.name)
     }
 

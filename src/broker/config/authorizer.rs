@@ -32,7 +32,8 @@ impl AuthorizerConfig {
 
 /// Settings that would leave the server open, or its administrator locked out, with the reason.
 pub(super) fn contradictions(values: &Values<'_>) -> Vec<(&'static str, String)> {
-    let (class, mut faults) = (AuthorizerConfig::CLASS, Vec::new());
+    let class = AuthorizerConfig::CLASS;
+    let mut faults = Vec::new();
     match values.text(CLASS_NAME) {
         "" => {
             let why = format!("without {CLASS_NAME}={class} every client may do anything");
@@ -59,7 +60,8 @@ pub(super) fn doubt(config: &ServerConfig) -> Option<String> {
             || user.contains(" = ")
             || (user.contains('=') && user.replace(r"\,", "").contains(", "))
     };
-    let (values, origin) = (Values(&config.given), &config.given.get(SUPER_USERS)?.origin);
+    let values = Values(&config.given);
+    let origin = &config.given.get(SUPER_USERS)?.origin;
     let slipped = super_users(&values).find_map(|user| Some((user, slip(user)?)));
     if let Some((user, why)) = slipped.filter(|_| origin.is_kafka_variable()) {
         return Some(format!("{origin}: {SUPER_USERS}: {user:?} {why}"));

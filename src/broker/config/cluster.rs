@@ -292,7 +292,8 @@ fn contradictions(config: &ServerConfig) -> Vec<ConfigFault> {
         let why = format!("write at most {RACK_BYTES_MAX} bytes, without control characters");
         faults.push(config.fault(RACK, &why));
     }
-    let (wait, timeout) = ("replica.fetch.wait.max.ms", "replica.socket.timeout.ms");
+    let wait = "replica.fetch.wait.max.ms";
+    let timeout = "replica.socket.timeout.ms";
     if config.parsed::<u64>(timeout) < config.parsed::<u64>(wait) {
         let given = if config.given.contains_key(timeout) { timeout } else { wait };
         let why = format!("{wait} exceeds {timeout}, so every idle fetch would time out");

@@ -79,7 +79,8 @@ impl ClusterChange<'_> {
             }
             let Some((_, default)) = pool else { continue };
             let old = stored_number(self.server, name).unwrap_or(*default);
-            let (least, most) = ((old / 2).max(1), old.saturating_mul(2));
+            let least = (old / 2).max(1);
+            let most = old.saturating_mul(2);
             if !value.trim().parse().is_ok_and(|it: i64| (least..=most).contains(&it)) {
                 let why = format!("one change may at most halve or double the {old} threads");
                 return Err(invalid(name, value, why));
@@ -166,7 +167,8 @@ impl ClusterChange<'_> {
     /// The first contradiction that these stored values add to the configuration file's. Defaults
     /// must also hold for the brokers that lack this broker's own values.
     fn conflict(&self, stored: &Stored) -> Option<String> {
-        let (layers, none) = (&self.server.layers, Stored::new());
+        let layers = &self.server.layers;
+        let none = Stored::new();
         let of = |all: &Stored, own: &Stored| conflicts(&self.server.changed(all, own));
         let found = match self.is_for_all {
             true => [of(stored, &none), of(stored, &layers.own)].concat(),

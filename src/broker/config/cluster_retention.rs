@@ -212,7 +212,8 @@ impl ServerConfig {
         let expires =
             ["retention.ms", "retention.bytes"].iter().any(|it| overrides.contains_key(*it));
         if is_paused("cleanup.policy") && !expires {
-            (log.retention_ms, log.retention_bytes) = (None, None);
+            log.retention_ms = None;
+            log.retention_bytes = None;
         }
         // A longer `delete.retention.ms` would outlast the pause, since batches record it.
         if log.cleanup_policy.compact && OF_COMPACTION.into_iter().any(is_paused) {

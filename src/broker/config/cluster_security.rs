@@ -195,7 +195,8 @@ fn inter_broker_listener(config: &ServerConfig) -> Result<&ListenerConfig, Confi
         (None, Some(name)) => match named(name) {
             Some(it) if Some(it.protocol) == SecurityProtocol::named(name) => Ok(it),
             Some(it) => {
-                let (name, protocol) = (&it.name, it.protocol.name());
+                let name = &it.name;
+                let protocol = it.protocol.name();
                 let why = format!("{name} speaks {protocol}; name it in {INTER_BROKER_LISTENER}");
                 Err(config.fault(INTER_BROKER_PROTOCOL, &why))
             }

@@ -86,7 +86,8 @@ impl CoordinatorConfig {
         ] {
             let setting = |bound: &str| format!("group.consumer.{bound}{name}");
             let mut check = |is_wrong, (lower, greater): (&str, &str)| {
-                let (lower, greater) = (setting(lower), setting(greater));
+                let lower = setting(lower);
+                let greater = setting(greater);
                 if is_wrong {
                     let text = format!("{greater} must be greater than or equal to {lower}");
                     faults.push((greater, text));

@@ -209,7 +209,8 @@ pub fn describe_server(server: &ServerConfig) -> Vec<Described> {
     let of_listeners = of_listeners.filter_map(|it| prefixed::setting(it, server.mode));
     let known = server.mode.settings().copied().chain(of_listeners);
     let known = known.map(|setting| server_setting(server, &setting).without_secret());
-    let (all, own) = (&server.layers.all, &server.layers.own);
+    let all = &server.layers.all;
+    let own = &server.layers.own;
     if server.mode == Mode::Cluster {
         let known = Vec::from_iter(known);
         let count = known.len();
@@ -270,7 +271,8 @@ pub fn describe_listeners(server: &ServerConfig, endpoints: &[NodeEndpoint]) -> 
         let entries = server.listeners.iter().zip(endpoints).map(|(own, told)| {
             own.name.clone() + &rest(own, HostPort { host: told.host.clone(), port: told.port })
         });
-        let (value, source) = (Some(Vec::from_iter(entries).join(",")), ConfigSource::StaticBroker);
+        let value = Some(Vec::from_iter(entries).join(","));
+        let source = ConfigSource::StaticBroker;
         Described {
             name,
             value: value.clone(),

@@ -176,7 +176,8 @@ pub(super) fn check_one(
     value: &str,
 ) -> Result<(), DynamicError> {
     let invalid = |why: String| {
-        let (name, value) = (name.to_owned(), value.to_owned());
+        let name = name.to_owned();
+        let value = value.to_owned();
         DynamicError::Value { name, value, why }
     };
     if let Some(setting) = ignored(name) {
@@ -297,7 +298,8 @@ impl ServerConfig {
         let mut config = ServerConfig { given, layers, ..self.clone() };
         let memory = config.value(CLEANER_MEMORY).and_then(|it| it.parse().ok());
         let memory = ByteCount(memory.expect("the setting has a default"));
-        let (values, is_enabled) = (Values(&config.given), self.cleaner.is_enabled);
+        let values = Values(&config.given);
+        let is_enabled = self.cleaner.is_enabled;
         config.cleaner = CleanerOptions { is_enabled, memory, ..values.cleaner() };
         let consumer = &mut config.coordinators.groups.consumer;
         consumer.assignment_interval_ms = values.int(ASSIGNMENT_INTERVAL);

@@ -91,8 +91,10 @@ pub(super) fn note_unread(sources: &Sources, written: &[Given], notes: &mut Note
     let is_declined = !is_on && sources.environment.contains_key(SWITCH);
     let mut is_told = false;
     for (variable, value) in &sources.environment {
-        let (origin, value) = (Origin::Variable(variable.clone()), value.to_string_lossy());
-        let (name, value) = (kafka_name(variable), value.trim());
+        let origin = Origin::Variable(variable.clone());
+        let value = value.to_string_lossy();
+        let name = kafka_name(variable);
+        let value = value.trim();
         if JVM_VARIABLES.contains(&variable.as_str()) && (is_on || (name.is_some() && !is_declined))
         {
             notes.jvm_options(&origin, value);

@@ -56,7 +56,8 @@ pub(super) fn read(path: &Path) -> Result<(Vec<Given>, Vec<SyntaxError>), Config
     if toml::de::DeTable::parse(&text).is_ok() || is_meant_as_toml(&properties) {
         return Ok(source::parse_file(path, &text));
     }
-    let (mut given, mut errors) = (Vec::new(), Vec::new());
+    let mut given = Vec::new();
+    let mut errors = Vec::new();
     let mut follows_secret = false;
     for Property { line, pair, inner_names } in properties {
         let origin = Origin::File { path: path.into(), line };

@@ -282,12 +282,14 @@ pub fn describe_group(
         let own = overrides.get(setting.name);
         let mut synonyms = Vec::new();
         if let Some(value) = own {
-            let (name, source) = (setting.name, ConfigSource::Group);
+            let name = setting.name;
+            let source = ConfigSource::Group;
             synonyms.push(Synonym { name, value: Some(value.clone()), source });
         }
         let of_all = server_synonyms(server, &[setting.synonym]);
         if of_all.is_empty() {
-            let (name, source) = (setting.synonym, ConfigSource::Default);
+            let name = setting.synonym;
+            let source = ConfigSource::Default;
             synonyms.push(Synonym { name, value: Some(setting.default.to_owned()), source });
         }
         synonyms.extend(of_all);
@@ -353,7 +355,8 @@ mod tests {
             (SHARE_SESSION_TIMEOUT, "5001", "5000", "greater than share.heartbeat"),
             (SHARE_RESET, " by_duration:PT1H", "none", "Write earliest"),
         ] {
-            let (valid, invalid) = (overrides(name, valid), overrides(name, invalid));
+            let valid = overrides(name, valid);
+            let invalid = overrides(name, invalid);
             assert_eq!(validate_group(&server, &invalid, &valid), Ok(()));
             assert_eq!(validate_group(&server, &invalid, &invalid), Ok(()));
             let refusal = validate_group(&server, &valid, &invalid).expect_err(name).to_string();

@@ -116,7 +116,8 @@ impl Image<'_> {
     /// Beats the file, as a variable does.
     fn set(&mut self, name: &str, value: String, origin: &Origin) {
         self.given.retain(|it| it.name != name || !matches!(it.origin, Origin::File { .. }));
-        let (name, origin) = (name.to_owned(), origin.clone());
+        let name = name.to_owned();
+        let origin = origin.clone();
         self.given.insert(0, Given { name, value, origin, is_kafkas: true });
     }
 

@@ -75,7 +75,8 @@ pub(super) fn all(given: &[Given], config: &ServerConfig) -> Vec<ListenerConfig>
         advertised: config.advertise.clone(),
     };
     let further = pairs.filter_map(|(own, told)| {
-        let (own, advertised) = (own?, told.map(|it| it.advertised()));
+        let own = own?;
+        let advertised = told.map(|it| it.advertised());
         Some(ListenerConfig {
             address: own.listened(),
             advertised,
@@ -140,7 +141,8 @@ pub(super) fn is_stricter(name: &str, value: &str, listeners: &[ListenerConfig])
         entries.find(|it| it.0.trim().eq_ignore_ascii_case(&listener.name)).map(|it| it.1.trim())
     };
     let has_more = |listener: &ListenerConfig| {
-        let (own, wanted) = (listener.protocol, entry(listener).and_then(SecurityProtocol::named));
+        let own = listener.protocol;
+        let wanted = entry(listener).and_then(SecurityProtocol::named);
         wanted.is_some_and(|it| (it.has_tls && !own.has_tls) || (it.has_sasl && !own.has_sasl))
     };
     match name {
@@ -215,7 +217,8 @@ fn pairs(given: &[Given]) -> Result<Vec<Pair>, Vec<ConfigFault>> {
         );
     }
     let pair = |(at, own): (usize, &Listener)| {
-        let (name, told) = (&own.name, advertised.iter().find(|it| it.name == own.name));
+        let name = &own.name;
+        let told = advertised.iter().find(|it| it.name == own.name);
         if let (None, Some(other)) = (told, advertised.first()) {
             return Err(other.fault(format!("{ADVERTISED} lacks {name}; add what its clients use")));
         }
@@ -249,7 +252,8 @@ fn default_listener(given: &[Given]) -> Result<Vec<Pair>, Vec<ConfigFault>> {
 }
 
 fn old(given: &[Given], name: &str, [host, port]: [&str; 2]) -> Option<Given> {
-    let (host, port) = (find(given, host), find(given, port));
+    let host = find(given, host);
+    let port = find(given, port);
     let origin = host.into_iter().chain(port).map(|it| &it.origin).max_by_key(|it| it.rank())?;
     let host = host.or(find(given, "host.name")).map_or("127.0.0.1", |it| &it.value);
     let port = port.or(find(given, "port")).map_or("9092", |it| &it.value);

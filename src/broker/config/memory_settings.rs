@@ -98,7 +98,8 @@ impl ServerConfig {
         self.partitions_max = fitted.partitions_max;
         self.coordinators.groups.groups_max = fitted.coordinators.groups.groups_max;
         self.rest.limits = fitted.rest.limits;
-        (self.memory, self.derived) = (memory, derived);
+        self.memory = memory;
+        self.derived = derived;
     }
 
     /// The settings whose defaults the memory budget has replaced, with the values in force.

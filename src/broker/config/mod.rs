@@ -670,8 +670,8 @@ impl ServerConfig {
         }
         let lag = |name| topic::server_value(self, name).and_then(|text| text.parse::<i64>().ok());
         if lag("min.compaction.lag.ms") > lag("max.compaction.lag.ms") {
-            let (least, most) =
-                ("log.cleaner.min.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms");
+            let least = "log.cleaner.min.compaction.lag.ms";
+            let most = "log.cleaner.max.compaction.lag.ms";
             faults.push(contradiction(least, format!("{least} exceeds {most}")));
         }
         let of_acls = authorizer::contradictions(&Values(&self.given));
@@ -774,7 +774,8 @@ impl<'a> Values<'a> {
 /// Kafka has no limit like `uringlog.frames.bytes.max`, so its default grows with the largest
 /// request.
 fn make_room_for_requests(values: &mut BTreeMap<&'static str, Value>) {
-    let (request, frames) = ("socket.request.max.bytes", "uringlog.frames.bytes.max");
+    let request = "socket.request.max.bytes";
+    let frames = "uringlog.frames.bytes.max";
     let is_short = Values(values).bytes(frames) < Values(values).bytes(request);
     if let Some(value) = values.get(request).filter(|_| is_short).cloned() {
         values.entry(frames).or_insert(value);

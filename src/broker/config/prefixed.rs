@@ -48,7 +48,8 @@ impl Prefixed<'_> {
 pub(super) fn setting(name: &str, mode: Mode) -> Option<Setting> {
     static NAMES: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
     let Some(prefixed) = split(name) else { return mode.server(name).copied() };
-    let (base, name) = (prefixed.setting(mode)?, name.to_lowercase());
+    let base = prefixed.setting(mode)?;
+    let name = name.to_lowercase();
     let mut names = NAMES.lock().unwrap_or_else(PoisonError::into_inner);
     let name = names.get(name.as_str()).copied().unwrap_or_else(|| name.leak());
     names.insert(name);

@@ -40,7 +40,8 @@ impl<'a> Providers<'a> {
     /// # Errors
     /// The placeholder, and why it stays open. Kafka would go on with its text as the value.
     pub fn resolve(&self, value: &str) -> Result<Option<String>, String> {
-        let (mut filled, mut rest) = (String::new(), value);
+        let mut filled = String::new();
+        let mut rest = value;
         while let Some((before, open)) = rest.split_once("${") {
             let Some((inner, behind)) = open.split_once('}') else { break };
             let parts = inner.split_once(':');

@@ -234,7 +234,8 @@ impl ServerConfig {
     }
 
     fn strictness(&self, listener: &ListenerConfig) -> [bool; 5] {
-        let (has_tls, has_sasl) = (listener.protocol.has_tls, listener.protocol.has_sasl);
+        let has_tls = listener.protocol.has_tls;
+        let has_sasl = listener.protocol.has_sasl;
         let wants_certificate =
             has_tls && self.of_listener(&listener.name).tls(has_sasl).requires_certificate();
         let is_local = is_loopback(&listener.address);

@@ -68,12 +68,14 @@ pub(super) fn is_about_access(name: &str) -> bool {
 pub(super) fn ambiguities(written: &[Given], config: &ServerConfig) -> Vec<ConfigFault> {
     let mut faults = Vec::new();
     for (at, setting) in written.iter().enumerate().filter(|it| it.1.is_kafkas) {
-        let (before, after) = (&written[..at], &written[at + 1..]);
+        let before = &written[..at];
+        let after = &written[at + 1..];
         if after.iter().all(|it| it.name != setting.name) {
             let why = second_variable(setting, before)
                 .or_else(|| prefix_in_capitals(setting, written))
                 .or_else(|| emptied_listeners(setting, written));
-            let (origin, name) = (setting.origin.clone(), setting.name.clone());
+            let origin = setting.origin.clone();
+            let name = setting.name.clone();
             faults.extend(why.map(|why| ConfigFault::Refused { origin, name, why }));
         }
     }

@@ -40,10 +40,13 @@ pub const SERVER: &[Setting] = &joined::<
 const fn joined<const COUNT: usize>() -> [Setting; COUNT] {
     let parts = [BROKER, METADATA_LOG, COORDINATORS, SHARES, SECURITY, REST, REMOTE];
     let mut all = [BROKER[0]; COUNT];
-    let (mut at, mut part, mut first) = (0, 0, 0);
+    let mut at = 0;
+    let mut part = 0;
+    let mut first = 0;
     while at < COUNT {
         if at - first == parts[part].len() {
-            (part, first) = (part + 1, at);
+            part = part + 1;
+            first = at;
         }
         all[at] = parts[part][at - first];
         at += 1;

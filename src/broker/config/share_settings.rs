@@ -185,10 +185,12 @@ pub(super) fn read(values: &Values<'_>) -> ShareSettings {
 
 /// A warning for each pair of settings with which Apache Kafka would not start.
 pub(super) fn contradictions(config: &ServerConfig) -> Vec<String> {
-    let (values, shares) = (Values(&config.given), &config.coordinators.shares);
+    let values = Values(&config.given);
+    let shares = &config.coordinators.shares;
     let mut warnings = Vec::new();
     let mut check = |lower: &str, greater: &str, gap: i64, effect: &str| {
-        let (low, high) = (values.number(lower), values.number(greater));
+        let low = values.number(lower);
+        let high = values.number(greater);
         let given = config.given.get(lower).or(config.given.get(greater));
         if let Some(given) = given.filter(|_| high < low + gap) {
             let relation = if gap == 0 { "at least" } else { "greater than" };

@@ -47,7 +47,8 @@ pub(super) fn sift(
     notes: &mut Notes,
 ) -> (Vec<Given>, Vec<ConfigFault>) {
     let given = last_ones(given, notes);
-    let (mut obeyed, mut faults) = (Vec::new(), Vec::new());
+    let mut obeyed = Vec::new();
+    let mut faults = Vec::new();
     for setting in &given {
         let Given { name, value, origin, .. } = setting;
         let judged = judge(setting, &given, mode, providers);
@@ -128,7 +129,9 @@ fn judge(
     mode: Mode,
     providers: &Providers<'_>,
 ) -> Result<Treatment, ConfigFault> {
-    let (name, value, origin) = (setting.name.as_str(), setting.value.as_str(), &setting.origin);
+    let name = setting.name.as_str();
+    let value = setting.value.as_str();
+    let origin = &setting.origin;
     let refused = |why: &str| ConfigFault::Refused {
         origin: origin.clone(),
         name: name.to_owned(),

@@ -47,7 +47,8 @@ pub fn digits(text: &str) -> Option<i64> {
 /// Numbers with their units, each at most once and without anything between: `1d12h`.
 fn units(text: &str, known: &[(&str, i64)]) -> Option<i64> {
     let mut rest = text;
-    let (mut total, mut seen) = (0_i64, Vec::new());
+    let mut total = 0_i64;
+    let mut seen = Vec::new();
     while !rest.is_empty() {
         let end = rest.find(|it: char| !it.is_ascii_digit())?;
         let (number, behind) = rest.split_at(end);

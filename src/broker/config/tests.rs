@@ -313,7 +313,8 @@ fn every_way_to_write_a_share_is_read() {
 #[test]
 fn an_internal_topic_is_not_tiered() {
     let server = set(&["uringlog.remote=s3://logs"]).expect("valid");
-    let (before, after) = (overrides(&[]), overrides(&[("remote.storage.enable", " TRUE")]));
+    let before = overrides(&[]);
+    let after = overrides(&[("remote.storage.enable", " TRUE")]);
     let topics = TopicConfigs::new(&server);
     assert_eq!(topics.validate_tiering(false, &before, &after), Ok(()));
     assert_eq!(topics.validate_tiering(true, &before, &after), Err(TieringError::Internal));

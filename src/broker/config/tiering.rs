@@ -142,7 +142,8 @@ impl TopicConfigs<'_> {
 
 fn check_retention(resolved: &Resolved<'_>) -> Result<(), TieringError> {
     for name in ["retention.bytes", "retention.ms"] {
-        let (local, total) = (resolved.number(&format!("local.{name}")), resolved.number(name));
+        let local = resolved.number(&format!("local.{name}"));
+        let total = resolved.number(name);
         if 0 <= total && (local == -1 || total < local) {
             return Err(TieringError::LocalExceedsTotal { name, local, total });
         }

@@ -147,7 +147,8 @@ impl Tracker {
         topics: &Topics<'_>,
         suspects: &Suspects,
     ) -> Vec<BeyondEnd> {
-        let (mut before, mut news) = (std::mem::take(&mut self.found), Vec::new());
+        let mut before = std::mem::take(&mut self.found);
+        let mut news = Vec::new();
         visit(survey, topics, |(group, topic), row, committed| {
             let key = (group.clone(), topic.clone(), row.number);
             let known = before.remove(&key);

@@ -142,11 +142,14 @@ impl Figures {
 
 /// Runs on the shard.
 pub async fn take(broker: &Rc<BrokerShard>) -> Census {
-    let (image, now, mut pace) = (broker.image(), now(), Pace(Instant::now() + SLICE));
+    let image = broker.image();
+    let now = now();
+    let mut pace = Pace(Instant::now() + SLICE);
     let stats = broker.engine.stats().with_channel(&broker.peers.channel);
     let (groups, coordinators_loading) = groups(broker, &mut pace).await;
     let shares = shares::take(broker, &mut pace).await;
-    let (mut partitions, unreadable) = (Vec::new(), Unreadable::of(&broker.shared));
+    let mut partitions = Vec::new();
+    let unreadable = Unreadable::of(&broker.shared);
     for topic in image.topics() {
         let tiering = tiering_of(broker, topic);
         let is_own =
@@ -199,7 +202,9 @@ pub fn held(image: &Image, topic: &Topic, node: BrokerId) -> impl Iterator<Item 
 }
 
 async fn groups(broker: &BrokerShard, pace: &mut Pace) -> (Vec<Progress>, usize) {
-    let (store, mut groups, mut loading) = (&broker.coordinators.groups, Vec::new(), 0);
+    let store = &broker.coordinators.groups;
+    let mut groups = Vec::new();
+    let mut loading = 0;
     for id in store.partitions() {
         loading += usize::from(store.look(id, |_| ()).is_none());
         let mut last = None::<Arc<str>>;
@@ -213,7 +218,8 @@ async fn groups(broker: &BrokerShard, pace: &mut Pace) -> (Vec<Progress>, usize)
 }
 
 fn unserved(broker: &BrokerShard) -> Unserved {
-    let (store, mut all) = (&broker.coordinators.groups, Unserved::default());
+    let store = &broker.coordinators.groups;
+    let mut all = Unserved::default();
     for id in store.partitions() {
         store.look(id, |coordinator| {
             all.streams.extend(coordinator.unserved_groups().map(str::to_owned));
@@ -229,7 +235,8 @@ fn of_open(partition: &Partition, now: Timestamp) -> Figures {
         LogState::ReadOnly(cause) => (State::ReadOnly, Some(cause.to_string())),
         LogState::Offline(cause) => (State::Offline, Some(cause.to_string())),
     };
-    let (log_start, high_watermark) = (log.cursors().log_start, log.cursors().high_watermark);
+    let log_start = log.cursors().log_start;
+    let high_watermark = log.cursors().high_watermark;
     // Without a timestamp the time of the file counts, which is an estimate for an unread one.
     let estimate = |it: SegmentInfo| match it.largest_timestamp == SegmentInfo::UNREAD {
         true => SegmentInfo { largest_timestamp: Timestamp::NONE, ..it },
@@ -287,15 +294,14 @@ async fn mismatches(broker: &BrokerShard, pace: &mut Pace) -> Vec<Mismatches> {
 }
 
 fn of_closed(broker: &BrokerShard, topic: &Topic, number: PartitionId) -> Figures {
-    let (image, node) = (broker.image(), broker.shared.node);
+    let image = broker.image();
+    let node = broker.shared.node;
     if image.topic_by_id(topic.id).is_none_or(|it| image.role(it, number, node) == Role::None) {
         // Deleted or moved away during this census.
         return Figures::NONE;
     }
-    let (key, startup_state) = (
-        (topic.name.clone(), number),
-        broker.shared.log_dir_of(&topic.name, number).startup_state(),
-    );
+    let key = (topic.name.clone(), number);
+    let startup_state = broker.shared.log_dir_of(&topic.name, number).startup_state();
     if broker.is_pending(topic.id, number) {
         // A clean stop leaves the recovery point at the end.
         let high_watermark =

@@ -104,9 +104,12 @@ impl Exposition {
     ) {
         self.declare(name, help, "histogram");
         for (Labels(labels), histogram) in series {
-            let (mut counts, mut sum_us, mut below) = ([0; BUCKETS.len()], 0, 0);
+            let mut counts = [0; BUCKETS.len()];
+            let mut sum_us = 0;
+            let mut below = 0;
             for value in histogram.iter_recorded() {
-                let (us, count) = (value.value_iterated_to(), value.count_at_value());
+                let us = value.value_iterated_to();
+                let count = value.count_at_value();
                 counts[BUCKETS.partition_point(|(bound, _)| *bound < us)] += count;
                 sum_us += us * count;
             }

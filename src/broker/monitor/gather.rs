@@ -75,8 +75,11 @@ impl Monitor {
     pub(crate) fn new(shared: Arc<Shared>, shards: Vec<Mailbox<ShardCommand>>) -> Monitor {
         let sources = shards.iter().map(|_| Source::new()).collect();
         let (loaded, arrivals) = mpsc::channel();
-        let (warned, tracker) = (Warned::default(), Tracker::new(arrivals));
-        let (host, unserved, shortages) = (Source::new(), BTreeSet::new(), Shortages::default());
+        let warned = Warned::default();
+        let tracker = Tracker::new(arrivals);
+        let host = Source::new();
+        let unserved = BTreeSet::new();
+        let shortages = Shortages::default();
         let asking = Asking {
             shards: sources,
             host,
@@ -164,7 +167,8 @@ impl Monitor {
             drop(thread.spawn(move || answer.send(Host::read(&directory)).is_ok()));
         });
         let (shards, host) = asking.answers().await;
-        let (started, shared) = (self.started, self.shared.clone());
+        let started = self.started;
+        let shared = self.shared.clone();
         let (share_groups, remote, usages, beyond_end, shortages) = Default::default();
         let survey = Survey {
             asked,
@@ -188,7 +192,8 @@ impl Monitor {
     /// A late answer is dropped, because its ends would be older than the groups' offsets.
     async fn ask_other_brokers(&self, survey: &Survey) -> Option<Arc<Remote>> {
         let questions = self.questions.as_ref()?;
-        let (image, topics) = (survey.newest()?.image.clone(), survey.read_names());
+        let image = survey.newest()?.image.clone();
+        let topics = survey.read_names();
         let (answer, answered) = oneshot::channel();
         questions.try_send(Question { image, topics, answer }).ok()?;
         tokio::time::timeout(PATIENCE, answered).await.ok()?.ok()

@@ -30,7 +30,8 @@ impl Histories {
     /// Takes in a survey, and forgets the groups that are no longer followed.
     pub fn follow(&mut self, survey: &Survey, topics: &Topics<'_>) {
         let uptime = survey.asked.saturating_duration_since(survey.shared.started);
-        let (now_ms, now) = (i64::try_from(uptime.as_millis()).unwrap_or(i64::MAX), now());
+        let now_ms = i64::try_from(uptime.as_millis()).unwrap_or(i64::MAX);
+        let now = now();
         let all = Vec::from_iter(survey.groups());
         let last_commit = |(group, _): &(&Progress, bool)| {
             group.topics.iter().flat_map(|it| &it.committed_at).max().copied()
@@ -38,7 +39,8 @@ impl Histories {
         let empty = all.iter().copied().filter(|it| it.0.members == 0);
         let (empty, _) = highest(empty, FOLLOWED_EMPTY_GROUPS_MAX, last_commit);
         let joined = all.iter().copied().filter(|it| it.0.members != 0);
-        let (mut before, mut room) = (std::mem::take(&mut self.0), FOLLOWED_PARTITIONS_MAX);
+        let mut before = std::mem::take(&mut self.0);
+        let mut room = FOLLOWED_PARTITIONS_MAX;
         for (progress, is_up) in joined.chain(empty).take(FOLLOWED_GROUPS_MAX) {
             let lag = GroupLag::of(progress, is_up, topics);
             let Some(left) = room.checked_sub(lag.partition_count()) else { continue };

@@ -46,7 +46,8 @@ impl Host {
 
     /// As `df` has it: of what an ordinary user can fill, rounded up.
     pub fn disk_used_percent(&self) -> Option<u64> {
-        let (used, free) = (u128::from(self.disk_used_bytes?), u128::from(self.disk_free_bytes?));
+        let used = u128::from(self.disk_used_bytes?);
+        let free = u128::from(self.disk_free_bytes?);
         u64::try_from((100 * used).div_ceil((used + free).max(1))).ok()
     }
 }

@@ -93,7 +93,8 @@ pub fn serve(
 ) -> std::io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async move {
-        let (tls, router) = (sources.tls.clone(), router(sources));
+        let tls = sources.tls.clone();
+        let router = router(sources);
         for (_, listener) in listeners {
             listener.set_nonblocking(true)?;
             let listener = tokio::net::TcpListener::from_std(listener)?;

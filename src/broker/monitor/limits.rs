@@ -189,12 +189,13 @@ pub fn of_coordinators(broker: &BrokerShard) -> Vec<Usage> {
         let place = Place::Partition(kind.topic_name().to_owned(), number);
         Usage { limit, place, used: u64_of(used), max: u64_of(max) }
     };
-    let (store, max) =
-        (&broker.coordinators.groups, broker.config().coordinators.groups.groups_max);
+    let store = &broker.coordinators.groups;
+    let max = broker.config().coordinators.groups.groups_max;
     let groups = store.partitions().into_iter().filter_map(|number| {
         store.look(number, |it| usage(GROUPS, (Kind::Groups, number), it.count(), max))
     });
-    let (store, max) = (&broker.coordinators.transactions, broker.config().transactional_ids_max());
+    let store = &broker.coordinators.transactions;
+    let max = broker.config().transactional_ids_max();
     let ids = store.partitions().into_iter().filter_map(|number| {
         let place = (Kind::Transactions, number);
         store.look(number, |it| usage(TRANSACTIONAL_IDS, place, it.id_count(), max))
@@ -319,7 +320,8 @@ impl Usages {
         if image.is_of_cluster() {
             return;
         }
-        let (acls, settings) = (image.acls(), image.settings());
+        let acls = image.acls();
+        let settings = image.settings();
         for (limit, used, max) in [
             (ACLS, acls.count(), ACLS_MAX),
             (ACL_BYTES, acls.text_bytes(), ACLS_TEXT_BYTES_MAX),
@@ -334,7 +336,8 @@ impl Usages {
     fn add_connections(&mut self, survey: &Survey) {
         let listener = |number: usize| &survey.shared.config.listeners[number].name;
         for (scope, used, max) in survey.shared.listeners.limits.usage() {
-            let (used, max) = (used.into(), max.into());
+            let used = used.into();
+            let max = max.into();
             match scope {
                 Scope::Broker => self.add(CONNECTIONS, used, max, || Place::Broker),
                 Scope::InterBroker => {
@@ -364,7 +367,8 @@ impl Usages {
             true => u64_of(survey.censuses().map(|(.., it)| it.cached_descriptors).sum::<usize>()),
             false => 0,
         };
-        let (used, max) = (open.saturating_sub(cached), max.saturating_sub(cached));
+        let used = open.saturating_sub(cached);
+        let max = max.saturating_sub(cached);
         self.add(DESCRIPTORS, used, max, || Place::Broker);
     }
 

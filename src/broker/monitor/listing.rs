@@ -18,7 +18,8 @@ pub fn highest<T, R: Ord>(
     limit: usize,
     rank: impl Fn(&T) -> R,
 ) -> (Vec<T>, usize) {
-    let (mut kept, mut all) = (Vec::new(), 0);
+    let mut kept = Vec::new();
+    let mut all = 0;
     let trim = |kept: &mut Vec<(R, T)>| {
         kept.dyn_sort_by(|one, other| other.0.cmp(&one.0));
         kept.truncate(limit);

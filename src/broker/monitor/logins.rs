@@ -24,7 +24,8 @@ pub(super) fn write(out: &mut Exposition, listeners: &Listeners, http: Option<&S
     out.family("uringlog_tls_handshake_failures_total", help, &all, |it| {
         it.policy.tls.as_ref().map(|_| it.policy.failed_handshakes.get())
     });
-    let (certificates, help) = (expiries(listeners, http), "When the certificate expires.");
+    let certificates = expiries(listeners, http);
+    let help = "When the certificate expires.";
     out.family("uringlog_certificate_expiry_timestamp_seconds", help, &certificates, |it| {
         Some(*it)
     });

@@ -42,7 +42,8 @@ impl Shortages {
         };
         let have_waited = self.requests.has_risen(survey.count("memory_wait_seconds"));
         let requests = self.requests.follow(have_waited, || {
-            let (setting, limit) = ("uringlog.frames.bytes.max", config.frames_bytes_max);
+            let setting = "uringlog.frames.bytes.max";
+            let limit = config.frames_bytes_max;
             format!(
                 "Clients wait for memory: a shard has held {} of requests ({setting}). If the disk \
                  and the replicas keep up, {}.",

@@ -20,7 +20,8 @@ pub struct Mismatches {
 impl Mismatches {
     pub fn of(partition: &Partition) -> Option<Mismatches> {
         let log = partition.cell().log();
-        let (newest, count) = (log.mismatches().last()?.clone(), log.mismatches().len());
+        let newest = log.mismatches().last()?.clone();
+        let count = log.mismatches().len();
         let folder = partition.directory().file_name().unwrap_or_default();
         Some(Mismatches { folder: folder.to_string_lossy().into_owned(), newest, count })
     }

@@ -133,7 +133,8 @@ impl Condition {
 impl Placement<'_> {
     /// Whether it is in this condition. It may be in several.
     pub fn is(&self, condition: Condition) -> bool {
-        let (all, is_led) = (&self.replicas, self.leader.is_some());
+        let all = &self.replicas;
+        let is_led = self.leader.is_some();
         let in_sync = all.iter().filter(|it| it.why.is_none()).count();
         match condition {
             Condition::Offline => !is_led,
@@ -294,7 +295,9 @@ pub fn problems<'a>(all: impl Iterator<Item = &'a Placement<'a>> + Clone) -> Vec
         let (first, more) = worst(all.clone().filter(|it| it.condition() == condition), 1);
         let first = first.first()?;
         let more = if more == 0 { String::new() } else { format!(" and {more} more") };
-        let (topic, number, detail) = (first.topic, first.partition, first.detail(condition));
+        let topic = first.topic;
+        let number = first.partition;
+        let detail = first.detail(condition);
         Some(format!("{title}: {topic}-{number} ({detail}){more}. {effect}"))
     };
     kinds.into_iter().filter_map(sentence).collect()

@@ -73,8 +73,8 @@ struct Other {
 /// Starts the thread in a cluster. It ends with the last sender.
 pub fn start(shared: &Shared) -> Option<mpsc::Sender<Question>> {
     let security = shared.cluster.as_ref()?.to_brokers.clone();
-    let (listener, own) =
-        (shared.config.cluster.as_ref()?.inter_broker_listener.clone(), shared.node);
+    let listener = shared.config.cluster.as_ref()?.inter_broker_listener.clone();
+    let own = shared.node;
     let controllers = shared.cluster.as_ref()?.controllers.clone();
     let (sender, questions) = mpsc::channel(1);
     // Without a thread the questions are dropped, and these figures stay unknown.
@@ -230,7 +230,8 @@ async fn offsets(
     connection: &Connection,
     wanted: &[TopicPartition],
 ) -> Result<(HashMap<TopicPartition, Figures>, bool), ClientError> {
-    let (mut all, mut is_refused) = (HashMap::new(), false);
+    let mut all = HashMap::new();
+    let mut is_refused = false;
     for (at, found) in lookup_at(connection, wanted, timestamp::LATEST, Asker::Consumer).await? {
         match found.map(|it| Offset::from_wire(it.offset)) {
             Ok(high_watermark) => {

@@ -80,7 +80,8 @@ pub fn counts(broker: &BrokerShard) -> Counts {
 
 /// How many of this broker's replicas are outside their ISR, on all shards.
 pub fn out_of_sync(broker: &BrokerShard) -> usize {
-    let (image, node) = (broker.image(), broker.shared.node);
+    let image = broker.image();
+    let node = broker.shared.node;
     let all = image.topics().filter(|_| image.is_of_cluster()).flat_map(|it| &it.registrations);
     all.filter(|it| it.replicas().contains(&node) && !it.isr().contains(&node)).count()
 }
@@ -105,7 +106,8 @@ impl Replica {
         location: Location,
         partition: &Registration,
     ) -> Option<Replica> {
-        let (key, node) = ((location.topic, location.partition), broker.shared.node);
+        let key = (location.topic, location.partition);
+        let node = broker.shared.node;
         let state = match (broker.shared.cluster.as_ref()?.is_failed(key), partition.isr()) {
             (true, _) => ReplicaState::Healing,
             (_, isr) if isr.contains(&node) => ReplicaState::InSync,

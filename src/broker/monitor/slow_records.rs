@@ -19,7 +19,8 @@ const NAMED_MAX: usize = 5;
 /// Runs on the shard. A first record that outlasts a lock was renewed or delivered again, and is
 /// slow however far the others are.
 pub fn of_shard(broker: &BrokerShard) -> Vec<HeldUp> {
-    let (mut all, now) = (broker.held_up_shares(), now());
+    let mut all = broker.held_up_shares();
+    let now = now();
     all.retain(|it| {
         let config = broker.share_config(&it.key.group);
         is_slow_record(it.window, it.done.into(), now.0 - it.quiet_since.0)
@@ -46,7 +47,8 @@ pub fn problems(
     let (named, more) = highest(all, NAMED_MAX, |(it, _)| -it.since.0);
     let sentences = named.into_iter().map(|(it, topic)| {
         let place = format!("{topic}-{}", it.key.partition);
-        let (group, explanation) = (bounded(&it.key.group), holder_of(it, now).explanation(&place));
+        let group = bounded(&it.key.group);
+        let explanation = holder_of(it, now).explanation(&place);
         format!("Group {group} lags: slow record. {explanation} {SLOW_RECORD_REMEDY}")
     });
     let rest = (more != 0).then(|| format!("Further partitions with a slow record: {more}."));

@@ -121,11 +121,14 @@ pub(super) fn of(
     version: &str,
     is_ready: bool,
 ) -> Value {
-    let (survey, now) = (&*window.now, now());
-    let (topics, before) = (survey.topics(), window.before.topics());
+    let survey = &*window.now;
+    let now = now();
+    let topics = survey.topics();
+    let before = window.before.topics();
     let all = Vec::from_iter(topics.values().flatten().map(|it| (it, window.rates(&before, it))));
     let total = |of: fn(Rates) -> f64| all.iter().flat_map(|it| it.1).fold(0.0, |n, it| n + of(it));
-    let (read_topics, member) = (survey.read_topics(&topics), Member::of(survey, &topics));
+    let read_topics = survey.read_topics(&topics);
+    let member = Member::of(survey, &topics);
     let lags = lag::of_groups(survey, &read_topics);
     let read = query.topics_of(&lags);
     let wanted = all.iter().filter(|(row, _)| query.wants(row, &read));

@@ -62,7 +62,8 @@ impl Window {
     pub fn rates(&self, before: &Topics<'_>, row: &Row<'_>) -> Option<Rates> {
         let old = row_of(before.get(row.topic.name.as_str())?, row.number)?;
         let is_known = ![old.state, row.state].contains(&State::Unknown);
-        let (from, to) = (old.figures.traffic, row.figures.traffic);
+        let from = old.figures.traffic;
+        let to = row.figures.traffic;
         (is_known && old.topic.id == row.topic.id).then(|| Rates {
             records_in: self.rate(from.records_in, to.records_in),
             bytes_in: self.rate(from.bytes_in, to.bytes_in),

@@ -180,7 +180,8 @@ impl Charge<'_> {
 
     /// Counts bytes that arrived.
     pub fn add(&mut self, bytes: usize) {
-        let (inner, unreserved) = (&self.budget.inner, bytes.saturating_sub(self.reserved));
+        let inner = &self.budget.inner;
+        let unreserved = bytes.saturating_sub(self.reserved);
         self.reserved -= bytes - unreserved;
         inner.used.set(inner.used.get() + u64_of(unreserved));
         self.held.bytes += u64_of(unreserved);
@@ -287,7 +288,8 @@ mod tests {
     #[tokio::test]
     async fn over_the_limit_one_frame_at_a_time_goes_on() {
         let budget = Budget::new(ByteCount(10));
-        let (mut first, second) = (budget.open(10), budget.open(10));
+        let mut first = budget.open(10);
+        let second = budget.open(10);
         first.add(10);
         first.admit().await;
         let mut waits = Box::pin(second.admit());
@@ -304,7 +306,9 @@ mod tests {
     #[tokio::test]
     async fn a_slow_frame_with_the_turn_stops_nobody_once_the_limit_holds() {
         let budget = Budget::new(ByteCount(10));
-        let (mut whole, slow, third) = (budget.open(10), budget.open(10), budget.open(10));
+        let mut whole = budget.open(10);
+        let slow = budget.open(10);
+        let third = budget.open(10);
         whole.add(10);
         slow.admit().await;
         let mut waits = Box::pin(third.admit());
@@ -320,7 +324,9 @@ mod tests {
     async fn large_frames_over_the_limit_become_whole_one_after_the_other_is_served() {
         let budget = Budget::new(ByteCount(10));
         let large = || budget.open(LARGE_BYTES + 1);
-        let (mut first, second, small) = (large(), large(), budget.open(10));
+        let mut first = large();
+        let second = large();
+        let small = budget.open(10);
         first.add(10);
         first.admit().await;
         first.add(10);

@@ -50,7 +50,8 @@ fn send_in_memory(socket: &Socket, parts: &[AnswerPart]) -> Result<usize, Errno>
     if cached.is_empty() {
         return Ok(0);
     }
-    let (mut suffixes, mut pieces) = (cached.iter(), SmallVec::<[_; ANSWER_PARTS_MAX]>::new());
+    let mut suffixes = cached.iter();
+    let mut pieces = SmallVec::<[_; ANSWER_PARTS_MAX]>::new();
     for part in parts {
         match part {
             AnswerPart::Bytes(bytes) => pieces.push(IoSlice::new(bytes)),

@@ -133,7 +133,8 @@ impl Connection {
         if !self.is_calling.get() {
             self.interrupted.raise();
         }
-        let (connection, is_working) = (self.clone(), self.is_working() || self.is_calling.get());
+        let connection = self.clone();
+        let is_working = self.is_working() || self.is_calling.get();
         runtime::spawn(async move {
             connection.closing.discard(&connection.transport.socket, is_working).await;
         });

@@ -32,7 +32,8 @@ pub(super) fn start(dispatcher: Dispatcher) -> io::Result<Handshakes> {
 }
 
 async fn greet(dispatcher: Dispatcher, arrival: Arrival, shard: Option<usize>) {
-    let (peer, policy) = (arrival.peer, arrival.peer_state.policy.clone());
+    let peer = arrival.peer;
+    let policy = arrival.peer_state.policy.clone();
     let late = |_| Err(io::Error::other("it took longer than uringlog.login.timeout.ms"));
     match tokio::time::timeout(policy.timeout, shake(arrival)).await.unwrap_or_else(late) {
         Ok(Some(arrival)) => dispatcher.dispatch(dispatcher.choose(shard), arrival),
@@ -52,7 +53,8 @@ async fn shake(arrival: Arrival) -> io::Result<Option<Arrival>> {
     let stream = tokio::net::TcpStream::from_std(arrival.stream)?;
     let accepted = tls.accept_within(stream, policy.large_handshakes.as_ref()).await;
     let Some(stream) = accepted.map_err(io::Error::other)? else { return Ok(None) };
-    let ((stream, session), mut peer_state) = (stream.into_inner(), PeerState::new(policy.clone()));
+    let (stream, session) = stream.into_inner();
+    let mut peer_state = PeerState::new(policy.clone());
     // With SASL the user counts, never the certificate.
     if policy.login_bytes_max.is_none() {
         peer_state.principal = tls.principal(&session).map_err(io::Error::other)?.into();

@@ -131,7 +131,8 @@ impl ConnectionLimits {
         peer: IpAddr,
         now: Instant,
     ) -> Result<Permit, Excess> {
-        let (mut ledger, address) = (self.ledger(), Scope::Address(Some(peer.to_canonical())));
+        let mut ledger = self.ledger();
+        let address = Scope::Address(Some(peer.to_canonical()));
         let scopes = [ledger.widest(listener), Scope::Listener(listener), address];
         let names = ["max.connections", "the listener's max.connections", "max.connections.per.ip"];
         for (scope, name) in scopes.into_iter().zip(names) {
@@ -211,7 +212,8 @@ mod tests {
 
     #[test]
     fn a_rate_lets_a_second_come_at_once_and_leaves_nothing_behind() {
-        let (limits, now) = (ConnectionLimits::default(), Instant::now());
+        let limits = ConnectionLimits::default();
+        let now = Instant::now();
         let rates = [(Scope::Address(None), 2), (Scope::Listener(0), 4)].into();
         limits.enforce(LimitRules { rates, ..LimitRules::default() });
         let refusal = |peer: &str, at| limits.admit(0, peer.parse().expect("legal"), at).err();
@@ -237,7 +239,8 @@ mod tests {
 
     #[test]
     fn clients_do_not_use_up_the_limits_of_other_brokers() {
-        let (limits, now) = (ConnectionLimits::default(), Instant::now());
+        let limits = ConnectionLimits::default();
+        let now = Instant::now();
         let one = || HashMap::from([(Scope::Broker, 1)]);
         limits.enforce(LimitRules {
             open_max: one(),

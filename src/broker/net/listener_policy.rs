@@ -92,8 +92,10 @@ impl PeerState {
 
     /// For the next shard.
     pub fn depart(&mut self) -> PeerState {
-        let (policy, principal) = (self.policy.clone(), self.principal.clone());
-        let (login, notes) = (self.login.take(), self.notes.take());
+        let policy = self.policy.clone();
+        let principal = self.principal.clone();
+        let login = self.login.take();
+        let notes = self.notes.take();
         PeerState { policy, principal, admission: self.admission, login, notes, token: self.token }
     }
 }

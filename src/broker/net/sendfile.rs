@@ -19,7 +19,8 @@ pub(super) async fn send(
     progress: impl Fn(),
 ) -> Result<bool, AnswerError> {
     let Some(file) = slice.hold() else { return Ok(false) };
-    let (mut at, end) = (slice.at.0, (slice.at + slice.length).0);
+    let mut at = slice.at.0;
+    let end = (slice.at + slice.length).0;
     while at < end {
         if slice.at.0 < at {
             runtime::yield_to_reactor().await;

@@ -174,7 +174,9 @@ impl<S: Service> Serving<S> {
         left.iter().for_each(|connection| connection.give_up());
         let mut unanswered = left.iter().filter(|it| it.is_working() && !grace.is_zero());
         if let Some(first) = unanswered.next() {
-            let (peer, others, seconds) = (first.info.peer, unanswered.count(), grace.as_secs());
+            let peer = first.info.peer;
+            let others = unanswered.count();
+            let seconds = grace.as_secs();
             logger::warn!(
                 target: LOGGER, %peer, others,
                 "connection closed: the stop could not send its responses within {seconds} s"

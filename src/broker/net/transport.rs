@@ -49,7 +49,8 @@ impl Transport {
         memory: ResponseAccount,
         tls_memory: Option<Rc<TlsMemory>>,
     ) -> Transport {
-        let (coalescing, is_encrypted) = (WakeupCoalescing::default(), tls.is_some());
+        let coalescing = WakeupCoalescing::default();
+        let is_encrypted = tls.is_some();
         Transport {
             socket,
             coalescing,

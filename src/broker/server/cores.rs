@@ -71,7 +71,9 @@ mod tests {
         let prefix = format!("uringlog-test-{}", std::process::id());
         let claim = |shards| claim_among(&[2, 3, 5], shards, &prefix);
         let cores = |claims: &[Claim]| Vec::from_iter(claims.iter().map(|it| it.core));
-        let (first, second, third) = (claim(2), claim(2), claim(2));
+        let first = claim(2);
+        let second = claim(2);
+        let third = claim(2);
         assert_eq!([cores(&first), cores(&second), cores(&third)], [vec![2, 3], vec![5], vec![]]);
     }
 }

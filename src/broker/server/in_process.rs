@@ -116,7 +116,8 @@ impl InProcess {
 
     /// How long the principal has to wait for its quota because of what it has produced here.
     pub fn producer_wait(&self, principal: &str, client_id: &str) -> Duration {
-        let (settings, user) = (self.settings(), principal.split_once(':').map_or("", |it| it.1));
+        let settings = self.settings();
+        let user = principal.split_once(':').map_or("", |it| it.1);
         if settings.quotas().is_empty() {
             return Duration::ZERO;
         }

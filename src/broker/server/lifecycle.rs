@@ -250,7 +250,8 @@ impl Server {
     }
 
     fn wait_until_recovered(&self, mut gives_up: impl FnMut() -> bool) -> Option<Vec<Opened>> {
-        let (progress, mut said) = (&self.shared.progress, Instant::now());
+        let progress = &self.shared.progress;
+        let mut said = Instant::now();
         while !gives_up() {
             if let Some(mut opened) = progress.wait(ASK_EVERY) {
                 if self.recovers {
@@ -288,8 +289,8 @@ impl Server {
         Ports { sockets, addresses, endpoints, listeners }: Ports,
         tier: Option<Arc<Tier>>,
     ) -> Result<Server, StartError> {
-        let (faults, cluster) =
-            (options.faults.clone(), member.as_ref().map(|it| it.0.membership()));
+        let faults = options.faults.clone();
+        let cluster = member.as_ref().map(|it| it.0.membership());
         let shared = Arc::new(share(options, directory, endpoints, listeners, cluster, tier));
         let (dispatcher, arrivals) = Dispatcher::new(&shared.watchdogs);
         let limits = shared.listeners.limits.clone();
@@ -301,7 +302,8 @@ impl Server {
         let acceptor =
             Acceptor::start(sockets, dispatcher.clone(), limits).map_err(StartError::Accept)?;
         let starting = Starting { chosen, arrivals, faults };
-        let (mut lines, mut unwritten_max) = (Vec::new(), ByteCount(0));
+        let mut lines = Vec::new();
+        let mut unwritten_max = ByteCount(0);
         let replay = || {
             let log_dir = shared.log_dir();
             let journals = replay(&log_dir.root)?;
@@ -461,7 +463,8 @@ fn take_directory(
         return Ok((None, takeover::begin(directory, config)?));
     }
     let Some(cluster) = &config.cluster else {
-        let (node, cluster_id) = (config.node_id, config.cluster_id.as_deref());
+        let node = config.node_id;
+        let cluster_id = config.cluster_id.as_deref();
         return Ok((None, DataDirectory::open(directory, node, cluster_id, now())?));
     };
     let Ports { listeners, endpoints, .. } = ports;

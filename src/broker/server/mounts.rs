@@ -119,9 +119,13 @@ fn has_journal(mount: &Mount) -> Option<bool> {
 /// source, options of the file system.
 fn parse(line: &str) -> Option<Mount> {
     let (front, back) = line.split_once(" - ")?;
-    let (mut front, mut back) = (front.split(' ').skip(4), back.split(' '));
-    let (point, own) = (front.next()?, front.next()?);
-    let (kind, device, shared) = (back.next()?, back.next()?, back.next().unwrap_or(""));
+    let mut front = front.split(' ').skip(4);
+    let mut back = back.split(' ');
+    let point = front.next()?;
+    let own = front.next()?;
+    let kind = back.next()?;
+    let device = back.next()?;
+    let shared = back.next().unwrap_or("");
     let mut options: Vec<&str> = own.split(',').collect();
     for option in shared.split(',').filter(|option| !option.is_empty()) {
         // The file system's "rw" says nothing about a mount that is "ro".

@@ -74,7 +74,8 @@ impl Listen {
     }
 
     fn bind_once(&self, mut port: u16) -> Result<Bound, (SocketAddr, io::Error)> {
-        let (mut bound, mut absent) = (Vec::new(), None);
+        let mut bound = Vec::new();
+        let mut absent = None;
         for address in &self.addresses {
             let address = SocketAddr::new(*address, port);
             let listening = TcpListener::bind(address).and_then(|listener| {
@@ -224,7 +225,8 @@ mod tests {
     fn a_port_that_comes_free_while_it_is_waited_for_is_taken() {
         let other = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = other.local_addr().expect("bound");
-        let (mut other, mut turns) = (Some(other), 0);
+        let mut other = Some(other);
+        let mut turns = 0;
         let bound = bind(&address.into(), |turn| {
             turns = turn + 1;
             if turn == 2 {

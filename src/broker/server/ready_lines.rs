@@ -68,7 +68,8 @@ pub(super) fn ready_lines(
         (all, pinned, cores) if pinned == all => format!("{all} shards on cores {cores}"),
         (all, pinned, cores) => format!("{all} shards ({pinned} pinned: {cores})"),
     };
-    let (id, engine) = (shared.node, chosen.kind.name());
+    let id = shared.node;
+    let engine = chosen.kind.name();
     let line = |(number, &(_, address))| match number {
         0 => format!("ready: broker {id} on {address}, {cores}, engine {engine}"),
         _ => format!("ready: the same broker at {address}"),

@@ -159,7 +159,8 @@ pub fn recover(mut options: ServerOptions) -> Result<Recovery, RecoverError> {
     options.config.cleaner.is_enabled = false;
     let opened = DataDirectory::open(&options.directory, options.config.node_id, None, now());
     let directory = opened.map_err(StartError::from)?;
-    let (root, id) = (directory.path(), directory.id());
+    let root = directory.path();
+    let id = directory.id();
     remote_guard::update(root).map_err(StartError::from)?;
     if are_journals_retired(root, id).map_err(StartError::from)? && directory.was_clean {
         return Ok(Recovery::Clean);

@@ -107,7 +107,8 @@ impl Recorded {
     /// security, and records the settings if they have changed.
     pub fn replace(self, shared: &Shared) {
         self.warn_of_kept(shared);
-        let (root, config) = (shared.log_dir().path(), &shared.config);
+        let root = shared.log_dir().path();
+        let config = &shared.config;
         let downgrade = self.downgrade(config);
         self.warn_of_downgrade(shared, &downgrade);
         let is_original = self.data == Provenance::Original;

@@ -86,7 +86,8 @@ impl Shards {
         starting: Starting,
         replay: impl FnOnce() -> Result<Vec<JournalFile>, StartError>,
     ) -> Result<Shards, StartError> {
-        let ((controller, orders), (opened, outcome)) = (Mailbox::new(), mpsc::channel());
+        let (controller, orders) = Mailbox::new();
+        let (opened, outcome) = mpsc::channel();
         let (has_replayed, replayed) = oneshot::channel();
         let control = |shards| Some(Control { orders, replayed, shards, opened });
         Shards::spawn(shared, starting, controller, control, |shards| {

@@ -326,8 +326,10 @@ mod tests {
 
     #[test]
     fn a_hundred_readers_get_their_blocks_in_order_within_the_limit() {
-        let (mut cache, mut now) = (Numbers::new(4 * MIB), Instant::now());
-        let (mut waiting, mut downloads) = (Vec::from_iter(0..100), Vec::new());
+        let mut cache = Numbers::new(4 * MIB);
+        let mut now = Instant::now();
+        let mut waiting = Vec::from_iter(0..100);
+        let mut downloads = Vec::new();
         for _ in 0..1000 {
             waiting.retain(|&it| {
                 cache.get(Reader::default(), (key(it), MIB), || it, now) != Ok(Some(it))
@@ -348,7 +350,8 @@ mod tests {
     fn readers_whose_tables_exceed_the_cache_take_turns_within_the_limit() {
         let id = |number: u8| SegmentId { log: [number; 8], ..SegmentId::default() };
         for (tables, peak) in [(1, 8), (3, 8), (9, 10)] {
-            let (mut cache, mut now) = (Cache::<Key, (), ()>::new(8 * MIB), Instant::now());
+            let mut cache = Cache::<Key, (), ()>::new(8 * MIB);
+            let mut now = Instant::now();
             let mut waiting = Vec::from_iter(0..100);
             for _ in 0..50_000 {
                 waiting.retain(|&it| {
@@ -368,7 +371,8 @@ mod tests {
 
     #[test]
     fn a_block_above_the_limit_loads_alone() {
-        let (mut cache, now) = (Numbers::new(4 * MIB), Instant::now());
+        let mut cache = Numbers::new(4 * MIB);
+        let now = Instant::now();
         (0..2).for_each(|it| {
             assert_eq!(cache.get(Reader::default(), (key(it), 9 * MIB), || it, now), Ok(None))
         });
@@ -380,7 +384,8 @@ mod tests {
 
     #[test]
     fn a_failure_is_repeated_after_a_pause_and_shown_until_a_success() {
-        let (mut cache, now) = (Numbers::new(4 * MIB), Instant::now());
+        let mut cache = Numbers::new(4 * MIB);
+        let now = Instant::now();
         assert!(cache.begin_ahead(&[(key(0), MIB)], now));
         cache.finish(key(0), Err("away"), now);
         for (now, download) in [(now, None), (now + RETRY_AFTER, Some(0))] {
@@ -401,7 +406,8 @@ mod tests {
 
     #[test]
     fn read_ahead_leaves_room_for_waiting_readers() {
-        let (mut cache, now) = (Numbers::new(6 * MIB), Instant::now());
+        let mut cache = Numbers::new(6 * MIB);
+        let now = Instant::now();
         assert_eq!((0..6).filter(|it| cache.begin_ahead(&[(key(*it), MIB)], now)).count(), 4);
     }
 }

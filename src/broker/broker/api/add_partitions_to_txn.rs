@@ -82,7 +82,8 @@ async fn add(
         true => Err(ErrorCode::TopicAuthorizationFailed),
         false => writable(broker, topic, number, version),
     };
-    let (mut partitions, mut is_whole) = (BTreeSet::new(), true);
+    let mut partitions = BTreeSet::new();
+    let mut is_whole = true;
     for topic in &transaction.topics {
         for number in &topic.partitions {
             match writable(topic.name.0.as_str(), *number) {

@@ -162,7 +162,8 @@ fn value(known: &[(&str, Number)], operation: &OpData) -> Result<Option<f64>, Re
     const TOO_LARGE: &str = "Proposed value for";
     /// Further from a whole number than arithmetic explains.
     const FRACTION_MIN: f64 = 1e-6;
-    let (key, value) = (operation.key.as_str(), operation.value);
+    let key = operation.key.as_str();
+    let value = operation.value;
     if operation.remove {
         return Ok(None);
     }

@@ -224,7 +224,8 @@ async fn try_settings(
     resource: &ConfigResource,
     alteration: &Alteration,
 ) -> Result<(), Refusal> {
-    let (image, server) = (broker.newest_image(), broker.config());
+    let image = broker.newest_image();
+    let server = broker.config();
     let records = alterations::decide(&image, &server, resource, alteration.clone())?;
     if image.is_of_cluster() {
         let mut operations = incremental_alter_configs::on_the_wire(alteration.clone());
@@ -255,7 +256,9 @@ async fn try_settings(
 /// Refuses key stores and hosts that the listeners couldn't use. The files in use are looked at
 /// too: setting the same path again is Kafka's way to have them reloaded.
 async fn try_listeners(broker: &BrokerShard, records: Vec<MetadataRecord>) -> Result<(), Refusal> {
-    let (shared, image, before) = (broker.shared.clone(), broker.image(), broker.config());
+    let shared = broker.shared.clone();
+    let image = broker.image();
+    let before = broker.config();
     let check = move || {
         let mut settings = Settings::clone(image.settings());
         records.iter().for_each(|record| settings.apply(record));

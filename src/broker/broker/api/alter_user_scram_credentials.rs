@@ -51,7 +51,8 @@ pub async fn answer(
     let mut users = Vec::new();
     for (user, change) in wanted {
         let change = change.map(|change| {
-            let (user, deed) = (user.clone(), change.deed());
+            let user = user.clone();
+            let deed = change.deed();
             changes.push(Box::new(move |image: &Image| decide(image, &user, change)));
             deed
         });

@@ -48,11 +48,14 @@ pub fn answer(
         let error = ErrorCode::InvalidRequest.to_wire();
         return ApiVersionsResponse::default().with_error_code(error);
     }
-    let (image, mut answer) = (broker.image(), control::api_versions());
-    let (mut known, mut epoch) = (&SUPPORTED[..], image.version);
+    let image = broker.image();
+    let mut answer = control::api_versions();
+    let mut known = &SUPPORTED[..];
+    let mut epoch = image.version;
     if let Some(cluster) = &broker.shared.cluster {
         // Kafka's epoch is the offset of the last record.
-        (known, epoch) = (&features::SUPPORTED[..], image.version.saturating_sub(1));
+        known = &features::SUPPORTED[..];
+        epoch = image.version.saturating_sub(1);
         if let Some(apis) = cluster.controllers.apis() {
             forwarded::narrow(&mut answer.api_keys, &apis);
         }

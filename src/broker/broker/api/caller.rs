@@ -137,7 +137,8 @@ impl<'a> Caller<'a> {
 
     fn ask(self, question: impl FnOnce(Rights<'_>) -> bool) -> bool {
         let Some(config) = &self.broker.shared.config.authorizer else { return true };
-        let (principal, address) = (&self.connection.principal(), self.connection.peer.ip());
+        let principal = &self.connection.principal();
+        let address = self.connection.peer.ip();
         // The image of a broker that is starting has no ACLs, which may mean "open to all".
         self.broker.is_serving()
             && question(Rights { config, acls: &self.broker.acls(), principal, address })

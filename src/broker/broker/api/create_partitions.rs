@@ -92,7 +92,8 @@ fn decide(
     memory::check_process(&shared.config.memory)?;
     let record = |number| {
         let partition = PartitionId(number);
-        let (id, directory) = (shared.node, shared.log_dir().id());
+        let id = shared.node;
+        let directory = shared.log_dir().id();
         MetadataRecord::Partition(PartitionRecord::single(topic.id, partition, id, directory))
     };
     Ok((before..count).map(record).collect())

@@ -111,7 +111,8 @@ async fn make(
     let outcome = |checked: Result<NewTopic, Refusal>| {
         checked?;
         let topic = outcomes.next().expect("every topic is answered")?;
-        let (id, partitions) = (topic.id, topic.partition_count());
+        let id = topic.id;
+        let partitions = topic.partition_count();
         Ok(Made { id, partitions, overrides: topic.overrides.clone() })
     };
     checked.into_iter().map(outcome).collect()

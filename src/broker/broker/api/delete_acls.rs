@@ -83,7 +83,10 @@ fn decide(
     acls: &Acls,
     filters: Vec<Result<AclFilter, Refusal>>,
 ) -> Result<(Vec<MetadataRecord>, Matches), Refusal> {
-    let (mut ids, mut matches, mut looks, mut bytes) = (BTreeSet::new(), Matches::new(), 0, 0);
+    let mut ids = BTreeSet::new();
+    let mut matches = Matches::new();
+    let mut looks = 0;
+    let mut bytes = 0;
     for filter in filters {
         let matched = filter.map(|filter| {
             let candidates = acls.candidates(&filter).inspect(|_| looks += 1);

@@ -123,7 +123,8 @@ async fn await_followers(
     Advanced { location, wanted, .. }: Advanced,
 ) -> Result<Offset, ErrorCode> {
     loop {
-        let (changed, log_start) = (broker.leaderships_changed(), partition.cursors().log_start);
+        let changed = broker.leaderships_changed();
+        let log_start = partition.cursors().log_start;
         let least = broker.with_leadership(location, |it| it.low_watermark(log_start));
         match least.ok_or(ErrorCode::NotLeaderOrFollower)? {
             Some(least) if wanted <= least => return Ok(least),

@@ -34,7 +34,8 @@ pub fn answer(
             return refuse(ErrorCode::UnsupportedEndpointType, message);
         }
     }
-    let (shared, image) = (&broker.shared, broker.image());
+    let shared = &broker.shared;
+    let image = broker.image();
     let topology = Topology::of(shared, &image, caller.connection.policy().number);
     let listed = topology.brokers().into_iter();
     let listed = listed.filter(|(_, is_fenced)| !is_fenced || request.include_fenced_brokers);

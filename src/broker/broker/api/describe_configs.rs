@@ -282,7 +282,8 @@ mod tests {
         assert_eq!(retention(&server, Some("1")), (1, vec![("retention.ms", 1)]));
         let set = Overrides::from([("log.retention.ms".to_owned(), "5".to_owned())]);
         let changed = server.changed(&Overrides::new(), &set);
-        let (ms, hours) = (("log.retention.ms", 2), ("log.retention.hours", 5));
+        let ms = ("log.retention.ms", 2);
+        let hours = ("log.retention.hours", 5);
         assert_eq!(retention(&changed, None), (2, vec![ms, hours]));
         let changed = server.changed(&set, &set);
         let expected = vec![ms, ("log.retention.ms", 3), hours];

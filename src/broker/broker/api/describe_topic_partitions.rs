@@ -194,7 +194,8 @@ mod tests {
     fn pages(limit: u32) -> Vec<Vec<(String, std::ops::Range<u32>)>> {
         let image = image();
         let wanted = ["a", "b", "c"].map(str::to_owned).into();
-        let (mut pages, mut cursor) = (Vec::new(), None);
+        let mut pages = Vec::new();
+        let mut cursor = None;
         loop {
             let Page { topics, next } = page(&image, &wanted, true, cursor, limit);
             let shown = topics.into_iter().map(|(name, found)| {

@@ -241,7 +241,8 @@ impl<'a> Round<'a> {
     ) -> Round<'a> {
         let broker = fetch.asker.broker;
         let limits = Limits::new(request, broker.shared.config.fetch_bytes_max);
-        let (count, shards) = (request.partitions.len(), broker.shared.shards);
+        let count = request.partitions.len();
+        let shards = broker.shared.shards;
         let mut by_shard = Vec::from_iter((0..shards).map(|_| Vec::with_capacity(count / shards)));
         let mut readings = Found::unseen(count, Vec::new());
         let mut partitions = request.partitions.iter().copied().enumerate();
@@ -339,7 +340,8 @@ impl<'a> Round<'a> {
                 self.readings.news.retain(|(place, _)| part.at(*place).is_none());
                 self.readings.news.extend(found.news);
                 self.readings.subscribed.extend(found.subscribed);
-                (*visit, outcome) = (None, Poll::Ready(()));
+                *visit = None;
+                outcome = Poll::Ready(());
             }
             outcome
         })
@@ -370,12 +372,14 @@ impl<'a> Round<'a> {
     /// Each part was read as if it were alone. In the request's order, the partition that crosses
     /// the limit is read again with what is left, and those behind it give what still fits whole.
     async fn cut_to_limit(&mut self, request: &FetchRequest) {
-        let (mut limits, mut is_crossed) = (self.limits, false);
+        let mut limits = self.limits;
+        let mut is_crossed = false;
         let mut news = std::mem::take(&mut self.readings.news);
         news.sort_unstable_by_key(|(place, _)| *place);
         for (place, reading) in &mut news {
             let asked = &request.partitions[*place];
-            let (limit, length) = (limits.of(asked), reading.length());
+            let limit = limits.of(asked);
+            let length = reading.length();
             if limit.bytes_max < length && !limit.at_least_one {
                 // What exceeds the partition's own limit is one batch, which can't be cut.
                 let can_cut = !is_crossed && length <= self.limits.of(asked).bytes_max;
@@ -383,7 +387,8 @@ impl<'a> Round<'a> {
                 if can_cut && let Some(shorter) = self.read_again(*place, limits).await {
                     *reading = shorter;
                 } else {
-                    (reading.answer.records, reading.records) = (Records::Empty, None);
+                    reading.answer.records = Records::Empty;
+                    reading.records = None;
                     reading.answer.aborted.iter_mut().for_each(Vec::clear);
                 }
             }
@@ -396,7 +401,8 @@ impl<'a> Round<'a> {
     async fn read_again(&self, place: usize, limits: Limits) -> Option<Reading<AnswerPart>> {
         let alone = self.parts.iter().find_map(|part| {
             let wanted = part.at(place)?;
-            let (reader, is_new) = (part.reader.clone(), AtomicBool::new(false));
+            let reader = part.reader.clone();
+            let is_new = AtomicBool::new(false);
             let wanted = vec![*wanted];
             Some(Part { shard: part.shard, wanted, limits, reader, is_new, feed: None })
         });

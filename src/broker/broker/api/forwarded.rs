@@ -161,7 +161,8 @@ fn check(frame: &BytesMut, ids: InvalidIds) -> Result<RequestHeader, WireError> 
         // The controller replaces malformed bytes itself, but in the names of users too.
         text::replace_in_request(header.api_key, header.version, &body, ids)?;
     } else if CONTROL_BYTES_AT_ONCE < frame.len() {
-        let (count, limit) = (u64_of(frame.len()), u64_of(CONTROL_BYTES_AT_ONCE));
+        let count = u64_of(frame.len());
+        let limit = u64_of(CONTROL_BYTES_AT_ONCE);
         return Err(WireError::TooMany { what: "bytes", count, limit });
     }
     // It would keep the copy alive.

@@ -15,7 +15,8 @@ use crate::wire::error::ErrorCode;
 /// Answers a request.
 pub async fn answer(broker: &BrokerShard, request: HeartbeatRequest) -> HeartbeatResponse {
     let group = request.group_id.0.to_string();
-    let (member, instance) = (&request.member_id, request.group_instance_id);
+    let member = &request.member_id;
+    let instance = request.group_instance_id;
     let identity = identity(&group, member, instance, request.generation_id);
     let error = match ask_named(broker, &group, Request::Heartbeat(identity)).await {
         Ok(Answer::Heartbeat(outcome)) => wire(outcome),

@@ -63,7 +63,8 @@ async fn given(broker: &BrokerShard, request: &InitProducerIdRequest) -> Result<
 
 /// Who the client says that it is.
 fn expected(request: &InitProducerIdRequest) -> Result<Option<Producer>, Refusal> {
-    let (id, epoch) = (request.producer_id.0, request.producer_epoch);
+    let id = request.producer_id.0;
+    let epoch = request.producer_epoch;
     match (id, epoch) {
         (-1, -1) => Ok(None),
         (-1, _) | (_, -1) => {

@@ -65,7 +65,8 @@ impl Hints {
     /// Names the current leaders in an answer to a share consumer, or -1 where none is known.
     pub fn for_shares(self, broker: &BrokerShard, answer: &mut ShareAnswer) {
         const ERROR: ErrorCode = ErrorCode::NotLeaderOrFollower;
-        let (mut topics, mut answers) = (Vec::new(), Vec::new());
+        let mut topics = Vec::new();
+        let mut answers = Vec::new();
         for ((topic, index), it) in &mut answer.partitions {
             if [it.error, it.acknowledge_error].contains(&Some(ERROR)) {
                 it.leader = Some(CurrentLeader { id: BrokerId(-1), epoch: LeaderEpoch::NONE });
@@ -84,7 +85,8 @@ impl Hints {
     ) -> Vec<NodeEndpoint> {
         let Hints(Some(listener)) = self else { return Vec::new() };
         let keys = topics.iter().flat_map(|it| std::iter::repeat_n(&it.key, it.partitions));
-        let (mut leaders, mut image) = (std::collections::BTreeSet::new(), None);
+        let mut leaders = std::collections::BTreeSet::new();
+        let mut image = None;
         for (key, (index, error, hint)) in
             keys.zip(answers).filter_map(|(key, it)| Some((key, it?)))
         {

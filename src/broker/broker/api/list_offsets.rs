@@ -237,8 +237,8 @@ async fn look(
     end: End,
     target: Target,
 ) -> Result<Lookup, ErrorCode> {
-    let (log_start, local_start) =
-        (partition.cursors().log_start, partition.cell().log().local_start());
+    let log_start = partition.cursors().log_start;
+    let local_start = partition.cell().log().local_start();
     let uploaded_end = partition.cell().log().catalog().map(|it| it.end);
     let at = |offset| (Timestamp::NONE, offset, partition.epoch_of(offset));
     let found = match target {
@@ -279,7 +279,8 @@ async fn search(
         return Ok(Lookup::Done(local));
     }
     let tier = broker.shared.tier.clone().ok_or(ErrorCode::KafkaStorageError)?;
-    let (partition, (done, found)) = (partition.clone(), oneshot::channel());
+    let partition = partition.clone();
+    let (done, found) = oneshot::channel();
     runtime::spawn(async move {
         let remote = timeout(SEARCH_WAIT_MAX, async {
             match RemoteReader::new(&tier, &partition) {

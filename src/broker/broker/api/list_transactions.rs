@@ -66,7 +66,8 @@ fn state(it: &Listed) -> TransactionState {
 }
 
 fn filter(request: &ListTransactionsRequest) -> (Filter, Vec<StrBytes>) {
-    let (mut states, mut unknown) = (BTreeSet::new(), Vec::new());
+    let mut states = BTreeSet::new();
+    let mut unknown = Vec::new();
     for name in &request.state_filters {
         match State::ALL.into_iter().find(|state| state.name() == name.as_str()) {
             Some(state) => drop(states.insert(state)),

@@ -221,7 +221,8 @@ fn describe_partition<'a>(
     partition: &'a Registration,
 ) -> MetadataResponsePartition {
     let replicas = topology.replicas(partition);
-    let (mut all, mut isr) = (broker_ids(replicas.all), broker_ids(replicas.isr));
+    let mut all = broker_ids(replicas.all);
+    let mut isr = broker_ids(replicas.isr);
     // Clients of version 0 expect every replica among the brokers.
     if version == 0 {
         all.retain(|it| topology.alive(BrokerId(it.0)).is_some());

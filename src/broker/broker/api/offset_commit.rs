@@ -40,7 +40,8 @@ pub async fn answer(
 ) -> OffsetCommitResponse {
     broker.served().await;
     let group = request.group_id.0.to_string();
-    let (member, instance) = (&request.member_id, request.group_instance_id.clone());
+    let member = &request.member_id;
+    let instance = request.group_instance_id.clone();
 
     let mut topics = Vec::with_capacity(request.topics.len());
     let mut offsets = Vec::new();

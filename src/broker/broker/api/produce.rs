@@ -74,7 +74,8 @@ pub fn answer(
     body: BytesMut,
 ) -> Reply {
     if !broker.is_serving() {
-        let (broker, connection) = (broker.clone(), connection.clone());
+        let broker = broker.clone();
+        let connection = connection.clone();
         return Reply::Blocking(Box::pin(async move {
             broker.served().await;
             answer(&broker, header, throttle_ms, &connection, body)
@@ -86,7 +87,8 @@ pub fn answer(
     };
     connection.note_memory(REQUEST_MEMORY_BYTES + BATCH_MEMORY_BYTES * frame.partitions.len());
     let timeout = Duration::from_millis(u64::try_from(frame.timeout_ms).unwrap_or(0));
-    let (acks, now) = (frame.acks, Clocks::read());
+    let acks = frame.acks;
+    let now = Clocks::read();
     let patience = (acks != 0).then(|| Patience { arrival: now.steady.into(), timeout });
     let hints = Hints::of(broker, connection);
     let request = Request { broker: broker.clone(), header, throttle_ms, acks, patience, hints };
@@ -137,9 +139,10 @@ impl Request {
         let caller = Caller::new(&broker, connection, PRODUCE);
         let by_admin = self.header.client_id.as_deref() == Some(ADMIN_CLIENT_ID);
         let count = frame.partitions.len();
-        let (mut pendings, mut shares) = (Pendings::with_capacity(count), Shares::default());
-        let (mut partitions, mut shards) =
-            (frame.partitions.into_iter(), SmallVec::<[_; 8]>::new());
+        let mut pendings = Pendings::with_capacity(count);
+        let mut shares = Shares::default();
+        let mut partitions = frame.partitions.into_iter();
+        let mut shards = SmallVec::<[_; 8]>::new();
         for group in &frame.topics {
             let topic = match caller.topic(Operation::Write, &group.key) {
                 Ok(it) if it.name.is_internal() && !by_admin => {
@@ -159,7 +162,8 @@ impl Request {
                 }
                 let header = BatchHeader::decode(&sent.batch).ok();
                 let sequenced = header.and_then(|it| Sequenced::of(&group.key, sent.index, &it));
-                let (place, routed) = (pendings.len(), txns.check_routed(pendings.len()));
+                let place = pendings.len();
+                let routed = txns.check_routed(pendings.len());
                 let location = routed.and_then(|()| broker.location(topic.as_deref(), sent.index));
                 let deliver = |follows_gap| match (&topic, location) {
                     (Ok(topic), Ok(location)) => {
@@ -204,7 +208,8 @@ impl Request {
         follows_gap: bool,
     ) -> Result<PartitionAppend, PartitionAnswer> {
         let batch = RecordBatch::decode(batch).map_err(AppendError::from);
-        let (header, version) = (batch.as_ref().map(RecordBatch::header), self.header.version);
+        let header = batch.as_ref().map(RecordBatch::header);
+        let version = self.header.version;
         let name = || TopicPartition { topic: topic.name.clone(), partition: location.partition };
         let guard = if header.is_ok_and(|it| it.codec() == Ok(Codec::Zstd)) && version < ZSTD_FROM {
             Err(zstd_refused(version))

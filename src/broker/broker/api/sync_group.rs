@@ -36,7 +36,8 @@ pub async fn answer(
         return SyncGroupResponse::default().with_error_code(code.to_wire());
     }
     let group = request.group_id.0.to_string();
-    let (member, instance) = (&request.member_id, request.group_instance_id);
+    let member = &request.member_id;
+    let instance = request.group_instance_id;
     let assignments = request.assignments.into_iter();
     let assignments = assignments.map(|it| (it.member_id.to_string(), own(&it.assignment)));
     let sync = Sync {

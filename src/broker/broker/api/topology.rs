@@ -109,12 +109,14 @@ impl<'a> Topology<'a> {
 impl Replicas<'_> {
     fn only(broker: &BrokerId) -> Replicas<'_> {
         let all = std::slice::from_ref(broker);
-        let (leader, offline) = (Ok(*broker), Vec::new());
+        let leader = Ok(*broker);
+        let offline = Vec::new();
         Replicas { leader, all, isr: all, offline, eligible: &[], last_known_eligible: &[] }
     }
 }
 
 fn endpoint(broker: &BrokerRegistration, listener: &str) -> Option<NodeEndpoint> {
-    let (endpoint, rack) = (broker.endpoint(listener)?, broker.rack.clone());
+    let endpoint = broker.endpoint(listener)?;
+    let rack = broker.rack.clone();
     Some(NodeEndpoint { id: broker.id, host: endpoint.host.clone(), port: endpoint.port, rack })
 }

@@ -111,8 +111,8 @@ impl Joining {
         wanted: &BTreeSet<TopicPartition>,
     ) -> Result<BTreeSet<TopicPartition>, ErrorCode> {
         if let Some(coordinator) = RemoteCoordinator::of(broker, id) {
-            let (partitions, verify_only) =
-                (wanted.iter().cloned().collect(), self == Self::Asking);
+            let partitions = wanted.iter().cloned().collect();
+            let verify_only = self == Self::Asking;
             let entry = AdditionEntry {
                 id: id.clone(),
                 producer_id: producer.id,

@@ -116,8 +116,8 @@ async fn at_coordinator(
     version: i16,
     offsets: Vec<NewOffset>,
 ) -> Vec<ErrorCode> {
-    let (count, location) =
-        (offsets.len(), coordinator_routing::locate(broker, Kind::Groups, &request.group_id));
+    let count = offsets.len();
+    let location = coordinator_routing::locate(broker, Kind::Groups, &request.group_id);
     // What is wrong without a home is found out anywhere.
     let shard = location.map_or(broker.shard, |location| location.shard);
     let asked = broker
@@ -138,7 +138,8 @@ async fn commit(
         return vec![code; count];
     }
     let group = request.group_id.0.as_str();
-    let (member, instance) = (&request.member_id, request.group_instance_id.clone());
+    let member = &request.member_id;
+    let instance = request.group_instance_id.clone();
     let producer = producer(request.producer_id.0, request.producer_epoch);
     let commit = TransactionalCommit {
         identity: groups::identity(group, member, instance, request.generation_id),

@@ -98,7 +98,8 @@ pub(crate) fn line(
     resource: Resource<'_>,
     api: &str,
 ) -> String {
-    let (rule, (kind, name)) = (rights.rule(operation, resource), resource.parts());
+    let rule = rights.rule(operation, resource);
+    let (kind, name) = resource.parts();
     format!(
         "Principal = {} is {} operation = {} from host = {} on resource = {kind:?}:LITERAL:{} for \
          request = {api} with resourceRefCount = 1 based on rule {}",
@@ -124,7 +125,8 @@ pub fn java_address(address: IpAddr) -> String {
 
 /// A user's text can neither end the line, nor steer a terminal, nor pass for one of the fields.
 pub(crate) fn escaped(text: &str) -> String {
-    let (mut shown, mut rest) = (String::new(), text.chars());
+    let mut shown = String::new();
+    let mut rest = text.chars();
     for character in rest.by_ref().take(TEXT_CHARACTERS_MAX) {
         match character {
             '=' if shown.ends_with(' ') => shown.push_str("\\="),

@@ -86,7 +86,8 @@ impl<'a> Rights<'a> {
         }
         let (kind, name) = resource.parts();
         let subjects = self.acls.subjects_of(self.principal, self.address);
-        let (mut allowing, mut is_covered) = (None, false);
+        let mut allowing = None;
+        let mut is_covered = false;
         for entries in self.acls.covering(kind, name) {
             is_covered = true;
             let own = subjects.clone().filter_map(|it| entries.get(&it)).flatten();

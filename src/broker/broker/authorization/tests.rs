@@ -18,7 +18,9 @@ use crate::format::acl::Permission::{Allow, Deny};
 use crate::format::acl::{Acl, AclFilter, Operation, PatternType, Permission, ResourceType};
 
 fn acl(permission: Permission, operation: Operation, name: &str) -> Acl {
-    let (name, principal, host) = (name.into(), "User:a".into(), "*".into());
+    let name = name.into();
+    let principal = "User:a".into();
+    let host = "*".into();
     Acl {
         resource_type: ResourceType::Topic,
         name,
@@ -38,8 +40,9 @@ fn indexed(list: &[Acl]) -> Acls {
 
 /// What `User:a` may do with a topic.
 fn allowed(list: &[Acl], address: &str, topic: &str) -> Vec<Operation> {
-    let (config, acls, principal) =
-        (&AuthorizerConfig::default(), &indexed(list), &"User:a".into());
+    let config = &AuthorizerConfig::default();
+    let acls = &indexed(list);
+    let principal = &"User:a".into();
     let rights = Rights { config, acls, principal, address: address.parse().expect("an address") };
     let all = ResourceType::Topic.operations().iter().copied();
     all.filter(|it| rights.rule(*it, Topic(topic)).allows()).collect()
@@ -97,10 +100,11 @@ fn hosts_are_compared_as_addresses() {
 
 #[test]
 fn the_cache_is_bounded() {
-    let (config, acls, principal) =
-        (&AuthorizerConfig::default(), &Acls::default(), &"User:a".into());
-    let (rights, mut cache) =
-        (Rights { config, acls, principal, address: [0; 4].into() }, Cache::new(&[1; 16]));
+    let config = &AuthorizerConfig::default();
+    let acls = &Acls::default();
+    let principal = &"User:a".into();
+    let rights = Rights { config, acls, principal, address: [0; 4].into() };
+    let mut cache = Cache::new(&[1; 16]);
     for number in 0..=DECISIONS_MAX {
         assert!(!cache.allows(rights, Read, Topic(&number.to_string())));
     }
@@ -172,14 +176,17 @@ proptest! {
         allows_without_acl: bool,
     ) {
         let config = &AuthorizerConfig { allows_without_acl, ..Default::default() };
-        let (mut acls, mut cache) = (indexed(&list), Cache::new(&[1; 16]));
-        let (whole_list, older_image) = (list.clone(), acls.clone());
+        let mut acls = indexed(&list);
+        let mut cache = Cache::new(&[1; 16]);
+        let whole_list = list.clone();
+        let older_image = acls.clone();
         while let Some(gone) = list.pop() {
             let id = u128::try_from(list.len()).expect("few").to_be_bytes();
             assert!(!acls.insert(id, &gone) && acls.remove(id) && !acls.remove(id));
             check_filters(&list, &acls, &gone);
             for (user, host) in [("User:a", 1), ("User:a", 2), ("User:b", 1)] {
-                let (principal, address) = (&Arc::from(user), [host; 4].into());
+                let principal = &Arc::from(user);
+                let address = [host; 4].into();
                 let rights = Rights { config, acls: &acls, principal, address };
                 check_decisions(&list, rights, &mut cache);
             }

@@ -49,7 +49,8 @@ async fn record(broker: Rc<BrokerShard>) {
 /// Adds points to the file, behind those that this shard has handed in before.
 pub async fn write_checkpoints(broker: &BrokerShard, mut frames: Vec<Frame>) {
     let _turn = broker.checkpoint_writes.lock().await;
-    let (shared, image) = (broker.shared.clone(), broker.image());
+    let shared = broker.shared.clone();
+    let image = broker.image();
     frames.retain(|(name, _)| keeps_points(&image, *name));
     if !frames.is_empty() {
         broker

@@ -98,7 +98,8 @@ pub fn start(
         background_tasks.spawn("scrubber", move |stopped| scrubber::run(shared, shards, stopped));
     }
     if 0 < config.cache_bytes_max.0 {
-        let (root, budget) = (shared.log_dir().path().to_owned(), config.cache_bytes_max);
+        let root = shared.log_dir().path().to_owned();
+        let budget = config.cache_bytes_max;
         background_tasks.spawn("cache-budget", move |stopped| cache::run(&root, budget, &stopped));
     }
     background_tasks
@@ -126,7 +127,8 @@ struct Worker {
 impl Worker {
     fn run(&mut self, every: Duration) {
         // Not by the wall clock, which may be set back.
-        let (started, mut looked) = (Instant::now(), Instant::now());
+        let started = Instant::now();
+        let mut looked = Instant::now();
         self.hold_reserve();
         // Only confirmed checkpoints let a start tell a tiered log's retention from a lost catalog.
         if self.shared.tier.is_some() {

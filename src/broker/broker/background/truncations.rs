@@ -30,7 +30,8 @@ pub fn record(broker: &Rc<BrokerShard>, shards: Vec<Mailbox<ShardCommand>>) {
     let recorder = Rc::new(Recorder { shards, asked: Cell::new(0), covered: Mutex::new(0) });
     let weak = Rc::downgrade(broker);
     let record: RecordCut = Box::new(move |name| {
-        let (broker, recorder) = (weak.upgrade(), recorder.clone());
+        let broker = weak.upgrade();
+        let recorder = recorder.clone();
         Box::pin(async move {
             let broker = broker?;
             match void_points(&broker, name).await {
@@ -60,8 +61,9 @@ impl Recorder {
         if own <= *covered {
             return Some(Ok(()));
         }
-        let (asked, shared, shards) =
-            (self.asked.get(), broker.shared.clone(), self.shards.clone());
+        let asked = self.asked.get();
+        let shared = broker.shared.clone();
+        let shards = self.shards.clone();
         let write = move || match checkpoint_files::write_with_reserve(&shared, &shards)? {
             // An old copy of a log start counts for more than the checkpoint.
             Ok(()) if shared.log_dir().root.copies.has_failed_write() => {

@@ -105,7 +105,8 @@ impl<'a> Hold<'a> {
         })?;
         let held = answered.recv_timeout(WAIT_MAX).ok().and_then(Result::ok);
         let _controller = held.ok_or(HoldError::Controller)?;
-        let (hold, began) = (Hold { shards, _controller, is_released: false }, Instant::now());
+        let hold = Hold { shards, _controller, is_released: false };
+        let began = Instant::now();
         while hold.ask_all(hold_names)?.contains(&false) {
             if WAIT_MAX < began.elapsed() {
                 return Err(HoldError::Swap);
@@ -163,7 +164,8 @@ impl<'a> Hold<'a> {
     ) -> Result<Vec<T>, HoldError> {
         let mut answers = Vec::new();
         for shard in self.shards {
-            let ((answer, answered), look) = (mpsc::channel(), look.clone());
+            let (answer, answered) = mpsc::channel();
+            let look = look.clone();
             send(shard, move |broker| drop(answer.send(look(broker))))?;
             answers.push(answered);
         }
@@ -204,7 +206,8 @@ fn open_marks(broker: &BrokerShard) -> Vec<Mark> {
     let mut marks = Vec::new();
     for cell in broker.engine.core().cells() {
         let log = cell.log();
-        let (cursors, (segment, position)) = (log.cursors(), log.watermark_position());
+        let cursors = log.cursors();
+        let (segment, position) = log.watermark_position();
         let offline = match log.state() {
             LogState::Offline(cause) => Some(cause.to_string()),
             LogState::Serving | LogState::ReadOnly(_) => None,
@@ -261,7 +264,8 @@ fn unwritten(
     broker: &BrokerShard,
     ends: &[(Option<u32>, (Offset, Position))],
 ) -> Option<Vec<Vec<u8>>> {
-    let (mut all, mut bytes) = (Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut bytes = 0;
     for (number, end) in ends {
         let own = match number {
             Some(number) => broker.engine.core().cell(*number)?.log().unwritten_before(*end)?,

@@ -80,7 +80,8 @@ impl Sessions {
         loop {
             let socket = listener.accept().await?.0.into_std()?;
             socket.set_nonblocking(false)?;
-            let ((done, is_done), sessions) = (oneshot::channel::<()>(), self.clone());
+            let (done, is_done) = oneshot::channel::<()>();
+            let sessions = self.clone();
             thread::Builder::new().name("backup".to_owned()).spawn(move || {
                 sessions.serve(&socket);
                 drop(done);

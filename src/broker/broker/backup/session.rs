@@ -32,7 +32,8 @@ enum Failure {
 pub fn run(socket: &UnixStream, root: &Path, shards: &[Mailbox<ShardCommand>]) -> io::Result<()> {
     socket.set_read_timeout(Some(SILENCE_MAX))?;
     socket.set_write_timeout(Some(SILENCE_MAX))?;
-    let (peer, directory) = (peer_of(socket.as_fd())?, fs::metadata(root)?);
+    let peer = peer_of(socket.as_fd())?;
+    let directory = fs::metadata(root)?;
     let own = rustix::process::geteuid().as_raw();
     let is_in_group = peer.gid == directory.gid() && directory.mode() & GROUP_READS == GROUP_READS;
     let mut out = BufWriter::new(socket);

@@ -70,8 +70,10 @@ pub fn limit(
             |(kind, name): &(&str, Option<&str>)| ((*kind).to_owned(), name.map(str::to_owned));
         parts.iter().map(owned).collect()
     };
-    let (own_user, own_client) = ((part::USER, Some(user)), (part::CLIENT_ID, Some(client_id)));
-    let (any_user, any_client) = ((part::USER, None), (part::CLIENT_ID, None));
+    let own_user = (part::USER, Some(user));
+    let own_client = (part::CLIENT_ID, Some(client_id));
+    let any_user = (part::USER, None);
+    let any_client = (part::CLIENT_ID, None);
     // The entities, strongest first, and by what of user and client id those are counted that they
     // are for.
     let levels = [
@@ -293,8 +295,10 @@ mod tests {
 
     #[test]
     fn the_most_specific_quota_goes() {
-        let (user, any_user) = (("user", Some(ANONYMOUS)), ("user", None));
-        let (client, any_client) = (("client-id", Some("c")), ("client-id", None));
+        let user = ("user", Some(ANONYMOUS));
+        let any_user = ("user", None);
+        let client = ("client-id", Some("c"));
+        let any_client = ("client-id", None);
         let all: &[Entity<'_>] = &[
             (&[user, client], 1.0),
             (&[user, any_client], 2.0),
@@ -334,7 +338,8 @@ mod tests {
 
     #[test]
     fn a_client_waits_until_its_rate_is_back_at_the_quota() {
-        let (mut meters, limit) = (Meters::default(), client(1_000.0));
+        let mut meters = Meters::default();
+        let limit = client(1_000.0);
         // Ten seconds count at the beginning, as if they had been quiet: 10,000 bytes are free.
         assert_eq!(meters.record(&limit, 10_000, 0), 0);
         // 20,000 bytes in ten seconds are twice the quota: ten seconds more bring it back.
@@ -345,7 +350,8 @@ mod tests {
 
     #[test]
     fn what_is_taken_back_doesnt_count() {
-        let (mut meters, limit) = (Meters::default(), client(1_000.0));
+        let mut meters = Meters::default();
+        let limit = client(1_000.0);
         let limit = Limit { key: CONSUMER_BYTE_RATE, ..limit };
         assert_eq!(meters.record(&limit, 30_000, 0), 20_000);
         meters.take_back(&limit, 30_000, 0);
@@ -366,8 +372,10 @@ mod tests {
 
     #[test]
     fn a_quota_is_looked_for_once_in_each_version_of_the_settings() {
-        let (mut limits, client) = (Limits::default(), ("client-id", Some("c")));
-        let (before, after) = (quotas(&[(&[client], 1.0)]), quotas(&[(&[client], 2.0)]));
+        let mut limits = Limits::default();
+        let client = ("client-id", Some("c"));
+        let before = quotas(&[(&[client], 1.0)]);
+        let after = quotas(&[(&[client], 2.0)]);
         let mut rate = |quotas: &BTreeMap<_, _>, version, client: &str| {
             limits.limit(quotas, version, PRODUCER_BYTE_RATE, ANONYMOUS, client).map(|it| it.rate)
         };
@@ -382,7 +390,8 @@ mod tests {
 
     #[test]
     fn a_steady_rate_at_the_quota_never_waits() {
-        let (mut meters, limit) = (Meters::default(), client(1_000.0));
+        let mut meters = Meters::default();
+        let limit = client(1_000.0);
         for ms in (0..60_000).step_by(100) {
             let wait = meters.record(&limit, 90, ms);
             assert_eq!(wait, 0, "at {ms}");

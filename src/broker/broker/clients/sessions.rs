@@ -155,7 +155,8 @@ impl Sessions {
         by_id: bool,
         now_ms: u64,
     ) -> Result<Context, ErrorCode> {
-        let (id, epoch) = (request.session_id, request.session_epoch);
+        let id = request.session_id;
+        let epoch = request.session_epoch;
         let can_keep = request.topics.iter().all(|group| is_keepable(&group.key));
         if [INITIAL, FINAL].contains(&epoch) {
             self.remove(id);
@@ -744,7 +745,8 @@ mod tests {
         let mut sessions = Sessions::new(1);
         let large = || request(0, 0, &[("t", 0), ("t", 1)]);
         exchange(&mut sessions, large(), 7, IDLE, 0).expect("a session");
-        let (small, answers) = (request(0, 0, &[("t", 0)]), [told(0, 5, 0)]);
+        let small = request(0, 0, &[("t", 0)]);
+        let answers = [told(0, 5, 0)];
         assert_eq!(sessions.commit(Context::FullOfFollower, &small, &answers, 8, false, 0), 8);
         assert_eq!(sessions.commit(Context::FullOfFollower, &small, &answers, 9, false, 0), NONE);
         let context =

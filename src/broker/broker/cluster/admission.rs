@@ -75,7 +75,8 @@ pub(super) async fn observe(
     directory: &DirectoryFacts,
     ms: u64,
 ) -> Result<Observed, ClusterFault> {
-    let (began, mut reasons) = (Instant::now(), Reasons::default());
+    let began = Instant::now();
+    let mut reasons = Reasons::default();
     loop {
         let outcome = observer.observe_once(SILENT_WAIT_MAX).await;
         // Another cluster's metadata log in the directory fails in ways that would mislead.

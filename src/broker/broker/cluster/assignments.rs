@@ -22,10 +22,13 @@ use crate::wire::cluster::{AssignReplicasToDirs, Assignment};
 /// Runs from the end of the recovery on. Once the controller knows which replicas are sound, it
 /// lets the node be unfenced.
 pub(super) async fn run(agent: &Agent, shared: &Shared) {
-    let (mut images, mut failed) = (agent.images.subscribe(), agent.membership.failed());
+    let mut images = agent.images.subscribe();
+    let mut failed = agent.membership.failed();
     let mut assigner = Assigner::new(agent, shared);
-    let (mut hangs, mut eligibility) = (agent.membership.disk.hangs(), Eligibility::default());
-    let (mut is_starting, mut has_failures_changed) = (true, true);
+    let mut hangs = agent.membership.disk.hangs();
+    let mut eligibility = Eligibility::default();
+    let mut is_starting = true;
+    let mut has_failures_changed = true;
     let mut known: Option<Arc<Image>> = None;
     loop {
         let image = images.borrow_and_update().as_ref().map(|it| it.image.clone());
@@ -36,7 +39,8 @@ pub(super) async fn run(agent: &Agent, shared: &Shared) {
             assigner.follow(&image, &failed);
             eligibility.follow(agent, &image, &failed);
         }
-        (known, has_failures_changed) = (Some(image.clone()), false);
+        known = Some(image.clone());
+        has_failures_changed = false;
         assigner.send(&image).await;
         if is_starting && assigner.assignments.is_settled() {
             let has_loss = agent.membership.take_loss() || !failed.borrow().is_empty();
@@ -92,7 +96,8 @@ impl<'a> Assigner<'a> {
             );
         }
         self.leaderless = leaderless;
-        let (disk, mut wants_fence) = (&self.agent.membership.disk, false);
+        let disk = &self.agent.membership.disk;
+        let mut wants_fence = false;
         if disk.is_hung() {
             disk.set_image(image.clone());
             wants_fence = withdraw(&mut replicas);
@@ -116,9 +121,10 @@ impl<'a> Assigner<'a> {
             };
             Some(Assignment { directory, topic, partition })
         };
-        let (membership, assignments) =
-            (&self.agent.membership, Vec::from_iter(wanted.iter().filter_map(assignment)));
-        let (broker, broker_epoch) = (self.shared.node, membership.broker_epoch());
+        let membership = &self.agent.membership;
+        let assignments = Vec::from_iter(wanted.iter().filter_map(assignment));
+        let broker = self.shared.node;
+        let broker_epoch = membership.broker_epoch();
         let request = AssignReplicasToDirs { broker, broker_epoch, assignments: &assignments };
         let failure =
             match self.client.call(&request, membership.controllers.request_timeout()).await {
@@ -146,7 +152,8 @@ pub(super) fn describe(
     number: PartitionId,
     health: Health,
 ) -> Option<Replica> {
-    let (node, registration) = (shared.node, topic.registration(number)?);
+    let node = shared.node;
+    let registration = topic.registration(number)?;
     let directory = match registration.directory_of(node)? {
         DirectoryId::LOST => Some(Directory::Lost),
         other => (other == shared.log_dir_of(&topic.name, number).id()).then_some(Directory::Own),

@@ -133,7 +133,8 @@ fn first_failure(topics: &[CreatedTopic]) -> Result<(), String> {
 
 async fn create_for(broker: &BrokerShard, kind: Kind) -> Result<(), String> {
     let (topic, setting) = configured(broker, kind);
-    let (name, factor) = (kind.name(), topic.replication_factor);
+    let name = kind.name();
+    let factor = topic.replication_factor;
     let request = CreateTopics { topics: &[topic], timeout_ms: CONTROLLER_TIMEOUT_MS };
     let answer = forwarding::call(broker, &request).await.map_err(|it| it.message)?;
     let mut said = broker.controller_calls.lacking_brokers.borrow_mut();

@@ -35,7 +35,8 @@ pub async fn validate(
     change.check().map_err(|it| invalid(it.to_string()))?;
     let concerned = image.brokers().filter(|it| change.is_for_all && is_apache(it));
     let only_deletes = change.written.is_empty();
-    let (mut is_accepted, mut missing) = (false, None);
+    let mut is_accepted = false;
+    let mut missing = None;
     for verdict in join_all(concerned.map(|it| judge(shared, it, operations, only_deletes))).await {
         match verdict {
             Verdict::Accepted => is_accepted = true,

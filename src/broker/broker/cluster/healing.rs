@@ -59,7 +59,8 @@ impl Healer {
         faulty.extend(closed);
         for id @ (topic, number) in faulty {
             // An earlier replica may have taken long, so each is looked up anew.
-            let (image, health) = (broker.image(), broker.replicas.health(id));
+            let image = broker.image();
+            let health = broker.replicas.health(id);
             let Some(topic) = image.topic_by_id(topic) else { continue };
             let replica = assignments::describe(&broker.shared, &image, topic, number, health);
             match (replica, broker.open_partition(topic.id, number)) {
@@ -94,14 +95,16 @@ impl Healer {
     }
 
     async fn heal(&mut self, topic: &Arc<Topic>, replica: &Replica, partition: &Partition) {
-        let (broker, id) = (self.broker.clone(), replica.id);
+        let broker = self.broker.clone();
+        let id = replica.id;
         let fault = Fault::of(partition);
         let condition = match fault {
             None => Condition::Working,
             Some(Fault::ReadOnly(_)) => Condition::ReadOnly,
             Some(Fault::Offline(_) | Fault::Damaged(_)) => Condition::Broken,
         };
-        let (follower, now_ms) = (broker.replication.follower(), broker.uptime_ms());
+        let follower = broker.replication.follower();
+        let now_ms = broker.uptime_ms();
         let transition = self.healing.check(replica, condition, &follower.borrow(), now_ms);
         match transition {
             None => return,
@@ -143,7 +146,8 @@ impl Healer {
         partition: &Partition,
         fault: Fault,
     ) {
-        let (broker, id) = (self.broker.clone(), replica.id);
+        let broker = self.broker.clone();
+        let id = replica.id;
         let name = broker.partition_name(id);
         let (cause, remedy) = fault.describe();
         if !roles::set_failure(&broker, id, Some(cause.clone())) {
@@ -166,7 +170,8 @@ impl Healer {
     }
 
     fn begin_cut(&mut self, replica: &Replica) -> bool {
-        let (follower, now_ms) = (self.broker.replication.follower(), self.broker.uptime_ms());
+        let follower = self.broker.replication.follower();
+        let now_ms = self.broker.uptime_ms();
         let begins = self.healing.begin_cut(replica, &follower.borrow(), now_ms);
         if begins {
             self.broker.note_refilling(replica.id, true);
@@ -176,7 +181,8 @@ impl Healer {
 
     /// Another attempt at a replica that could not be opened.
     fn reopen(&mut self, topic: &Arc<Topic>, replica: &Replica) {
-        let (id, now_ms) = (replica.id, self.broker.uptime_ms());
+        let id = replica.id;
+        let now_ms = self.broker.uptime_ms();
         if !self.broker.is_pending(id.0, id.1) && self.healing.begin_attempt(replica, now_ms) {
             self.enqueue(topic, id);
         }

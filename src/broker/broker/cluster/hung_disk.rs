@@ -48,7 +48,8 @@ impl<'a> DiskWatch<'a> {
 
     /// To be called every [`CHECK_EVERY_MS`]. Says whether the disk has answered the last probe.
     pub fn check(&mut self) -> bool {
-        let (sample, was_hung) = (self.sample(), self.detector.is_hung());
+        let sample = self.sample();
+        let was_hung = self.detector.is_hung();
         let directory = self.shared.log_dir().path();
         if self.detector.check(sample) {
             let thread = std::thread::Builder::new().name("disk-probe".to_owned());

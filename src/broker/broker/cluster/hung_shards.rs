@@ -17,7 +17,8 @@ const _: () = assert!(Watchdog::EVERY.abs_diff(Duration::from_millis(CHECK_EVERY
 /// It counts its own looks, not the time: after a pause of the whole process every shard has been
 /// silent for long, and none of them hangs.
 pub(super) async fn watch(agent: &Agent, shared: &Shared) -> ClusterFault {
-    let (watchdogs, session_ms) = (&shared.watchdogs, agent.config.session_timeout_ms);
+    let watchdogs = &shared.watchdogs;
+    let session_ms = agent.config.session_timeout_ms;
     let mut silences = vec![Duration::ZERO; watchdogs.len()];
     let mut disk = DiskWatch::new(agent, shared).await;
     loop {

@@ -17,8 +17,8 @@ use crate::wire::error::ErrorCode;
 /// Runs until the thread ends.
 pub(super) async fn run(agent: &Agent, shards: &[Mailbox<ShardCommand>]) {
     let membership = &agent.membership;
-    let (mut client, mut outage) =
-        (ControllerClient::new(membership.controllers.clone()), Outage::default());
+    let mut client = ControllerClient::new(membership.controllers.clone());
+    let mut outage = Outage::default();
     loop {
         let changes = next_request(agent).await;
         match call(agent, &mut client, &changes).await {
@@ -57,7 +57,8 @@ async fn call(
     client: &mut ControllerClient,
     changes: &[Change],
 ) -> Result<Vec<AlteredPartition>, String> {
-    let (broker, broker_epoch) = (agent.registration.broker, agent.membership.broker_epoch());
+    let broker = agent.registration.broker;
+    let broker_epoch = agent.membership.broker_epoch();
     let partitions = Vec::from_iter(changes.iter().map(|change| WantedIsr {
         topic: change.key.0,
         partition: change.key.1,

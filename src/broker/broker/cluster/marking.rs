@@ -119,7 +119,8 @@ impl Comparison<'_> {
 
     /// The names of the folders and of the node's replicas, which may be newer than an old copy.
     fn partitions(&self, folders: &[PartitionKey]) -> BTreeSet<String> {
-        let (image, mut names) = (&self.observed.image, BTreeSet::new());
+        let image = &self.observed.image;
+        let mut names = BTreeSet::new();
         for topic in image.topics() {
             let own =
                 topic.partitions().filter(|it| image.role(topic, *it, self.node) != Role::None);

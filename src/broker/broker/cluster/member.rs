@@ -217,7 +217,8 @@ impl Member {
         runtime: Runtime,
         observer: Observer,
     ) -> Result<Member, ClusterFault> {
-        let ((attach, attached), (keep, ended)) = (oneshot::channel(), oneshot::channel());
+        let (attach, attached) = oneshot::channel();
+        let (keep, ended) = oneshot::channel();
         let own = agent.clone();
         let thread = std::thread::Builder::new().name("cluster".to_owned()).spawn(move || {
             runtime.block_on(async {

@@ -98,7 +98,8 @@ impl Observer {
         known_cluster_id: Option<String>,
     ) -> Observer {
         let quorum = config.cluster.as_ref().expect("only a cluster is observed").quorum;
-        let (backoff_ms, fetch_timeout_ms) = (quorum.retry_backoff_ms, quorum.fetch_timeout_ms);
+        let backoff_ms = quorum.retry_backoff_ms;
+        let fetch_timeout_ms = quorum.fetch_timeout_ms;
         let settings = Settings { backoff_ms, fetch_timeout_ms };
         Observer {
             link: Link::new(controllers, quorum),
@@ -139,7 +140,8 @@ impl Observer {
                     controller_ids.extend(image.controller_ids());
                 }
                 let cluster_id = self.link.cluster_id.clone();
-                let (local, last_batch) = (self.local.take(), self.machine.last_batch());
+                let local = self.local.take();
+                let last_batch = self.machine.last_batch();
                 return Ok(Observed { cluster_id, local, last_batch, image, controller_ids });
             }
             let addresses = self.link.controllers.addresses();
@@ -205,7 +207,8 @@ impl Observer {
                 self.applier = applier;
             }
         }
-        (self.link.cluster_id, self.controller_ids) = (cluster_id, Some(ids));
+        self.link.cluster_id = cluster_id;
+        self.controller_ids = Some(ids);
         Ok(())
     }
 
@@ -236,9 +239,11 @@ impl Observer {
     }
 
     async fn load(&mut self, id: SnapshotId, snapshot: Snapshot) -> Result<(), ObserverError> {
-        let (older, own) = (std::mem::take(&mut self.applier), self.link.replica);
+        let older = std::mem::take(&mut self.applier);
+        let own = self.link.replica;
         let loading = tasks::spawn_blocking(move || {
-            let (image, end) = (older.image().clone(), older.end());
+            let image = older.image().clone();
+            let end = older.end();
             let newer = older.replaced_by(id, snapshot)?;
             match own.is_none_or(|own| lineage::continues(newer.image(), &image, own)) {
                 true => Ok(newer),
@@ -258,7 +263,8 @@ impl Observer {
         if !std::mem::take(&mut self.said).is_empty() {
             logger::info!("the metadata is up to date again, at offset {}", published.end);
         }
-        (self.caught_up_at, self.failure) = (Instant::now(), None);
+        self.caught_up_at = Instant::now();
+        self.failure = None;
         Some(published)
     }
 

@@ -78,8 +78,8 @@ impl<'a> Publisher<'a> {
     /// Returns when the node is unfenced, and its own Metadata answers name it.
     pub async fn unfenced(&self) {
         loop {
-            let (shown, epoch) =
-                (self.shown.lock().await.clone(), self.agent.membership.broker_epoch());
+            let shown = self.shown.lock().await.clone();
+            let epoch = self.agent.membership.broker_epoch();
             let own = shown.as_ref().and_then(|it| it.broker(self.shared.node));
             let is_running = self.agent.state().lifecycle.state() == State::Running;
             if is_running && own.is_some_and(|it| it.epoch == epoch && !it.is_fenced) {
@@ -100,7 +100,8 @@ impl<'a> Publisher<'a> {
                     drop(answer.send(self.checkpoint().await))
                 }
                 ControllerCommand::Hold { answer } => {
-                    let (_shown, (hold, released)) = (self.shown.lock().await, oneshot::channel());
+                    let _shown = self.shown.lock().await;
+                    let (hold, released) = oneshot::channel();
                     drop(answer.send(hold));
                     let _ = released.await;
                 }
@@ -126,7 +127,8 @@ impl<'a> Publisher<'a> {
         if shown.as_ref().is_some_and(|it| Arc::ptr_eq(it, &image)) {
             return Ok(());
         }
-        let (Shared { config, cluster_id, .. }, is_first) = (&**self.shared, shown.is_none());
+        let Shared { config, cluster_id, .. } = &**self.shared;
+        let is_first = shown.is_none();
         let applicant = admission::applicant(config, &self.agent.config);
         applicant.check_staying(&admission::facts(cluster_id, &image))?;
         let cordoned = self.cordoned(&image);
@@ -175,7 +177,8 @@ impl<'a> Publisher<'a> {
     }
 
     async fn checkpoint(&self) -> Result<(), Refusal> {
-        let (shared, shards) = (self.shared.clone(), self.shards.to_vec());
+        let shared = self.shared.clone();
+        let shards = self.shards.to_vec();
         let write = move || checkpoint_files::write_with_reserve(&shared, &shards);
         let written = tasks::spawn_blocking(write).await.ok().flatten();
         let stopping =

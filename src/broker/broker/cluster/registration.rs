@@ -116,7 +116,8 @@ impl Sender<'_> {
         };
         match outcome {
             RegistrationOutcome::Accepted(epoch) => {
-                let (id, cluster) = (request.broker, &request.cluster_id);
+                let id = request.broker;
+                let cluster = &request.cluster_id;
                 let is_clean = previous_epoch != EPOCH_NONE;
                 logger::info!(epoch, is_clean, "registered as broker {id} of cluster {cluster}");
                 membership.note_registration(epoch);
@@ -192,7 +193,8 @@ impl Sender<'_> {
 
     fn report(self, end: End) {
         let Sender { agent, last_reason: reason, .. } = self;
-        let (node, ms) = (agent.registration.broker, agent.config.registration_timeout_ms);
+        let node = agent.registration.broker;
+        let ms = agent.config.registration_timeout_ms;
         match end {
             End::Stopped => {}
             End::ShutdownTimedOut => logger::warn!(

@@ -61,11 +61,16 @@ struct Surveyor<'a> {
 pub(super) async fn run(agent: &Agent, shared: &Shared, shards: &[Mailbox<ShardCommand>]) {
     let root = shared.log_dir().path().to_owned();
     let stored = tasks::spawn_blocking(move || file::read(&root)).await.expect("it doesn't panic");
-    let (survey, answers, warned) = (stored.clone(), BTreeMap::new(), BTreeSet::new());
+    let survey = stored.clone();
+    let answers = BTreeMap::new();
+    let warned = BTreeSet::new();
     let mut surveyor =
         Surveyor { agent, shared, shards, survey, stored, write_failure: None, answers, warned };
-    let (mut images, mut last) = (agent.images.subscribe(), None::<Arc<Image>>);
-    let (mut due, mut changed_at, mut interval) = (Instant::now(), Instant::now(), INTERVAL_MIN);
+    let mut images = agent.images.subscribe();
+    let mut last = None::<Arc<Image>>;
+    let mut due = Instant::now();
+    let mut changed_at = Instant::now();
+    let mut interval = INTERVAL_MIN;
     loop {
         let newest = images.borrow_and_update().clone();
         // An image from before the registration may lack brokers.
@@ -78,7 +83,9 @@ pub(super) async fn run(agent: &Agent, shared: &Shared, shards: &[Mailbox<ShardC
         if has_news || last.as_ref().is_none_or(|it| differ(it, &image)) {
             // The others may have been given a longer retention while this node was stopped.
             surveyor.publish(&image, last.is_none()).await;
-            (due, changed_at, interval) = (Instant::now(), Instant::now(), INTERVAL_MIN);
+            due = Instant::now();
+            changed_at = Instant::now();
+            interval = INTERVAL_MIN;
         }
         if due <= Instant::now() {
             let is_settled = GRACE <= changed_at.elapsed();
@@ -91,7 +98,8 @@ pub(super) async fn run(agent: &Agent, shared: &Shared, shards: &[Mailbox<ShardC
             let is_complete =
                 surveyor.write_failure.is_none() && surveyor.answers.values().all(Result::is_ok);
             interval = interval.min(if is_complete { INTERVAL_MAX } else { RETRY_INTERVAL_MAX });
-            (due, interval) = (Instant::now() + interval, interval * INTERVAL_FACTOR);
+            due = Instant::now() + interval;
+            interval = interval * INTERVAL_FACTOR;
         }
         last = Some(image);
         let _ = tokio::time::timeout_at(due, images.changed()).await;
@@ -141,7 +149,8 @@ impl Surveyor<'_> {
             }
         }
         if self.stored != self.survey {
-            let (root, survey) = (self.shared.log_dir().path().to_owned(), self.survey.clone());
+            let root = self.shared.log_dir().path().to_owned();
+            let survey = self.survey.clone();
             let written = tasks::spawn_blocking(move || file::write(&root, &survey)).await;
             self.write_failure = written.expect("it doesn't panic").err().map(|it| it.to_string());
             if self.write_failure.is_none() {
@@ -155,7 +164,8 @@ impl Surveyor<'_> {
         let (all, own) = image.settings().of_brokers(self.shared.node);
         let inherited = self.agent.membership.inherited.borrow().clone();
         let config = self.shared.config.inheriting(&inherited).changed(&all, &own);
-        let (mut lines, restored) = (BTreeSet::new(), self.shared.config.kept_retention());
+        let mut lines = BTreeSet::new();
+        let restored = self.shared.config.kept_retention();
         for kept in config.kept_retention().iter().filter(|it| !restored.contains(it)) {
             lines.insert(format!(
                 "this broker's default retention would delete records that other brokers keep or \

@@ -171,7 +171,8 @@ impl BrokerShard {
     /// largest batches of a topic, so the operator hears of it when that topic is new or changes.
     fn warn_of_unreachable_batch_limits(&self, image: &Image) {
         const LIMIT: &str = "socket.request.max.bytes";
-        let (config, before) = (&self.shared.config, self.image());
+        let config = &self.shared.config;
+        let before = self.image();
         if config.fitted_to_memory().all(|(name, _)| name != LIMIT) {
             return;
         }
@@ -202,7 +203,9 @@ impl BrokerShard {
 
     /// Makes the partitions that are new in the image. Those of the first image are only noted.
     async fn prepare(&self, image: Arc<Image>) -> Applied {
-        let (before, mut first, mut others) = (self.image(), HashSet::new(), HashSet::new());
+        let before = self.image();
+        let mut first = HashSet::new();
+        let mut others = HashSet::new();
         // Of all shards, so that they agree.
         let mut new_count = 0;
         let changes = image.changes_since(&before);
@@ -259,7 +262,8 @@ impl BrokerShard {
 
     /// Shows the image, and retires the partitions that it lacks.
     async fn follow(&self, image: Arc<Image>) -> Applied {
-        let (before, mut applied) = (self.image(), Applied::default());
+        let before = self.image();
+        let mut applied = Applied::default();
         let gone = Vec::from_iter(image.changes_since(&before).deleted.into_iter().cloned());
         self.show_with_listeners(image);
         self.update_coordinators();
@@ -273,7 +277,8 @@ impl BrokerShard {
     /// Settings of the broker that changed: every open partition follows.
     fn follow_settings(&self, before: &Image, image: &Image) {
         let id = self.shared.node;
-        let (old, new) = (before.settings(), image.settings());
+        let old = before.settings();
+        let new = image.settings();
         let is_first = image.is_of_cluster() && !before.is_of_cluster();
         if is_first || (!Arc::ptr_eq(old, new) && old.of_brokers(id) != new.of_brokers(id)) {
             self.apply_settings(image);
@@ -300,7 +305,9 @@ impl BrokerShard {
 
     /// The listeners belong to all shards; the first has them follow.
     async fn tell_listeners(&self, before: &Image, image: &Image) {
-        let (shared, old, new) = (self.shared.clone(), before.settings(), image.settings().clone());
+        let shared = self.shared.clone();
+        let old = before.settings();
+        let new = image.settings().clone();
         let is_alike = || {
             old.quotas() == new.quotas()
                 && old.of_brokers(shared.node) == new.of_brokers(shared.node)
@@ -403,7 +410,8 @@ impl BrokerShard {
         let checkpoints = &self.shared.log_dir_of(&key.0, key.1).startup_state().checkpoints;
         let recovery_point = checkpoints.recovery_point(&key).unwrap_or(Offset(0));
         let lines = checkpoints.lines(&key);
-        let (log_start, first_dirty) = (lines.log_start, lines.first_dirty);
+        let log_start = lines.log_start;
+        let first_dirty = lines.first_dirty;
         let high_watermark = checkpoints.high_watermark(&key).unwrap_or(recovery_point);
         let folder = match tiered::switch(&topic.overrides) {
             Some(_) => Folder::Tiered(lines),
@@ -424,7 +432,8 @@ pub async fn close(broker: &BrokerShard) -> Closed {
     let failed = failed.into_iter().map(|(path, error)| format!("{}: {error}", path.display()));
     let mut closed =
         Closed { reports: broker.reports(), failed: failed.collect(), ..Closed::default() };
-    let (log_dir, mut untouched) = (broker.shared.log_dir(), pending);
+    let log_dir = broker.shared.log_dir();
+    let mut untouched = pending;
     for topic in broker.image().topics() {
         for number in topic.partitions().filter(|number| broker.owns(topic.id, *number)) {
             let key = (topic.name.clone(), number);

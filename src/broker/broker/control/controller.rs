@@ -123,7 +123,8 @@ impl Controller {
         }
         controller
             .spawn_blocking(|shared, image| {
-                let (root, found) = (&shared.log_dir().root, shared.log_dir().startup_state());
+                let root = &shared.log_dir().root;
+                let found = shared.log_dir().startup_state();
                 if !found.was_clean {
                     found.checkpoints.distrust_recreated(root);
                 }
@@ -194,7 +195,8 @@ impl Controller {
 
     /// Begins a snapshot if one is due. It won't have the ids of deleted topics.
     async fn forget_history(&mut self) {
-        let (is_due, deleted) = (self.log.is_snapshot_due(), self.log.image().deleted_count());
+        let is_due = self.log.is_snapshot_due();
+        let deleted = self.log.image().deleted_count();
         if (is_due && 0 < deleted) || DELETED_IDS_MAX <= deleted {
             self.spawn_blocking(|shared, image| {
                 leftovers::delete_empty(shared, image);
@@ -218,7 +220,8 @@ impl Controller {
         let missing = known.filter(|(name, _)| is_missing(name));
         let record =
             |(name, level)| MetadataRecord::FeatureLevel { name: str::to_owned(name), level };
-        let (shared, mut records) = (&self.broker.shared, Vec::from_iter(missing.map(record)));
+        let shared = &self.broker.shared;
+        let mut records = Vec::from_iter(missing.map(record));
         if is_missing(METADATA_VERSION) {
             let users = shared.listeners.initial_users.iter().cloned();
             records.extend(users.map(MetadataRecord::UserScramCredential));
@@ -269,7 +272,8 @@ impl Controller {
         }
         let mut made = HashSet::new();
         let mut outcomes = Vec::with_capacity(wanted.len());
-        let (mut groups, mut adopts) = (Vec::new(), false);
+        let mut groups = Vec::new();
+        let mut adopts = false;
         // Each topic is checked against those before it, too.
         let mut image = self.log.image().clone();
         for new in &wanted {
@@ -423,7 +427,8 @@ impl Controller {
             self.make(&groups).await
         };
         let outcome = |decided: Result<Vec<MetadataRecord>, Refusal>| {
-            let (records, lost) = (decided?, made.as_ref().map_err(Clone::clone)?);
+            let records = decided?;
+            let lost = made.as_ref().map_err(Clone::clone)?;
             let is_lost = |record: &MetadataRecord| match record {
                 MetadataRecord::Partition(it) => lost.contains(&(it.topic_id, it.partition)),
                 _ => false,
@@ -478,7 +483,8 @@ impl Controller {
     }
 
     async fn reserve_producer_ids(&mut self, end: i64) -> Result<(), MetadataError> {
-        let (broker, next) = (self.broker.shared.node, ProducerId(end));
+        let broker = self.broker.shared.node;
+        let next = ProducerId(end);
         self.log.write(&[vec![MetadataRecord::ProducerIds { broker, broker_epoch: 0, next }]]).await
     }
 
@@ -527,7 +533,8 @@ impl Controller {
         &self,
         work: impl FnOnce(&Shared, &Image) -> T + Send + 'static,
     ) -> T {
-        let (shared, image) = (self.broker.shared.clone(), self.log.image().clone());
+        let shared = self.broker.shared.clone();
+        let image = self.log.image().clone();
         self.broker.engine.spawn_blocking(move || work(&shared, &image)).await
     }
 
@@ -550,7 +557,8 @@ impl Controller {
     }
 
     async fn checkpoint(&mut self) -> Result<(), Refusal> {
-        let (broker, shards) = (self.broker.clone(), self.shards.clone());
+        let broker = self.broker.clone();
+        let shards = self.shards.clone();
         let shared = broker.shared.clone();
         let write = move || checkpoint_files::write_with_reserve(&shared, &shards);
         let writing = broker.engine.spawn_blocking(write);

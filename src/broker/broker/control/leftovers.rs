@@ -39,7 +39,8 @@ pub(crate) enum Arrival {
 
 /// At the start: names the directories of no topic, and deletes empty ones of deleted topics.
 pub fn reconcile(shared: &Shared, image: &Image) {
-    let (mut foreign, mut unread) = (Vec::new(), Vec::new());
+    let mut foreign = Vec::new();
+    let mut unread = Vec::new();
     for key in shared.log_dir().startup_state().names.iter().filter(|key| !is_in_use(image, key)) {
         match look_into(&place(shared, key)) {
             Ok(it) if is_over(it, image) && put_aside(shared, image, key, it).is_ok() => {}
@@ -86,7 +87,8 @@ pub(crate) fn make_room(
     name: &TopicName,
     partitions: u32,
 ) -> Result<bool, String> {
-    let (mut strays, mut adopts) = (Vec::new(), false);
+    let mut strays = Vec::new();
+    let mut adopts = false;
     let made = (0..partitions).try_for_each(|number| {
         let key = (name.clone(), PartitionId(number));
         match folders::look(&place(shared, &key)).map_err(|it| it.to_string())? {

@@ -150,14 +150,17 @@ impl MetadataLog {
         shared: &Arc<Shared>,
     ) -> Result<(MetadataLog, Option<Opened>), MetadataError> {
         refuse_conflict(shared)?;
-        let (topic, settings) = (TopicName::cluster_metadata(), shared.config.metadata_log);
-        let (key, spec) = ((topic, PARTITION), partition_spec(config(&settings)));
+        let topic = TopicName::cluster_metadata();
+        let settings = shared.config.metadata_log;
+        let key = (topic, PARTITION);
+        let spec = partition_spec(config(&settings));
         let begin = || {
             let shared = shared.clone();
             engine.spawn_blocking(move || shared.log_dir().root.begin())
         };
         let last_run = shared.log_dir().startup_state();
-        let (clean, point) = (last_run.was_clean, last_run.points.reached(NAME));
+        let clean = last_run.was_clean;
+        let point = last_run.points.reached(NAME);
         let has_records = shared.log_dir().root.metadata_log()?.is_some_and(|it| it.has_records);
         let directory = shared.log_dir().path().join(format!("{CLUSTER_METADATA}-0"));
         let mut replay = engine.spawn_blocking(move || prepare(&directory, clean)).await?;
@@ -184,14 +187,17 @@ impl MetadataLog {
         partition.prioritize();
         // A skipped change may be an ACL, so that is left to `repair` and its operator.
         partition.refuse_damage();
-        let (reserve, pause_ms) = (shared.log_dir().reserve.clone(), shared.config.loss_pause_ms);
+        let reserve = shared.log_dir().reserve.clone();
+        let pause_ms = shared.config.loss_pause_ms;
         let evidence = Evidence { tears_unacknowledged: !clean, point: reached, checkpoint: None };
-        let (shared, found) = (shared.clone(), report.clone().unwrap_or_default());
+        let shared = shared.clone();
+        let found = report.clone().unwrap_or_default();
         let directory = partition.directory().to_path_buf();
         let reporting = move || report_losses(&shared, &directory, &found, evidence);
         let losses = engine.spawn_blocking(reporting).await.map_err(EngineError::from)?;
         losses.tally().count(&engine.core().stats);
-        let (bytes, items) = (replay.snapshot_bytes, snapshots::items(&replay.state.image));
+        let bytes = replay.snapshot_bytes;
+        let items = snapshots::items(&replay.state.image);
         let mut snapshots = Snapshots::new(engine, &partition, settings, bytes, items);
         let (before, after) = replay.take_log(&partition, losses.newest().is_some()).await?;
         snapshots.replayed(before, after);

@@ -115,7 +115,8 @@ impl BrokerShard {
     ) -> Result<(Partition, Option<RecoveryReport>), LoadFailure> {
         let past = if is_old { Past::OfLastRun } else { Past::New };
         let has_adopted = Arc::new(AtomicBool::new(false));
-        let (image, adopts) = (self.openings.images().1, has_adopted.clone());
+        let image = self.openings.images().1;
+        let adopts = has_adopted.clone();
         let loaded = log_loader::load(self, topic, partition, past, move |loader, disk, spec| {
             StandaloneLoader { loader, image, is_retry, adopts }.run(disk, spec)
         })
@@ -130,7 +131,8 @@ impl BrokerShard {
 }
 
 async fn open(broker: Rc<BrokerShard>, id @ (topic_id, number): Id) {
-    let (openings, (first, newest)) = (&broker.openings, broker.openings.images());
+    let openings = &broker.openings;
+    let (first, newest) = broker.openings.images();
     let old = first.topic_by_id(topic_id).filter(|_| openings.is_old(id));
     let unattended = openings.pending.borrow()[&id].unattended.clone();
     let topic = newest.topic_by_id(topic_id).or(old).or(unattended.as_ref());
@@ -143,7 +145,9 @@ async fn open(broker: Rc<BrokerShard>, id @ (topic_id, number): Id) {
     let is_retry = openings.retries.borrow_mut().remove(&id).is_some();
     let pending = openings.pending.borrow_mut().remove(&id).expect("it is opened once");
     let is_attended = old.is_none() && pending.unattended.is_none();
-    let (key, mut raised, mut opened) = ((topic.name.clone(), number), None, None);
+    let key = (topic.name.clone(), number);
+    let mut raised = None;
+    let mut opened = None;
     match loaded {
         Ok((partition, report)) => {
             if is_retry {
@@ -197,7 +201,8 @@ fn raise_epochs_of_losses(broker: &Rc<BrokerShard>) {
     let weak = Rc::downgrade(broker);
     let raise = move |partition: &Partition, epoch: LeaderEpoch| {
         let Some(broker) = weak.upgrade() else { return };
-        let (image, topic) = (broker.openings.images().1, partition.topic_id());
+        let image = broker.openings.images().1;
+        let topic = partition.topic_id();
         let is_it = |number: &PartitionId| {
             let open = broker.open_partition(topic, *number);
             open.is_some_and(|it| it.cell().number == partition.cell().number)

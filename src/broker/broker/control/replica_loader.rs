@@ -95,7 +95,8 @@ impl ReplicaLoader {
 
     /// Whether the folder lacks its first records, and the leader and the bucket have them.
     fn can_replace_lost_catalog(&self) -> Result<bool, LoadFailure> {
-        let (log_dir, key) = (self.loader.log_dir(), &self.loader.key);
+        let log_dir = self.loader.log_dir();
+        let key = &self.loader.key;
         Ok(self.shares_bucket
             && self.has_other_leader()
             && log_loader::remote_records(log_dir, key, &self.overrides)?.is_some())
@@ -136,7 +137,8 @@ impl ReplicaLoader {
     }
 
     fn create(&self, disk: &mut PlainDisk, spec: LogSpec) -> Outcome {
-        let (loader, reached) = (&self.loader, self.reached());
+        let loader = &self.loader;
+        let reached = self.reached();
         if self.would_cut_the_others(reached) {
             return Err(must_not_lead("its records"));
         }
@@ -157,7 +159,9 @@ impl ReplicaLoader {
     }
 
     fn open(&self, disk: &mut PlainDisk, spec: LogSpec) -> Outcome {
-        let (loader, state, key) = (&self.loader, self.loader.state(), &self.loader.key);
+        let loader = &self.loader;
+        let state = self.loader.state();
+        let key = &self.loader.key;
         loader.refuse_tiered(&self.overrides)?;
         let reached = self.reached();
         let (lines, confirmed) = loader.confirm()?;
@@ -184,7 +188,8 @@ impl ReplicaLoader {
         };
         log.note_rebuilt(&report, self.is_clean());
         log_loader::tell(key, &report);
-        let (end, directory) = (report.log_end, log.directory());
+        let end = report.log_end;
+        let directory = log.directory();
         let committed = self.committed().unwrap_or_default();
         if end < committed && self.would_cut_the_others(committed) {
             return Err(must_not_lead(&format!("its committed records from offset {end} on")));
@@ -210,7 +215,8 @@ impl ReplicaLoader {
 
     /// Voids the replica's durable points if they may be about other records than it has now.
     fn note_opened(&self, may_be_stale: bool) -> Result<(), EngineError> {
-        let (points, name) = (&self.loader.state().points, self.loader.name);
+        let points = &self.loader.state().points;
+        let name = self.loader.name;
         Ok(points.opened(name, may_be_stale && points.has(name))?)
     }
 
@@ -252,7 +258,8 @@ impl ReplicaLoader {
         let is_compacted = log.is_or_was_compacted() || lines.first_dirty.is_some();
         let is_short = Some(report.log_end) < self.synced().min(self.committed());
         let is_cut = report.cut_at_damage.is_some() || (is_short && self.has_other_leader());
-        let (kind, from) = (LossKind::Damaged, Some(report.log_start));
+        let kind = LossKind::Damaged;
+        let from = Some(report.log_start);
         (is_compacted && is_cut && report.log_start < report.log_end).then(|| Loss {
             kind,
             from,
@@ -318,7 +325,8 @@ fn must_not_lead(lost: &str) -> LoadFailure {
 
 /// Damage in the part of the last segment that recovery has trusted, if it has taken a marker.
 fn lost_marker(report: &RecoveryReport) -> Option<Loss> {
-    let (kind, from) = (LossKind::Damaged, Some(report.active));
+    let kind = LossKind::Damaged;
+    let from = Some(report.active);
     (!report.lost_markers.is_empty()).then(|| Loss { kind, from, ..Loss::default() })
 }
 

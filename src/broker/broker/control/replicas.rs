@@ -33,7 +33,8 @@ const RETIRED_AT_ONCE: usize = 32;
 pub(super) async fn prepare(broker: &BrokerShard, image: &Arc<Image>) {
     let before = broker.image();
     if !before.is_of_cluster() && broker.shard == 0 {
-        let (shared, image) = (broker.shared.clone(), image.clone());
+        let shared = broker.shared.clone();
+        let image = image.clone();
         broker.engine.spawn_blocking(move || strays::begin(&shared, &image)).await;
     }
     let gone = gone(broker, &before, image);
@@ -109,7 +110,8 @@ fn gone<'a>(
     before: &'a Image,
     image: &'a Image,
 ) -> Vec<(&'a Arc<Topic>, PartitionId)> {
-    let (node, mut gone) = (broker.shared.node, Vec::new());
+    let node = broker.shared.node;
+    let mut gone = Vec::new();
     let changes = image.changes_since(before);
     let changed = changes.changed.iter().filter_map(|topic| before.topic_by_id(topic.id));
     for topic in changed.chain(changes.deleted) {
@@ -126,13 +128,15 @@ fn gone<'a>(
 /// Gives a replica's folder the `-delete` name, whether its log is open, being opened or failed.
 /// One that keeps its name becomes a stray when that is needed, or at the next start.
 async fn retire(broker: &BrokerShard, topic: &Topic, number: PartitionId) {
-    let (id, key) = ((topic.id, number), (topic.name.clone(), number));
+    let id = (topic.id, number);
+    let key = (topic.name.clone(), number);
     cancel(broker, id);
     while broker.is_pending(topic.id, number) {
         broker.openings.finish(|it| it == id).await;
         cancel(broker, id);
     }
-    let (log_dir, open) = (broker.shared.log_dir_of(&key.0, number), broker.take_one(id));
+    let log_dir = broker.shared.log_dir_of(&key.0, number);
+    let open = broker.take_one(id);
     broker.note_refilling(id, false);
     roles::set_failure(broker, id, None);
     broker.note_opening(&key, None);
@@ -164,7 +168,8 @@ fn note_journaled(broker: &BrokerShard, id: Id, partition: &Partition) {
 
 /// Lets go of a log that is offline, so that its folder can be recovered as after a crash.
 pub(crate) async fn close_failed(broker: &BrokerShard, topic: &Topic, number: PartitionId) {
-    let (id, key) = ((topic.id, number), (topic.name.clone(), number));
+    let id = (topic.id, number);
+    let key = (topic.name.clone(), number);
     let Some(partition) = broker.take_one(id) else { return };
     roles::update(broker, [id]);
     let checkpoints = &broker.shared.log_dir_of(&key.0, number).startup_state().checkpoints;
@@ -182,7 +187,8 @@ pub(crate) async fn close_failed(broker: &BrokerShard, topic: &Topic, number: Pa
 pub(super) async fn open(broker: Rc<BrokerShard>, id: Id) {
     let image = broker.image();
     let topic = image.topic_by_id(id.0).expect("a replica is retired before its topic goes");
-    let (key, mut opened) = ((topic.name.clone(), id.1), None);
+    let key = (topic.name.clone(), id.1);
+    let mut opened = None;
     match load_with_reserve(&broker, topic, id.1).await {
         Ok((partition, Loaded { report, damaged_from })) => {
             partition.set_damaged_from(damaged_from);
@@ -230,7 +236,8 @@ async fn load_with_reserve(
     topic: &Topic,
     number: PartitionId,
 ) -> Result<(Partition, Loaded), LoadFailure> {
-    let (id, log_dir) = ((topic.id, number), broker.shared.log_dir_of(&topic.name, number));
+    let id = (topic.id, number);
+    let log_dir = broker.shared.log_dir_of(&topic.name, number);
     let past = || broker.replicas.closed.borrow().get(&id).copied();
     let may_borrow = past() == Some(Past::OfLastRun);
     let attempt = async |_| {

@@ -24,7 +24,9 @@ pub(crate) fn update(broker: &BrokerShard, ids: impl IntoIterator<Item = Id>) {
     else {
         return;
     };
-    let (image, config, mut moves_coordinator) = (broker.image(), broker.config(), false);
+    let image = broker.image();
+    let config = broker.config();
+    let mut moves_coordinator = false;
     let roles = Roles {
         broker,
         image: &image,
@@ -34,7 +36,8 @@ pub(crate) fn update(broker: &BrokerShard, ids: impl IntoIterator<Item = Id>) {
         has_throttle: config.follower_throttle().is_some(),
     };
     for id in ids {
-        let (topic, before) = (image.topic_by_id(id.0), broker.led_epoch(id));
+        let topic = image.topic_by_id(id.0);
+        let before = broker.led_epoch(id);
         match topic.filter(|it| is_own(broker, &image, it, id.1)) {
             Some(topic) => roles.assume(topic, id),
             None => roles.forget(id),
@@ -112,7 +115,8 @@ impl Roles<'_> {
     }
 
     fn may_lead(&self, id: Id, partition: &Partition) -> bool {
-        let (broker, own) = (self.broker, self.image.broker(self.broker.shared.node));
+        let broker = self.broker;
+        let own = self.image.broker(self.broker.shared.node);
         let readiness = leader::Readiness {
             is_registered: own.is_some_and(|it| it.epoch == self.membership.broker_epoch()),
             is_intact: partition.is_intact(),
@@ -124,8 +128,8 @@ impl Roles<'_> {
 
     fn lead(&self, topic: &Topic, registration: &Registration, id: Id, log: &Partition) {
         let peer = |follower: BrokerId| {
-            let (broker, directory) =
-                (self.image.broker(follower)?, registration.directory_of(follower)?);
+            let broker = self.image.broker(follower)?;
+            let directory = registration.directory_of(follower)?;
             Some(leader::Peer {
                 broker_epoch: broker.epoch,
                 is_fenced: broker.is_fenced,

@@ -40,7 +40,9 @@ type Loaded = (PartitionLog, (Option<RecoveryReport>, Tally));
 
 impl StandaloneLoader {
     pub fn run(self, disk: &mut PlainDisk, spec: LogSpec) -> Result<Loaded, LoadFailure> {
-        let (loader, image, is_old) = (&self.loader, &self.image, self.is_old());
+        let loader = &self.loader;
+        let image = &self.image;
+        let is_old = self.is_old();
         if let Some(conflict) = loader.state().conflict(loader.name) {
             return Err(conflict.with_advice().into());
         }
@@ -103,7 +105,8 @@ impl StandaloneLoader {
         arrival: Arrival,
         confirmed: Confirmed,
     ) -> Result<Loaded, OpenError> {
-        let (loader, startup_state) = (&self.loader, self.loader.state());
+        let loader = &self.loader;
+        let startup_state = self.loader.state();
         let is_own = self.is_old() && arrival == Arrival::Open;
         let is_clean = is_own && startup_state.was_clean && !self.is_retry;
         let points = if is_own { startup_state.points.found(loader.name) } else { Vec::new() };
@@ -155,7 +158,8 @@ impl StandaloneLoader {
     /// A partition that had records has lost them with its folder.
     fn report_gone(&self, log: &mut PartitionLog) -> Tally {
         let point = self.loader.state().points.reached(self.loader.name);
-        let (evidence, epoch) = (Evidence { point, ..Evidence::default() }, log.leader_epoch());
+        let evidence = Evidence { point, ..Evidence::default() };
+        let epoch = log.leader_epoch();
         let losses =
             LossReport::after_recovery(log, &RecoveryReport::default(), evidence, Some(epoch));
         log.become_leader(losses.epoch().map_or(epoch, |it| it.max(epoch)), now());
@@ -164,7 +168,8 @@ impl StandaloneLoader {
 
     fn compare_with_checkpoint(&self, log: &PartitionLog) -> Result<(), OpenError> {
         let LogLoader { key, name, .. } = &self.loader;
-        let (points, end) = (&self.loader.state().points, log.cursors().log_end);
+        let points = &self.loader.state().points;
+        let end = log.cursors().log_end;
         let beyond = points.found(*name).iter().map(|it| it.next).find(|next| end < *next);
         if let (Some(next), (topic, partition)) = (beyond, key) {
             logger::warn!(

@@ -35,7 +35,9 @@ pub(super) enum Occupant {
 /// With the first image: puts all strays aside, and reads what only a member needs. Blocks.
 pub(super) fn begin(shared: &Shared, image: &Image) {
     for log_dir in &shared.log_dirs {
-        let (state, mut strays, mut left) = (log_dir.startup_state(), Vec::new(), Vec::new());
+        let state = log_dir.startup_state();
+        let mut strays = Vec::new();
+        let mut left = Vec::new();
         state.checkpoints.read_high_watermarks(&log_dir.root);
         if !state.was_clean {
             state.checkpoints.distrust_recreated(&log_dir.root);

@@ -20,7 +20,9 @@ impl Clock {
 
     /// The time, and by how many milliseconds it has jumped since the last reading.
     pub fn read(&self) -> (Timestamp, Option<i64>) {
-        let ((since, then), instant, now) = (self.0.get(), Instant::now(), now());
+        let (since, then) = self.0.get();
+        let instant = Instant::now();
+        let now = now();
         let passed_ms = i64::try_from((instant - since).as_millis()).expect("an uptime");
         let jump_ms = Some(now.0 - then.0 - passed_ms).filter(|it| JUMP_MS_MIN <= it.abs());
         if jump_ms.is_some() {

@@ -489,7 +489,8 @@ impl<C: Coordinator> Driver<C> {
     fn replay(&self, records: &[Record], origin: Origin, appended: Appended) {
         let State::Active(coordinator) = &mut *self.state.borrow_mut() else { return };
         for (offset, record) in (appended.base_offset.to_wire()..).zip(records) {
-            let (key, value) = (record.key.as_slice(), record.value.as_deref());
+            let key = record.key.as_slice();
+            let value = record.value.as_deref();
             let replayed = coordinator.replay(Entry { key, value, origin, offset });
             replayed.expect("a coordinator reads what it has written");
         }

@@ -219,7 +219,8 @@ impl<C: Coordinator> Loading<C> {
     fn finish(mut self, partition: &Partition) -> C {
         self.end_lost(partition, partition.stored_end());
         if self.unreadable > NAMED_MAX {
-            let (count, place) = (self.unreadable, partition.directory().display());
+            let count = self.unreadable;
+            let place = partition.directory().display();
             logger::error!("{place}: {count} records can't be read; they are passed over");
         }
         self.coordinator

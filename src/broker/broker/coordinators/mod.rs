@@ -92,7 +92,8 @@ impl Coordinators {
             write_timeout: Duration::from_millis(it.request_timeout_ms),
             has_min_isr: Some(Box::new(has_min_isr)),
         });
-        let (image, share_bytes) = (Arc::default(), Arc::default());
+        let image = Arc::default();
+        let share_bytes = Arc::default();
         let loads_max = config.memory.limit(MemoryUse::Openings, Semaphore::MAX_PERMITS);
         let loads = Rc::new(Semaphore::new(loads_max.div_ceil(config.memory.shards.max(1))));
         let groups = Service {

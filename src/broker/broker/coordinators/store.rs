@@ -23,7 +23,8 @@ pub struct Store<C: Coordinator> {
 
 impl<C: Coordinator> Store<C> {
     pub(super) fn new(settings: C::Settings, service: Service<C>) -> Store<C> {
-        let (settings, service) = (RefCell::new(Rc::new(settings)), Rc::new(service));
+        let settings = RefCell::new(Rc::new(settings));
+        let service = Rc::new(service);
         Store { settings, service, drivers: RefCell::default() }
     }
 
@@ -45,7 +46,8 @@ impl<C: Coordinator> Store<C> {
         let mut ids = BTreeSet::from_iter(drivers.keys().copied());
         ids.extend(topic.into_iter().flat_map(|it| it.partitions()));
         for id in ids {
-            let ((role, log), driver) = (role(id), drivers.get(&id));
+            let (role, log) = role(id);
+            let driver = drivers.get(&id);
             let current = driver.and_then(|it| it.leadership());
             let decision = decide(current, role);
             // One that has seen for itself that its leadership is over goes in any case.
@@ -55,8 +57,10 @@ impl<C: Coordinator> Store<C> {
                 driver.end();
             }
             if let (Decision::Load(leadership), Some(topic), Some(log)) = (decision, topic, log) {
-                let (name, settings) = (format!("{}-{id}", topic.name), self.settings.borrow());
-                let (settings, service) = (settings.clone(), self.service.clone());
+                let name = format!("{}-{id}", topic.name);
+                let settings = self.settings.borrow();
+                let settings = settings.clone();
+                let service = self.service.clone();
                 let driver = Rc::new(Driver::new(name, id, log, leadership, settings, service));
                 runtime::spawn(driver.clone().run());
                 drivers.insert(id, driver);

@@ -86,7 +86,8 @@ fn beyond(
     budget: ByteCount,
 ) -> impl Iterator<Item = (PathBuf, NonZeroU64)> {
     segments.dyn_sort_by_key(|it| (it.claim, it.length));
-    let (growing, mut left) = (segments.partition_point(|it| it.claim == Claim::Growing), budget.0);
+    let growing = segments.partition_point(|it| it.claim == Claim::Growing);
+    let mut left = budget.0;
     segments.into_iter().enumerate().filter_map(move |(number, it)| {
         let kept = it.length.min(left / u64_of(growing.saturating_sub(number).max(1)));
         left -= kept;

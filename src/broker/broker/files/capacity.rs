@@ -38,7 +38,8 @@ const CONNECTIONS_FEW: u64 = 5000;
 pub fn fit(config: &mut ServerConfig, kind: EngineKind, shards: usize) {
     let limits = limits::read();
     divide_descriptors(config, &limits, shards);
-    let (entries, files_max) = (config.ring_entries, config.ring_files_max);
+    let entries = config.ring_entries;
+    let files_max = config.ring_files_max;
     let ring = RingOptions { entries, files_max, ..RingOptions::default() }.fitted(limits.nofile);
     let files = match kind {
         EngineKind::Ring => usize_of(u64::from(ring.files_max)),

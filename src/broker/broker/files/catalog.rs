@@ -36,7 +36,8 @@ pub enum CatalogFault {
 impl StoredCatalog {
     /// The spans whose records are only in the bucket, oldest first.
     pub fn evicted(&self) -> impl Iterator<Item = Span> + '_ {
-        let (start, end) = (self.catalog.log_start, self.local_base);
+        let start = self.catalog.log_start;
+        let end = self.local_base;
         let spans = self.catalog.spans_from(start);
         let evicted = spans.take_while(move |it| it.segment.base.max(start) < end);
         evicted.map(move |it| Span { end: it.end.min(end), ..it })

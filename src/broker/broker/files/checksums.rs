@@ -151,7 +151,8 @@ impl<'a> Known<'a> {
             // A damaged file must not pass for the old version.
             let mut found = self.read(name);
             self.check(name, &mut found);
-            let (new, old) = (Checksum::of(text.as_bytes()), Checksum::of(&found));
+            let new = Checksum::of(text.as_bytes());
+            let old = Checksum::of(&found);
             let versions = Versions { is_confirmed, new, old };
             checksums.insert(name.to_owned(), versions);
         }

@@ -304,7 +304,8 @@ impl DataDirectory {
     /// # Errors
     /// When the directory can't be listed.
     pub fn partition_names(&self) -> Result<BTreeSet<PartitionKey>, DirectoryError> {
-        let (mut found, mut strangers) = (BTreeSet::new(), Vec::new());
+        let mut found = BTreeSet::new();
+        let mut strangers = Vec::new();
         for name in subdirectories(&self.path)? {
             let path = self.path.join(&name);
             match PartitionDirectory::parse(&name) {
@@ -465,7 +466,8 @@ impl DataDirectory {
         known: &Known<'_>,
         name: &str,
     ) -> (HashMap<PartitionKey, Offset>, bool) {
-        let (path, mut is_confirmed) = (self.path.join(name), false);
+        let path = self.path.join(name);
+        let mut is_confirmed = false;
         let entries = match fs::read(&path) {
             Ok(mut bytes) => {
                 let verdict = known.check(name, &mut bytes);
@@ -515,7 +517,8 @@ fn identity(
         return write_identity(&path, MetaProperties { cluster_id, ..random }, now);
     };
     if identity.node_id != node {
-        let (line, found) = (line_of(&bytes, "node.id"), identity.node_id);
+        let line = line_of(&bytes, "node.id");
+        let found = identity.node_id;
         return Err(DirectoryError::Foreign { path, line, found, own: node });
     }
     if identity.directory_id.is_some() {
@@ -725,7 +728,8 @@ mod tests {
             high_watermark,
             folder: Folder::Open(OffsetCopy::none(TopicId([1; 16]))),
         };
-        let (first, second) = ([report(Offset(5))], [report(Offset(6))]);
+        let first = [report(Offset(5))];
+        let second = [report(Offset(6))];
         let current = || [&first, &second].map(|it| directory.has_checkpoints_of(it));
         assert_eq!(current(), [false, false]);
         directory.write_checkpoints(&first).expect("written");

@@ -32,7 +32,8 @@ pub(super) struct Claim {
 
 /// Where the folder with segments of these bases starts, if it speaks against the claim. Blocks.
 pub(super) fn refute(folder: &Path, bases: &BTreeSet<Offset>, claim: Claim) -> Option<Offset> {
-    let (first, last) = (*bases.first()?, *bases.last()?);
+    let first = *bases.first()?;
+    let last = *bases.last()?;
     let noted = noted_start(folder);
     let own = noted.unwrap_or(first).max(first);
     if claim.start <= own {
@@ -72,7 +73,9 @@ fn end(folder: &Path, base: Offset) -> Option<Offset> {
     let entry = index::offset_entries(&entries[..index::offset_index_used(&entries)]).next_back();
     let from = Position(entry.map_or(0, |it| u64::from(it.position)));
     let bytes = read(&path(FileKind::Log), from.0, length.checked_sub(from.0)?)?;
-    let (window, mut at, mut end) = (Window { bytes: &bytes, at: from }, from, base);
+    let window = Window { bytes: &bytes, at: from };
+    let mut at = from;
+    let mut end = base;
     while let Scan::Batch { header, next, .. } = scan::batch_at(window, at, Position(length)) {
         (at, end) = (next, header.last_offset().filter(|it| end <= *it)? + 1);
     }

@@ -59,7 +59,8 @@ impl SegmentReader {
 
     /// The next batch; `None` at the end of the written bytes, and at a torn batch.
     pub fn next_batch(&mut self) -> Result<Option<RecordBatch>, LogFileError> {
-        let (log, at) = (&mut self.log, self.at);
+        let log = &mut self.log;
+        let at = self.at;
         if is_unwritten(log, at)? {
             return Ok(None);
         }

@@ -110,7 +110,8 @@ impl Marks {
 impl MarkFile {
     /// Takes marks that are yet to be written.
     pub fn new(root: &Path, marks: Marks) -> MarkFile {
-        let (marks, is_changed) = (Mutex::new(marks), AtomicBool::new(true));
+        let marks = Mutex::new(marks);
+        let is_changed = AtomicBool::new(true);
         MarkFile { root: root.to_owned(), marks, is_changed, writing: Mutex::new(()) }
     }
 

@@ -105,7 +105,8 @@ impl Candidate {
         let Candidate { facts, id, path, node, lock } = self;
         let lock = lock.map_or_else(|| lock_unchanged(&path, node, &facts), Ok)?;
         if facts.identity.is_none_or(|it| it.directory_id.is_none()) {
-            let (cluster_id, directory_id) = (cluster_id.to_owned(), Some(id));
+            let cluster_id = cluster_id.to_owned();
+            let directory_id = Some(id);
             let identity = MetaProperties { cluster_id, node_id: node, directory_id };
             write_identity(&path.join(properties::FILE_NAME), identity, now)?;
         }
@@ -131,7 +132,8 @@ fn lock_unchanged(
 ) -> Result<DirectoryLock, DirectoryError> {
     let failed = |error| DirectoryError::File { path: root.to_owned(), error };
     create_directories(root).map_err(failed)?;
-    let (lock, now) = (DirectoryLock::open(root)?, facts(root, node)?);
+    let lock = DirectoryLock::open(root)?;
+    let now = facts(root, node)?;
     if (&now.identity, now.kind) != (&before.identity, before.kind) {
         return Err(failed(io::Error::other("it has changed during the start; start again")));
     }

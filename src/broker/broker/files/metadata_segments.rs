@@ -38,8 +38,10 @@ pub fn mend(directory: &Path, from: Offset) -> Vec<Mismatch> {
 
 /// The positions of the bytes with a flipped bit, and what they were, up to any wider damage.
 fn find(path: &Path, mut base: Offset) -> io::Result<Vec<(u64, u8)>> {
-    let (mut file, mut position) = (fs::open(path)?, 0);
-    let (mut bytes, mut found) = (Vec::new(), Vec::new());
+    let mut file = fs::open(path)?;
+    let mut position = 0;
+    let mut bytes = Vec::new();
+    let mut found = Vec::new();
     loop {
         bytes.clear();
         file.seek(SeekFrom::Start(position))?;
@@ -53,7 +55,8 @@ fn find(path: &Path, mut base: Offset) -> io::Result<Vec<(u64, u8)>> {
             };
             let byte = flipped.map(|bit| at + bit / 8);
             found.extend(byte.map(|it| (position + u64_of(it), bytes[it])));
-            (at, base) = (at + size, next);
+            at = at + size;
+            base = next;
         }
         position += u64_of(at);
     }

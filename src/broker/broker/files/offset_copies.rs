@@ -270,7 +270,8 @@ fn decide(
     let mut mismatches = Vec::new();
     let mut tell =
         |file: &str, finding| mismatches.push(Mismatch { file: file.to_owned(), finding });
-    let (mut log_start, mut first_dirty) = (lines.log_start, lines.first_dirty);
+    let mut log_start = lines.log_start;
+    let mut first_dirty = lines.first_dirty;
     if let Some(own) = refuted {
         log_start = Some(own).filter(|it| segments.first() < *it);
     }

@@ -42,8 +42,8 @@ impl StartupState {
         let was_clean = root.was_clean && journals.were_empty;
         let unclean_shutdown = UncleanShutdown::of(root.path(), was_clean, &journals.replayed);
         unclean_shutdown.warn_of_lost_cache(member::is_member(root.path()));
-        let (names, checkpoints) =
-            (root.partition_names()?, StartupCheckpoints::new(root.checkpoints()));
+        let names = root.partition_names()?;
+        let checkpoints = StartupCheckpoints::new(root.checkpoints());
         let points = RecoveryCheckpoints::load(root.path());
         Ok(StartupState {
             was_clean,

@@ -56,8 +56,10 @@ pub fn path_of(
     offsets: &Range<Offset>,
     last_epoch: LeaderEpoch,
 ) -> PathBuf {
-    let (topic, id, from, to) =
-        (topic.as_str(), id::encode(topic_id.0), offsets.start.0, offsets.end);
+    let topic = topic.as_str();
+    let id = id::encode(topic_id.0);
+    let from = offsets.start.0;
+    let to = offsets.end;
     // A file name has 255 bytes, and a topic's name up to 249.
     let place = format!("{from:020}.{topic:.140}-{partition}");
     root.join(format!("{place}.to-{to}.epoch-{last_epoch}.{id}{TRUNCATED_SUFFIX}"))

@@ -44,13 +44,15 @@ impl UncleanShutdown {
         if has_lost_journal {
             write(root, JOURNAL_LOST);
         }
-        let (mut report, kind) = (LossReport::load(root), LossKind::Journal);
+        let mut report = LossReport::load(root);
+        let kind = LossKind::Journal;
         let kept = replay.journals.iter().filter_map(|it| it.kept.clone());
         report.add(
             kept.map(|it| Loss { kind, kept_in: Some(it), ..Loss::default() }).collect(),
             None,
         );
-        let (has_unopened, tally) = (AtomicBool::new(false), report.tally());
+        let has_unopened = AtomicBool::new(false);
+        let tally = report.tally();
         UncleanShutdown { has_lost_journal, has_lost_cache, is_same_boot, has_unopened, tally }
     }
 

@@ -51,7 +51,8 @@ pub(super) fn initial_users(config: &ServerConfig) -> Vec<ScramRecord> {
 pub fn add(records: &mut Vec<MetadataRecord>, listeners: &Listeners, before: &Settings) {
     let mut settings = before.clone();
     records.iter().for_each(|record| settings.apply(record));
-    let (known, first) = (settings.credentials(), &listeners.first_user);
+    let known = settings.credentials();
+    let first = &listeners.first_user;
     let mut enabled = listeners.all.iter().flat_map(|it| &it.mechanisms);
     let has_scram = enabled.any(|it| matches!(it.verifier, Verifier::Credentials(_)));
     if has_scram && known.is_empty() && first.is_empty() {

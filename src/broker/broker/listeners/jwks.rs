@@ -125,13 +125,16 @@ impl Jwks {
 }
 
 fn look_after(jwks: &Weak<Jwks>) {
-    let (mut fetched, mut early_from, mut told) = (Instant::now(), Instant::now(), None);
+    let mut fetched = Instant::now();
+    let mut early_from = Instant::now();
+    let mut told = None;
     loop {
         thread::sleep(LOOK_EVERY);
         let (Some(jwks), now) = (jwks.upgrade(), Instant::now()) else { return };
         let is_early = early_from <= now && jwks.is_wanted.swap(false, Ordering::Relaxed);
         if is_early || jwks.is_file() || jwks.refresh <= now - fetched {
-            (fetched, early_from) = (now, now + EARLY_EVERY);
+            fetched = now;
+            early_from = now + EARLY_EVERY;
             let failure = jwks.fetch().err();
             jwks.is_wanted.fetch_or(failure.is_some(), Ordering::Relaxed);
             if let Some(why) = failure.as_ref().filter(|_| failure != told) {

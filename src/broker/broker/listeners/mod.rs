@@ -67,7 +67,8 @@ impl Listeners {
     pub fn load(config: &ServerConfig) -> Result<Listeners, ConfigFault> {
         let all =
             config.listeners.iter().enumerate().map(|(at, it)| Listener::load(config, at, it));
-        let (all, limits) = (all.collect::<Result<Vec<_>, _>>()?, ConnectionLimits::default());
+        let all = all.collect::<Result<Vec<_>, _>>()?;
+        let limits = ConnectionLimits::default();
         limits.enforce(limits::rules(config, &Settings::default())?);
         let mut warnings = Vec::from_iter(all.iter().flat_map(Listener::warnings));
         let first_user = first_user::credentials(config, &mut warnings)?;

@@ -155,7 +155,8 @@ impl Login {
     /// Lets the user in, and says for how many milliseconds; 0 is for ever.
     fn admit(&self, visit: Visit<'_>, mechanism: Mechanism, user: &User) -> Result<i64, Denial> {
         let Visit { broker, listener, connection } = visit;
-        let (before, principal) = (connection.principal(), format!("User:{}", user.name));
+        let before = connection.principal();
+        let principal = format!("User:{}", user.name);
         if self.proved_by.is_some() && *before != principal {
             let message = format!(
                 "Cannot change principals during re-authentication from {}: User.{}",

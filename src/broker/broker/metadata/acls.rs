@@ -197,8 +197,8 @@ impl Acls {
         if self.by_id.contains_key(&id) {
             return false;
         }
-        let (entry, subject) =
-            (Arc::new((id, acl.clone())), Subject::new(&acl.principal, &acl.host));
+        let entry = Arc::new((id, acl.clone()));
+        let subject = Subject::new(&acl.principal, &acl.host);
         if let (Some(lengths), Some(Host::Network(it))) = (&mut self.network_lengths, &subject.host)
         {
             *lengths.entry(it.length).or_default() += 1;
@@ -241,7 +241,8 @@ impl Resources {
     }
 
     fn insert(&mut self, subject: Subject, entry: &Entry) {
-        let (name, pattern) = (entry.1.name.as_str(), entry.1.pattern);
+        let name = entry.1.name.as_str();
+        let pattern = entry.1.pattern;
         let names = self.names(pattern);
         if !names.contains_key(name) {
             names.insert_mut(name.into(), Entries::default());
@@ -257,7 +258,8 @@ impl Resources {
     }
 
     fn remove(&mut self, subject: &Subject, entry: &Entry) {
-        let (name, pattern) = (entry.1.name.as_str(), entry.1.pattern);
+        let name = entry.1.name.as_str();
+        let pattern = entry.1.pattern;
         let names = self.names(pattern);
         let entries = names.get_mut(name).expect(INDEXED);
         let list = entries.get_mut(subject).expect(INDEXED);

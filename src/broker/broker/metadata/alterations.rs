@@ -241,7 +241,8 @@ fn check_tiered_topics(
     let (all, own) = image.settings().of_brokers(server.node_id);
     let changed =
         if is_for_all { server.changed(after, &own) } else { server.changed(&all, after) };
-    let (old, new) = (TopicConfigs::new(server), TopicConfigs::new(&changed));
+    let old = TopicConfigs::new(server);
+    let new = TopicConfigs::new(&changed);
     let Some(topic) = image.topics().find(|it| {
         new.is_tiered_and_compacted(&it.overrides) && !old.is_tiered_and_compacted(&it.overrides)
     }) else {

@@ -157,7 +157,8 @@ impl Complaints {
     /// Writes a warning about a lasting condition, once a minute for each place in the code.
     #[track_caller]
     pub fn warn_rarely(&self, now: Instant, line: &dyn Fn() -> String) {
-        let (mut warned, place) = (self.warned.borrow_mut(), Location::caller());
+        let mut warned = self.warned.borrow_mut();
+        let place = Location::caller();
         warned.retain(|(_, last)| now.duration_since(*last) < RARE);
         if warned.iter().all(|(other, _)| *other != place) {
             warned.push((place, now));

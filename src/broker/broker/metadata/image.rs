@@ -338,7 +338,8 @@ impl Image {
     /// Says that it was made of a cluster's snapshot that ends here. Its versions then differ from
     /// those of any image before it, which caches rely on.
     pub fn set_snapshot_end(&mut self, end: Offset) {
-        (self.version, self.log_end) = (end.0, end);
+        self.version = end.0;
+        self.log_end = end;
         Arc::make_mut(&mut self.acls).set_version(end.0);
     }
 
@@ -414,10 +415,12 @@ impl Image {
         let next = topic.partition_count();
         let number = record.partition.0;
         if number > next {
-            let (topic, partition) = (topic.name.clone(), record.partition);
+            let topic = topic.name.clone();
+            let partition = record.partition;
             return Err(ImageError::PartitionOrder { topic, partition, next });
         }
-        let (all, index) = (&mut Arc::make_mut(topic).registrations, usize_of(number.into()));
+        let all = &mut Arc::make_mut(topic).registrations;
+        let index = usize_of(number.into());
         let registration = Registration::new(record, &all[..index]);
         if number == next {
             all.push(registration);
@@ -431,12 +434,14 @@ impl Image {
     fn change_partition(&mut self, change: &PartitionChange) -> Result<(), ImageError> {
         let id = change.topic_id;
         let topic = self.topics.get_mut(id).ok_or(ImageError::UnknownTopic(id))?;
-        let (partition, next) = (change.partition, topic.partition_count());
+        let partition = change.partition;
+        let next = topic.partition_count();
         if topic.leader_epoch(partition).is_none() {
             let topic = topic.name.clone();
             return Err(ImageError::PartitionOrder { topic, partition, next });
         }
-        let (all, index) = (&mut Arc::make_mut(topic).registrations, usize_of(partition.0.into()));
+        let all = &mut Arc::make_mut(topic).registrations;
+        let index = usize_of(partition.0.into());
         all[index] = all[index].merged(change, &all[..index]);
         Ok(())
     }
@@ -524,7 +529,8 @@ mod tests {
     #[test]
     fn a_change_of_the_leader_raises_the_epoch() {
         let change = |number, leader: Option<i32>| {
-            let (partition, leader) = (PartitionId(number), leader.map(BrokerId));
+            let partition = PartitionId(number);
+            let leader = leader.map(BrokerId);
             let change =
                 PartitionChange { partition, topic_id: FLIGHTS, leader, ..Default::default() };
             MetadataRecord::PartitionChange(change)

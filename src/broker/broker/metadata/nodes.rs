@@ -17,7 +17,8 @@ pub(super) struct Nodes {
 
 impl Nodes {
     pub fn change_broker(&mut self, change: &BrokerChange) -> Result<(), ImageError> {
-        let (id, epoch) = (change.id, change.epoch);
+        let id = change.id;
+        let epoch = change.epoch;
         let known = self.brokers.get_mut(&id).filter(|it| it.epoch == epoch);
         Arc::make_mut(known.ok_or(ImageError::UnknownBroker { id, epoch })?).merge(change);
         Ok(())

@@ -14,7 +14,8 @@ pub const SHARDS_MAX: usize = 256;
 pub fn shard_of(topic: TopicId, partition: PartitionId, shards: usize) -> usize {
     assert!(shards > 0, "a broker has at least one shard");
     let count = u128::try_from(shards).expect("a count fits 128 bits");
-    let (start, number) = (u128::from_be_bytes(topic.0), u128::from(partition.0));
+    let start = u128::from_be_bytes(topic.0);
+    let number = u128::from(partition.0);
     // A fetch asks this for each partition, and a division of 128 bits is a slow library call.
     let shard = match count.is_power_of_two() {
         true => start.wrapping_add(number) & (count - 1),

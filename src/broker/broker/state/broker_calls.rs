@@ -136,8 +136,10 @@ impl<E: CallEntry> Queues<E> {
     }
 
     fn queue(&self, broker: &BrokerShard, id: BrokerId) -> Option<Rc<Queue<E>>> {
-        let (shared, image) = (&broker.shared, broker.image());
-        let (config, registration) = (shared.config.cluster.as_ref()?, image.broker(id)?);
+        let shared = &broker.shared;
+        let image = broker.image();
+        let config = shared.config.cluster.as_ref()?;
+        let registration = image.broker(id)?;
         let listener = &config.inter_broker_listener;
         let Some(endpoint) = registration.endpoint(listener) else {
             broker.mention(|| format!("broker {id} lacks the inter-broker listener {listener}"));
@@ -191,7 +193,8 @@ impl<E: CallEntry> Queue<E> {
 
     /// The group of the oldest entry that may be sent now.
     fn next_group(&self) -> Option<Group> {
-        let (entries, in_flight) = (self.entries.borrow(), self.in_flight.borrow());
+        let entries = self.entries.borrow();
+        let in_flight = self.in_flight.borrow();
         let has_room = |it: &&Group| in_flight.get(*it).is_none_or(|it| *it < GROUP_REQUESTS_MAX);
         entries.iter().map(|it| &it.group).find(has_room).cloned()
     }
@@ -236,8 +239,10 @@ impl<E: CallEntry> Queue<E> {
 
     /// The group's oldest entries that are still wanted, as many as one request may have.
     fn take(&self, group: &Group) -> (Vec<E>, Vec<Reply<E>>) {
-        let (mut queued, mut taken) = (self.entries.borrow_mut(), (Vec::new(), Vec::new()));
-        let (mut keys, mut size) = (BTreeSet::new(), 0);
+        let mut queued = self.entries.borrow_mut();
+        let mut taken = (Vec::new(), Vec::new());
+        let mut keys = BTreeSet::new();
+        let mut size = 0;
         let mut fits = |entry: &E| {
             size += entry.size();
             let is_full = JOINED_MAX <= keys.len() || E::SIZE_MAX < size;

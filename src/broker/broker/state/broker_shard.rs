@@ -267,7 +267,9 @@ impl BrokerShard {
 
     /// Has the coordinators follow the image that is shown and the partitions that are open.
     pub(crate) fn update_coordinators(&self) {
-        let (config, node, image) = (&self.config(), self.shared.node, self.image());
+        let config = &self.config();
+        let node = self.shared.node;
+        let image = self.image();
         self.coordinators
             .follow(config, node, &image, |topic, number| self.open_partition(topic, number));
     }

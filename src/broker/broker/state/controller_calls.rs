@@ -81,7 +81,8 @@ impl ControllerCalls {
         if cluster.spare_producer_ids().is_some() {
             return;
         }
-        let (connections, cluster) = (self.producer_ids.clone(), cluster.clone());
+        let connections = self.producer_ids.clone();
+        let cluster = cluster.clone();
         runtime::spawn(async move {
             let deadline = Instant::now() + PRODUCER_ID_WAIT_MAX;
             if let Ok(block) = connections.allocate(&cluster, broker, deadline).await {

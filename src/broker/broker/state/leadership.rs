@@ -95,7 +95,8 @@ impl BrokerShard {
         fetch: &FollowerFetch,
     ) -> Result<FetchDecision, ErrorCode> {
         let noted = self.change_leadership(location.id(), |it, now| {
-            let (view, low_watermark) = (it.view(fetch), it.leadership.low_watermark(Offset::MAX));
+            let view = it.view(fetch);
+            let low_watermark = it.leadership.low_watermark(Offset::MAX);
             let verdict = it.leadership.note_fetch(fetch, &view, now);
             if it.leadership.low_watermark(Offset::MAX) != low_watermark {
                 self.leaderships.changed.notify_waiters();
@@ -123,7 +124,8 @@ impl BrokerShard {
     /// The time of the leaderships. It stands still while the shard is paused or blocked, since
     /// followers that the leader does not answer are not to blame for their lag.
     pub fn leader_now(&self) -> Timestamp {
-        let ((last, last_ms), uptime_ms) = (self.leaderships.clock.get(), self.uptime_ms());
+        let (last, last_ms) = self.leaderships.clock.get();
+        let uptime_ms = self.uptime_ms();
         let step_ms = uptime_ms.saturating_sub(last_ms).min(CLOCK_STEP_MS_MAX);
         let now = Timestamp(last.0.saturating_add_unsigned(step_ms));
         self.leaderships.clock.set((now, uptime_ms));
@@ -158,7 +160,8 @@ impl BrokerShard {
         if partition.lead(facts.leader_epoch).is_none() {
             return;
         }
-        let (next, now) = (partition.cursors().next, self.leader_now());
+        let next = partition.cursors().next;
+        let now = self.leader_now();
         self.leaderships.led.borrow_mut().entry(facts.key).or_insert_with(|| {
             self.replication.count_election();
             let leadership = Leadership::new(settings, facts, next, now);
@@ -182,7 +185,8 @@ impl BrokerShard {
 
     /// Asks for ISRs without the followers that lag. Returns the partitions that begin to ask.
     pub(crate) fn shrink_isrs(&self) -> Vec<Id> {
-        let (now, mut shrinking) = (self.leader_now(), Vec::new());
+        let now = self.leader_now();
+        let mut shrinking = Vec::new();
         for (id, led) in self.leaderships.led.borrow_mut().iter_mut() {
             let was_changing = led.leadership.is_changing_isr();
             // The followers of a log that has failed can't fetch, and are needed as its successors.
@@ -220,7 +224,8 @@ impl BrokerShard {
         change: impl FnOnce(&mut Led, Timestamp) -> T,
     ) -> Option<T> {
         let mut all = self.leaderships.led.borrow_mut();
-        let (led, now) = (all.get_mut(&id)?, self.leader_now());
+        let led = all.get_mut(&id)?;
+        let now = self.leader_now();
         let outcome = change(led, now);
         self.carry_out(led, now);
         Some(outcome)

@@ -127,7 +127,8 @@ impl Openings {
     /// The next partition to open, while fewer than `most` are running. One that may have files
     /// needs memory for their indexes, and waits until fewer than `old_most` are.
     pub(crate) fn next(&self, most: usize, old_most: usize) -> Option<Id> {
-        let (running, mut pending) = (self.running.get(), self.pending.borrow_mut());
+        let running = self.running.get();
+        let mut pending = self.pending.borrow_mut();
         for (priority, queue) in self.queues.borrow_mut().iter_mut() {
             let room = |most: usize| match priority {
                 Priority::Asked => most,

@@ -89,10 +89,12 @@ impl Peers {
             return Asked::Unsent;
         }
         let (sender, receiver) = oneshot::channel::<T>();
-        let (asker, ticket) = (self.shard, self.tickets.replace(self.tickets.get() + 1));
+        let asker = self.shard;
+        let ticket = self.tickets.replace(self.tickets.get() + 1);
         self.peers[shard].waiting.borrow_mut().insert(ticket, Box::new(sender));
         self.tell(shard, move |broker| {
-            let (running, broker) = (call(broker.clone()), broker.clone());
+            let running = call(broker.clone());
+            let broker = broker.clone();
             runtime::spawn(async move {
                 let outcome = running.await;
                 broker

@@ -62,7 +62,8 @@ impl Replicas {
 
     /// The replicas that are failed or refilling.
     pub(crate) fn unsound(&self) -> BTreeSet<Id> {
-        let (causes, refilling) = (self.causes.borrow(), self.refilling.borrow());
+        let causes = self.causes.borrow();
+        let refilling = self.refilling.borrow();
         causes.keys().chain(refilling.iter()).copied().collect()
     }
 

@@ -152,7 +152,8 @@ impl BrokerShard {
         visit: impl AsyncFn(&Self, Partition, W) -> Result<T, ErrorCode> + Copy + Send + 'static,
         find: fn(&Self, Location) -> Result<Partition, ErrorCode>,
     ) -> std::vec::IntoIter<Result<T, ErrorCode>> {
-        let (mut outcomes, mut shares) = (Vec::new(), BTreeMap::<usize, Vec<_>>::new());
+        let mut outcomes = Vec::new();
+        let mut shares = BTreeMap::<usize, Vec<_>>::new();
         for (location, what) in wanted {
             if let Ok(location) = location {
                 shares.entry(location.shard).or_default().push((outcomes.len(), location, what));

@@ -71,7 +71,8 @@ impl Stopping {
 impl BrokerShard {
     /// Pauses the clients for as long as the image makes this broker the leader of a partition.
     pub(crate) fn pause_clients(&self) {
-        let (image, node) = (self.image(), self.shared.node);
+        let image = self.image();
+        let node = self.shared.node;
         let leads = image.topics().any(|topic| {
             topic.partitions().any(|number| image.role(topic, number, node) == Role::Leader)
         });

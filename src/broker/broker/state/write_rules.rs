@@ -47,14 +47,16 @@ impl BrokerShard {
         if !self.is_serving() {
             return WriteRules::Unavailable;
         }
-        let (image, server) = (self.image(), &self.shared.config);
+        let image = self.image();
+        let server = &self.shared.config;
         let may =
             |operation, topic: &TopicName| self.allows(operation, topic.as_str(), principal, peer);
         if !may(Operation::Write, name) {
             return WriteRules::Denied;
         }
         if let Some(topic) = image.topic(name.as_str()).filter(|it| 0 < it.partition_count()) {
-            let (partitions, config) = (topic.partition_count(), self.config_of(topic));
+            let partitions = topic.partition_count();
+            let config = self.config_of(topic);
             return WriteRules::Exists(TopicRules { partitions, config });
         }
         if !server.creates_topics {

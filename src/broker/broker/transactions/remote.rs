@@ -48,7 +48,8 @@ impl RemoteCoordinator {
         if TEXT_BYTES_MAX < entry.id.len() {
             return Err(ErrorCode::InvalidProducerIdMapping);
         }
-        let (partitions, led) = (entry.partitions.clone(), [self.partition]);
+        let partitions = entry.partitions.clone();
+        let led = [self.partition];
         let codes = call(broker, &broker.broker_calls.additions, self.leader, &led, entry).await;
         let mut members = BTreeSet::new();
         for (partition, code) in partitions.into_iter().zip(codes) {

@@ -134,7 +134,8 @@ fn mounted(image: &mut Image<'_>) -> PathBuf {
 
 /// The image copies the mounted directory over the installed one.
 fn find(image: &mut Image<'_>, name: &str) -> PathBuf {
-    let (mounted, installed) = (mounted(image).join(name), Path::new(INSTALLED).join(name));
+    let mounted = mounted(image).join(name);
+    let installed = Path::new(INSTALLED).join(name);
     if !mounted.exists() && installed.exists() { installed } else { mounted }
 }
 
@@ -280,7 +281,8 @@ fn listed(image: &mut Image<'_>, users: &str, passwords: &str) -> Option<Users> 
         let words = text.split([',', ';', ' ', '\t', '\n']).filter(|it| !it.is_empty());
         Vec::from_iter(words.map(str::to_owned))
     };
-    let (names, secrets) = (image.variable(users), image.variable(passwords));
+    let names = image.variable(users);
+    let secrets = image.variable(passwords);
     let origin = names.as_ref().or(secrets.as_ref())?.origin.clone();
     let names = words(names.as_ref().map_or(USER_DEFAULT, |it| &it.value));
     let secrets = words(secrets.as_ref().map_or("", |it| &it.value));

@@ -35,7 +35,8 @@ fn property(sources: &Sources, name: &str) -> Option<Variable> {
 /// As in Java, `${name}` in an option's value stands for a system property.
 fn expand(sources: &Sources, mut module: Jaas) -> Result<Jaas, String> {
     for (option, value) in &mut module.options {
-        let (mut expanded, mut rest) = (String::new(), value.as_str());
+        let mut expanded = String::new();
+        let mut rest = value.as_str();
         while let Some((before, from)) = rest.split_once("${")
             && let Some((name, after)) = from.split_once('}')
         {

@@ -106,7 +106,8 @@ fn cause(group: &Group<'_>, partition: &Partition<'_>, history: Option<&History>
     if is_blocked && share.is_none_or(|it| it.config.is_committed) {
         return Some(Cause::OpenTransaction);
     }
-    let (reader, waited_ms) = (reader?, waited_ms?);
+    let reader = reader?;
+    let waited_ms = waited_ms?;
     // A busy member has just not come to this partition yet.
     if reader.is_busy(now_ms) {
         return is_slow(reader).then_some(Cause::SlowConsumer);

@@ -146,7 +146,8 @@ impl History {
             self.tracks.clear();
             self.readers.clear();
         }
-        let (mut tracks, mut changes) = (Vec::new(), BTreeMap::<&str, Change>::new());
+        let mut tracks = Vec::new();
+        let mut changes = BTreeMap::<&str, Change>::new();
         for topic in group.partitions.chunk_by(|one, next| one.topic == next.topic) {
             let is_topic_committed = topic.iter().any(|it| it.committed.is_some());
             let look = Look { before_ms, now_ms, is_topic_committed };
@@ -170,7 +171,8 @@ impl History {
                 reader.moves = 0;
             }
         }
-        (self.epoch, self.had_members) = (group.epoch, has_members);
+        self.epoch = group.epoch;
+        self.had_members = has_members;
         // Without a commit the lag is unknown, but it rises with each record that is left waiting.
         let uncommitted = self.tracks.iter().filter(|it| it.committed.is_none());
         let arrived = uncommitted.map(|it| (it.last.end - it.first.end).max(0));
@@ -255,7 +257,8 @@ impl Track {
         if BUSY_MS <= look.now_ms - self.reachable[0].0 {
             self.reachable = [(look.now_ms, now.reachable(log)), self.reachable[0]];
         }
-        (self.committed, self.last) = (now.progress(), log);
+        self.committed = now.progress();
+        self.last = log;
     }
 
     fn count_commit(
@@ -266,7 +269,8 @@ impl Track {
         all: &mut Change,
     ) {
         let moved_ms = now.commit_age_ms.map_or(before_ms, |age| (now_ms - age).max(before_ms));
-        let (from, to) = (self.committed.unwrap_or(0).max(log.start), now.position(log));
+        let from = self.committed.unwrap_or(0).max(log.start);
+        let to = now.position(log);
         all.read = all.read.saturating_add((to.min(log.end) - from).max(0));
         all.moved_ms = all.moved_ms.max(Some(moved_ms));
         let pause_ms = self.waiting_since.take().map_or(0, |since| moved_ms - since);
@@ -307,8 +311,11 @@ impl Reader {
             self.marks.clear();
         }
         self.pause_ms = pause_ms.max(self.pause_ms * 7 / 8).min(PATIENCE_MAX_MS / 2);
-        (self.moves, self.moved_ms) = (self.moves.saturating_add(1), now_ms);
-        let (read, arrived, waiting) = (self.read, self.arrived, self.waiting);
+        self.moves = self.moves.saturating_add(1);
+        self.moved_ms = now_ms;
+        let read = self.read;
+        let arrived = self.arrived;
+        let waiting = self.waiting;
         self.marks.retain(|it| read - it.read < it.waiting);
         let oldest = self.marks.front().filter(|it| BEHIND_MS <= moved_ms - it.seen_ms);
         self.speed = oldest.map(|it| Speed {

@@ -26,7 +26,8 @@ impl<'a> Diagnosis<'a> {
     /// For a list of problems; `None` without a cause.
     pub fn sentence(&self) -> Option<String> {
         let cause = self.cause()?;
-        let (name, finding) = (bounded(self.group.name), self.finding(cause)?);
+        let name = bounded(self.group.name);
+        let finding = self.finding(cause)?;
         Some(format!("Group {name} lags: {}. {}", cause.label(), finding.explanation))
     }
 
@@ -43,7 +44,8 @@ impl<'a> Diagnosis<'a> {
 
     /// For a list of groups.
     pub fn summary(&self) -> Value {
-        let (group, cause) = (self.group, self.cause());
+        let group = self.group;
+        let cause = self.cause();
         let known = group.partitions.iter().filter_map(Partition::lag).reduce(i64::saturating_add);
         let is_known =
             |it: &Partition<'_>| it.lag().is_some() || (it.log.is_some() && it.backlog() == 0);
@@ -171,7 +173,8 @@ impl<'a> Diagnosis<'a> {
         let all = Vec::from_iter(self.caused().filter(|it| it.1 == Some(cause)).map(|it| it.0));
         let Some(&worst) = all.iter().rev().max_by_key(|it| it.backlog()) else {
             let left = self.history?.abandoned.as_ref().filter(|_| cause == Cause::NoMembers)?;
-            let (topic, number) = (&left.topic, left.number);
+            let topic = &left.topic;
+            let number = left.number;
             let place = format!("{topic}-{number}, where the last member left without a commit");
             return Some(self.no_members(&place));
         };

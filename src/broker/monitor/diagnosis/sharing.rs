@@ -82,7 +82,8 @@ impl Holder<'_> {
     /// Names the record in this partition, and the member that has it.
     pub fn explanation(&self, place: &str) -> String {
         let Holder { offset, delivery, .. } = self;
-        let (member, age) = (bounded(self.member), span(self.age_ms));
+        let member = bounded(self.member);
+        let age = span(self.age_ms);
         format!(
             "Offset {offset} holds up {place}. It has been the oldest unfinished record for {age}, \
              and member {member} has it in delivery {delivery}."

@@ -41,10 +41,12 @@ impl Trend {
             return None;
         }
         let half = points.len() / 2;
-        let (early, late) = (&points[..half], &points[points.len() - half..]);
+        let early = &points[..half];
+        let late = &points[points.len() - half..];
         let gain =
             |of: fn(&(i64, i64)) -> i64| sum(late.iter().map(of)) - sum(early.iter().map(of));
-        let (records, ms) = (gain(|it| it.1), gain(|it| it.0));
+        let records = gain(|it| it.1);
+        let ms = gain(|it| it.0);
         let swing = swing(early).min(swing(late));
         let is_clear = swing as f64 / 2.0 < records.abs() as f64 / half as f64;
         Some(if is_clear { per_second(records, ms) } else { 0.0 })

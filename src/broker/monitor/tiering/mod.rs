@@ -47,8 +47,9 @@ pub struct TieredStorage<'a> {
 impl<'a> TieredStorage<'a> {
     pub fn of(survey: &'a Survey, topics: &'a Topics<'a>) -> TieredStorage<'a> {
         let config = survey.newest().map_or(&survey.shared.config, |it| &it.config);
-        let (configs, mut rows, mut compacted) =
-            (TopicConfigs::new(config), Vec::new(), Vec::new());
+        let configs = TopicConfigs::new(config);
+        let mut rows = Vec::new();
+        let mut compacted = Vec::new();
         for own in topics.values() {
             let Some(first) = own.first().filter(|it| !it.topic.name.is_internal()) else {
                 continue;

@@ -114,8 +114,9 @@ impl Asker<'_> {
         }
         // A random number costs a system call.
         let new_id = if context.is_full() { new_session_id() } else { NONE };
-        let (sessions, by_id, now_ms) =
-            (&self.broker.sessions, self.by_id(), self.broker.uptime_ms());
+        let sessions = &self.broker.sessions;
+        let by_id = self.by_id();
+        let now_ms = self.broker.uptime_ms();
         let session_id =
             sessions.borrow_mut().commit(context, request, &answers, new_id, by_id, now_ms);
         self.connection.session().set(session_id);

@@ -151,7 +151,8 @@ impl Follower {
     /// Never a member of the ISR, which would drop out of it.
     fn is_throttled(self, broker: &BrokerShard, location: Location) -> bool {
         let is_listed = || {
-            let (image, config) = (broker.image(), broker.config());
+            let image = broker.image();
+            let config = broker.config();
             image.topic_by_id(location.topic).is_some_and(|topic| {
                 TopicConfigs::new(&config).is_leader_throttled(&topic.overrides, location.partition)
             })

@@ -110,7 +110,8 @@ impl Part {
             Reader::Consumer(_) => broker.open_all(locations).await,
             Reader::Follower(_) => broker.open_within(FOLLOWER_WAIT_MAX, locations).await,
         }
-        let (mut limits, mut news) = (self.limits, Vec::new());
+        let mut limits = self.limits;
+        let mut news = Vec::new();
         let is_new = self.is_new.swap(false, Ordering::Relaxed);
         for (wanted, seen) in self.wanted.iter().zip(&mut seen).filter(|(_, it)| !it.is_quiet) {
             if let Some(quiet) = self.compare(broker, wanted, is_new) {
@@ -139,7 +140,8 @@ impl Part {
             return found.map(|_| None);
         }
         let left = ByteCount(broker.shared.copies.allowance() / u64_of(broker.shared.shards - 1));
-        let (mut copies, mut news) = (Limits { left, ..self.limits }, Vec::new());
+        let mut copies = Limits { left, ..self.limits };
+        let mut news = Vec::new();
         for (place, reading) in found.news {
             let wanted = self.at(place).expect("this part has read it");
             let one = self.prepare_transfer(broker, wanted, reading, &mut copies).await;
@@ -227,7 +229,8 @@ impl Consumer {
             return Ok(Reading { is_final: true, ..reading });
         }
         if let Some(nearer) = leader::preferred_replica(broker, *location, offset, &self.nearer) {
-            (reading.answer.preferred_replica, reading.answer.aborted) = (nearer.0, None);
+            reading.answer.preferred_replica = nearer.0;
+            reading.answer.aborted = None;
             return Ok(Reading { is_final: true, ..reading });
         }
         if bytes_max.0 == 0 && !at_least_one {
@@ -246,7 +249,8 @@ impl Consumer {
                 None => return Ok(reading),
             }
         }
-        let (limit, stable) = (log::ReadLimit::HighWatermark, self.is_committed.then_some(end));
+        let limit = log::ReadLimit::HighWatermark;
+        let stable = self.is_committed.then_some(end);
         // The general reads are boxed, because their futures are large and this one is moved.
         let located = match partition.locate_tail(offset, limit, stable, bytes_max).await {
             Some(slice) => Ok(Some(slice)),

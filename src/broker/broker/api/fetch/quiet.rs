@@ -75,7 +75,8 @@ impl Seen {
 
     pub fn of<R>(reading: &Reading<R>) -> Seen {
         let PartitionAnswer { high_watermark, last_stable, log_start, .. } = reading.answer;
-        let (download, end) = (reading.download, reading.end);
+        let download = reading.download;
+        let end = reading.end;
         Seen { is_quiet: false, download, high_watermark, last_stable, log_start, end }
     }
 
@@ -121,7 +122,8 @@ impl Part {
             Reader::Follower(follower) => follower.admit(broker, &partition, wanted, is_new),
         };
         let log = partition.cell().log();
-        let (cursors, end) = (log.cursors(), self.reader.end().of(&log));
+        let cursors = log.cursors();
+        let end = self.reader.end().of(&log);
         let is_readable = log.check_readable().is_ok() && !partition.refuses_reads();
         let is_quiet = is_served && is_readable && end.to_wire() <= wanted.asked.offset;
         is_quiet.then(|| Seen {
@@ -172,7 +174,8 @@ impl Reader {
 impl Consumer {
     /// Whether the consumer passes all checks that come before a read of records.
     fn is_served(&self, broker: &BrokerShard, partition: &Partition, wanted: &Wanted) -> bool {
-        let (Wanted { location, asked, .. }, log) = (wanted, partition.cell().log());
+        let Wanted { location, asked, .. } = wanted;
+        let log = partition.cell().log();
         let Ok(offset) = check(asked, log.leader_epoch(), &log.cursors()) else { return false };
         (self.may_follow || log.leadership().is_some())
             && follower::check_sound(broker, *location, partition).is_ok()

@@ -25,7 +25,8 @@ pub async fn read(
         reading.is_final = !is_readable;
         return None;
     };
-    let (seen, reader) = (tier.progress(), RemoteReader::new(tier, partition)?);
+    let seen = tier.progress();
+    let reader = RemoteReader::new(tier, partition)?;
     match reader.read(wanted).await {
         Ok(None) => return Some(reader.offsets.end),
         Ok(Some(RemoteRecords { slice, .. })) if slice.length() == 0 => {}

@@ -40,7 +40,8 @@ pub fn check_again(
     request: &FetchRequest,
     all: &mut Readings,
 ) {
-    let (mut partitions, mut denied) = (request.partitions.iter().enumerate(), Vec::new());
+    let mut partitions = request.partitions.iter().enumerate();
+    let mut denied = Vec::new();
     for group in &request.topics {
         let is_denied = topic(broker, caller, request, &group.key).err() == Some(DENIED);
         for (place, asked) in partitions.by_ref().take(group.partitions).filter(|_| is_denied) {

@@ -38,7 +38,8 @@ impl Acks {
 /// The answer to a batch that [`Acks::check`] has refused.
 pub fn refusal(broker: &BrokerShard, location: Location, code: ErrorCode) -> PartitionAnswer {
     let message = broker.with_leadership(location, |it| {
-        let (size, least) = (it.isr().count(), it.min_isr());
+        let size = it.isr().count();
+        let least = it.min_isr();
         format!("replicas in sync: {size}, and acks=all needs {least} (min.insync.replicas)")
     });
     PartitionAnswer {

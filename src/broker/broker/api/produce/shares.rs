@@ -46,13 +46,15 @@ impl Shares {
         place: usize,
         count: usize,
     ) -> Pending {
-        let (shard, answer) = (append.location.shard, timed_out(append.index));
+        let shard = append.location.shard;
+        let answer = timed_out(append.index);
         if broker.peers.is_unresponsive(shard) {
             return answer.into();
         }
         let at = self.0.iter().position(|it| it.shard == shard).unwrap_or_else(|| {
             let room = (2 * count).div_ceil(broker.shared.shards);
-            let (places, unsent) = (SmallVec::with_capacity(room), Vec::with_capacity(room));
+            let places = SmallVec::with_capacity(room);
+            let unsent = Vec::with_capacity(room);
             self.0.push(Share { shard, places, unsent, asked: None, late: None });
             self.0.len() - 1
         });
@@ -101,7 +103,8 @@ fn append(
     patience: Option<Patience>,
 ) -> impl Future<Output = Outcome> {
     let now = Clocks::read();
-    let (mut pendings, mut appends) = (Pendings::with_capacity(appends.len()), appends.into_iter());
+    let mut pendings = Pendings::with_capacity(appends.len());
+    let mut appends = appends.into_iter();
     let bytes = |it: &PartitionAppend| it.batch.as_ref().map_or(0, |it| it.as_bytes().len());
     while let Some(append) = appends.next() {
         broker.prefetch(appends.as_slice().iter().map(|it| (it.location.id(), bytes(it))));

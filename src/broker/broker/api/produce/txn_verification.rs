@@ -88,7 +88,8 @@ impl Question {
             caller.check(Operation::Write, Resource::TransactionalId(id))?;
         }
         let mut producer: Option<Producer> = None;
-        let (mut asking, mut unrouted) = (BTreeMap::new(), Unrouted::new());
+        let mut asking = BTreeMap::new();
+        let mut unrouted = Unrouted::new();
         let mut partitions = frame.partitions.iter().enumerate();
         for group in &frame.topics {
             let topic = caller.topic(Operation::Write, &group.key);

@@ -71,7 +71,8 @@ impl Scrubber {
             Some((log.directory().clone(), log.written_indexes()?))
         })??;
         let differs = |(kind, entries): &(FileKind, Vec<u8>)| {
-            let (name, length) = (SegmentFile::new(base, *kind), u64_of(entries.len()));
+            let name = SegmentFile::new(base, *kind);
+            let length = u64_of(entries.len());
             let differs =
                 |_| self.read_start(&directory, name, length).is_ok_and(|it| it != *entries);
             0 < length && (0..2).all(differs)
@@ -111,7 +112,8 @@ impl Scrubber {
     ) -> Result<Vec<u8>, DiskError> {
         let admit = |bytes| self.admit(bytes);
         let (mut disk, length) = Uncached::open(&directory.join(name.to_string()), &admit)?;
-        let (length, mut all) = (length.0.min(bytes_max), Vec::new());
+        let length = length.0.min(bytes_max);
+        let mut all = Vec::new();
         while u64_of(all.len()) < length {
             let at = Position(u64_of(all.len()));
             let bytes = BytesMut::zeroed(usize_of(PIECE_BYTES.min(length - at.0)));

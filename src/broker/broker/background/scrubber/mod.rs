@@ -73,7 +73,8 @@ pub fn damage_finder(
     log: &PartitionLog,
     segment: SegmentInfo,
 ) -> impl FnOnce() -> Vec<Finding> + Send + use<> {
-    let (directory, is_compacted) = (log.directory().clone(), log.is_or_was_compacted());
+    let directory = log.directory().clone();
+    let is_compacted = log.is_or_was_compacted();
     move || {
         let target = Target { directory, segment, is_compacted, active: None };
         let mut findings = Vec::new();
@@ -85,10 +86,12 @@ pub fn damage_finder(
 impl Scrubber {
     /// From the bookmark to the last partition, and the pause behind that.
     fn pass(&self, bookmark: &mut Bookmark) -> Option<()> {
-        let (began, first) = (Instant::now(), bookmark.place().cloned());
+        let began = Instant::now();
+        let first = bookmark.place().cloned();
         for topic in self.ask(0, |broker| broker.image())?.topics() {
             for partition in topic.partitions() {
-                let (key, id) = ((topic.name.clone(), partition), (topic.id, partition));
+                let key = (topic.name.clone(), partition);
+                let id = (topic.id, partition);
                 let mut from = match &first {
                     Some((marked, _)) if key < *marked => continue,
                     Some((marked, offset)) if key == *marked => *offset,
@@ -115,7 +118,8 @@ impl Scrubber {
 
     /// A segment's batches, and its indexes against them.
     fn check(&self, id: Id, target: &Target) {
-        let (admit, mut indexes) = (|bytes| self.admit(bytes), self.read_indexes(id, target));
+        let admit = |bytes| self.admit(bytes);
+        let mut indexes = self.read_indexes(id, target);
         let mut tracker = transactions::tracker(target);
         segment::check(
             target,

@@ -67,13 +67,15 @@ pub fn check(
 
 /// Goes on behind what can't be read, and says what the scrub has passed.
 fn pass_errors(mut outcome: Result<(), OpenError>, scrub: &mut Scrub<'_>) -> Option<LossKind> {
-    let (mut kind, mut skip) = (LossKind::Damaged, SKIP_BYTES);
+    let mut kind = LossKind::Damaged;
+    let mut skip = SKIP_BYTES;
     while let Err(error) = outcome {
         if matches!(error, OpenError::Disk { error, .. } if is_passing(error)) {
             return None;
         }
         outcome = scrub.search_from(scrub.reached.at + ByteCount(skip));
-        (kind, skip) = (LossKind::Unreadable, 2 * skip);
+        kind = LossKind::Unreadable;
+        skip = 2 * skip;
     }
     Some(kind)
 }
@@ -129,7 +131,8 @@ mod tests {
     #[test]
     fn any_flipped_bit_costs_its_batch_and_any_cut_what_follows() {
         let whole = segment(&[0, 2, 4, 6]);
-        let (size, batch_bytes) = (whole.len(), whole.len() / 4);
+        let size = whole.len();
+        let batch_bytes = whole.len() / 4;
         for at in 0..size {
             let first = u64_of(at / batch_bytes * 2);
             assert_eq!(findings(&whole[..at], size), [(LossKind::Damaged, first, 8)], "{at}");

@@ -94,7 +94,8 @@ async fn on_files<T: Send + 'static>(
     driver: &Driver,
     work: impl FnOnce(&TruncatedFiles, &Path) -> T + Send + 'static,
 ) -> T {
-    let (shared, membership) = (driver.broker.shared.clone(), driver.membership.clone());
+    let shared = driver.broker.shared.clone();
+    let membership = driver.membership.clone();
     let work = move || work(&membership.truncated, shared.log_dir().path());
     driver.broker.engine.spawn_blocking(work).await
 }

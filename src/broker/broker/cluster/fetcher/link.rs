@@ -69,7 +69,8 @@ impl Target {
 impl Link {
     pub fn open(driver: &Rc<Driver>, target: Target) -> Link {
         let link = Rc::new(Control { target, woken: Notify::new(), closed: Notify::new() });
-        let (driver, own) = (driver.clone(), link.clone());
+        let driver = driver.clone();
+        let own = link.clone();
         let requester =
             Requester { driver, link: link.clone(), peer: None, outage: Outage::default() };
         runtime::spawn(async move {
@@ -104,7 +105,8 @@ impl Requester {
     async fn run(mut self) {
         // Moving a timer to a later time is cheap. A new one in each round would wake the thread.
         let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
-        let (driver, leader) = (self.driver.clone(), self.link.target.leader);
+        let driver = self.driver.clone();
+        let leader = self.link.target.leader;
         loop {
             let next = driver.follower.borrow_mut().next(leader, driver.moment(), &*driver);
             tasks::start_all(&driver);
@@ -151,7 +153,9 @@ impl Requester {
             forgotten: &fetch.forgotten,
         };
         let fetched = self.call(&request).await?;
-        let (driver, error, session_id) = (&*self.driver, fetched.error, fetched.session_id);
+        let driver = &*self.driver;
+        let error = fetched.error;
+        let session_id = fetched.session_id;
         let rows = fetched.partitions.into_iter().map(row);
         let answer = Answer { request: fetch.id, error: error.to_wire(), session_id, rows };
         driver.follower.borrow_mut().fetched(answer, driver.now(), driver);
@@ -163,7 +167,8 @@ impl Requester {
     }
 
     async fn look_up(&mut self, lookup: &Lookup) -> Result<(), String> {
-        let (image, (topic, partition)) = (self.driver.broker.image(), lookup.key);
+        let image = self.driver.broker.image();
+        let (topic, partition) = lookup.key;
         let listed = match image.topic_by_id(topic) {
             Some(topic) => {
                 let request = ReplicaListOffsets {
@@ -180,7 +185,8 @@ impl Requester {
             }
             None => Err(ErrorCode::UnknownTopicId),
         };
-        let (driver, listed) = (&*self.driver, listed.map_err(ErrorCode::to_wire));
+        let driver = &*self.driver;
+        let listed = listed.map_err(ErrorCode::to_wire);
         driver.follower.borrow_mut().listed(lookup.id, listed, driver.now(), driver);
         Ok(())
     }

@@ -49,7 +49,8 @@ pub(super) async fn run(driver: Rc<Driver>) {
 /// The read-only replicas that another broker leads. Those of share state are left out, because
 /// they lack the snapshots that replace their records.
 fn by_leader(driver: &Driver) -> BTreeMap<BrokerId, Vec<Key>> {
-    let (broker, mut all) = (&driver.broker, BTreeMap::<_, Vec<_>>::new());
+    let broker = &driver.broker;
+    let mut all = BTreeMap::<_, Vec<_>>::new();
     let image = broker.image();
     for key in broker.engine.suspects().iter().map(|it| (it.topic, it.partition)) {
         let leader = || image.topic_by_id(key.0)?.registration(key.1)?.leader();

@@ -57,7 +57,8 @@ pub async fn run(broker: Rc<BrokerShard>) {
         runtime::spawn(keeping::count(driver.clone()));
     }
     runtime::spawn(log_starts::run(driver.clone()));
-    let (mut hangs, mut images) = (driver.membership.disk.hangs(), driver.membership.disk.images());
+    let mut hangs = driver.membership.disk.hangs();
+    let mut images = driver.membership.disk.images();
     let mut is_shutting_down = false;
     loop {
         driver.update();
@@ -91,7 +92,8 @@ impl Driver {
 
     /// Follows the image, the settings and the follower's new facts.
     fn update(self: &Rc<Self>) {
-        let (image, rate) = (self.broker.image(), self.broker.config().follower_throttle());
+        let image = self.broker.image();
+        let rate = self.broker.config().follower_throttle();
         self.metadata_version.set(image.feature("metadata.version").unwrap_or(0));
         self.has_rate.set(rate.is_some());
         self.membership.throttle().set_rate(rate, self.now());
@@ -103,7 +105,8 @@ impl Driver {
 
     fn update_links(self: &Rc<Self>, image: &Image) {
         let target = |id| Target::of(image.broker(id)?, &self.config.inter_broker_listener);
-        let (mut follower, mut links) = (self.follower.borrow_mut(), self.links.borrow_mut());
+        let mut follower = self.follower.borrow_mut();
+        let mut links = self.links.borrow_mut();
         follower.update_links(&mut *links, target, |it| Link::open(self, it), self.now());
     }
 

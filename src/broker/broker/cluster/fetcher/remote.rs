@@ -59,7 +59,8 @@ impl Attempt<'_> {
         if !self.is_current() {
             return Ok(());
         }
-        let (start, reserve) = (start?, &self.driver.broker.shared.log_dir().reserve);
+        let start = start?;
+        let reserve = &self.driver.broker.shared.log_dir().reserve;
         // The old segments free their space only once they are closed, after the new files exist.
         let mut loan = reserve.loan(Need::Freeing, "a restart from the bucket");
         if reserve.is_disk_full() {
@@ -72,7 +73,8 @@ impl Attempt<'_> {
     }
 
     fn is_current(&self) -> bool {
-        let (broker, (topic, number)) = (&self.driver.broker, self.key);
+        let broker = &self.driver.broker;
+        let (topic, number) = self.key;
         let epoch = broker.image().topic_by_id(topic).and_then(|it| it.leader_epoch(number));
         epoch == Some(self.leader_epoch)
             && !broker.shared.is_stopping.load(Ordering::Relaxed)
@@ -83,7 +85,8 @@ impl Attempt<'_> {
     async fn prepare_in_turn(&self) -> Result<RemoteStart, String> {
         let tier = self.driver.broker.shared.tier.as_ref();
         let tier = tier.expect("the follower shares its leader's bucket");
-        let (permit, began) = (tier.restarts.acquire().await, Instant::now());
+        let permit = tier.restarts.acquire().await;
+        let began = Instant::now();
         let start = self.prepare_if_due(tier.clone()).await;
         drop(permit);
         if start.is_err() {
@@ -106,13 +109,15 @@ impl Attempt<'_> {
         let mut failures = failures.borrow_mut();
         failures.retain(|key, it| *key != self.key && it.at.elapsed() < 2 * REPEAT_AFTER_MAX);
         start.inspect_err(|message| {
-            let (message, at) = (message.clone(), Instant::now());
+            let message = message.clone();
+            let at = Instant::now();
             failures.insert(self.key, Failure { leader, message, at, pause });
         })
     }
 
     async fn prepare(&self, tier: Arc<Tier>) -> Result<RemoteStart, String> {
-        let (broker, (topic_id, partition)) = (&self.driver.broker, self.key);
+        let broker = &self.driver.broker;
+        let (topic_id, partition) = self.key;
         let topic = broker.image().topic_by_id(topic_id).ok_or("its topic is gone")?.name.clone();
         let name = RemotePartition { topic, topic_id, partition };
         let mut restart = Restart::new(tier, name, &self.partition.cell().log());
@@ -135,7 +140,8 @@ impl Attempt<'_> {
         edges: [LogEdge; N],
     ) -> Result<[EpochOffset; N], String> {
         let Attempt { driver, key: (topic, partition), leader_epoch, .. } = *self;
-        let (image, replica) = (driver.broker.image(), driver.broker.shared.node);
+        let image = driver.broker.image();
+        let replica = driver.broker.shared.node;
         let topic = image.topic_by_id(topic).ok_or("its topic is gone")?;
         let leader = topic.registration(partition).and_then(|it| image.broker(it.leader()?));
         let target = leader.and_then(|it| Target::of(it, &driver.config.inter_broker_listener));

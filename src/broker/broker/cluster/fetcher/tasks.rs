@@ -113,7 +113,8 @@ async fn cut(
         Action::Truncate(to) => partition.truncate_to(*to).await,
         Action::Restart(at) => partition.restart_at(*at).await,
         Action::RestartFromBucket(leader_epoch) => {
-            let (partition, leader_epoch) = (&partition, *leader_epoch);
+            let partition = &partition;
+            let leader_epoch = *leader_epoch;
             return Box::pin(remote::Attempt { driver, key, partition, leader_epoch }.run()).await;
         }
         Action::Append(append) => {
@@ -124,7 +125,8 @@ async fn cut(
     match action {
         Action::Append(append) => return store(driver, partition, append).await,
         _ if end < before.next => {
-            let (name, from) = (driver.broker.partition_name(key), before.next);
+            let name = driver.broker.partition_name(key);
+            let from = before.next;
             driver.broker.replication.count_truncation(false);
             logger::info!("truncated {name} from offset {from} to {end} to match its leader");
         }
@@ -145,8 +147,10 @@ async fn cut_committed(
     partition: &Partition,
     to: Offset,
 ) -> Result<(), String> {
-    let (name, before) = (driver.broker.partition_name(key), partition.cursors());
-    let (from, high_watermark) = (before.next, before.high_watermark);
+    let name = driver.broker.partition_name(key);
+    let before = partition.cursors();
+    let from = before.next;
+    let high_watermark = before.high_watermark;
     let kept = keeping::keep(driver, key, partition, to).await.map_err(|why| {
         if driver.broker.open_partition(key.0, key.1).is_some() {
             driver.broker.note_refilling(key, true);
@@ -191,7 +195,9 @@ fn spawn(
 }
 
 fn end(driver: &Driver, ticket: Ticket, outcome: Result<(), String>) {
-    let (follower, links, now) = (&driver.follower, &driver.links, driver.now());
+    let follower = &driver.follower;
+    let links = &driver.links;
+    let now = driver.now();
     let is_elected = follower.borrow_mut().end_task(ticket, outcome, &mut links.borrow_mut(), now);
     if is_elected {
         roles::update(&driver.broker, [ticket.key]);

@@ -24,7 +24,8 @@ pub(super) async fn ask(
     known: Option<String>,
     limit: Duration,
 ) -> Result<(String, BTreeSet<BrokerId>), ObserverError> {
-    let (mut client, began) = (ControllerClient::new(controllers.clone()), Instant::now());
+    let mut client = ControllerClient::new(controllers.clone());
+    let began = Instant::now();
     let cluster_id = loop {
         match client.call(&DescribeControllers, limit).await? {
             Ok(facts) => {

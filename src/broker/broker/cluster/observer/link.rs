@@ -148,7 +148,8 @@ impl Link {
     }
 
     fn refusal(&self, peer: &Peer, code: ErrorCode) -> ControllerError {
-        let (address, cluster_id) = (peer.address(), &self.cluster_id);
+        let address = peer.address();
+        let cluster_id = &self.cluster_id;
         let (fault, why) = match code {
             ErrorCode::ClusterAuthorizationFailed => {
                 return ControllerError::not_authorized(address);

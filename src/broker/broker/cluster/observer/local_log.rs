@@ -54,7 +54,8 @@ pub(super) fn read(directory: &Path) -> Option<LocalLog> {
     let readers =
         files.segments_from(start).unwrap_or_default().iter().map_while(|(_, path)| open(path));
     let batches = readers.flat_map(|mut it| std::iter::from_fn(move || it.next_batch().ok()?));
-    let (mut next, mut last) = (Some(start), None);
+    let mut next = Some(start);
+    let mut last = None;
     for batch in batches.skip_while(|it| it.header().last_offset() < Some(start)) {
         if batch.header().base() != next {
             break;

@@ -97,7 +97,8 @@ impl Store {
 
     /// The image no longer follows from the files.
     pub(super) fn lose_track(&mut self) {
-        (self.segment_bytes, self.unsent) = (None, Vec::new());
+        self.segment_bytes = None;
+        self.unsent = Vec::new();
     }
 
     /// `applier` must have only committed records.
@@ -107,7 +108,8 @@ impl Store {
             bytes_max <= bytes || (ByteCount(0) < bytes && interval <= self.snapshot_at.elapsed())
         });
         if let Some((id, state)) = is_due.then(|| applier.state()).flatten() {
-            (self.segment_bytes, self.unsent) = (Some(ByteCount(0)), Vec::new());
+            self.segment_bytes = Some(ByteCount(0));
+            self.unsent = Vec::new();
             self.snapshot_at = Instant::now();
             self.send(Command::Snapshot(id, Box::new(state)));
         }
@@ -136,7 +138,8 @@ impl Drop for Store {
 }
 
 fn write_all(directory: &Path, commands: &Receiver<Command>, has_failed: &AtomicBool) {
-    let (mut segment, mut is_said) = (None::<File>, false);
+    let mut segment = None::<File>;
+    let mut is_said = false;
     for command in commands {
         let outcome = match (command, segment.take()) {
             (Command::Snapshot(id, state), _) => replace_all(directory, id, &state),

@@ -108,7 +108,8 @@ impl Replay {
     }
 
     fn take_snapshot(&mut self, id: SnapshotId, snapshot: Snapshot) -> Result<(), MetadataError> {
-        (self.snapshot, self.state.quorum) = (Some(id), snapshot.quorum);
+        self.snapshot = Some(id);
+        self.state.quorum = snapshot.quorum;
         // What `kafka-storage format` leaves has no record of the log.
         if id.end == Offset(0) {
             return Ok(());
@@ -139,8 +140,11 @@ impl Replay {
         has_losses: bool,
     ) -> Result<(ByteCount, ByteCount), MetadataError> {
         self.has_losses = has_losses;
-        let (end, from) = (self.end_of_snapshot(), self.first_to_read(partition)?);
-        let (mut outcome, mut before, mut after) = (Ok(()), ByteCount(0), ByteCount(0));
+        let end = self.end_of_snapshot();
+        let from = self.first_to_read(partition)?;
+        let mut outcome = Ok(());
+        let mut before = ByteCount(0);
+        let mut after = ByteCount(0);
         partition
             .replay(from, REPLAY_BYTES, |batch| {
                 if batch.header().last_offset() < Some(end) {
@@ -166,7 +170,8 @@ impl Replay {
     /// The base of the segment that the snapshot ends in. A search for that offset would pass over
     /// a batch whose own offset is damaged.
     fn first_to_read(&self, partition: &Partition) -> Result<Offset, MetadataError> {
-        let (end, log) = (self.end_of_snapshot(), partition.cell().log());
+        let end = self.end_of_snapshot();
+        let log = partition.cell().log();
         // Not the log start: a recovery keeps that where it has lost the first records.
         let filled = || log.segments().filter(|it| 0 < it.size.0).map(|it| it.base);
         let start = filled().next().unwrap_or(log.cursors().log_end);
@@ -352,7 +357,8 @@ mod tests {
     }
 
     fn partition(number: u32) -> MetadataRecord {
-        let (number, directory) = (PartitionId(number), DirectoryId([9; 16]));
+        let number = PartitionId(number);
+        let directory = DirectoryId([9; 16]);
         MetadataRecord::Partition(PartitionRecord::single(ID, number, BrokerId(1), directory))
     }
 

@@ -30,7 +30,8 @@ pub fn newest(
 ) -> io::Result<(Vec<Sound>, Vec<Mismatch>)> {
     let mut ids = Vec::from_iter(names(directory)?.iter().filter_map(|it| SnapshotId::parse(it)));
     ids.dyn_sort();
-    let (mut sound, mut damaged) = (Vec::new(), Vec::new());
+    let mut sound = Vec::new();
+    let mut damaged = Vec::new();
     for id in ids.into_iter().rev().filter(|it| it.end <= end_max) {
         if sound.len() == count {
             break;
@@ -56,7 +57,8 @@ pub fn newest(
 
 /// Reads a damaged snapshot, if no batch of it has more than one flipped bit. The file stays.
 pub fn corrected(directory: &Path, file: &str) -> Option<Sound> {
-    let (id, mut bytes) = (SnapshotId::parse(file)?, fs::read(directory.join(file)).ok()?);
+    let id = SnapshotId::parse(file)?;
+    let mut bytes = fs::read(directory.join(file)).ok()?;
     flipped_batch::correct_snapshot(&mut bytes, id.epoch);
     Some(Sound { id, bytes: byte_count(bytes.len()), snapshot: Snapshot::decode(&bytes).ok()? })
 }

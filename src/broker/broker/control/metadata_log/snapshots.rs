@@ -153,7 +153,8 @@ impl Snapshots {
     /// would make the log read-only, which might still have taken the deletion of a topic.
     pub async fn roll(&mut self) -> bool {
         let Upkeep { engine, partition, .. } = self.upkeep.clone();
-        let (directory, bytes) = (partition.cell().directory.clone(), self.bytes + self.bytes);
+        let directory = partition.cell().directory.clone();
+        let bytes = self.bytes + self.bytes;
         let asking = move || snapshot_files::has_room(&directory, bytes + ROOM_BYTES);
         let has_room = engine.spawn_blocking(asking).await;
         if !has_room && !std::mem::replace(&mut self.is_postponed, true) {
@@ -171,11 +172,15 @@ impl Snapshots {
     /// Has the state written. The log's last record must say nothing.
     pub fn begin(&mut self, state: State) {
         let partition = &self.upkeep.partition;
-        let (end, epoch) = (partition.cursors().high_watermark, partition.leader_epoch());
+        let end = partition.cursors().high_watermark;
+        let epoch = partition.leader_epoch();
         let ids = [Offset(end.0 - 1), end].map(|end| SnapshotId { end, epoch });
-        (self.changed_bytes, self.changed_at) = (ByteCount(0), None);
-        (self.is_wanted, self.is_postponed) = (false, false);
-        (self.items, self.not_before) = (items(&state.image), Instant::now());
+        self.changed_bytes = ByteCount(0);
+        self.changed_at = None;
+        self.is_wanted = false;
+        self.is_postponed = false;
+        self.items = items(&state.image);
+        self.not_before = Instant::now();
         self.spawn(Some(Pair { state, ids }));
     }
 
@@ -198,7 +203,8 @@ impl Snapshots {
     }
 
     fn spawn(&mut self, pair: Option<Pair>) {
-        let (upkeep, (answer, answered)) = (self.upkeep.clone(), oneshot::channel());
+        let upkeep = self.upkeep.clone();
+        let (answer, answered) = oneshot::channel();
         let retention = upkeep.config.retention_ms.map_or(CHECK_EVERY, Duration::from_millis);
         self.next_check = Instant::now() + retention.clamp(RETRY_AFTER, CHECK_EVERY);
         self.running = Some(answered);
@@ -224,7 +230,8 @@ impl Upkeep {
     async fn write(&self, pair: Arc<Pair>) -> Option<ByteCount> {
         let mut pause = RETRY_AFTER;
         while !self.engine.core().is_stopped() {
-            let (directory, pair) = (self.partition.cell().directory.clone(), pair.clone());
+            let directory = self.partition.cell().directory.clone();
+            let pair = pair.clone();
             let write =
                 move || snapshot_files::write(&directory, &pair.ids, &pair.state.snapshot());
             match self.engine.spawn_blocking(write).await {
@@ -243,8 +250,8 @@ impl Upkeep {
     /// Reads the newest two snapshots, and if they are sound deletes what neither needs. Says
     /// whether new ones are wanted.
     async fn check(&self, is_new: bool) -> io::Result<bool> {
-        let (directory, cursors) =
-            (self.partition.cell().directory.clone(), self.partition.cursors());
+        let directory = self.partition.cell().directory.clone();
+        let cursors = self.partition.cursors();
         let reading = move || {
             snapshot_files::remove_leftovers(&directory)?;
             let (sound, damaged) = snapshot_files::newest(&directory, 2, cursors.high_watermark)?;
@@ -302,7 +309,8 @@ fn new_log_start(
         if !is_old && config.retention_bytes.is_none_or(|limit| bytes <= limit.0) {
             break;
         }
-        (bytes, start) = (bytes - segment.size.0, segment.next_base);
+        bytes = bytes - segment.size.0;
+        start = segment.next_base;
     }
     start
 }

@@ -43,7 +43,9 @@ pub fn settings_records(image: &Image) -> impl Iterator<Item = MetadataRecord> {
     });
     let quotas = settings.quotas().iter().flat_map(|(entity, quotas)| {
         quotas.iter().map(move |(key, value)| {
-            let (entity, key, value) = (entity.clone(), key.clone(), Some(QuotaValue(*value)));
+            let entity = entity.clone();
+            let key = key.clone();
+            let value = Some(QuotaValue(*value));
             MetadataRecord::ClientQuota(QuotaRecord { entity, key, value })
         })
     });

@@ -191,7 +191,8 @@ impl Comparison<'_> {
     /// A member's metadata log is a cache of the controllers', so only its image is compared.
     fn of_cluster_metadata(&self) -> Option<Regression> {
         self.previous.member.and(self.next.member)?;
-        let (name, backup_end) = (metadata_name(), self.previous.image.as_ref()?.log_end.0);
+        let name = metadata_name();
+        let backup_end = self.previous.image.as_ref()?.log_end.0;
         match self.next.image.as_ref().map(|it| it.log_end.0) {
             None => Some(Regression::Missing(name)),
             Some(end) if end < backup_end => {
@@ -214,7 +215,8 @@ impl Comparison<'_> {
 
     /// Whether the source's metadata gives it this partition; `None` if that has no such topic.
     fn is_assigned(&self, name: &str, topic_id: Option<&str>) -> Option<bool> {
-        let (image, named) = (self.next.image.as_ref()?, PartitionDirectory::parse(name).ok()?);
+        let image = self.next.image.as_ref()?;
+        let named = PartitionDirectory::parse(name).ok()?;
         let topic = image.topic(named.topic.as_str());
         let topic = topic.filter(|it| topic_id.is_none_or(|own| own == id::encode(it.id.0)))?;
         let Some(node) = self.next.member else {
@@ -226,7 +228,8 @@ impl Comparison<'_> {
     }
 
     fn of_log(&self, name: &str, before: &Log, now: &Log) -> Option<Regression> {
-        let (observed, backup_end) = (self.observed.get(name)?, before.source_end);
+        let observed = self.observed.get(name)?;
+        let backup_end = before.source_end;
         let own = || name.to_owned();
         match observed.overlap {
             _ if now.end < backup_end && backup_end <= observed.stored_end => {
@@ -374,7 +377,8 @@ mod tests {
             leader_epoch: LeaderEpoch(replica.epoch),
             ..PartitionRecord::single(ID, PartitionId(0), BrokerId(2), DirectoryId([9; 16]))
         };
-        let (mut image, name) = (Image::of_cluster(), TopicName::new("t").expect("a legal name"));
+        let mut image = Image::of_cluster();
+        let name = TopicName::new("t").expect("a legal name");
         image.apply(&MetadataRecord::Topic { name, topic_id: ID }).expect("it is new");
         image.apply(&MetadataRecord::Partition(partition)).expect("its topic is there");
         image.log_end = Offset(replica.metadata_end);
@@ -401,7 +405,8 @@ mod tests {
 
     #[test]
     fn a_replica_may_go_or_shrink_only_as_its_cluster_says() {
-        let (gone, shorter) = (Replica { end: None, ..BEFORE }, Replica { end: Some(4), ..BEFORE });
+        let gone = Replica { end: None, ..BEFORE };
+        let shorter = Replica { end: Some(4), ..BEFORE };
         check(BEFORE, "");
         check(gone, "t-0 is missing");
         check(Replica { replicas: &[2, 3], isr: &[2, 3], ..gone }, "");

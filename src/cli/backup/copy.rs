@@ -64,7 +64,8 @@ pub fn partition(
     mut store: impl FnMut(&Partition, &Segment, &mut Check) -> Result<PathBuf, BackupError>,
 ) -> Result<Copied, BackupError> {
     let Plan { mut partition, kept } = plan;
-    let (mut pieces, mut damaged) = (Vec::<Stored>::new(), Vec::new());
+    let mut pieces = Vec::<Stored>::new();
+    let mut damaged = Vec::new();
     for (segment, kept) in std::mem::take(&mut partition.segments).into_iter().zip(kept) {
         if let Some(before) = pieces.last().filter(|_| damaged.is_empty()) {
             warn_of_gap(job, &partition, before.piece.next, segment.base.0);
@@ -76,14 +77,15 @@ pub fn partition(
         }
         let (from, base) = start.unwrap_or((0, segment.base.0));
         let mut check = Check::new(&segment, from, base);
-        let (path, topic_id) =
-            (store(&partition, &segment, &mut check)?, partition.topic_id_text());
+        let path = store(&partition, &segment, &mut check)?;
+        let topic_id = partition.topic_id_text();
         damaged.extend(check.fault.map(|_| base));
         pieces.push(Stored { piece: check.piece, topic_id, path, is_previous: false });
     }
     let end = pieces.last().map_or(0, |it| it.piece.next);
     if damaged.is_empty() && end < partition.reached.0 {
-        let (folder, reached) = (partition.folder.display(), partition.reached);
+        let folder = partition.folder.display();
+        let reached = partition.reached;
         job.damage(format!("{folder} ends at offset {end}, and had reached {reached}"))?;
     }
     Ok(Copied { partition, pieces, damaged })
@@ -109,7 +111,9 @@ fn write_piece(
 ) -> Result<(), BackupError> {
     let reader = segment.reader()?;
     let (mut target, is_filled) = create(job, reader.as_ref().filter(|_| check.at == 0), path)?;
-    let (mut at, mut synced, mut buffer) = (check.at, check.at, Vec::new());
+    let mut at = check.at;
+    let mut synced = check.at;
+    let mut buffer = Vec::new();
     let unsynced_max =
         job.shared_disk.get().map_or(UNSYNCED_BYTES_MAX, |_| SHARED_UNSYNCED_BYTES_MAX);
     while let Some(reader) = reader.as_ref().filter(|_| at < segment.bytes) {
@@ -170,7 +174,9 @@ fn report(
     check: &Check,
 ) -> Result<(), BackupError> {
     let Some(fault) = &check.fault else { return Ok(()) };
-    let (path, at, offset) = (reader.pinned.path.display(), check.at, check.piece.next);
+    let path = reader.pinned.path.display();
+    let at = check.at;
+    let offset = check.piece.next;
     let text = format!("{path} is damaged at position {at}, offset {offset}: {fault}");
     let is_it = |loss: &Loss| {
         let extent = loss.extent.filter(|it| it.segment == reader.segment.base);
@@ -223,14 +229,17 @@ impl Check {
         self.piece.crc = crc32c::crc32c_append(self.piece.crc, bytes);
         self.pending.try_reserve(bytes.len())?;
         self.pending.extend_from_slice(bytes);
-        let (window, mut last) = (Window { bytes: &self.pending, at: Position(self.at) }, None);
+        let window = Window { bytes: &self.pending, at: Position(self.at) };
+        let mut last = None;
         while self.fault.is_none() {
             match scan::batch_at(window, Position(self.at), Position(segment.bytes)) {
                 Scan::End | Scan::NeedMore { .. } => break,
                 Scan::Invalid(fault) => self.fault = Some(fault.to_string()),
                 Scan::Batch { header, at, next } => match header.base().zip(header.last_offset()) {
                     Some((first, end)) if self.piece.next <= first.0 && end < segment.limit => {
-                        (self.at, self.piece.next, last) = (next.0, end.0 + 1, Some((at, header)));
+                        self.at = next.0;
+                        self.piece.next = end.0 + 1;
+                        last = Some((at, header));
                     }
                     _ => self.fault = Some("the batch's offsets are out of order".to_owned()),
                 },

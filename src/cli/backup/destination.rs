@@ -95,7 +95,8 @@ impl Destination {
         self.previous = Manifest::read(&self.path)?;
         let found = self.identity().map(|it| it.cluster_id);
         let found = found.or_else(|| self.previous.as_ref().map(|it| it.cluster_id.clone()));
-        let (path, own) = (self.path.clone(), source.cluster_id.clone());
+        let path = self.path.clone();
+        let own = source.cluster_id.clone();
         match found {
             None => return Err(BackupError::Foreign(path)),
             Some(found) if found != own => {
@@ -165,7 +166,8 @@ impl Destination {
 
     /// Puts the new backup in the place of the previous one, durably.
     pub fn switch(&self, source: &Path) -> Result<(), BackupError> {
-        let (stage, original) = (self.stage(), source.metadata().map_err(failed("read", source))?);
+        let stage = self.stage();
+        let original = source.metadata().map_err(failed("read", source))?;
         give_away(&stage, &original)?;
         permissions::follow_source(&stage, source)?;
         let before = self.path.metadata().ok();

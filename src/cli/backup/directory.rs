@@ -36,7 +36,8 @@ fn replace(
         destination.refuse_other_broker(identity.node_id)?;
     }
     let accepted = accept(options, &destination.path, destination.regressions(identity))?;
-    let (work, has_backup) = (&destination.work, destination.has_backup());
+    let work = &destination.work;
+    let has_backup = destination.has_backup();
     let setup = Setup { options, identity, work, has_backup };
     let (mut summary, _locked) = setup.attempt(|job| stage(job, destination))?;
     destination.switch(&options.directory)?;
@@ -90,7 +91,8 @@ fn stage(
     };
     job.warn_of_secrets();
     if destination.has_backup() {
-        let (root, manifest) = (&destination.path, destination.previous.as_ref());
+        let root = &destination.path;
+        let manifest = destination.previous.as_ref();
         let overlap =
             &|name: &str, end| Ok(overlap::compare(&root.join(name), &job.stage().join(name), end));
         let staged = Staged { checkpointed, ..staged };

@@ -64,7 +64,8 @@ pub fn make_folders(path: &Path, original: &Metadata) -> io::Result<()> {
 
 /// A file of its own with the same content.
 pub fn copy(from: &Path, to: &Path) -> Result<(), BackupError> {
-    let (mut source, mut target) = (File::open(from).map_err(failed("read", from))?, create(to)?);
+    let mut source = File::open(from).map_err(failed("read", from))?;
+    let mut target = create(to)?;
     let copied = io::copy(&mut source, &mut target);
     copied.and_then(|_| finish(&target, &source.metadata()?)).map_err(failed("write", to))
 }

@@ -80,8 +80,10 @@ pub fn assemble(
     destination: &Destination,
     mut copied: Copied,
 ) -> Result<Assembled, BackupError> {
-    let (partition, name) = (&copied.partition, copied.partition.name());
-    let (path, before) = (job.stage().join(&name), destination.path.join(&name));
+    let partition = &copied.partition;
+    let name = copied.partition.name();
+    let path = job.stage().join(&name);
+    let before = destination.path.join(&name);
     fs::create_dir(&path).map_err(failed("make", &path))?;
     for (number, stored) in copied.pieces.iter().enumerate() {
         // A repair may append the markers that it has restored.
@@ -110,7 +112,8 @@ pub fn assemble(
     copy_txn_indexes(&copied, &path);
     for extra in std::mem::take(&mut copied.partition.extras) {
         let to = path.join(extra.path.file_name().expect("it was listed by its name"));
-        let (mut source, mut target) = (extra.open()?, files::create(&to)?);
+        let mut source = extra.open()?;
+        let mut target = files::create(&to)?;
         let written = io::copy(&mut source, &mut target);
         written
             .and_then(|_| files::finish(&target, &extra.metadata))
@@ -121,9 +124,11 @@ pub fn assemble(
 
 /// The metadata log of a running member, which is one snapshot.
 pub fn of_metadata(job: &Job<'_>, name: &str, snapshot: &[u8]) -> Result<(), BackupError> {
-    let (root, own) = (&job.options.directory, format!("{CLUSTER_METADATA}-0"));
+    let root = &job.options.directory;
+    let own = format!("{CLUSTER_METADATA}-0");
     let access = root.join(&own).metadata().or_else(|_| root.metadata());
-    let (access, path) = (access.map_err(failed("read", root))?, job.stage().join(own));
+    let access = access.map_err(failed("read", root))?;
+    let path = job.stage().join(own);
     fs::create_dir(&path).map_err(failed("make", &path))?;
     let topic_id = partition_metadata::print(CLUSTER_METADATA_ID);
     for (name, bytes) in [(name, snapshot), (partition_metadata::FILE_NAME, topic_id.as_bytes())] {
@@ -280,14 +285,16 @@ fn restore_time(folder: &Path, piece: &Piece) -> bool {
 /// Gives the folder, and what recovery has made in it, the owner of the source's. Returns base and
 /// length of each segment.
 fn finish(partition: &Partition, path: &Path) -> Result<Vec<(Offset, ByteCount)>, BackupError> {
-    let (access, id_path) = (&partition.access, path.join(partition_metadata::FILE_NAME));
+    let access = &partition.access;
+    let id_path = path.join(partition_metadata::FILE_NAME);
     if partition.topic_id.is_none() && id_path.exists() {
         // With an id that was made up, the folder would be a stray to its own topic.
         fs::remove_file(&id_path).map_err(failed("remove", &id_path))?;
     }
     let mut segments = Vec::new();
     for name in files::names(path)? {
-        let (file, parsed) = (path.join(&name), SegmentFile::parse(&name));
+        let file = path.join(&name);
+        let parsed = SegmentFile::parse(&name);
         if let Some(SegmentFile { base, kind: FileKind::Log, .. }) = parsed {
             segments.push((base, ByteCount(file.metadata().map_err(failed("read", &file))?.len())));
         } else if parsed.is_some() || [EPOCHS_NAME, partition_metadata::FILE_NAME].contains(&&*name)

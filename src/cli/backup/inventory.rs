@@ -62,7 +62,8 @@ pub fn regressions(
     for (name, log) in &mut next.logs {
         log.unrepaired = unrepaired.remove(name).unwrap_or_default();
     }
-    let (old_logs, new_logs) = (&previous.logs, &next.logs);
+    let old_logs = &previous.logs;
+    let new_logs = &next.logs;
     parallel::try_map(observed.iter_mut(), THREADS, |(name, observed)| {
         observed.overlap = match old_logs.get(name).zip(new_logs.get(name)) {
             Some((old, new)) if has_last_piece(old, new) => Overlap::Continues,
@@ -76,7 +77,10 @@ pub fn regressions(
     let is_earlier =
         |it: &&Manifest| lineage.is_some_and(|own| own.restored_ms != Some(it.time_ms));
     let restored_from = job.restored_from.as_ref().filter(is_earlier);
-    let (previous, next, observed, checkpointed) = (&previous, &next, &observed, &checkpointed);
+    let previous = &previous;
+    let next = &next;
+    let observed = &observed;
+    let checkpointed = &checkpointed;
     let comparison = Comparison { previous, next, observed, checkpointed, restored_from };
     for topic in comparison.dropped_topics() {
         job.warn(format!(

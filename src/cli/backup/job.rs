@@ -165,7 +165,8 @@ impl Job<'_> {
     }
 
     pub fn write_settings(&self, settings: &SettingsRecord) -> Result<(), BackupError> {
-        let (root, stage) = (&self.options.directory, self.stage());
+        let root = &self.options.directory;
+        let stage = self.stage();
         let access = root.metadata().map_err(failed("read", root))?;
         settings.write(&stage)?;
         settings_record::NAMES.iter().for_each(|it| files::give(&stage.join(it), &access));
@@ -201,7 +202,8 @@ impl Job<'_> {
         closed: Vec<folder::Closed>,
         mut manifest: Manifest,
     ) -> Result<(DataDirectory, Staged), BackupError> {
-        let (stage, mut reports) = (self.stage(), Vec::new());
+        let stage = self.stage();
+        let mut reports = Vec::new();
         root_files.iter().try_for_each(|it| it.write_to(&stage))?;
         let mut all_observed = BTreeMap::new();
         for folder::Closed { name, entry, observed, report } in closed {

@@ -49,7 +49,8 @@ pub fn holder(root: &Path) -> Result<Option<i32>, BackupError> {
 
 /// `None` if no server runs.
 pub fn connect(job: &Job<'_>) -> Result<Option<UnixStream>, BackupError> {
-    let (root, began) = (&job.options.directory, Instant::now());
+    let root = &job.options.directory;
+    let began = Instant::now();
     let mut has_said = false;
     while let Some(process) = holder(root)? {
         match connect_to(root, process) {
@@ -66,7 +67,8 @@ pub fn connect(job: &Job<'_>) -> Result<Option<UnixStream>, BackupError> {
 /// Anybody may bind an abstract socket, so the peer has to be the lock's holder or its owner.
 fn connect_to(root: &Path, process: i32) -> io::Result<UnixStream> {
     let socket = UnixStream::connect_addr(&protocol::address(root)?)?;
-    let (peer, owner) = (peer_of(socket.as_fd())?, root.join(LOCK_FILE).metadata()?.uid());
+    let peer = peer_of(socket.as_fd())?;
+    let owner = root.join(LOCK_FILE).metadata()?.uid();
     if !((0 < process && peer.pid == process) || [0, owner].contains(&peer.uid)) {
         return Err(io::Error::other(format!("process {} has taken its socket", peer.pid)));
     }
@@ -76,8 +78,10 @@ fn connect_to(root: &Path, process: i32) -> io::Result<UnixStream> {
 }
 
 pub fn open(job: &Job<'_>, known: &Known, mut socket: &UnixStream) -> Result<Source, BackupError> {
-    let (root, mut input) = (&job.options.directory, BufReader::new(socket));
-    let (mut points, mut metadata) = (Vec::new(), None);
+    let root = &job.options.directory;
+    let mut input = BufReader::new(socket);
+    let mut points = Vec::new();
+    let mut metadata = None;
     loop {
         match receive(&mut input, root)? {
             Message::Partition(point) => {
@@ -94,7 +98,8 @@ pub fn open(job: &Job<'_>, known: &Known, mut socket: &UnixStream) -> Result<Sou
             _ => job.meter.say("waiting for the server to open its partitions"),
         }
     }
-    let (time, mut told) = (now(), Instant::now());
+    let time = now();
+    let mut told = Instant::now();
     let mut tell = move || {
         if protocol::SILENCE_MAX / 10 < told.elapsed() {
             told = Instant::now();
@@ -119,7 +124,8 @@ pub fn open(job: &Job<'_>, known: &Known, mut socket: &UnixStream) -> Result<Sou
         return Err(BackupError::Changed(format!("{} is another directory now", root.display())));
     }
     // A running server names its missing partitions itself, as offline ones.
-    let (state, checkpointed) = (SourceState::Running, BTreeSet::new());
+    let state = SourceState::Running;
+    let checkpointed = BTreeSet::new();
     Ok(Source { state, time, partitions, root_files, metadata, checkpointed })
 }
 
@@ -165,7 +171,9 @@ fn partition(
     point: &PartitionPoint,
     unwritten: Vec<u8>,
 ) -> Result<Option<Partition>, BackupError> {
-    let (root, name, end) = (&job.options.directory, &point.folder, Offset(point.high_watermark));
+    let root = &job.options.directory;
+    let name = &point.folder;
+    let end = Offset(point.high_watermark);
     let named = PartitionDirectory::parse(name);
     let named = named.map_err(|it| unreachable(root, &io::Error::other(it)))?;
     let mut partition = Partition {
@@ -215,7 +223,8 @@ fn cut(
     point: &PartitionPoint,
     unwritten: Vec<u8>,
 ) -> Result<(), BackupError> {
-    let (name, end) = (&point.folder, Offset(point.high_watermark));
+    let name = &point.folder;
+    let end = Offset(point.high_watermark);
     if partition.segments.first().is_none_or(|it| partition.log_start < it.base) {
         let start = partition.log_start;
         job.damage(format!("{name} lacks the segment with its first offset, {start}"))?;
@@ -230,7 +239,8 @@ fn cut(
     } else if last.base.0 == point.segment
         && point.position.checked_sub(u64_of(unwritten.len())).is_some_and(|it| it <= last.bytes)
     {
-        (last.bytes, last.unwritten) = (point.position, unwritten);
+        last.bytes = point.position;
+        last.unwritten = unwritten;
     }
     // Otherwise somebody has removed or cut the file, and the copy finds that the log ends early.
     Ok(())

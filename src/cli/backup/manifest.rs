@@ -89,7 +89,8 @@ pub struct Piece {
 
 impl Manifest {
     pub fn new(cluster_id: &str, time: Timestamp, source: Lineage) -> Manifest {
-        let (cluster_id, partitions) = (cluster_id.to_owned(), BTreeMap::new());
+        let cluster_id = cluster_id.to_owned();
+        let partitions = BTreeMap::new();
         Manifest {
             version: VERSION,
             cluster_id,

@@ -67,8 +67,8 @@ impl Meter {
     pub fn count(&self, bytes: &[u8]) {
         let bytes = u64_of(bytes.len());
         if let Some(rate) = self.rate {
-            let (mut due, now) =
-                (self.due.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+            let mut due = self.due.lock().unwrap_or_else(PoisonError::into_inner);
+            let now = Instant::now();
             let earliest = now.checked_sub(CREDIT_MAX).unwrap_or(now);
             *due = (*due).max(earliest) + Duration::from_micros(bytes * 1_000_000 / rate);
             let wait = due.saturating_duration_since(now);
@@ -85,7 +85,8 @@ impl Meter {
         let mut said = said.lock().unwrap_or_else(PoisonError::into_inner);
         if LINE_EVERY <= said.elapsed() {
             *said = Instant::now();
-            let (done, total) = (self.bar.position(), self.bar.length().unwrap_or(0));
+            let done = self.bar.position();
+            let total = self.bar.length().unwrap_or(0);
             let percent = done * 100 / total.max(1);
             self.say(&format!("{} of {} ({percent}%)", DecimalBytes(done), DecimalBytes(total)));
         }

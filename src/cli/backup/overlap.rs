@@ -85,7 +85,8 @@ pub fn last_header(
     end: u64,
     mut read: impl FnMut(u64, &mut [u8]) -> Option<()>,
 ) -> Option<BatchHeader> {
-    let (mut rest, mut bytes) = (0, [0; HEADER_BYTES]);
+    let mut rest = 0;
+    let mut bytes = [0; HEADER_BYTES];
     let headers = std::iter::from_fn(|| {
         read(rest, &mut bytes)?;
         let header = BatchHeader::decode(&bytes).ok()?;

@@ -71,8 +71,9 @@ impl Pool {
 
     /// Notes a piece whose file is synced. A line that a crash takes only costs another copy.
     pub fn add(&self, partition: &Partition, file: u128, piece: &Piece) -> Result<(), BackupError> {
-        let (folder, topic_id, piece) =
-            (partition.name(), partition.topic_id_text(), piece.clone());
+        let folder = partition.name();
+        let topic_id = partition.topic_id_text();
+        let piece = piece.clone();
         let line = serde_json::to_string(&Line { folder, topic_id, file, piece });
         let line = line.expect("its keys are strings") + "\n";
         (&self.list).write_all(line.as_bytes()).map_err(failed("write to", &self.folder))

@@ -48,7 +48,8 @@ impl Known {
         for (name, entry) in previous.iter().flat_map(|it| &it.partitions) {
             for piece in &entry.pieces {
                 let path = root.join(name).join(piece.name(FileKind::Log));
-                let (piece, topic_id) = (piece.clone(), entry.topic_id.clone());
+                let piece = piece.clone();
+                let topic_id = entry.topic_id.clone();
                 known.insert(name, Stored { piece, topic_id, path, is_previous: true });
             }
         }
@@ -80,7 +81,9 @@ pub fn plan(
     mut partition: Partition,
     is_sound: IsSound<'_>,
 ) -> Result<Plan, BackupError> {
-    let (name, topic_id, mut all) = (partition.name(), partition.topic_id_text(), Vec::new());
+    let name = partition.name();
+    let topic_id = partition.topic_id_text();
+    let mut all = Vec::new();
     for segment in &mut partition.segments {
         let known = known.of_segment(&name, segment.base).iter();
         let known = Vec::from_iter(known.filter(|it| it.topic_id == topic_id));
@@ -118,7 +121,9 @@ fn prefix(
         }
         return Ok(Vec::new());
     };
-    let (mut kept, mut from, mut base) = (Vec::new(), 0, segment.base.0);
+    let mut kept = Vec::new();
+    let mut from = 0;
+    let mut base = segment.base.0;
     'pieces: loop {
         for stored in known.iter().filter(move |it| (it.piece.from, it.piece.base) == (from, base))
         {
@@ -126,7 +131,8 @@ fn prefix(
             let fits = (1..=segment.bytes - from).contains(&piece.bytes)
                 && (base..=segment.limit.0).contains(&piece.next);
             if fits && is_sound(stored)? && is_in_source(job, &reader, piece)? {
-                (from, base) = (from + piece.bytes, piece.next);
+                from = from + piece.bytes;
+                base = piece.next;
                 let piece = Piece { origin: reader.pinned.origin(), ..piece.clone() };
                 kept.push(Stored { piece, ..Stored::clone(stored) });
                 continue 'pieces;
@@ -157,7 +163,8 @@ pub fn is_file_sound(job: &Job<'_>, Stored { piece, path, .. }: &Stored) -> bool
 /// A log only grows, so in the same file the header of the last batch vouches for the bytes before
 /// it. Another file, as after a compaction or a restore, is compared whole.
 fn is_in_source(job: &Job<'_>, reader: &Reader<'_>, piece: &Piece) -> Result<bool, BackupError> {
-    let ((at, crc), end) = (piece.last_batch, piece.from + piece.bytes);
+    let (at, crc) = piece.last_batch;
+    let end = piece.from + piece.bytes;
     if !(piece.from..end).contains(&at) {
         return Ok(false);
     }
@@ -177,12 +184,15 @@ fn checksum(
     read: impl Fn(u64, &mut [u8]) -> Result<(), BackupError>,
 ) -> Result<u32, BackupError> {
     job.meter.expect(piece.bytes);
-    let (mut at, mut crc, mut buffer) = (0, 0, Vec::new());
+    let mut at = 0;
+    let mut crc = 0;
+    let mut buffer = Vec::new();
     while at < piece.bytes {
         buffer.resize(usize_of(job.meter.read_bytes().min(piece.bytes - at)), 0);
         read(at, &mut buffer)?;
         job.meter.count(&buffer);
-        (at, crc) = (at + u64_of(buffer.len()), crc32c::crc32c_append(crc, &buffer));
+        at = at + u64_of(buffer.len());
+        crc = crc32c::crc32c_append(crc, &buffer);
     }
     Ok(crc)
 }

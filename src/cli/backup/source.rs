@@ -303,7 +303,8 @@ pub fn pin(
     known: &Known,
     mut tell: impl FnMut(),
 ) -> Result<(), BackupError> {
-    let (mut new, mut old) = (Vec::new(), Vec::new());
+    let mut new = Vec::new();
+    let mut old = Vec::new();
     for partition in partitions {
         let name = partition.name();
         new.extend(partition.extras.iter_mut());

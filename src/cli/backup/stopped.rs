@@ -77,12 +77,14 @@ pub fn open_with(
 
 fn read(job: &Job<'_>) -> Result<Source, BackupError> {
     let time = now();
-    let (root, scratch) = (job.options.directory.as_path(), job.scratch());
+    let root = job.options.directory.as_path();
+    let scratch = job.scratch();
     let state = SmallFile::read_all(root, &[&ROOT_NAMES[..], &STATE_NAMES[..]].concat())?;
     state.iter().try_for_each(|it| it.write_to(&scratch))?;
     let open = || DataDirectory::open(&scratch, job.identity.node_id, None, now());
     let read_checkpoints = || open().map(|it| it.checkpoints());
-    let (checkpoints, keys) = (read_checkpoints()?, keys(root, |name| job.warn(left_out(name)))?);
+    let checkpoints = read_checkpoints()?;
+    let keys = keys(root, |name| job.warn(left_out(name)))?;
     let refused = check_tiered(job, &keys, &checkpoints)?;
     let has = |name: &str| root.join(name).exists();
     let mut partitions = Vec::new();
@@ -134,7 +136,8 @@ fn check_tiered(
     keys: &[PartitionKey],
     checkpoints: &Checkpoints,
 ) -> Result<HashSet<PartitionKey>, BackupError> {
-    let (root, mut refused) = (&job.options.directory, HashSet::new());
+    let root = &job.options.directory;
+    let mut refused = HashSet::new();
     let Some(image) = super::inventory::image_in(root) else { return Ok(refused) };
     for key in keys {
         let Some(topic) = image.topic(key.0.as_str()) else { continue };
@@ -202,7 +205,8 @@ pub fn partition(
     checkpoints: &Checkpoints,
     earlier: &[(Offset, PathBuf)],
 ) -> Result<Option<Partition>, BackupError> {
-    let (folder, lines) = (folder_in(root, &key), checkpoints.lines(&key));
+    let folder = folder_in(root, &key);
+    let lines = checkpoints.lines(&key);
     let mut partition = Partition::empty(key, &job.options.directory, Offset(0))?;
     let names = files::names(&folder)?;
     let logs = [earlier, &source::logs(&folder, &names)].concat();
@@ -243,7 +247,8 @@ fn recovered_partition(
     killed: &Checkpoints,
     recovered: &Checkpoints,
 ) -> Result<Option<Partition>, BackupError> {
-    let (folder, scratch) = (folder_in(&job.options.directory, &key), job.scratch());
+    let folder = folder_in(&job.options.directory, &key);
+    let scratch = job.scratch();
     let names = files::names(&folder).unwrap_or_default();
     let first = first_to_recover(&key, &names, killed);
     // A folder of another topic has made way for a new one.
@@ -272,7 +277,8 @@ fn recover_copy(
     keys: Vec<PartitionKey>,
     checkpoints: &Checkpoints,
 ) -> Result<HashMap<PartitionKey, Offset>, BackupError> {
-    let (root, scratch) = (&job.options.directory, job.scratch());
+    let root = &job.options.directory;
+    let scratch = job.scratch();
     if !keys.iter().any(|(topic, _)| topic.as_str() == CLUSTER_METADATA) {
         return Err(BackupError::NoMetadata(root.clone()));
     }
@@ -281,7 +287,8 @@ fn recover_copy(
     let mut pairs = Vec::from_iter(journals.map(|it| (root.join(&it), scratch.join(&it))));
     let mut partial = Vec::new();
     for key in keys {
-        let (from, to) = (folder_in(root, &key), folder_in(&scratch, &key));
+        let from = folder_in(root, &key);
+        let to = folder_in(&scratch, &key);
         let names = files::names(&from)?;
         let first = first_to_recover(&key, &names, checkpoints);
         fs::create_dir(&to).map_err(failed("make", &to))?;
@@ -325,12 +332,14 @@ fn write_placeholders(
 }
 
 fn recover_scratch(job: &Job<'_>) -> Result<HashMap<PartitionKey, Offset>, BackupError> {
-    let (root, scratch) = (&job.options.directory, job.scratch());
+    let root = &job.options.directory;
+    let scratch = job.scratch();
     let mut config = ServerConfig::defaults();
     // The cleanup policy decides whether a gap between segments is a loss.
     let recorded = SettingsRecord::read(root).ok().flatten().and_then(|it| it.retention);
     recorded.iter().for_each(|it| config.keep_retention(it));
-    (config.node_id, config.reserve_bytes) = (job.identity.node_id, ByteCount(0));
+    config.node_id = job.identity.node_id;
+    config.reserve_bytes = ByteCount(0);
     let recovery = recover(ServerOptions {
         config,
         directory: scratch,
@@ -367,10 +376,12 @@ fn copy_sparse(
     metadata: &Metadata,
     to: &Path,
 ) -> Result<(), BackupError> {
-    let (source, target) = (File::open(from).map_err(failed("read", from))?, files::create(to)?);
-    let (length, step) = (metadata.len(), job.meter.read_bytes());
-    let (mut at, mut counted) =
-        (if ioctl_ficlone(&target, &source).is_ok() { length } else { 0 }, 0);
+    let source = File::open(from).map_err(failed("read", from))?;
+    let target = files::create(to)?;
+    let length = metadata.len();
+    let step = job.meter.read_bytes();
+    let mut at = if ioctl_ficlone(&target, &source).is_ok() { length } else { 0 };
+    let mut counted = 0;
     let zeros = vec![0; usize_of(step.min(length))];
     let mut buffer = zeros.clone();
     while at < length {

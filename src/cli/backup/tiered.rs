@@ -93,7 +93,8 @@ pub fn lack_catalog(
     start: Offset,
     why: &str,
 ) -> Result<(), BackupError> {
-    (partition.log_start, partition.remote.bases) = (start, Some(0..partition.segments[0].base.0));
+    partition.log_start = start;
+    partition.remote.bases = Some(0..partition.segments[0].base.0);
     job.damage(format!("{}: {why}", partition.folder.display()))
 }
 
@@ -149,7 +150,8 @@ pub fn write_placeholder(
 ) -> Result<(), BackupError> {
     let Some(topic_id) = topic_id_in(copy) else { return Ok(()) };
     let name = RemotePartition { topic: key.0.clone(), topic_id, partition: key.1 };
-    let (mut catalog, path) = (Catalog::new(name, Offset(0)), copy.join(CATALOG_NAME));
+    let mut catalog = Catalog::new(name, Offset(0));
+    let path = copy.join(CATALOG_NAME);
     let epochs = SmallFile::read(copy, EPOCHS_NAME)?;
     catalog.epochs =
         epochs.and_then(|it| checkpoint::parse_epochs(&it.bytes).ok()).unwrap_or_default();
@@ -193,7 +195,8 @@ fn evicted(catalog: &Catalog, first: Offset) -> Option<Catalog> {
 
 /// Applies the checks of a recovery, and drops the segments before `start`.
 fn fitted(mut catalog: Catalog, of: &Partition, start: Offset) -> Result<Catalog, CatalogError> {
-    let (name, first) = (&catalog.partition, of.segments[0].base);
+    let name = &catalog.partition;
+    let first = of.segments[0].base;
     if Some(name.topic_id) != of.topic_id || name.partition != of.key.1 {
         return Err(CatalogError::Foreign);
     }

@@ -39,7 +39,8 @@ pub fn run(options: &args::Backup, out: &mut impl Write) -> Result<(), BackupErr
         shows_progress: !options.quiet,
     })?;
     summary.warnings.iter().for_each(|it| output::say(&format!("warning: {it}")));
-    let (seconds, copied) = (began.elapsed().as_secs_f64(), summary.bytes - summary.reused_bytes);
+    let seconds = began.elapsed().as_secs_f64();
+    let copied = summary.bytes - summary.reused_bytes;
     let text = if options.json {
         let json = json!({
             "destination": options.dest.to_string_lossy(),

@@ -58,7 +58,8 @@ fn convert(action: &Convert) -> Result<Vec<String>, ConvertError> {
 }
 
 fn accepted(directory: &Path, accepted: &Accepted) -> Vec<String> {
-    let (directory, mut lines) = (directory.display(), Vec::new());
+    let directory = directory.display();
+    let mut lines = Vec::new();
     if accepted.was_unreadable {
         lines.push(format!("{directory} had unreadable marks, which are cleared"));
     }
@@ -87,7 +88,8 @@ fn accepted(directory: &Path, accepted: &Accepted) -> Vec<String> {
 
 fn founded(options: &FoundOptions, founded: &Founded) -> Vec<String> {
     let Founded { cluster_id, node, contents, file, old_metadata, warnings } = founded;
-    let (directory, file) = (options.directory.display(), file.display());
+    let directory = options.directory.display();
+    let file = file.display();
     let mut lines =
         vec![format!("{directory} is broker {node} of cluster {cluster_id}: {contents}")];
     lines.extend(warnings.iter().map(|it| format!("warning: {}", output::printable(it))));

@@ -158,11 +158,13 @@ async fn elect(client: &Client, kind: Election, rows: &mut [Row]) -> Result<(), 
 
 fn show(rows: &[Row], options: &Elect, out: &mut impl Write) -> Result<(), CommandError> {
     let columns = [left("TOPIC"), right("PARTITION"), right("FROM"), right("TO"), left("RESULT")];
-    let (mut table, mut partitions) = (Table::new(&columns), Vec::<Value>::new());
+    let mut table = Table::new(&columns);
+    let mut partitions = Vec::<Value>::new();
     let success = if options.dry_run { "would be elected" } else { "elected" };
     for Row { at, before, outcome } in rows {
         let from = Some(i64::from(before.leader)).filter(|it| 0 <= *it);
-        let (to, error) = (outcome.as_ref().ok().map(|it| i64::from(*it)), outcome.as_ref().err());
+        let to = outcome.as_ref().ok().map(|it| i64::from(*it));
+        let error = outcome.as_ref().err();
         table.row([
             Cell::from(at.topic.as_str()),
             Cell::from(at.partition),

@@ -18,7 +18,8 @@ use crate::wire::error::ErrorCode;
 /// # Errors
 /// [`CommandError`].
 pub async fn run(options: &Unregister, out: &mut impl Write) -> Result<(), CommandError> {
-    let (client, id) = (options.server.server.connect().await?, options.id);
+    let client = options.server.server.connect().await?;
+    let id = options.id;
     let brokers = client.describe_cluster().await?.brokers;
     let mut held = client.assignments().await?;
     held.retain(|_, it| it.replicas.contains(&id));

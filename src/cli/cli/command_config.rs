@@ -77,7 +77,8 @@ fn properties(path: &Path) -> Result<BTreeMap<String, String>, ClientError> {
 /// Only in what is read here: the file may be an application's, with placeholders of its own.
 pub(super) fn fill_placeholders(properties: &mut BTreeMap<String, String>) -> Result<(), String> {
     let variables = std::env::vars_os().filter_map(|it| Some((it.0.into_string().ok()?, it.1)));
-    let (environment, written) = (BTreeMap::from_iter(variables), properties.clone());
+    let environment = BTreeMap::from_iter(variables);
+    let written = properties.clone();
     let providers = Providers::new(written.iter().map(|it| (&**it.0, &**it.1)), &environment);
     let is_read =
         |name: &str| ["ssl.", "sasl.", "security.", "https."].iter().any(|it| name.starts_with(it));

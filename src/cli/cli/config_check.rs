@@ -93,7 +93,9 @@ fn text(
     let mut lines: Vec<_> = notes.warnings.iter().map(|it| format!("warning: {it}")).collect();
     lines.extend(faults.iter().map(|fault| format!("error: {fault}")));
     lines.extend(bucket.map(|it| {
-        let (location, endpoint, source) = (it.location(), it.endpoint(), it.credentials_source());
+        let location = it.location();
+        let endpoint = it.endpoint();
+        let source = it.credentials_source();
         format!(
             "remote: {location} ({endpoint}) with credentials from {source}; uringlog doctor \
              --config FILE tries it"

@@ -239,7 +239,8 @@ async fn consume(consume: args::Consume) -> Result<(), CommandError> {
         (false, false) => Style::Format(consume::format_with(&consume.with)),
     };
     let protocol = protocol(consume.protocol, consume.assignor)?;
-    let (instance, shows_lag) = (consume.instance, consume.lag);
+    let instance = consume.instance;
+    let shows_lag = consume.lag;
     let mut topics = Vec::new();
     for topic in consume.topics.iter().map(ToString::to_string) {
         if !topics.contains(&topic) {

@@ -361,7 +361,8 @@ fn try_direct_writes(directory: &Path) -> Option<NoDirectWrites> {
 fn journal(tried: &Result<JournalProbe, NoJournal>) -> String {
     match tried {
         Ok(probed) => {
-            let (direct, append) = (probed.in_place.as_micros(), probed.appended.as_micros());
+            let direct = probed.in_place.as_micros();
+            let append = probed.appended.as_micros();
             format!(
                 "used: the fastest direct write took {direct} us, the fastest append {append} us"
             )
@@ -475,7 +476,8 @@ mod tests {
     }
 
     fn feature(works: bool, is_needed: bool) -> RingFeature {
-        let (name, detail) = ("splice".to_owned(), "EINVAL (22)".to_owned());
+        let name = "splice".to_owned();
+        let detail = "EINVAL (22)".to_owned();
         RingFeature { name, works, is_needed, detail }
     }
 

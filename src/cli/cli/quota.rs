@@ -34,7 +34,8 @@ pub async fn run(command: &Quota, out: &mut impl Write) -> Result<(), CommandErr
             confirm(verb, &entity, &quotas.iter().cloned().collect(), *dry_run, server, out)
         }
         Quota::Delete { entity, names, dry_run, server } => {
-            let (entity, client) = (required(entity)?, server.server.connect().await?);
+            let entity = required(entity)?;
+            let client = server.server.connect().await?;
             let mut quotas = client.quotas().await?.remove(&entity).unwrap_or_default();
             let missing = names.iter().find(|it| !quotas.contains_key(*it)).map(String::as_str);
             if let Some(name) = missing.or(quotas.is_empty().then_some("quota")) {

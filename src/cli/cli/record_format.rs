@@ -79,7 +79,8 @@ impl RecordFormat {
 
 /// The bytes of a text with the escapes of a format. A backslash that begins none is itself.
 pub fn unescaped(text: &str) -> Vec<u8> {
-    let (mut bytes, mut rest) = (Vec::new(), text.chars());
+    let mut bytes = Vec::new();
+    let mut rest = text.chars();
     while let Some(next) = rest.next() {
         let mut behind = rest.clone();
         if next == '\\'

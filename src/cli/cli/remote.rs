@@ -35,7 +35,8 @@ pub fn run(command: &Remote, out: &mut impl Write) -> Result<(), String> {
     let Target { dir, remote, config, json: is_json } = target;
     let config = &load_config(config.as_deref())?;
     let bucket = open_bucket(dir, remote.as_deref(), config)?;
-    let (directory, bucket) = (dir.clone(), bucket.as_ref());
+    let directory = dir.clone();
+    let bucket = bucket.as_ref();
     let mut show = |lines: Vec<String>, mut json: Value| {
         json["directory"] = json!(dir.to_string_lossy());
         json["remote"] = json!(bucket.map(|it| it.location().to_string()));

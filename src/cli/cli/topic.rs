@@ -475,7 +475,8 @@ async fn trim<W: Write>(
         output::hint(when.unit_hint());
     }
     let mut table = Table::new(&[left("TOPIC"), right("PARTITION"), right("LOG-START")]);
-    let (mut json, mut total) = (Vec::new(), 0);
+    let mut json = Vec::new();
+    let mut total = 0;
     let mut cuts = Vec::new();
     // No partition is trimmed unless the offset suits all of them.
     for one in partitions_of(&topic, partition)? {

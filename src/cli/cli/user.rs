@@ -60,7 +60,8 @@ pub(super) fn password(file: Option<&Path>, variable: &str) -> Result<String, St
             value.into_string().map_err(|_| format!("{variable} is not UTF-8"))?
         }
         _ if io::stdin().is_terminal() => {
-            let (first, second) = (ask("password: ")?, ask("again: ")?);
+            let first = ask("password: ")?;
+            let second = ask("again: ")?;
             (first == second).then_some(first).ok_or("the two passwords differ")?
         }
         _ => read_password(Path::new("/dev/stdin"), warn)
@@ -98,7 +99,8 @@ async fn add(
 
 async fn delete(account: &Account) -> Result<Vec<Scram>, CommandError> {
     let connection = account.server.server.connect().await?.controller().await?;
-    let (mut deleted, mut missing) = (Vec::new(), None);
+    let mut deleted = Vec::new();
+    let mut missing = None;
     for scram in chosen(account) {
         let change = ScramCredentialDeletion::default()
             .with_name(account.name.clone().into())

@@ -216,7 +216,8 @@ impl Divider {
             _ => None,
         };
         let bytes_max = self.options.record_bytes_max;
-        let (line, cause) = (self.line, of_quotes.unwrap_or(Cause::TooLarge(bytes_max)));
+        let line = self.line;
+        let cause = of_quotes.unwrap_or(Cause::TooLarge(bytes_max));
         if !self.can_skip(oversize.spans_lines) {
             return Err(ParseError { line, cause }.into());
         }
@@ -249,7 +250,8 @@ impl Divider {
             // In any line, since `cat` leaves the marks of all files in its output.
             bytes = without_line_end(bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(bytes));
         }
-        let (line, bytes_max) = (self.line, self.options.record_bytes_max);
+        let line = self.line;
+        let bytes_max = self.options.record_bytes_max;
         let error = match self.interpret(bytes) {
             Ok(None) => return Ok(()),
             Ok(Some((value, Found { key, timestamp }))) if value.len() <= bytes_max => {
@@ -259,7 +261,8 @@ impl Divider {
             Err(error) => error,
         };
         if self.can_skip(spans_lines(bytes)) {
-            let (ParseError { line, cause }, bytes) = (error, &bytes[..bytes.len().min(bytes_max)]);
+            let ParseError { line, cause } = error;
+            let bytes = &bytes[..bytes.len().min(bytes_max)];
             return each(Err(Rejected { line, cause, bytes }));
         }
         if matches!(&self.ends, Ends::Value(values) if values.is_top_level()) && spans_lines(bytes)
@@ -274,7 +277,8 @@ impl Divider {
         &'a mut self,
         bytes: &'a [u8],
     ) -> Result<Option<(&'a [u8], Found<'a>)>, ParseError> {
-        let (options, line) = (&self.options, self.line);
+        let options = &self.options;
+        let line = self.line;
         let at = |cause| ParseError { line, cause };
         if let Ends::Row(rows) = &mut self.ends {
             return rows.convert(bytes, line, options, &mut self.times).map_err(at);

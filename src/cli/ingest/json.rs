@@ -19,7 +19,9 @@ fn check_depth(json: &[u8]) -> Result<(), ParseError> {
     {
         return Ok(());
     }
-    let (mut depth, mut line, mut is_string) = (0_usize, 1, false);
+    let mut depth = 0_usize;
+    let mut line = 1;
+    let mut is_string = false;
     let mut bytes = json.iter();
     while let Some(byte) = bytes.next() {
         match byte {
@@ -55,7 +57,8 @@ pub(super) fn validate(text: &str, line: u64, format: Format) -> Result<(), Pars
     let Err(error) = serde_json::from_str::<IgnoredAny>(text) else { return Ok(()) };
     let message = error.to_string();
     let what = message.split(" at line ").next().unwrap_or_default();
-    let (below, column) = (u64_of(error.line().saturating_sub(1)), error.column());
+    let below = u64_of(error.line().saturating_sub(1));
+    let column = error.column();
     let why = match format {
         _ if below > 0 => format!("{what} at column {column}, in the value from line {line}"),
         Format::Json => format!("{what} at byte {column} of the value"),

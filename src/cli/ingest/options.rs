@@ -129,7 +129,8 @@ pub enum Spelling {
 impl Spelling {
     /// Spells an option so that it can be pasted. The value is never a user's text.
     pub(super) fn option(self, name: &str, value: impl ToString) -> String {
-        let (flag, value) = (name.replace('_', "-"), value.to_string());
+        let flag = name.replace('_', "-");
+        let value = value.to_string();
         let is_word = value.bytes().all(|it| it.is_ascii_alphanumeric() || it == b',');
         match self {
             Spelling::Flag if is_word => format!("--{flag} {value}"),

@@ -147,7 +147,8 @@ impl Parser {
             Format::Binary => piece.into(),
             _ => self.decoder.decode(piece, is_last),
         };
-        let (mut rest, failure) = (&*text, self.decoder.failure());
+        let mut rest = &*text;
+        let failure = self.decoder.failure();
         if self.divider.is_none() {
             if self.sample.is_empty() && self.options.skip_lines > 0 {
                 rest = self.skip_lines(rest);

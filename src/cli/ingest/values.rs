@@ -138,7 +138,8 @@ impl Values {
 
     fn end(&mut self, used: usize) -> Scan {
         self.is_balanced = self.depth == 0 && self.inside != Inside::String;
-        (self.inside, self.depth) = (Inside::Nothing, 0);
+        self.inside = Inside::Nothing;
+        self.depth = 0;
         Scan::End(used)
     }
 }

@@ -84,7 +84,8 @@ fn record<'a>(bytes: &'a [u8], has_size: bool) -> Result<(Record<'a>, usize), Co
         let length = u32::from_be_bytes(reader.array()?);
         reader.take(usize::try_from(length).expect("32 bits fit"))
     };
-    let (key, value) = (part(&mut reader)?, part(&mut reader)?);
+    let key = part(&mut reader)?;
+    let value = part(&mut reader)?;
     let timestamp = reader.i64()?;
     let covered = bytes.len() - reader.left();
     let crc = u32::from_be_bytes(reader.array()?);
@@ -119,7 +120,8 @@ fn read(bytes: &[u8], has_size: bool) -> Reading<'_> {
 
 /// The reading that gets further.
 fn best(bytes: &[u8]) -> Reading<'_> {
-    let (plain, sized) = (read(bytes, false), read(bytes, true));
+    let plain = read(bytes, false);
+    let sized = read(bytes, true);
     if plain.end < sized.end { sized } else { plain }
 }
 

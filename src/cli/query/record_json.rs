@@ -35,7 +35,9 @@ pub fn write_line(out: &mut impl Write, one: &Located<'_>) -> io::Result<()> {
     }
     out.write_all(b"],\"key\":")?;
     write_bytes(out, one.record.key)?;
-    let (offset, partition, time) = (one.offset, one.partition, one.record.timestamp.0);
+    let offset = one.offset;
+    let partition = one.partition;
+    let time = one.record.timestamp.0;
     write!(out, ",\"offset\":{offset},\"partition\":{partition},\"timestamp\":{time},\"topic\":")?;
     serde_json::to_writer(&mut *out, one.topic)?;
     out.write_all(b",\"value\":")?;
@@ -70,8 +72,8 @@ mod tests {
         let batch = builder.build();
         let mut records = RecordsIter::new(batch.header(), batch.payload());
         let record = records.next().expect("one").expect("well-formed");
-        let (one, mut line) =
-            (Located { topic: "t", partition: 3, offset: 42, record }, Vec::new());
+        let one = Located { topic: "t", partition: 3, offset: 42, record };
+        let mut line = Vec::new();
         write_line(&mut line, &one).expect("memory takes it");
         let json: Value = serde_json::from_slice(&line).expect("JSON");
         let expected = json!({

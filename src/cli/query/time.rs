@@ -74,8 +74,10 @@ pub fn utc(ms: i64) -> String {
     }
     let (year, month, day) = civil(ms.div_euclid(DAY_MS));
     let rest = ms.rem_euclid(DAY_MS);
-    let (hour, minute) = (rest / HOUR_MS, rest % HOUR_MS / MINUTE_MS);
-    let (second, milli) = (rest % MINUTE_MS / SECOND_MS, rest % SECOND_MS);
+    let hour = rest / HOUR_MS;
+    let minute = rest % HOUR_MS / MINUTE_MS;
+    let second = rest % MINUTE_MS / SECOND_MS;
+    let milli = rest % SECOND_MS;
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{milli:03}Z")
 }
 
@@ -145,7 +147,8 @@ fn numbers<const N: usize>(text: &str, between: char, lengths: [usize; N]) -> Op
 /// March has its leap day at the end.
 fn days_of(year: i64, month: i64, day: i64) -> i64 {
     let year = if month <= 2 { year - 1 } else { year };
-    let (era, of_era) = (year.div_euclid(400), year.rem_euclid(400));
+    let era = year.div_euclid(400);
+    let of_era = year.rem_euclid(400);
     let month_from_march = (month + 9) % 12;
     let of_year = (153 * month_from_march + 2) / 5 + day - 1;
     era * 146_097 + of_era * 365 + of_era / 4 - of_era / 100 + of_year - 719_468
@@ -154,7 +157,8 @@ fn days_of(year: i64, month: i64, day: i64) -> i64 {
 /// The day of the calendar, so many days from 1970.
 fn civil(days: i64) -> (i64, i64, i64) {
     let shifted = days + 719_468;
-    let (era, of_era) = (shifted.div_euclid(146_097), shifted.rem_euclid(146_097));
+    let era = shifted.div_euclid(146_097);
+    let of_era = shifted.rem_euclid(146_097);
     let of_era_years = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
     let of_year = of_era - (365 * of_era_years + of_era_years / 4 - of_era_years / 100);
     let month_from_march = (5 * of_year + 2) / 153;

@@ -43,7 +43,8 @@ pub(super) enum Phase {
 
 impl Activity {
     pub fn begin() -> Activity {
-        let (phase, since) = (Phase::Head, Instant::now());
+        let phase = Phase::Head;
+        let since = Instant::now();
         let state =
             State { phase, since, blocked: None, has_unread_body: false, wants_probe: false };
         Activity(Arc::new(Mutex::new(state)))
@@ -56,7 +57,8 @@ impl Activity {
 
 impl State {
     pub fn enter(&mut self, phase: Phase) {
-        (self.phase, self.since) = (phase, Instant::now());
+        self.phase = phase;
+        self.since = Instant::now();
     }
 
     /// Names the event that the connection waits for, if the wait has timed out.

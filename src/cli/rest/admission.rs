@@ -60,10 +60,12 @@ impl Peer {
         let body = Body::new(RequestBody::new(body, self.activity.clone(), traffic.clone()));
         let origin = parts.headers.get(header::ORIGIN).cloned();
         let challenge_header = page::challenge_header(&parts.headers);
-        let (method, uri) = (parts.method.clone(), parts.uri.clone());
+        let method = parts.method.clone();
+        let uri = parts.uri.clone();
         let (mut response, caller) =
             self.route(parts, body).await.unwrap_or_else(|error| (error.into_response(), None));
-        let (status, headers) = (response.status(), response.headers_mut());
+        let status = response.status();
+        let headers = response.headers_mut();
         traffic.count_request(status.as_u16());
         logger::debug!(peer = %self.address, %method, path = uri.path(), %status, "REST request");
         browsers.mark(origin, headers);

@@ -76,7 +76,8 @@ impl Reservation {
     pub fn split_off(&mut self, bytes: usize) -> Reservation {
         let bytes = bytes.min(self.bytes);
         self.bytes -= bytes;
-        let (traffic, readers) = (self.traffic.clone(), self.readers.clone());
+        let traffic = self.traffic.clone();
+        let readers = self.readers.clone();
         Reservation { traffic, readers, bytes_max: self.bytes_max, bytes }
     }
 

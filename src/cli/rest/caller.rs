@@ -65,7 +65,8 @@ impl Caller {
     /// Asks the broker whether the caller may write to a topic, and which records the topic
     /// accepts.
     pub(super) async fn write_rules(&self, topic: &TopicName) -> WriteRules {
-        let (principal, peer) = (self.login.principal.clone(), self.peer.ip());
+        let principal = self.login.principal.clone();
+        let peer = self.peer.ip();
         self.shared.broker.write_rules(topic.clone(), principal, peer).await
     }
 
@@ -84,7 +85,8 @@ impl Caller {
 
     /// Fails unless this broker's ACLs let the caller read the topic from the caller's address.
     pub(super) async fn check_read(&self, client: &Client, topic: &str) -> Result<(), RestError> {
-        let (principal, peer) = (self.login.principal.clone(), self.peer.ip());
+        let principal = self.login.principal.clone();
+        let peer = self.peer.ip();
         let may_read = self.shared.broker.may_read(topic.to_owned(), principal, peer).await;
         if may_read.ok_or_else(|| RestError::unavailable("the server is stopping"))? {
             return Ok(());
@@ -120,7 +122,8 @@ impl Caller {
         self.login.check(&self.shared.broker)?;
         let link = self.link().await?;
         let connect = self.identity.clone().map(|identity| {
-            let (caller, link) = (self.clone(), link.clone());
+            let caller = self.clone();
+            let link = link.clone();
             Connect(Box::new(move |address| {
                 Box::pin(caller.clone().link_to(address, identity.clone(), link.clone()))
             }))

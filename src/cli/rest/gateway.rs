@@ -118,7 +118,8 @@ impl Gateway {
     /// # Errors
     /// As [`Reservation::grow`].
     pub fn reserve(&self, bytes: usize) -> Result<Reservation, RestError> {
-        let (traffic, readers) = (self.shared.traffic.clone(), self.shared.readers_bytes.clone());
+        let traffic = self.shared.traffic.clone();
+        let readers = self.shared.readers_bytes.clone();
         let mut reservation =
             Reservation::empty(traffic, Some(readers), self.limits.in_flight_bytes_max);
         reservation.grow(bytes).map(|()| reservation)

@@ -140,6 +140,7 @@ impl Links {
 }
 
 fn options() -> ConnectionOptions {
-    let (client_id, connect_timeout) = (CLIENT_ID.to_owned(), CONNECT_TIMEOUT);
+    let client_id = CLIENT_ID.to_owned();
+    let connect_timeout = CONNECT_TIMEOUT;
     ConnectionOptions { client_id, connect_timeout, ..ConnectionOptions::default() }
 }

@@ -88,7 +88,8 @@ async fn offsets(caller: Caller, place: Place, uri: Uri, headers: HeaderMap) -> 
     caller.check_reach()?;
     let client = client(&caller, &uri).await?;
     find(&client, &place).await?;
-    let (topic, partition) = (place.topic.as_str(), place.partition.expect("the route has it"));
+    let topic = place.topic.as_str();
+    let partition = place.partition.expect("the route has it");
     let beginning = client.list_offsets(topic, partition, timestamp::EARLIEST).await?.offset;
     let end = client.list_offsets(topic, partition, timestamp::LATEST).await?.offset;
     Ok(answer(&headers, &json!({ "beginning_offset": beginning, "end_offset": end })))
@@ -117,7 +118,8 @@ async fn find(client: &Client, place: &Place) -> Result<Vec<Partition>, RestErro
 
 fn describe(partition: &Partition) -> Value {
     let replica = |broker: &i32| {
-        let (leader, in_sync) = (*broker == partition.leader, partition.in_sync.contains(broker));
+        let leader = *broker == partition.leader;
+        let in_sync = partition.in_sync.contains(broker);
         json!({ "broker": broker, "leader": leader, "in_sync": in_sync })
     };
     let replicas = Value::from_iter(partition.replicas.iter().map(replica));

@@ -218,7 +218,8 @@ impl Logins {
     }
 
     fn keep(&self, digest: Vec<u8>, login: Login) -> Arc<Login> {
-        let (mut kept, login) = (self.kept(), Arc::new(login));
+        let mut kept = self.kept();
+        let login = Arc::new(login);
         if LOGINS_KEPT_MAX <= kept.len() {
             kept.clear();
         }
@@ -270,7 +271,8 @@ fn verify(broker: &InProcess, offered: &Credentials, peer: SocketAddr) -> Result
             _ => None,
         };
         if let Some((user, proof)) = proved {
-            let (principal, mechanism) = (format!("User:{user}"), enabled.mechanism.name());
+            let principal = format!("User:{user}");
+            let mechanism = enabled.mechanism.name();
             enabled.successes.count();
             logger::info!("{peer} is {} by {mechanism} at the REST port", quoted(&principal));
             return Ok(Login { principal: principal.into(), proof });

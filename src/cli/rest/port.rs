@@ -75,7 +75,8 @@ impl RestPort {
         let (stage, told) = watch::channel(Stage::Starting);
         let gateway = Gateway::new(broker, to_brokers, told);
         let in_progress = gateway.shared.in_progress.clone();
-        let (router, tasks) = (router(gateway.clone()), JoinSet::new());
+        let router = router(gateway.clone());
+        let tasks = JoinSet::new();
         let connections = Connections { gateway, router, tasks, open: Vec::new() };
         let work = move || runtime.block_on(connections.serve(arrivals));
         let thread = std::thread::Builder::new().name("rest".to_owned()).spawn(work)?;
@@ -183,8 +184,10 @@ impl Connections {
         let share = self.gateway.shared.broker.config().memory.share(MemoryUse::Sockets);
         let buffers = share.and_then(|it| SocketBuffers::of(ByteCount(it), self.open.len() + 1));
         buffers.inspect(|it| it.apply(&stream));
-        let (gateway, router) = (self.gateway.clone(), self.router.clone());
-        let (activity, is_refused) = (Activity::begin(), identity.is_err());
+        let gateway = self.gateway.clone();
+        let router = self.router.clone();
+        let activity = Activity::begin();
+        let is_refused = identity.is_err();
         let served = Peer { gateway, router, address: peer, activity: activity.clone(), identity };
         let task = self.tasks.spawn(connection::serve(stream, served));
         self.open.push(Open { task, activity, peer, is_refused });

@@ -29,7 +29,8 @@ impl Query {
         known: &[&str],
         repeating: &[&str],
     ) -> Result<Query, RestError> {
-        let (raw, mut query) = (raw.into().unwrap_or_default(), Query::default());
+        let raw = raw.into().unwrap_or_default();
+        let mut query = Query::default();
         // The parser would put U+FFFD in place of such bytes, in a key too.
         if percent_encoding::percent_decode_str(raw).decode_utf8().is_err() {
             return Err(RestError::bad_request("the query is not UTF-8"));

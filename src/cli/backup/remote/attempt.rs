@@ -52,12 +52,14 @@ impl Attempt<'_> {
         }
         root_files.extend(SmallFile::read(&job.options.directory, member::FILE_NAME)?);
         let observed = partitions.iter().map(|it| (it.name(), Observed::of(it, job.is_member)));
-        let (observed, settings) = (observed.collect(), job.settings());
+        let observed = observed.collect();
+        let settings = job.settings();
         let plans = parallel::try_map(partitions.into_iter(), THREADS, |it| {
             reuse::plan(job, &known, it, &|stored| self.is_sound(stored))
         })?;
         let mut summary = job.announce(state, time, &plans);
-        let (manifest, folders) = (job.manifest(time, &settings), BTreeMap::new());
+        let manifest = job.manifest(time, &settings);
+        let folders = BTreeMap::new();
         let allows_damage = job.options.tolerates_damage();
         let mut list = FileList {
             version: VERSION,

@@ -35,7 +35,8 @@ pub fn files<E: From<BackupError> + Send>(
         parts.extend(file.parts(folder, name).into_iter().map(|it| (path.clone(), it)));
     }
     let write = |(path, part): &(PathBuf, Part)| {
-        let (fetched, file) = (repository.fetch(part)?, File::options().write(true).open(path));
+        let fetched = repository.fetch(part)?;
+        let file = File::options().write(true).open(path);
         let written = file.and_then(|it| it.write_all_at(&fetched.bytes, part.at));
         written.map_err(failed("write", path))?;
         each(path, part, fetched)
@@ -51,7 +52,8 @@ pub fn last_batch_before(
     end: u64,
     on_damage: OnDamage<'_>,
 ) -> Result<Option<BatchHeader>, BackupError> {
-    let (files, failure) = (&list.folders[folder].files, Cell::new(None));
+    let files = &list.folders[folder].files;
+    let failure = Cell::new(None);
     let fetch = |part: &Part| {
         let intact = repository.fetch(part).and_then(|Fetched { bytes, damage }| match damage {
             Some(damage) => on_damage(part, damage).map(|()| None),
@@ -77,7 +79,9 @@ fn last_header(
     end: u64,
     fetch: &dyn Fn(&Part) -> Option<Vec<u8>>,
 ) -> Option<BatchHeader> {
-    let (mut at, mut loaded, mut bytes) = (0, None, Vec::new());
+    let mut at = 0;
+    let mut loaded = None;
+    let mut bytes = Vec::new();
     overlap::last_header(end, |skipped, mut header| {
         at += skipped;
         while !header.is_empty() {

@@ -112,7 +112,8 @@ impl Lease<'_> {
         newest: u64,
         write: impl FnOnce(u64) -> Result<(), BackupError>,
     ) -> Result<u64, BackupError> {
-        let (bucket, key) = (&self.repository.bucket, |number: u64| format!("{CLAIMS}{number}"));
+        let bucket = &self.repository.bucket;
+        let key = |number: u64| format!("{CLAIMS}{number}");
         let claimed = |key: &str| key.strip_prefix(CLAIMS)?.parse::<u32>().ok().map(u64::from);
         let earlier = Vec::from_iter(bucket.list(CLAIMS)?.iter().filter_map(|it| claimed(&it.key)));
         let number = earlier.iter().copied().fold(newest, u64::max) + 1;

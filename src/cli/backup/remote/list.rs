@@ -188,7 +188,8 @@ impl File {
     pub fn parts(&self, folder: &str, name: &str) -> Vec<Part> {
         let Content::Parts { bytes, hashes } = &self.content else { return Vec::new() };
         let part = |(index, hash): (u64, &u64)| {
-            let (key, at) = (key_of(folder, name, index, *hash), index * PART_BYTES);
+            let key = key_of(folder, name, index, *hash);
+            let at = index * PART_BYTES;
             Part { key, at, bytes: (bytes - at).min(PART_BYTES), hash: *hash }
         };
         (0..).zip(hashes).map(part).collect()

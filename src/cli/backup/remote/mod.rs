@@ -269,7 +269,9 @@ impl Run<'_> {
         &self,
         numbers: &[u64],
     ) -> Result<(Option<FileList>, Vec<Regression>), BackupError> {
-        let (own, path, mut regressions) = (self.identity, self.repository.path(), Vec::new());
+        let own = self.identity;
+        let path = self.repository.path();
+        let mut regressions = Vec::new();
         for number in numbers.iter().rev() {
             let Some(list) = self.repository.read_list(*number)? else {
                 let url = self.repository.url(&repository::list_key(*number));
@@ -281,7 +283,8 @@ impl Run<'_> {
             };
             let found = list.identity().expect("a decoded list has an identity");
             if found.cluster_id != own.cluster_id {
-                let (found, own) = (found.cluster_id, own.cluster_id.clone());
+                let found = found.cluster_id;
+                let own = own.cluster_id.clone();
                 return Err(BackupError::OtherCluster { path, found, own });
             }
             if member::is_member(&self.options.directory) && found.node_id != own.node_id {

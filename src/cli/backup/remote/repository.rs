@@ -125,7 +125,8 @@ impl Repository {
 
     /// Stores a list, which completes its backup, and reads it back.
     pub fn write_list(&self, number: u64, list: &FileList) -> Result<(), BackupError> {
-        let (key, object) = (list_key(number), list.encode()?);
+        let key = list_key(number);
+        let object = list.encode()?;
         self.bucket.put(&key, &object)?;
         if self.bucket.get(&key, LIST_BYTES_MAX)? != Some(object) {
             // As the newest list it would stop every backup and restore.

@@ -29,7 +29,8 @@ pub struct Upload<'a, 'b> {
 impl Upload<'_, '_> {
     /// Adds a partition. Returns how many bytes of its new pieces the bucket had already.
     pub fn partition(&mut self, plan: Plan) -> Result<u64, BackupError> {
-        let (name, mut files) = (plan.partition.name(), BTreeMap::new());
+        let name = plan.partition.name();
+        let mut files = BTreeMap::new();
         for own in plan.kept.iter().flatten().map(|it| it.piece.name(FileKind::Log)) {
             let file = self.previous.and_then(|it| it.file(&name, &own));
             files.insert(own, file.expect("a piece is kept only with its file").clone());
@@ -59,7 +60,8 @@ impl Upload<'_, '_> {
             pieces,
             remote: partition.remote.bases.clone(),
         };
-        let (mode, first_dirty) = (partition.access.mode(), partition.first_dirty.map(|it| it.0));
+        let mode = partition.access.mode();
+        let first_dirty = partition.first_dirty.map(|it| it.0);
         self.list.manifest.add(name.clone(), entry);
         self.list.version = self.list.version.max(self.list.manifest.version);
         self.list.folders.insert(name, Folder { mode, files, reached, first_dirty, damaged });
@@ -85,9 +87,11 @@ impl Upload<'_, '_> {
         segment: &Segment,
         check: &mut Check,
     ) -> Result<File, BackupError> {
-        let (job, reader, Piece { from, bytes, .. }) =
-            (self.job, segment.reader()?, check.piece.clone());
-        let (folder, name) = (partition.name(), check.piece.name(FileKind::Log));
+        let job = self.job;
+        let reader = segment.reader()?;
+        let Piece { from, bytes, .. } = check.piece.clone();
+        let folder = partition.name();
+        let name = check.piece.name(FileKind::Log);
         let content = self.uploader.upload((&folder, &name), bytes, |mut at, part| {
             let reader = reader.as_ref().expect("a segment with bytes has a file");
             for chunk in part.chunks_mut(usize_of(job.meter.read_bytes())) {
@@ -108,7 +112,8 @@ impl Upload<'_, '_> {
         partition: &Partition,
         damaged: &[Piece],
     ) -> Result<Vec<(String, File)>, BackupError> {
-        let (folder, mut files) = (partition.name(), Vec::new());
+        let folder = partition.name();
+        let mut files = Vec::new();
         // A transaction index tells the repair how a transaction with a damaged marker has ended.
         let names = damaged.iter().filter(|it| it.from == 0).map(|it| it.name(FileKind::TxnIndex));
         let read = |name: String| SmallFile::read(&partition.folder, &name).ok().flatten();
@@ -118,7 +123,8 @@ impl Upload<'_, '_> {
         }
         for extra in &partition.extras {
             let name = extra.path.file_name().expect("it was listed by its name").to_string_lossy();
-            let (source, bytes) = (extra.open()?, extra.metadata.len());
+            let source = extra.open()?;
+            let bytes = extra.metadata.len();
             let content = self.uploader.upload((&folder, &name), bytes, |at, part| {
                 source.read_exact_at(part, at).map_err(failed("read", &extra.path))
             })?;

@@ -70,7 +70,8 @@ pub fn with<T>(
     work: impl FnOnce(&mut Uploader<'_>) -> Result<T, BackupError>,
 ) -> Result<T, BackupError> {
     let (queue, parts) = mpsc::sync_channel::<(String, Vec<u8>)>(0);
-    let (parts, failure) = (Mutex::new(parts), &Mutex::new(None));
+    let parts = Mutex::new(parts);
+    let failure = &Mutex::new(None);
     let next = || locked(&parts).recv().ok();
     let upload = || {
         while let Some((key, bytes)) = next() {
@@ -103,7 +104,8 @@ impl Uploader<'_> {
             let at = index * PART_BYTES;
             let mut buffer = vec![0; usize_of((bytes - at).min(PART_BYTES))];
             read(at, &mut buffer)?;
-            let (hash, bytes) = (list::hash_of(&buffer), u64_of(buffer.len()));
+            let hash = list::hash_of(&buffer);
+            let bytes = u64_of(buffer.len());
             let part = Part { key: list::key_of(folder, name, index, hash), at, bytes, hash };
             hashes.push(hash);
             if self.stock.has(&part) && !self.overwrites {

@@ -84,8 +84,8 @@ impl Drop for WorkFolder {
 
 /// A minimal container has no `/tmp`, but its volume has room beside the data directory.
 fn default_parent(source: &Path) -> PathBuf {
-    let (usual, is_writable) =
-        (std::env::temp_dir(), |it: &Path| access(it, Access::WRITE_OK).is_ok());
+    let usual = std::env::temp_dir();
+    let is_writable = |it: &Path| access(it, Access::WRITE_OK).is_ok();
     let beside = source.parent().filter(|it| !is_writable(&usual) && is_writable(it));
     beside.map_or(usual, Path::to_owned)
 }

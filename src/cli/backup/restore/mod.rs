@@ -137,7 +137,8 @@ fn from_directory(options: &RestoreOptions) -> Result<Restored, RestoreError> {
     if sign.is_some() && (!has(clean_shutdown::FILE_NAME) || has(journal_count::FILE_NAME)) {
         return Err(RestoreError::Crashed(root.clone()));
     }
-    let (listing, target) = (list(root)?, Target::check(&options.directory, Some(root))?);
+    let listing = list(root)?;
+    let target = Target::check(&options.directory, Some(root))?;
     let meter = Meter::new("restore", None, options.shows_progress);
     let job = Job { options, manifest: manifest.as_ref().filter(|_| sign.is_none()), meter };
     job.meter.say("verifying the backup");
@@ -262,7 +263,8 @@ impl Job<'_> {
 
     /// Names the files that the manifest lists and the backup lacks.
     fn missing(&self) -> Vec<String> {
-        let (root, mut found) = (&self.options.backup, Vec::new());
+        let root = &self.options.backup;
+        let mut found = Vec::new();
         for (name, entry) in self.manifest.iter().flat_map(|it| &it.partitions) {
             let folder = root.join(name);
             if !folder.is_dir() {
@@ -296,7 +298,8 @@ impl Job<'_> {
 
     /// The findings of `uringlog verify` in the files that are copied.
     fn findings(&self, listing: &Listing) -> Result<Vec<String>, RestoreError> {
-        let (root, threads) = (&self.options.backup, affinity::allowed_cores().len());
+        let root = &self.options.backup;
+        let threads = affinity::allowed_cores().len();
         let options =
             VerifyOptions { directory: root.clone(), threads, is_deep: false, json: true };
         let mut lines = Vec::new();
@@ -308,7 +311,8 @@ impl Job<'_> {
             })
         };
         let finding = |line: Value| {
-            let (file, what) = (line["file"].as_str()?, line["what"].as_str()?);
+            let file = line["file"].as_str()?;
+            let what = line["what"].as_str()?;
             let counts = line["kind"] != "note" && !is_left_out(Path::new(file));
             counts.then(|| format!("{file}: {what}"))
         };
@@ -334,7 +338,8 @@ impl Job<'_> {
             }))
         })?;
         parallel::try_map(listing.folders.iter(), THREADS, |name| {
-            let (from, to) = (root.join(name), to.join(name));
+            let from = root.join(name);
+            let to = to.join(name);
             let original = from.metadata().map_err(failed("read", &from))?;
             let folder = File::open(&to).map_err(failed("read", &to))?;
             files::set_access(&folder, &original, original.mode() | 0o700);
@@ -354,9 +359,11 @@ impl Job<'_> {
     /// zeros, which are not written.
     fn copy_file(&self, from: &Path, to: &Path) -> Result<u32, BackupError> {
         let mut source = File::open(from).map_err(failed("read", from))?;
-        let (original, target) =
-            (source.metadata().map_err(failed("read", from))?, files::create(to)?);
-        let (mut at, mut crc, mut buffer) = (0, 0, Vec::new());
+        let original = source.metadata().map_err(failed("read", from))?;
+        let target = files::create(to)?;
+        let mut at = 0;
+        let mut crc = 0;
+        let mut buffer = Vec::new();
         while at < original.len() {
             buffer.resize(usize_of(self.meter.read_bytes().min(original.len() - at)), 0);
             source.read_exact(&mut buffer).map_err(failed("read", from))?;
@@ -364,7 +371,8 @@ impl Job<'_> {
                 target.write_all_at(&buffer, at).map_err(failed("write", to))?;
             }
             self.meter.count(&buffer);
-            (at, crc) = (at + u64_of(buffer.len()), crc32c::crc32c_append(crc, &buffer));
+            at = at + u64_of(buffer.len());
+            crc = crc32c::crc32c_append(crc, &buffer);
         }
         let finished = target.set_len(at).and_then(|()| files::finish(&target, &original));
         finished.map(|()| crc).map_err(failed("write", to))

@@ -70,8 +70,10 @@ pub fn run(options: &RestoreOptions, location: &Location) -> Result<Restored, Re
     let repository = Repository::open(location, options.config.as_ref())?;
     let (number, list) = choose(&repository, options.number)?;
     let unfinished = target.begin(list.folders[ROOT].mode)?;
-    let (root, work) = (unfinished.path(), unfinished.path().join(WORK_NAME));
-    let (stage, access) = (work.join(STAGE_NAME), root.metadata().map_err(failed("read", root))?);
+    let root = unfinished.path();
+    let work = unfinished.path().join(WORK_NAME);
+    let stage = work.join(STAGE_NAME);
+    let access = root.metadata().map_err(failed("read", root))?;
     let meter = Meter::new("restore", None, options.shows_progress);
     meter.say(&format!("downloading backup {number}"));
     meter.expect(list.bytes());
@@ -168,7 +170,8 @@ fn close_logs(
     allows_damage: bool,
 ) -> Result<Vec<String>, BackupError> {
     // The steps of a backup take the root's files from their source, for which this folder stands.
-    let (stage, source) = (work.join(STAGE_NAME), work.join(SCRATCH_NAME));
+    let stage = work.join(STAGE_NAME);
+    let source = work.join(SCRATCH_NAME);
     let mut names = Vec::from_iter(list.folders[ROOT].files.keys().map(String::as_str));
     fs::create_dir(&source).map_err(failed("make", &source))?;
     for name in &names {
@@ -193,7 +196,8 @@ fn assembled(
     name: &str,
     damage: &Damage,
 ) -> Result<Assembled, BackupError> {
-    let (entry, folder) = (&list.manifest.partitions[name], &list.folders[name]);
+    let entry = &list.manifest.partitions[name];
+    let folder = &list.folders[name];
     let named = PartitionDirectory::parse(name).expect("a decoded list has only partitions");
     let reached = Offset(folder.reached.max(entry.log_end));
     let partition = Partition {
@@ -209,7 +213,8 @@ fn assembled(
     if damage.contains_key(&catalog) {
         fs::remove_file(&catalog).map_err(failed("remove", &catalog))?;
     }
-    let (mut pieces, mut damaged) = (BTreeMap::new(), Vec::new());
+    let mut pieces = BTreeMap::new();
+    let mut damaged = Vec::new();
     for piece in entry.pieces.iter().chain(&folder.damaged).cloned() {
         let path = stage.join(name).join(piece.name(FileKind::Log));
         if folder.damaged.contains(&piece) || damage.contains_key(&path) {

@@ -61,7 +61,8 @@ impl<'a> Target<'a> {
     /// Locks the directory, and makes it one that no server starts on. It gets no permission
     /// that `mode_max` lacks.
     pub fn begin(self, mode_max: u32) -> Result<Unfinished<'a>, RestoreError> {
-        let (path, was_absent) = (self.path.clone(), !self.path.exists());
+        let path = self.path.clone();
+        let was_absent = !self.path.exists();
         // A bucket's backup may come from a host with other user ids, so the place decides.
         let model =
             self.backup.or_else(|| path.ancestors().find(|it| it.exists())).unwrap_or(&path);
@@ -145,7 +146,8 @@ impl Unfinished<'_> {
 
     /// Puts the backup's `meta.properties` in the place of the placeholder, durably.
     pub fn finish(self, backup: &Path, settings: &SettingsRecord) -> Result<(), BackupError> {
-        let (path, name) = (self.target.path.clone(), properties::FILE_NAME);
+        let path = self.target.path.clone();
+        let name = properties::FILE_NAME;
         let temporary = path.join(format!("{name}.tmp"));
         // The backup may have such a file of its own.
         let _ = fs::remove_file(&temporary);

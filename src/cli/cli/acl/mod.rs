@@ -66,7 +66,8 @@ fn doomed(change: &args::acl::Change, principals: &[String]) -> Result<Vec<AclFi
 }
 
 async fn find(server: &Server, filters: &[AclFilter]) -> Result<Vec<Acl>, CommandError> {
-    let (client, mut found) = (server.server.connect().await?, Vec::new());
+    let client = server.server.connect().await?;
+    let mut found = Vec::new();
     for filter in filters {
         found.extend(client.acls(filter).await?);
     }
@@ -74,7 +75,8 @@ async fn find(server: &Server, filters: &[AclFilter]) -> Result<Vec<Acl>, Comman
 }
 
 fn show(server: &Server, acls: &BTreeSet<Acl>, out: &mut impl Write) -> Result<(), CommandError> {
-    let (mut table, mut json) = (Table::new(&COLUMNS.map(left)), Vec::new());
+    let mut table = Table::new(&COLUMNS.map(left));
+    let mut json = Vec::new();
     for Acl { resource_type, name, pattern, principal, host, operation, permission } in acls {
         let cells = [
             resource_type.name(),

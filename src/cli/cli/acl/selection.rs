@@ -84,7 +84,9 @@ fn pattern(resources: &Resources, kind: ResourceType) -> PatternFilter {
 
 /// Each resource with each of its operations, for each principal and host; all of them literal.
 fn spelled_out(change: &Change) -> Result<Vec<Acl>, String> {
-    let (anywhere, mut subjects, mut acls) = ([WILDCARD.to_owned()], Vec::new(), Vec::new());
+    let anywhere = [WILDCARD.to_owned()];
+    let mut subjects = Vec::new();
+    let mut acls = Vec::new();
     for (permission, principals, hosts) in [
         (Permission::Allow, &change.allow_principal, &change.allow_host[..]),
         (Permission::Deny, &change.deny_principal, &change.deny_host[..]),

@@ -14,7 +14,8 @@ const GROUPS: &[(&str, &[&str])] = &[
 /// Returns the program's definition with a help text that groups the commands.
 pub(super) fn grouped(program: clap::Command) -> clap::Command {
     let styles = program.get_styles();
-    let (header, literal) = (styles.get_header(), styles.get_literal());
+    let header = styles.get_header();
+    let literal = styles.get_literal();
     let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
     for (title, names) in GROUPS {
         template += &format!("\n{header}{title}:{header:#}\n");

@@ -44,7 +44,9 @@ const COMMON_OPTIONS: &[&str] = &[
 /// Moves common options to after the last subcommand, where clap expects them. Also translates
 /// `version`, and rpk's `topic produce` and `topic consume`.
 pub(super) fn commands_first(program: &clap::Command, mut words: Vec<OsString>) -> Vec<OsString> {
-    let (mut command, mut at, mut options) = (Some(program), words.len().min(1), Vec::new());
+    let mut command = Some(program);
+    let mut at = words.len().min(1);
+    let mut options = Vec::new();
     while let Some(parent) = command.filter(|it| it.has_subcommands())
         && let Some(word) = words.get(at).map(|it| it.to_string_lossy().into_owned())
     {
@@ -65,7 +67,10 @@ pub(super) fn commands_first(program: &clap::Command, mut words: Vec<OsString>) 
             // A shell alias may put connection options before every line.
             (_, "help" | "--help" | "-h" | "--version" | "-V") => return words,
             _ if word.starts_with('-') => break,
-            _ => (command, at) = (parent.find_subcommand(&word), at + 1),
+            _ => {
+                command = parent.find_subcommand(&word);
+                at = at + 1;
+            }
         }
     }
     let rest = words.split_off(at);
@@ -152,7 +157,8 @@ fn take_action(words: &mut Vec<OsString>) -> Option<OsString> {
 /// Takes out each `OPTION VALUE` and `OPTION=VALUE`. A value that looks like an option stays where
 /// it is, to be refused.
 fn take_values(words: &mut Vec<OsString>, option: &str) -> Vec<String> {
-    let (mut values, mut at) = (Vec::new(), 0);
+    let mut values = Vec::new();
+    let mut at = 0;
     while at < words.len() {
         let (value, count) = match words[at].to_str().and_then(|word| word.strip_prefix(option)) {
             Some("") => (words.get(at + 1).and_then(|word| word.to_str()), 2),

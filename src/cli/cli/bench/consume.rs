@@ -54,7 +54,9 @@ pub(super) async fn run(client: &Client, options: &BenchConsume) -> Result<Summa
     });
     let wanted = options.records.unwrap_or(held);
     let bar = output::progress(Some(wanted));
-    let (mut records, mut bytes, mut latencies) = (0, 0, Latencies::new());
+    let mut records = 0;
+    let mut bytes = 0;
+    let mut latencies = Latencies::new();
     while records < wanted && start.elapsed() < limit {
         let counted = tokio::select! {
             counted = answers.recv() => counted,
@@ -75,7 +77,8 @@ pub(super) async fn run(client: &Client, options: &BenchConsume) -> Result<Summa
     let settings = json!({
         "topic": options.topic.as_str(), "partition_bytes": options.partition_bytes,
     });
-    let (what, latency_of) = ("consumed", "fetch");
+    let what = "consumed";
+    let latency_of = "fetch";
     Ok(Summary { what, latency_of, records, bytes, elapsed, latencies, settings })
 }
 
@@ -87,11 +90,14 @@ async fn places(
 ) -> Result<(Leaders, u64), CommandError> {
     let starts = client.lookup_offsets(wanted, timestamp::EARLIEST, Asker::Consumer).await?;
     let ends = client.lookup_offsets(wanted, timestamp::LATEST, Asker::Consumer).await?;
-    let (mut leaders, mut held): (Leaders, u64) = (BTreeMap::new(), 0);
+    let mut leaders: Leaders = BTreeMap::new();
+    let mut held: u64 = 0;
     for ((at, start), (_, end)) in starts.into_iter().zip(ends) {
-        let (start, end) = (start?.offset, end?.offset);
+        let start = start?.offset;
+        let end = end?.offset;
         held += u64::try_from(end - start).unwrap_or(0);
-        let (topic, partition) = (at.topic, at.partition);
+        let topic = at.topic;
+        let partition = at.partition;
         let leader = client.leader_address(&topic, partition).await?;
         let from = FetchFrom { topic, partition, offset: start, bytes_max };
         leaders.entry(leader).or_default().push(Place { from, end });
@@ -138,7 +144,8 @@ async fn fetch(client: &Client, places: &mut [Place]) -> Result<Counted, ClientE
             from.push(place.from.clone());
         }
     }
-    let (connection, sent) = (client.connection_to(&leader).await?, Instant::now());
+    let connection = client.connection_to(&leader).await?;
+    let sent = Instant::now();
     let request = encode_fetch(&connection, &from, FetchLimits::default())?;
     let version = request.header.version;
     let body = connection.exchange(request).await?;

@@ -155,8 +155,10 @@ impl Run<'_> {
         let sent = Sent { first: self.sent, records, at };
         self.sent += records;
         self.batches += 1;
-        let (client, topic) = (self.client.clone(), self.options.topic.clone());
-        let (acks, start) = (Acks::from(self.options.acks), self.start);
+        let client = self.client.clone();
+        let topic = self.options.topic.clone();
+        let acks = Acks::from(self.options.acks);
+        let start = self.start;
         self.requests.spawn(async move {
             let target = Target { topic: topic.as_str(), partition, acks };
             let result = client.produce(target, batch).await.map(drop);

@@ -51,12 +51,15 @@ impl Access {
 
     /// If no broker reaches an active controller, the contact is the first broker that answered.
     pub async fn contact(&self) -> Result<Contact, ClientError> {
-        let (mut events, mut tried) = (FuturesUnordered::new(), BTreeSet::new());
+        let mut events = FuturesUnordered::new();
+        let mut tried = BTreeSet::new();
         for (address, place) in self.bootstrap.split(',').map(str::trim).zip(0..) {
             tried.insert(address.to_owned());
             events.push(self.connect(address.to_owned(), place).boxed_local());
         }
-        let (mut cluster_id, mut fallback, mut failure) = (None, None, None::<ClientError>);
+        let mut cluster_id = None;
+        let mut fallback = None;
+        let mut failure = None::<ClientError>;
         while let Some(event) = events.next().await {
             match event {
                 Ok(Event::Connected(contact, Cluster { id, brokers, .. })) => {
@@ -84,7 +87,8 @@ impl Access {
     /// `place` is the number of head starts that other addresses get.
     async fn connect(&self, address: String, place: u32) -> Result<Event, ClientError> {
         sleep(HEAD_START * place).await;
-        let (options, security) = (self.options.clone(), self.security.clone());
+        let options = self.options.clone();
+        let security = self.security.clone();
         let start = Instant::now();
         let client = Client::connect_secured(&address, options, security).await?;
         let patience = PATIENCE + start.elapsed();

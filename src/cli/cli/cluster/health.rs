@@ -52,7 +52,8 @@ pub async fn run(options: &ClusterHealth, out: &mut impl Write) -> Result<ExitCo
 async fn wait(options: &ClusterHealth) -> Result<Report, CommandError> {
     let access = Access::of(&options.server.server)?;
     let limit = Duration::from_millis(options.wait.as_ref().map_or(0, |it| it.0.unsigned_abs()));
-    let (start, mut said) = (Instant::now(), String::new());
+    let start = Instant::now();
+    let mut said = String::new();
     loop {
         let outcome = check(&access, options.safe_to_restart).await;
         let hindrance = match &outcome {
@@ -85,9 +86,11 @@ async fn check(access: &Access, stopping: Option<i32>) -> Result<Report, Command
     if let Some(topic) = look.hidden_topic(&contact.client).await {
         return Err(topic_denied(format!("describe topic {topic:?}"), &topic));
     }
-    let (brokers, partitions) = (look.nodes(), look.placements());
+    let brokers = look.nodes();
+    let partitions = look.placements();
     let state = ClusterState::of(&brokers, &partitions, &look.quorum);
-    let (health, ids) = (state.health(), state.node_ids());
+    let health = state.health();
+    let ids = state.node_ids();
     if let Some(topic) = state.undecided_topic(stopping).or(state.undecided_topic(None)) {
         return Err(why_no_settings(&contact.client, topic).await);
     }
@@ -110,7 +113,8 @@ async fn check(access: &Access, stopping: Option<i32>) -> Result<Report, Command
     });
     let mut lines = problems;
     if lines.is_empty() {
-        let (brokers, partitions) = (brokers.len(), partitions.len());
+        let brokers = brokers.len();
+        let partitions = partitions.len();
         lines.push(format!("{}, {}", plural(brokers, "broker"), plural(partitions, "partition")));
     }
     let verdict = match health {

@@ -129,7 +129,8 @@ impl Look {
                 Some(Ok(_)) if self.stale.contains(&it.id) => "stale",
                 Some(Ok(_)) => "up",
             };
-            let (address, rack) = (Some(it.address.clone()), it.rack.clone());
+            let address = Some(it.address.clone());
+            let rack = it.rack.clone();
             Node { id: it.id, address, advertised: Vec::new(), rack, state }
         };
         self.cluster.brokers.iter().map(node).collect()
@@ -159,8 +160,9 @@ impl Look {
 
     /// The warnings about share groups and streams groups, if a broker does not serve them.
     pub async fn unserved(&mut self, client: &Client) -> Vec<String> {
-        let (mut lacking, mut outdated, mut unserved) =
-            (Vec::new(), Vec::new(), Unserved::default());
+        let mut lacking = Vec::new();
+        let mut outdated = Vec::new();
+        let mut unserved = Unserved::default();
         for (id, _) in self.ends.iter().filter(|(_, it)| it.is_ok()) {
             let Ok(connection) = self.connection(client, *id).await else { continue };
             let lacks = |api| connection.spoken().iter().all(|(key, ..)| *key != api);
@@ -192,8 +194,8 @@ impl Look {
     }
 
     async fn read_placements(client: &Client) -> Result<Look, ClientError> {
-        let (assignments, cluster) =
-            (client.assignments().await?, client.describe_cluster().await?);
+        let assignments = client.assignments().await?;
+        let cluster = client.describe_cluster().await?;
         let (quorum, failures, reassignments, settings) = Default::default();
         let (rates, stale, before, ends) = Default::default();
         Ok(Look {

@@ -27,7 +27,8 @@ pub async fn run(
     let contact = Access::of(server)?.contact().await?;
     let mut look = Look::take(&contact).await?;
     let unserved = look.unserved(&contact.client).await;
-    let (brokers, all) = (look.nodes(), look.placements());
+    let brokers = look.nodes();
+    let all = look.placements();
     let mut summary = placement::summary(&brokers, &all);
     let state = ClusterState::of(&brokers, &all, &look.quorum);
     let problems = [state.problems(), unserved].concat();

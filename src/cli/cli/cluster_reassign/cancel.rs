@@ -25,7 +25,8 @@ pub async fn run(
     // Without an old replica in sync, going back is an unclean election.
     let (safe, lossy): (Vec<_>, Vec<_>) =
         reverted.iter().partition(|it| it.target.iter().any(|id| it.in_sync.contains(id)));
-    let (output, json) = (options.server.output(), json(&safe, options.dry_run));
+    let output = options.server.output();
+    let json = json(&safe, options.dry_run);
     if options.dry_run {
         output.show(out, &table(&safe), &json)?;
     } else {

@@ -103,10 +103,12 @@ fn even_out(layout: &mut Layout, racks: &Racks, load: &mut Counts) -> Option<()>
 
 /// Evens out the preferred leaders within a topic, and then among all. Says how many it changed.
 fn spread_leaders(topic: &mut [Layout], racks: &Racks, led: &mut Counts) -> usize {
-    let (mut own, mut changes) = (count(racks, topic.iter().map(|it| it.target[0])), 0);
+    let mut own = count(racks, topic.iter().map(|it| it.target[0]));
+    let mut changes = 0;
     for Layout { target, .. } in topic {
         let cost = |at: usize| {
-            let (broker, more) = (&target[at], usize::from(0 < at));
+            let broker = &target[at];
+            let more = usize::from(0 < at);
             (own[broker] + more, led[broker] + more)
         };
         if let Some(best @ 1..) = (0..target.len()).min_by_key(|at| cost(*at)) {

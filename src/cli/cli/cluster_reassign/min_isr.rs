@@ -51,7 +51,8 @@ fn listed(layout: &Layout) -> usize {
 
 /// A partition that is short of replicas already gets no lower value: that is an outage to mend.
 fn needed_meanwhile(layout: &Layout, value: usize) -> Option<usize> {
-    let (before, in_sync) = (value.min(layout.current.len()), layout.in_sync.len());
+    let before = value.min(layout.current.len());
+    let in_sync = layout.in_sync.len();
     (before <= in_sync && in_sync < value.min(listed(layout))).then_some(before)
 }
 
@@ -92,8 +93,8 @@ pub async fn raise(
         set(client, Resource::Broker(None), wanted).await?;
     }
     for MinIsr { topic, value, is_own, meanwhile } in all {
-        let (resource, follows_cluster) =
-            (Resource::Topic(topic.clone()), is_for_cluster && !is_own);
+        let resource = Resource::Topic(topic.clone());
+        let follows_cluster = is_for_cluster && !is_own;
         if follows_cluster && meanwhile.is_some() {
             client.alter_settings(&resource, &[Alteration::Unset(NAME.to_owned())], false).await?;
         } else if !follows_cluster && (meanwhile.is_some() || *value < wanted) {

@@ -50,7 +50,8 @@ pub async fn run(options: &Reassign, out: &mut impl Write) -> Result<(), Command
         min_isr::refuse_stalls(&settings)?;
     }
     let changed = Vec::from_iter(layouts.iter().filter(|it| it.target != it.current));
-    let (output, json) = (options.server.output(), json(&changed, options.dry_run));
+    let output = options.server.output();
+    let json = json(&changed, options.dry_run);
     if options.dry_run {
         return output.show(out, &table(&changed), &json);
     }

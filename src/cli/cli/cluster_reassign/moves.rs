@@ -73,7 +73,8 @@ fn rounds<'a>(
 ) -> Vec<Vec<&'a Layout>> {
     let (begun, new): (Vec<&Layout>, Vec<&Layout>) =
         layouts.iter().partition(|it| moving.contains_key(&it.at()));
-    let (mut rounds, mut listed) = (BTreeMap::<usize, Vec<_>>::new(), HashMap::new());
+    let mut rounds = BTreeMap::<usize, Vec<_>>::new();
+    let mut listed = HashMap::new();
     for it in begun.into_iter().chain(new) {
         let count = listed.entry(&it.topic).or_insert(0);
         rounds.entry(*count / replicas_max).or_default().push(it);

@@ -28,7 +28,8 @@ struct Look<'a> {
 
 /// Returns when all replicas are in sync and the preferred ones lead.
 pub async fn wait(client: &Client, layouts: &[&Layout]) -> Result<(), CommandError> {
-    let (mut said, mut was_well) = (Instant::now(), Instant::now());
+    let mut said = Instant::now();
+    let mut was_well = Instant::now();
     loop {
         let outcome = match look(client, layouts).await {
             Ok(found) if found.copying.is_empty() && found.misled.is_empty() => return Ok(()),
@@ -49,7 +50,8 @@ pub async fn wait(client: &Client, layouts: &[&Layout]) -> Result<(), CommandErr
 
 async fn look<'a>(client: &Client, layouts: &[&'a Layout]) -> Result<Look<'a>, ClientError> {
     let cluster = client.metadata(None).await?;
-    let (known, mut found) = (by_name(&cluster), Look::default());
+    let known = by_name(&cluster);
+    let mut found = Look::default();
     for layout in layouts {
         // One that is missing was deleted.
         let Some(now) = known.get(&(layout.topic.as_str(), layout.index)) else { continue };
@@ -95,7 +97,8 @@ async fn describe(client: &Client, found: &Look<'_>, count: usize) -> String {
             found.misled.len()
         );
     };
-    let (done, bytes) = (count - found.copying.len(), output::bytes(to_copy(client, found).await));
+    let done = count - found.copying.len();
+    let bytes = output::bytes(to_copy(client, found).await);
     let whom = match lacking.is_empty() {
         true => "the controller".to_owned(),
         false => format!("broker {}", joined(lacking)),
@@ -109,7 +112,8 @@ async fn describe(client: &Client, found: &Look<'_>, count: usize) -> String {
 /// By the sizes of the logs. A broker that does not answer counts as empty.
 async fn to_copy(client: &Client, found: &Look<'_>) -> i64 {
     let involved = found.copying.iter().flat_map(|(it, _)| it.target.iter().chain(&it.in_sync));
-    let (brokers, mut sizes) = (BTreeSet::from_iter(involved.copied()), HashMap::new());
+    let brokers = BTreeSet::from_iter(involved.copied());
+    let mut sizes = HashMap::new();
     for broker in &brokers {
         let asking = tokio::time::timeout(SAY_EVERY, client.log_directories(*broker));
         let directories = asking.await.ok().and_then(Result::ok).unwrap_or_default();

@@ -33,7 +33,8 @@ impl State {
         }
         topics.retain(|it| names.is_empty() || names.contains(&it.name.as_str()));
         topics.dyn_sort_by(|one, other| one.name.cmp(&other.name));
-        let (mut layouts, mut leaders) = (Vec::new(), Vec::new());
+        let mut layouts = Vec::new();
+        let mut leaders = Vec::new();
         for Topic { name, partitions, .. } in topics {
             for it in partitions {
                 let mut current = it.replicas;
@@ -46,7 +47,8 @@ impl State {
                 }
                 // Without eligible leader replicas, the last member stays in the ISR when it fails.
                 let in_sync = if it.leader < 0 { Vec::new() } else { it.in_sync };
-                let (topic, index) = (name.clone(), it.index);
+                let topic = name.clone();
+                let index = it.index;
                 if current.is_empty() {
                     let text = format!("{topic}-{index} has just changed; run this again");
                     return Err(CommandError::Usage(text));

@@ -57,13 +57,17 @@ impl<'a> Report<'a> {
     pub fn of(survey: &'a Survey) -> Report<'a> {
         let mut brokers =
             BTreeMap::from_iter(survey.brokers.keys().map(|it| (*it, Change::default())));
-        let (mut moves, mut elections, mut under_way) = (Vec::new(), Vec::new(), Vec::new());
+        let mut moves = Vec::new();
+        let mut elections = Vec::new();
+        let mut under_way = Vec::new();
         for (at, it) in survey.state.layouts.iter().enumerate() {
-            let (bytes, leader) = (survey.partitions[at].bytes, survey.state.leaders[at]);
+            let bytes = survey.partitions[at].bytes;
+            let leader = survey.state.leaders[at];
             let is_whole = it.current.iter().all(|id| it.in_sync.contains(id));
             let is_moving = survey.state.moving.contains_key(&it.at());
             let is_left_alone = it.target == it.current && !is_whole && !is_moving;
-            let (next, mut copied) = (if is_left_alone { leader } else { it.target[0] }, 0_i64);
+            let next = if is_left_alone { leader } else { it.target[0] };
+            let mut copied = 0_i64;
             for id in &it.current {
                 brokers.entry(*id).or_default().before.add(bytes, *id == leader);
             }
@@ -180,8 +184,9 @@ impl<'a> Report<'a> {
             [left("TOPIC"), right("PARTITION"), left("FROM"), left("TO"), right("COPIES")];
         let mut table = Table::new(&columns);
         for (it, bytes) in self.moves.iter().take(listed) {
-            let (from, to, bytes) =
-                (joined(&it.current), joined(&it.target), output::bytes(*bytes));
+            let from = joined(&it.current);
+            let to = joined(&it.target);
+            let bytes = output::bytes(*bytes);
             table.row([it.topic.clone(), it.index.to_string(), from, to, bytes].map(Cell::from));
         }
         table

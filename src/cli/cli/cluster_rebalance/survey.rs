@@ -49,11 +49,13 @@ impl Survey {
                 (Some(why), None) if !is_moving => hindered.entry(why).or_default().push(it),
                 _ => {}
             }
-            let (bytes, replicas) = (sizes.get(&it.at()).copied().unwrap_or(0), it.current.clone());
+            let bytes = sizes.get(&it.at()).copied().unwrap_or(0);
+            let replicas = it.current.clone();
             survey.partitions.push(Partition { bytes, replicas, is_pinned: obstacle.is_some() });
         }
         for (why, all) in hindered {
-            let (count, Layout { topic, index, .. }) = (plural(all.len(), "partition"), all[0]);
+            let count = plural(all.len(), "partition");
+            let Layout { topic, index, .. } = all[0];
             survey.warnings.push(format!("{count} cannot move, such as {topic}-{index}: {why}"));
         }
         Ok(survey)

@@ -140,7 +140,8 @@ fn advance(cursor: &mut Cursor, fetched: Fetched) -> Result<Option<Chunk>, Clien
     let before = *cursor;
     for batch in Batches::new(&fetched.records) {
         let (header, _) = batch.map_err(|error| {
-            let (partition, at) = (cursor.partition, cursor.next);
+            let partition = cursor.partition;
+            let at = cursor.next;
             ClientError::Argument(format!("partition {partition} after offset {at}: {error}"))
         })?;
         cursor.next = cursor.next.max(last_offset(&header).saturating_add(1));

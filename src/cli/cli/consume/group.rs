@@ -141,7 +141,8 @@ impl<W: Write + Send + 'static> Reader<'_, W> {
     async fn read(&mut self, member: &mut Member) -> Result<(), CommandError> {
         let mut due = Instant::now() + COMMIT_PAUSE;
         while !self.printing.is_complete() {
-            let (nothing_until, is_busy) = (self.nothing_until, self.printing.is_busy());
+            let nothing_until = self.nothing_until;
+            let is_busy = self.printing.is_busy();
             tokio::select! {
                 biased;
                 happening = member.next() => self.act(happening, member).await?,
@@ -231,7 +232,8 @@ impl<W: Write + Send + 'static> Reader<'_, W> {
         let ends = latest(&self.own.client, self.own.options, assigned).await?;
         let options = self.own.options;
         let cursors = self.positions.iter().filter_map(|(at, position)| {
-            let (topic, partition) = (options.place(at)?, at.partition);
+            let topic = options.place(at)?;
+            let partition = at.partition;
             let end = ends.get(at).and_then(|it| end_offset(options.until, options.follow, *it));
             Some(Cursor { topic, partition, next: position.next, end })
         });
@@ -239,7 +241,8 @@ impl<W: Write + Send + 'static> Reader<'_, W> {
         let waits = assigned.is_empty() && !self.own.options.follow;
         self.nothing_until = waits.then(|| Instant::now() + NOTHING_PAUSE);
         let reads = !assigned.is_empty();
-        let (client, source) = (self.fetching.clone(), Source::of(options));
+        let client = self.fetching.clone();
+        let source = Source::of(options);
         self.reading = reads.then(|| Reading::start(client, source, cursors));
         Ok(())
     }

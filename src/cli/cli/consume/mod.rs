@@ -109,7 +109,8 @@ pub async fn run(
         Some(Until::Offset(_)) | None => None,
     };
     let left = options.count.unwrap_or(u64::MAX);
-    let (topics, style) = (options.topics.clone(), options.style.clone());
+    let topics = options.topics.clone();
+    let style = options.style.clone();
     let mut printer = Printer { topics, style, left, since, before, out };
     if let Some(group) = &options.group {
         let own = group::Own { client, options, group };

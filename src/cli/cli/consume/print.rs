@@ -68,7 +68,8 @@ impl<W: Write> Printer<W> {
         chunk: &Chunk,
         mut goes_on: impl FnMut(&mut W, i64) -> Result<bool, CommandError>,
     ) -> Result<i64, CommandError> {
-        let (mut position, mut is_stopped) = (chunk.cursor.next, false);
+        let mut position = chunk.cursor.next;
+        let mut is_stopped = false;
         for_each_record(chunk, |offset, record| {
             is_stopped = is_stopped || self.left == 0 || !goes_on(&mut self.out, position)?;
             if is_stopped {
@@ -79,7 +80,8 @@ impl<W: Write> Printer<W> {
                 return Ok(());
             }
             self.left -= 1;
-            let (topic, partition) = (&self.topics[chunk.cursor.topic], chunk.cursor.partition);
+            let topic = &self.topics[chunk.cursor.topic];
+            let partition = chunk.cursor.partition;
             self.style.print(&mut self.out, &Located { topic, partition, offset, record })
         })?;
         // The last batch may reach beyond the end at which printing stops.
@@ -120,7 +122,8 @@ pub(super) fn for_each_record(
 }
 
 fn wrong(chunk: &Chunk, error: &dyn std::fmt::Display) -> CommandError {
-    let (partition, next) = (chunk.cursor.partition, chunk.cursor.next);
+    let partition = chunk.cursor.partition;
+    let next = chunk.cursor.next;
     let bytes = u64_of(chunk.records.len());
     let place = format!("partition {partition}, in {bytes} bytes fetched from offset {next} on");
     CommandError::Usage(format!("{place}: {error}"))

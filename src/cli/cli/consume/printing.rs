@@ -52,7 +52,8 @@ impl<W: Write + Send + 'static> Printing<W> {
 
     pub(super) fn begin(&mut self, chunk: Chunk) {
         let mut printer = self.idle.take().expect("one chunk is printed at a time");
-        let (began, is_cancelled) = (chunk.cursor, AtomicBool::new(false));
+        let began = chunk.cursor;
+        let is_cancelled = AtomicBool::new(false);
         let progress = Arc::new(Progress { began, next: began.next.into(), is_cancelled });
         self.progress = Some(progress.clone());
         self.busy = Some(tokio::task::spawn_blocking(move || {
@@ -73,7 +74,8 @@ impl<W: Write + Send + 'static> Printing<W> {
         let Some(busy) = &mut self.busy else { return Ok(()) };
         let Finished { printer, printed } =
             busy.await.expect("printing neither panics nor is aborted");
-        (self.idle, self.busy) = (Some(printer), None);
+        self.idle = Some(printer);
+        self.busy = None;
         printed
     }
 

@@ -86,7 +86,8 @@ impl Reading {
         let (groups, left) = by_leader(&self.client, &self.source.topics, &self.waiting).await;
         self.waiting.clear();
         for (connection, own) in groups {
-            let (source, sender) = (self.source.clone(), self.sender.clone());
+            let source = self.source.clone();
+            let sender = self.sender.clone();
             self.tasks.spawn(follow(connection, source, own, sender));
         }
         self.take_back(left)

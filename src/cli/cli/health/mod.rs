@@ -25,11 +25,14 @@ pub(super) const HEAD_START: Duration = Duration::from_millis(250);
 /// # Errors
 /// [`CommandError::Client`] when no answer comes in time.
 pub async fn run(options: &args::Health, out: &mut impl Write) -> Result<(), CommandError> {
-    let (output, Target { server, lock }) = (options.server.output(), Target::of(options));
+    let output = options.server.output();
+    let Target { server, lock } = Target::of(options);
     let address = &server.bootstrap;
-    let (start, after) = (Instant::now(), Duration::from_millis(options.timeout.0.unsigned_abs()));
+    let start = Instant::now();
+    let after = Duration::from_millis(options.timeout.0.unsigned_abs());
     let answer = tokio::time::timeout(after, ask_any(&server, lock)).await.unwrap_or_else(|_| {
-        let (what, last) = (format!("asking {address}"), "no answer came".to_owned());
+        let what = format!("asking {address}");
+        let last = "no answer came".to_owned();
         Err(ClientError::Timeout { what, after, last })
     });
     let took = start.elapsed();

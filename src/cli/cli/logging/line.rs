@@ -126,7 +126,8 @@ impl Visit for Event {
 
 /// Both ends stay: a long name must not push the reason out of its line.
 fn bounded(text: &str) -> String {
-    let (head, tail) = (fitting(text.chars()), fitting(text.chars().rev()));
+    let head = fitting(text.chars());
+    let tail = fitting(text.chars().rev());
     match text.len().saturating_sub(head + tail) {
         0 => text.to_owned(),
         cut => format!("{}[{cut} bytes cut]{}", &text[..head], &text[head + cut..]),

@@ -54,7 +54,8 @@ impl Preview<'_> {
     }
 
     async fn read_structured(&mut self) -> Result<(), CommandError> {
-        let (options, input) = (self.options, self.input);
+        let options = self.options;
+        let input = self.input;
         let common_key = options.format.key.as_deref().map(str::as_bytes);
         let mut chunks = structured::read(input.clone(), options.structure.clone());
         let mut is_told = false;
@@ -80,7 +81,8 @@ impl Preview<'_> {
     }
 
     async fn read_lines(&mut self) -> Result<(), CommandError> {
-        let (options, input) = (self.options, self.input);
+        let options = self.options;
+        let input = self.input;
         let reading = if options.format.whole { "one value" } else { "lines" };
         output::say(&format!("reading {input} as {reading}"));
         let mut chunks = input::read(input.clone(), options);
@@ -138,7 +140,9 @@ impl Preview<'_> {
             return Ok(());
         }
         let line = if self.options.json {
-            let (ms, key, value) = (time.map(|it| it.0), as_json(key), as_json(value));
+            let ms = time.map(|it| it.0);
+            let key = as_json(key);
+            let value = as_json(value);
             json!({ "timestamp": ms, "key": key, "value": value }).to_string()
         } else {
             let time = time.map_or_else(|| "(now)".to_owned(), |it| utc(it.0));

@@ -89,7 +89,9 @@ pub async fn run(options: &Produce) -> Result<(), CommandError> {
         // Ends the line of the last prompt.
         output::say("");
     }
-    let (window, skipped, elapsed) = (producer.window, producer.skipped, start.elapsed());
+    let window = producer.window;
+    let skipped = producer.skipped;
+    let elapsed = start.elapsed();
     if options.json {
         let mut summary = summary_json(&window, elapsed);
         if options.skip_invalid {
@@ -147,7 +149,9 @@ async fn open_window(options: &Produce) -> Result<(Window, Rules), CommandError>
     if let Some(wait) = options.wait {
         settings.timeout = wait.timeout(settings.timeout);
     }
-    let (settings, security, name) = (&settings, &security, options.topic.as_str());
+    let settings = &settings;
+    let security = &security;
+    let name = options.topic.as_str();
     let connect = move || async move {
         let address = &options.server.bootstrap;
         let client = Client::connect_secured(address, settings.clone(), security.clone()).await?;
@@ -273,7 +277,8 @@ impl Producer<'_> {
 
     /// Sends one input of JSON or CSV; breaks at an interrupt.
     async fn send_structured(&mut self, input: &Input) -> Result<ControlFlow<()>, CommandError> {
-        let (options, headers) = (self.options, self.headers);
+        let options = self.options;
+        let headers = self.headers;
         let common_key = options.format.key.as_deref().map(str::as_bytes);
         let mut chunks = structured::read(input.clone(), options.structure.clone());
         let first_number = self.cursor.number();
@@ -315,7 +320,8 @@ impl Producer<'_> {
             for record in chunk.records() {
                 match record {
                     Ok(Parsed { key, value, timestamp, line }) => {
-                        let (key, timestamp) = (key.or(common_key), timestamp.unwrap_or(now));
+                        let key = key.or(common_key);
+                        let timestamp = timestamp.unwrap_or(now);
                         let record = NewRecord { timestamp, key, value: Some(value), headers };
                         self.push_one(&record, input, line, now).await?;
                     }
@@ -357,7 +363,8 @@ impl Producer<'_> {
         input: &Input,
         mut number: u64,
     ) -> Result<u64, CommandError> {
-        let (options, headers) = (self.options, self.headers);
+        let options = self.options;
+        let headers = self.headers;
         let format = &options.format;
         if number == 0 {
             self.bar.suspend(|| hints::check_lines(options, input, chunk))?;

@@ -138,7 +138,8 @@ fn parse(input: &Input, structure: &Structure, outbox: &mut Outbox) -> Result<()
     let mut piece = Vec::new();
     let mut has_more = read_first_line(&mut source, &mut piece).map_err(Stop::Unreadable)?;
     let mut parser = Parser::new(options(input, structure, &piece));
-    let (deadline, mut is_sampling) = (Instant::now() + SAMPLE_WAIT, true);
+    let deadline = Instant::now() + SAMPLE_WAIT;
+    let mut is_sampling = true;
     loop {
         let mut parsed = parser.push::<Stop>(&piece, |record| outbox.add(record));
         if parsed.is_ok() && !has_more {

@@ -320,7 +320,9 @@ impl Window {
         mut since: Instant,
     ) -> Result<(), CommandError> {
         for batch in batches {
-            let (client, bytes, acks) = (&self.client, &batch.bytes, self.place.acks);
+            let client = &self.client;
+            let bytes = &batch.bytes;
+            let acks = self.place.acks;
             let to = Target { topic: &self.place.topic, partition: batch.partition, acks };
             let attempt = move || async move {
                 stored(client.produce(to, bytes.clone()).await).map_err(CommandError::Client)
@@ -338,7 +340,8 @@ impl Window {
         sent: Result<SentBatch, ClientError>,
     ) -> Result<(), ClientError> {
         let sent = sent?;
-        let (connection, timeout) = (sent.connection.clone(), self.client.options().timeout);
+        let connection = sent.connection.clone();
+        let timeout = self.client.options().timeout;
         match tokio::time::timeout(timeout, sent.acknowledged()).await {
             Ok(response) => stored(response),
             Err(_) => {

@@ -12,7 +12,8 @@ use crate::security::protocol::SecurityProtocol;
 
 /// Checks and saves the profile, and returns the text to print.
 pub(super) fn run(store: &Store, options: &CreateProfile) -> Result<String, String> {
-    let (name, path) = (&options.name, store.path(&options.name));
+    let name = &options.name;
+    let path = store.path(&options.name);
     let place = path.display().to_string();
     if path.exists() && !options.force {
         return Err(format!("profile {name} exists; edit {place}, or replace it with --force"));

@@ -77,7 +77,8 @@ fn show(store: &Store, name: Option<String>, is_json: bool) -> Result<String, St
     let name = selection::selected(name)?;
     let name = name.ok_or("no profile is in use; name one from uringlog profile list")?;
     let profile = store.read(&name)?;
-    let (file, shown) = (profile.path.display().to_string(), profile.shown());
+    let file = profile.path.display().to_string();
+    let shown = profile.shown();
     if is_json {
         return Ok(format!("{:#}\n", json!({"name": name, "file": file, "settings": shown})));
     }

@@ -51,10 +51,12 @@ impl HttpPort {
             ),
             (None, _) | (_, Lock::Token(_)) => {}
         }
-        let (version, joins) = (version.to_string(), config.cluster.is_some());
+        let version = version.to_string();
+        let joins = config.cluster.is_some();
         let sources =
             Sources { monitor: Arc::default(), ready: Arc::default(), joins, version, lock, tls };
-        let ((stop, stopped), told) = (oneshot::channel(), sources.clone());
+        let (stop, stopped) = oneshot::channel();
+        let told = sources.clone();
         let thread = std::thread::Builder::new()
             .name("http".to_owned())
             .spawn(move || http::serve(bound, told, stopped))

@@ -36,8 +36,9 @@ impl Orders {
         let mut signals = Signals::new([SIGTERM, SIGINT, SIGHUP])?;
         let (is_expected, stops_on_hangup) = <(Arc<AtomicBool>, Arc<AtomicBool>)>::default();
         let (sender, orders) = mpsc::channel();
-        let (is_awaited, is_hangup_an_order, tell) =
-            (is_expected.clone(), stops_on_hangup.clone(), sender.clone());
+        let is_awaited = is_expected.clone();
+        let is_hangup_an_order = stops_on_hangup.clone();
+        let tell = sender.clone();
         std::thread::Builder::new().name("signals".to_owned()).spawn(move || {
             for signal in signals.forever() {
                 if signal == SIGHUP && !is_hangup_an_order.load(Ordering::Acquire) {

@@ -41,7 +41,8 @@ impl ByKafka {
         let Query { sort, limit, .. } = *query;
         tokio::time::sleep_until(self.last.at + WINDOW_MIN).await;
         let before = std::mem::replace(&mut self.last, Ends::of(&self.client).await?);
-        let (now, mut problems) = (&self.last, Vec::new());
+        let now = &self.last;
+        let mut problems = Vec::new();
         // A user may have the right to see topics, and not these.
         let directories = self.directories(&mut problems).await;
         let mut sizes = Vec::from_iter(directories.iter().flat_map(|it| it.partitions.clone()));
@@ -106,7 +107,8 @@ impl ByKafka {
 impl Ends {
     async fn of(client: &Client) -> Result<Ends, CommandError> {
         let cluster = client.metadata(None).await?;
-        let (mut offsets, mut led) = (BTreeMap::new(), Vec::new());
+        let mut offsets = BTreeMap::new();
+        let mut led = Vec::new();
         for topic in &cluster.topics {
             for partition in &topic.partitions {
                 let at = TopicPartition::new(&topic.name, partition.index);

@@ -51,7 +51,8 @@ impl Lags {
         problems.extend(found.failures.first().map(ToString::to_string));
         problems.extend(lag::beyond_ends(&found.groups).take(BEYOND_ENDS_MAX));
         let now_ms = i64::try_from(self.began.elapsed().as_millis()).unwrap_or(i64::MAX);
-        let (mut before, mut rows) = (std::mem::take(&mut self.histories), Vec::new());
+        let mut before = std::mem::take(&mut self.histories);
+        let mut rows = Vec::new();
         for (description, lags) in &found.groups {
             let group = cause::group(description, lags);
             let mut history = before.remove(group.name).unwrap_or_default();

@@ -107,7 +107,8 @@ async fn live(options: &Top, out: &mut impl Write) -> Result<(), CommandError> {
     let (mut source, first) = Source::open(options, &query).await?;
     // The status goes with the query that it answers, so a view changes when its figures are there.
     let status = watch::Sender::new((first, query.clone()));
-    let (query, changed) = (RefCell::new(query), Notify::new());
+    let query = RefCell::new(query);
+    let changed = Notify::new();
     let interval = Duration::from_millis(options.interval.0.unsigned_abs());
     let fail = |why: String| {
         status.send_modify(|(it, _)| {
@@ -138,8 +139,10 @@ async fn live(options: &Top, out: &mut impl Write) -> Result<(), CommandError> {
             }
         }
     });
-    let (mut interrupt, mut changes) = (Interrupt::install()?, status.subscribe());
-    let (mut screen, mut selected) = (Screen::enter(out)?, None);
+    let mut interrupt = Interrupt::install()?;
+    let mut changes = status.subscribe();
+    let mut screen = Screen::enter(out)?;
+    let mut selected = None;
     loop {
         let (mut shown, answered) = status.borrow().clone();
         let names = mark(&mut shown, &mut selected);

@@ -44,7 +44,8 @@ pub fn size() -> (usize, usize) {
 
 impl<'a, W: Write> Screen<'a, W> {
     pub fn enter(out: &'a mut W) -> Result<Self, CommandError> {
-        let ((typed, keys), modes) = (mpsc::channel(1), termios::tcgetattr(io::stdin()).ok());
+        let (typed, keys) = mpsc::channel(1);
+        let modes = termios::tcgetattr(io::stdin()).ok();
         let screen = Screen { out, modes, keys, drawn: String::new() };
         if let Some(mut modes) = screen.modes.clone() {
             // Without signals from keys: Ctrl-Z would leave the shell on this screen.

@@ -87,7 +87,8 @@ fn head(status: &Value) -> [String; 3] {
         stored += &format!(", {percent}% used");
     }
     if let Some(in_sync) = status["cluster"]["replicas"]["in_sync"].as_u64() {
-        let (all, led) = (&status["cluster"]["replica_count"], &status["cluster"]["leaders"]);
+        let all = &status["cluster"]["replica_count"];
+        let led = &status["cluster"]["leaders"];
         stored += &format!("; {in_sync} of {all} in sync, {led} led");
     }
     let Some(uptime_ms) = status["uptime_ms"].as_i64() else {
@@ -195,7 +196,8 @@ fn scaled(value: &Value, units: &[&str]) -> String {
     let Some(mut number) = value.as_f64() else { return "-".to_owned() };
     let mut step = 0;
     while 1_000.0 <= number && step + 1 < units.len() {
-        (number, step) = (number / 1_000.0, step + 1);
+        number = number / 1_000.0;
+        step = step + 1;
     }
     let digits = usize::from(step != 0 || (0.0 < number && number < 1.0));
     format!("{number:.digits$}{}", units[step])

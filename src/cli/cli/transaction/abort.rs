@@ -54,12 +54,14 @@ async fn by_coordinator(client: &Client, id: &str, dry_run: bool) -> Result<Repo
 
 /// Returns when all partitions have their markers.
 async fn abort(client: &Client, open: &TransactionDescription) -> Result<(), CommandError> {
-    let (id, options) = (open.id.as_str(), client.options());
+    let id = open.id.as_str();
+    let options = client.options();
     let deadline = Instant::now() + options.timeout;
     let is_same = |it: &TransactionDescription| {
         (it.producer_id, it.started_ms) == (open.producer_id, open.started_ms)
     };
-    let (mut now, mut is_aborted) = (open.clone(), false);
+    let mut now = open.clone();
+    let mut is_aborted = false;
     loop {
         match now.state.as_str() {
             ONGOING if is_same(&now) => fence(client, &now).await?,
@@ -132,7 +134,8 @@ async fn by_marker(
     if !dry_run {
         client.write_abort_marker(open).await?;
     }
-    let (verb, producer) = (if dry_run { "would abort" } else { "aborted" }, open.producer_id);
+    let verb = if dry_run { "would abort" } else { "aborted" };
+    let producer = open.producer_id;
     let json = json!({
         "topic": at.topic,
         "partition": at.partition,

@@ -52,7 +52,8 @@ pub async fn find(client: &Client, id: &str) -> Result<TransactionDescription, C
     {
         return Ok(found);
     }
-    let (what, code) = (format!("look for {id:?}"), ErrorCode::TransactionalIdNotFound.to_wire());
+    let what = format!("look for {id:?}");
+    let code = ErrorCode::TransactionalIdNotFound.to_wire();
     let known = client.list_transactions(&OPEN_STATES).await.unwrap_or_default();
     let hint = misspelt::hint(id, known.iter().map(|it| it.id.as_str()));
     Err(CommandError::Advised {

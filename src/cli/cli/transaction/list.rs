@@ -140,7 +140,8 @@ fn names(partitions: &[TopicPartition]) -> String {
 }
 
 fn advice(it: &OpenTransaction) -> String {
-    let (producer, command) = (it.producer_id, partitions::abort_command(it));
+    let producer = it.producer_id;
+    let command = partitions::abort_command(it);
     format!("no coordinator will end the transaction of producer {producer}; run: {command}")
 }
 

@@ -144,7 +144,8 @@ pub(super) struct Splitter {
 
 impl Splitter {
     pub(super) fn new(dialect: Dialect) -> Splitter {
-        let (cells, quotes) = (StringRecord::new(), Quotes::default());
+        let cells = StringRecord::new();
+        let quotes = Quotes::default();
         Splitter { dialect, is_spaced: false, cells, quotes, unescaped: String::new() }
     }
 
@@ -152,7 +153,8 @@ impl Splitter {
     pub(super) fn split(&mut self, row: &str) -> Result<(), Malformed> {
         self.cells.clear();
         self.quotes = Quotes::default();
-        let (mut state, mut start) = (State::Start, 0);
+        let mut state = State::Start;
+        let mut start = 0;
         for (at, byte) in row.bytes().enumerate() {
             let next = self.dialect.step(state, byte);
             match next {

@@ -167,8 +167,8 @@ fn powershell(text: &str) -> Option<i64> {
 /// Names the possible orders of day and month, in layouts that have the text's own year and clock.
 fn ambiguous_date(text: &str, spelling: Spelling) -> Cause {
     let (date, clock) = text.split_once(' ').unwrap_or((text, ""));
-    let (mark, comma) =
-        (if date.contains('/') { '/' } else { '-' }, if date.ends_with(',') { "," } else { "" });
+    let mark = if date.contains('/') { '/' } else { '-' };
+    let comma = if date.ends_with(',') { "," } else { "" };
     let is_short = date.trim_end_matches(',').rsplit(mark).next().is_some_and(|it| it.len() == 2);
     let clocks = [" %I:%M:%S %p", " %I:%M %p", " %H:%M:%S", " %H:%M", " %T%.f", " %T%.f %z", ""];
     let fits = |layout: &&str| BrokenDownTime::parse(layout.trim(), clock).is_ok();
@@ -244,7 +244,8 @@ fn with_year_before_clock(text: &str) -> Option<String> {
 /// The date at the start of a text, and the rest.
 fn leading_date<'a>(text: &'a str, layout: &str) -> Option<(Date, &'a str)> {
     let (parsed, used) = BrokenDownTime::parse_prefix(layout, text).ok()?;
-    let (date, rest) = (parsed.to_date().ok()?, text.get(used..)?);
+    let date = parsed.to_date().ok()?;
+    let rest = text.get(used..)?;
     let is_whole = date.year() >= 1000 && !rest.starts_with(|it: char| it.is_ascii_digit());
     is_whole.then_some((date, rest))
 }
@@ -267,7 +268,8 @@ fn zone(text: &str) -> Option<Offset> {
         None if digits.len() == 4 => digits.split_at_checked(2)?,
         None => (digits, "0"),
     };
-    let (hours, minutes) = (hours.parse::<u8>().ok()?, minutes.parse::<u8>().ok()?);
+    let hours = hours.parse::<u8>().ok()?;
+    let minutes = minutes.parse::<u8>().ok()?;
     let is_name = name.starts_with('(') || name.bytes().all(|it| it.is_ascii_alphabetic());
     let sign = if offset.starts_with('-') { -1 } else { 1 };
     let seconds = sign * (i32::from(hours) * 3_600 + i32::from(minutes) * 60);

@@ -31,8 +31,8 @@ pub fn accept(directory: &Path, is_dry_run: bool) -> Result<Accepted, ConvertErr
     let found = Marks::read(&root.path);
     let was_unreadable = found.is_err();
     let Marks { mut controller_log, old_copy, .. } = found.unwrap_or_default();
-    let (is_other_log, old_copy) =
-        (controller_log == ControllerLog::Other, Vec::from_iter(old_copy));
+    let is_other_log = controller_log == ControllerLog::Other;
+    let old_copy = Vec::from_iter(old_copy);
     let mut accepted = Accepted { is_other_log, old_metadata: None, old_copy, was_unreadable };
     if is_dry_run || !(is_other_log || was_unreadable || !accepted.old_copy.is_empty()) {
         return Ok(accepted);

@@ -139,7 +139,8 @@ fn begun(root: &Root, options: &FoundOptions) -> Result<Founding, ConvertError> 
 }
 
 fn finish(root: &Root, founding: &Founding) -> Result<Option<PathBuf>, ConvertError> {
-    let (cluster_id, node_id) = (founding.cluster_id.clone(), founding.node);
+    let cluster_id = founding.cluster_id.clone();
+    let node_id = founding.node;
     let identity = MetaProperties { cluster_id, node_id, directory_id: Some(root.id()) };
     if identity != root.identity {
         root.write(properties::FILE_NAME, properties::print(&identity, now()).as_bytes(), PUBLIC)?;

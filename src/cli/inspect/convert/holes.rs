@@ -25,7 +25,8 @@ type Lines = std::collections::HashMap<PartitionKey, Offset>;
 
 /// A line for each such partition, with its remedy. It reads every batch.
 pub(super) fn find(root: &Root, topics: &[&Topic]) -> Vec<String> {
-    let (starts, points) = (lines(root, LOG_STARTS), lines(root, RECOVERY_POINTS));
+    let starts = lines(root, LOG_STARTS);
+    let points = lines(root, RECOVERY_POINTS);
     let of = |lines: &Lines, key: &PartitionKey| lines.get(key).copied().unwrap_or_default();
     let mut found = Vec::new();
     for topic in topics {
@@ -97,7 +98,8 @@ fn last_remote_gap_end(folder: &Path) -> Result<Option<Offset>, String> {
 fn last_gap_end(folder: &Path, start: Offset) -> Result<Option<Offset>, LogFileError> {
     let segments = segments_of(folder)?;
     let first = segments.iter().rposition(|(base, _)| *base <= start).unwrap_or(0);
-    let (mut next, mut gap_end) = (None, None);
+    let mut next = None;
+    let mut gap_end = None;
     let mut reach = |base: Option<Offset>, end: Option<Offset>| {
         if next.is_some() && next < base {
             gap_end = base;
@@ -106,7 +108,8 @@ fn last_gap_end(folder: &Path, start: Offset) -> Result<Option<Offset>, LogFileE
     };
     for (base, path) in &segments[first..] {
         reach(Some(*base), Some(*base));
-        let (mut log, mut at) = (LogFile::open(path)?, 0);
+        let mut log = LogFile::open(path)?;
+        let mut at = 0;
         while !is_unwritten(&mut log, at)? {
             let damaged = move || LogFileError::corrupt(path, format!("position {at}"));
             let found = log.batch(at, log.length())?.ok_or_else(damaged)?;

@@ -102,7 +102,8 @@ pub fn leave(options: &LeaveOptions) -> Result<Left, ConvertError> {
         convert(&root, &records, &strays)?;
     }
     let why = |it: &&Topic| {
-        let (here, all) = (count_here(it, node), it.partition_count());
+        let here = count_here(it, node);
+        let all = it.partition_count();
         format!("{} ({here} of {all} partitions are here)", it.name)
     };
     let left_out = others.iter().map(why).collect();

@@ -52,10 +52,11 @@ impl Contents {
 
 impl fmt::Display for Contents {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (topics, partitions) =
-            (plural(self.topics, "topic"), plural(self.partitions, "partition"));
+        let topics = plural(self.topics, "topic");
+        let partitions = plural(self.partitions, "partition");
         let credentials = plural(self.credentials, "SCRAM credential");
-        let (acls, quotas) = (plural(self.acls, "ACL"), plural(self.quotas, "quota"));
+        let acls = plural(self.acls, "ACL");
+        let quotas = plural(self.quotas, "quota");
         write!(f, "{topics} with {partitions}, {credentials}, {acls} and {quotas}")
     }
 }

@@ -86,7 +86,8 @@ impl Root {
 
     /// Gives a folder Kafka's `-stray` name, if it is there.
     pub fn put_aside(&self, key: &PartitionKey) -> Result<Option<PathBuf>, ConvertError> {
-        let (from, to) = (self.folder(key), self.path.join(name_aside(key, DirectoryState::Stray)));
+        let from = self.folder(key);
+        let to = self.path.join(name_aside(key, DirectoryState::Stray));
         from.exists().then(|| rename(&from, &to).map(|()| to)).transpose()
     }
 }

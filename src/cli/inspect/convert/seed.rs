@@ -61,7 +61,8 @@ impl Controller {
             return Err(refuse(format!("it belongs to cluster {}", root.identity.cluster_id)));
         }
         check_ids(&root, founding)?;
-        let (files, mut changed) = (bootstrap_files(&root)?, Vec::new());
+        let files = bootstrap_files(&root)?;
+        let mut changed = Vec::new();
         if files.is_empty() {
             return Err(refuse("it has no bootstrap records".to_owned()));
         }
@@ -101,7 +102,8 @@ fn first_snapshot(root: &Root) -> PathBuf {
 
 fn check_ids(root: &Root, founding: &Founding) -> Result<(), ConvertError> {
     let first = read_whole(&first_snapshot(root)).ok().and_then(|it| Snapshot::decode(&it).ok());
-    let (voters, node) = (first.map(|it| it.quorum.voters()).unwrap_or_default(), founding.node);
+    let voters = first.map(|it| it.quorum.voters()).unwrap_or_default();
+    let node = founding.node;
     if root.identity.node_id != node && !voters.contains(&node) {
         return Ok(());
     }
@@ -122,7 +124,9 @@ fn has_run(root: &Root) -> bool {
 /// `kafka-storage format`. `None` if it is like that already.
 fn merged(snapshot: Snapshot, founding: &Founding) -> Result<Option<Snapshot>, String> {
     let Snapshot { quorum, values } = snapshot;
-    let (mut features, mut others, mut levels) = (Vec::new(), Vec::new(), Vec::new());
+    let mut features = Vec::new();
+    let mut others = Vec::new();
+    let mut levels = Vec::new();
     for value in values {
         match MetadataRecord::decode(&value) {
             Ok(MetadataRecord::FeatureLevel { name, level }) => {

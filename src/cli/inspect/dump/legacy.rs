@@ -30,7 +30,8 @@ pub fn dump_batch(
     if !is_deep {
         return Ok(());
     }
-    let (is_packed, time_label) = (item.codec != Codec::None, item.time_label);
+    let is_packed = item.codec != Codec::None;
+    let time_label = item.time_label;
     for record in record.inner(UNPACKED_BYTES_MAX).map_err(|error| at(log, found, error))? {
         if is_packed && record.codec().map_err(|error| at(log, found, error))? != Codec::None {
             return Err(at(log, found, OldFault::Nested).into());
@@ -118,7 +119,8 @@ pub struct OldBatch {
 /// `LogFileError`.
 pub fn old_batch(log: &mut LogFile, found: BatchFrame) -> Result<OldBatch, LogFileError> {
     let record = read(log, found)?;
-    let (last_offset, is_valid) = (record.offset, record.is_valid());
+    let last_offset = record.offset;
+    let is_valid = record.is_valid();
     let read = record.inner(UNPACKED_BYTES_MAX).and_then(|inner| {
         let mut max_timestamp = -1;
         for record in &inner {

@@ -47,7 +47,8 @@ pub fn text(kind: i16, data: &Value) -> Result<String, RemoteFault> {
 }
 
 fn segment(data: &Value) -> Result<String, RemoteFault> {
-    let (start, end) = (number(data, "startOffset"), number(data, "endOffset"));
+    let start = number(data, "startOffset");
+    let end = number(data, "endOffset");
     if start < 0 {
         return Err(RemoteFault::Start(start));
     }
@@ -113,7 +114,8 @@ fn snapshot(data: &Value) -> Result<String, RemoteFault> {
 
 fn segment_id(data: &Value) -> String {
     let id = data.get("remoteLogSegmentId").unwrap_or(&Value::Null);
-    let (partition, id) = (topic_partition(id), string(id, "id"));
+    let partition = topic_partition(id);
+    let id = string(id, "id");
     format!("RemoteLogSegmentId{{topicIdPartition={partition}, id={id}}}")
 }
 

@@ -54,7 +54,8 @@ pub fn dump(log: &mut LogFile, end: u64, records: &mut Records<'_, '_>) -> Resul
         let (jobs, queue) = mpsc::channel();
         let queue = Arc::new(Mutex::new(queue));
         for _ in 0..threads {
-            let (queue, file) = (queue.clone(), file.clone());
+            let queue = queue.clone();
+            let file = file.clone();
             scope.spawn(move || work(&file, &queue));
         }
         let mut walk = Walk {
@@ -125,7 +126,8 @@ impl Walk<'_> {
         end: u64,
         records: &mut Records<'_, '_>,
     ) -> Result<Stop, DumpError> {
-        let (mut at, mut bytes) = (0, 0);
+        let mut at = 0;
+        let mut bytes = 0;
         while let Some(found) = log.batch(at, end)? {
             at = found.end();
             if found.magic < MAGIC_V2 {
@@ -137,7 +139,8 @@ impl Walk<'_> {
             let header = log.head(found)?;
             let Ok(codec) = header.codec() else { return Ok(Stop::Codec(found)) };
             self.look_at(log.lend(found)?)?;
-            let (magic, at) = (found.magic, found.at);
+            let magic = found.magic;
+            let at = found.at;
             self.next.push((found, BatchItem { header, magic, at, codec, is_valid: false }));
             bytes += found.size;
             if JOB_BYTES <= bytes || JOB_BATCHES_MAX <= self.next.len() {
@@ -228,7 +231,8 @@ fn check(
     let is_whole = |found: &BatchFrame| u64_of(HEADER_BYTES) <= found.size;
     if let Some(Window { bytes, at }) = window {
         for (found, item) in batches.iter_mut().filter(|(found, _)| is_whole(found)) {
-            let (from, end) = (usize_of(found.at - at), usize_of(found.end() - at));
+            let from = usize_of(found.at - at);
+            let end = usize_of(found.end() - at);
             item.is_valid = crc32c::crc32c(&bytes[from + CRC_FROM..end]) == item.header.crc;
         }
         return Ok(());
@@ -240,7 +244,8 @@ fn check(
         if !is_whole(found) {
             continue;
         }
-        let (mut from, mut crc) = (found.at + u64_of(CRC_FROM), 0);
+        let mut from = found.at + u64_of(CRC_FROM);
+        let mut crc = 0;
         while from < found.end() {
             let bytes = piece.from(file, from, found.end(), last)?;
             crc = crc32c::crc32c_append(crc, bytes);

@@ -71,7 +71,8 @@ fn scan(
     out: &mut dyn Write,
 ) -> Result<(), ExplainError> {
     let mut log = LogFile::open(&segment.path)?;
-    let (mut at, mut passed) = (from, 0_u64);
+    let mut at = from;
+    let mut passed = 0_u64;
     while let Some(found) = batch(&mut log, at)? {
         if is_it(&found) {
             writeln!(

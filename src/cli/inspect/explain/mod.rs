@@ -165,7 +165,8 @@ fn list(folder: &Path, out: &mut dyn Write) -> Result<(), ExplainError> {
     writeln!(out, "{count}; name one of them to have it explained:")?;
     for (name, count, bytes) in partitions {
         let bytes: u64 = bytes;
-        let (place, count) = (folder.join(name), plural(count, "segment"));
+        let place = folder.join(name);
+        let count = plural(count, "segment");
         writeln!(out, "  {}: {count}, {}", place.display(), picture::size(bytes))?;
     }
     Ok(())

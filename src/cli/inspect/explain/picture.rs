@@ -122,8 +122,8 @@ fn span(segment: &Segment) -> [String; 4] {
         let (day, clock) = text.split_once(' ').unwrap_or((&text, ""));
         (day.to_owned(), clock.to_owned())
     };
-    let ((day, clock), (to_day, to_clock)) =
-        (parts(first.first_timestamp), parts(segment.largest_timestamp));
+    let (day, clock) = parts(first.first_timestamp);
+    let (to_day, to_clock) = parts(segment.largest_timestamp);
     [day, format!("{clock} to"), to_day, to_clock]
 }
 

@@ -10,7 +10,8 @@ use crate::inspect::words::plural;
 /// Describes the catalog, and the two retentions.
 pub fn describe(stored: &StoredCatalog, out: &mut dyn Write) -> io::Result<()> {
     let StoredCatalog { catalog, local_base } = stored;
-    let (start, count) = (catalog.log_start, plural(catalog.segments.len(), "segment"));
+    let start = catalog.log_start;
+    let count = plural(catalog.segments.len(), "segment");
     writeln!(out, "Bucket")?;
     writeln!(
         out,

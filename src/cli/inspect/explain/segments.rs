@@ -121,7 +121,8 @@ fn segment(base: i64, path: PathBuf) -> Result<Segment, LogFileError> {
     }
     while let Some(found) = batch(&mut log, at)? {
         if segment.largest_timestamp < found.max_timestamp {
-            (segment.largest_timestamp, segment.largest_at) = (found.max_timestamp, found.last);
+            segment.largest_timestamp = found.max_timestamp;
+            segment.largest_at = found.last;
         }
         segment.last = Some(found);
         at = found.at + found.size;
@@ -143,7 +144,9 @@ pub fn batch(log: &mut LogFile, at: u64) -> Result<Option<Batch>, LogFileError> 
     let Some(found @ BatchFrame { size, magic, offset, .. }) = found else { return Ok(None) };
     if magic < MAGIC_V2 {
         let old = dump::old_batch(log, found)?;
-        let (first, last, max_timestamp) = (old.first_offset, old.last_offset, old.max_timestamp);
+        let first = old.first_offset;
+        let last = old.last_offset;
+        let max_timestamp = old.max_timestamp;
         let first_timestamp = max_timestamp;
         return Ok(Some(Batch { at, size, first, last, first_timestamp, max_timestamp }));
     }

@@ -49,13 +49,15 @@ pub(super) struct Folder {
 impl Stopped {
     pub fn open(path: &Path) -> Result<Stopped, RemoteError> {
         let Some((identity, _)) = read_identity(path)? else {
-            let (path, name) = (path.display(), properties::FILE_NAME);
+            let path = path.display();
+            let name = properties::FILE_NAME;
             let reason = format!("{path} has no {name}; name a server's data directory");
             return Err(RemoteError::Refused(reason));
         };
         let lock = DirectoryLock::acquire(path).map_err(DirectoryError::from)?;
         let root = DataDirectory::open_locked(path, lock, identity.node_id, None, now())?;
-        let (is_member, folder) = (member::is_member(path), metadata_folder(path));
+        let is_member = member::is_member(path);
+        let folder = metadata_folder(path);
         let image = match (!is_member).then(|| image::read_standalone(&folder)) {
             Some(read) if read.is_ok() || root.was_clean => read,
             Some(_) | None => image::read(&folder).map(|it| it.image),
@@ -141,7 +143,8 @@ impl Stopped {
         let old = offset_copy(&folder.path).filter(|it| it.topic == topic);
         let first_dirty = old.map(|it| it.first_dirty).unwrap_or_default();
         // A start would otherwise take downloaded segments for a restore, and ignore the offsets.
-        let (first_segment, clean_bytes) = (Offset(0), ByteCount(u64::MAX));
+        let first_segment = Offset(0);
+        let clean_bytes = ByteCount(u64::MAX);
         let copy = OffsetCopy { topic, log_start, first_segment, first_dirty, clean_bytes };
         if !copy.is_none() || old.is_some() {
             folder.write(COPY_NAME, copy.print().as_bytes())?;

@@ -152,7 +152,8 @@ impl Partition {
         options: &DownloadOptions<'_>,
         bar: &ProgressBar,
     ) -> Result<Vec<String>, RemoteError> {
-        let (folder, catalog) = (&self.folder, &self.stored.catalog);
+        let folder = &self.folder;
+        let catalog = &self.stored.catalog;
         let mut warnings = match self.spans.is_empty() {
             true => Vec::new(),
             false => self.stage(&self.spans, stopped, options, bar)?,
@@ -179,7 +180,8 @@ impl Partition {
         options: &DownloadOptions<'_>,
         bar: &ProgressBar,
     ) -> Result<Vec<String>, RemoteError> {
-        let (Folder { name, path, .. }, base) = (&self.folder, spans[0].segment.base);
+        let Folder { name, path, .. } = &self.folder;
+        let base = spans[0].segment.base;
         let damage = format!("{name}: the local segment {base} was damaged or missing");
         let stage = || self.stage(spans, stopped, options, bar);
         // One wrong answer of the store is no reason to do without the copy.
@@ -207,14 +209,16 @@ impl Partition {
         options: &DownloadOptions<'_>,
         bar: &ProgressBar,
     ) -> Result<Vec<String>, RemoteError> {
-        let (folder, partition) = (&self.folder.path, &self.stored.catalog.partition);
+        let folder = &self.folder.path;
+        let partition = &self.stored.catalog.partition;
         let objects = Objects { bucket: options.bucket.ok_or(RemoteError::NoBucket)?, partition };
         let fetch = |span: &Span| staging::fetch_log(objects, folder, &span.segment, bar);
         parallel::try_map(spans.iter(), READS_MAX, fetch)?;
         let topic = stopped.image.topic_by_id(partition.topic_id);
         let overrides = topic.map(|it| it.overrides.clone()).unwrap_or_default();
         let config = TopicConfigs::new(options.config).resolve(&overrides);
-        let (mut warnings, mut previous) = (Vec::new(), None::<SideFiles>);
+        let mut warnings = Vec::new();
+        let mut previous = None::<SideFiles>;
         for span in spans {
             let before = previous.filter(|it| it.end == span.segment.base).map(|it| it.snapshot);
             let snapshot = SegmentFile::new(span.segment.base, FileKind::Snapshot).to_string();
@@ -297,9 +301,11 @@ fn end_tiering(
     options: &DownloadOptions<'_>,
     done: &mut Downloaded,
 ) -> Result<(), RemoteError> {
-    let (configs, root) = (TopicConfigs::new(options.config), stopped.root.path());
+    let configs = TopicConfigs::new(options.config);
+    let root = stopped.root.path();
     for topic in stopped.image.topics() {
-        let (name, tiering) = (topic.name.clone(), configs.tiering(&topic.overrides));
+        let name = topic.name.clone();
+        let tiering = configs.tiering(&topic.overrides);
         let is_chosen = options.topics.is_empty() || options.topics.contains(&name);
         if is_chosen && stopped.is_member && matches!(tiering, Tiering::On(_)) {
             done.warnings.push(format!(

@@ -61,7 +61,9 @@ pub(super) fn replacements(
 /// Whether intact batches have all these offsets. Replicas roll at different offsets, so an intact
 /// segment need not equal any object.
 fn has_all(path: &Path, offsets: Range<Offset>) -> Result<bool, LogFileError> {
-    let (mut log, mut at, mut next) = (LogFile::open(path)?, 0, Some(offsets.start));
+    let mut log = LogFile::open(path)?;
+    let mut at = 0;
+    let mut next = Some(offsets.start);
     while let Some(found) = log.batch(at, log.length())? {
         let header = side_files::header(&mut log, found)?;
         // A batch of the old formats names only its last offset.
@@ -69,7 +71,8 @@ fn has_all(path: &Path, offsets: Range<Offset>) -> Result<bool, LogFileError> {
         if !follows || stored::check_crc(&header, log.bytes(at, found.size)?).is_err() {
             return Ok(false);
         }
-        (at, next) = (found.end(), header.last_offset().map(|it| it + 1));
+        at = found.end();
+        next = header.last_offset().map(|it| it + 1);
     }
     Ok(Some(offsets.end) <= next)
 }

@@ -65,10 +65,12 @@ impl<'a> Report<'a> {
         stored: &StoredCatalog,
         gaps: &[Range<Offset>],
     ) -> Result<Vec<String>, RemoteError> {
-        let (mut lines, mut added) = (Vec::new(), Vec::new());
+        let mut lines = Vec::new();
+        let mut added = Vec::new();
         let names: &[&str] =
             if self.is_member { &[REMOTE_FILE_NAME] } else { &[FILE_NAME, REMOTE_FILE_NAME] };
-        let (name, (topic, partition)) = (names[0], &self.folder.key);
+        let name = names[0];
+        let (topic, partition) = &self.folder.key;
         for &Range { start, end } in gaps {
             let loss = Loss { from: Some(start), to: Some(end), ..Loss::default() };
             added.extend(Entry { loss, time: now(), epoch: None }.print().bytes());

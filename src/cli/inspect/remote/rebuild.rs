@@ -44,7 +44,8 @@ pub(super) fn link(
     let mut chain = Vec::<Manifest>::new();
     left.retain(|it| start < it.segment.end);
     left.dyn_sort_by(|a, b| a.segment.end.cmp(&b.segment.end));
-    let (mut candidates, mut is_after_gap) = (Vec::new(), false);
+    let mut candidates = Vec::new();
+    let mut is_after_gap = false;
     while start < end {
         if let Some(from) = report.gap_before(end) {
             end = from;
@@ -87,7 +88,8 @@ pub(super) fn catalog(
         }
     }
     let local_base = evidence.local_base.unwrap_or(catalog.end);
-    (catalog.end, catalog.epochs) = (local_base, epochs.entries().to_vec());
+    catalog.end = local_base;
+    catalog.epochs = epochs.entries().to_vec();
     // Retention cuts the leader epochs before the checkpoint follows. Offsets before those epochs
     // have expired, and their absence is no loss.
     let first = chain.first().map_or(local_base, |it| it.segment.base);

@@ -339,8 +339,10 @@ impl Repair<'_> {
 
     /// Returns a line for each change.
     fn store(&self, stored: &StoredCatalog) -> Result<Vec<String>, RemoteError> {
-        let (catalog, folder) = (&stored.catalog, self.folder);
-        let (path, mut changes) = (folder.path.join(CATALOG_NAME), Vec::new());
+        let catalog = &stored.catalog;
+        let folder = self.folder;
+        let path = folder.path.join(CATALOG_NAME);
+        let mut changes = Vec::new();
         if path.exists() {
             let mut names = (1_u64..).map(|number| format!("{OLD_CATALOG_PREFIX}{number}"));
             let name = names.find(|it| !folder.path.join(it).exists()).expect("numbers don't end");
@@ -358,7 +360,8 @@ impl Repair<'_> {
                 self.stopped.set_log_start(folder, self.topic.id, catalog.log_start)?;
             }
             folder.write(CATALOG_NAME, &catalog.encode())?;
-            let (count, start) = (plural(catalog.segments.len(), "segment"), catalog.log_start);
+            let count = plural(catalog.segments.len(), "segment");
+            let start = catalog.log_start;
             changes.push(format!("the new catalog lists {count}, and the log starts at {start}"));
         }
         Ok(changes)

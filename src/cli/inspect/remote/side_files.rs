@@ -96,10 +96,13 @@ fn rebuild(
         modified_ms: segment.max_timestamp.0,
         next_base: end,
     };
-    let (mut indexes, now) = (IndexComparison::new(info, config, [None, None]), now());
+    let mut indexes = IndexComparison::new(info, config, [None, None]);
+    let now = now();
     let entries = producer_snapshot::decode(before.unwrap_or_default()).unwrap_or_default();
     let mut producers = Producers::of_entries(&entries, now, config.producer_expiration_ms);
-    let (mut log, mut at, mut transactions) = (LogFile::open(path)?, 0, Vec::new());
+    let mut log = LogFile::open(path)?;
+    let mut at = 0;
+    let mut transactions = Vec::new();
     while let Some(found) = log.batch(at, log.length())? {
         let header = header(&mut log, found)?;
         if Some(end) <= header.last_offset() {
@@ -116,7 +119,8 @@ fn rebuild(
         }
         at = found.end();
     }
-    let ([offsets, times], snapshot) = (indexes.into_sealed(), producers.snapshot());
+    let [offsets, times] = indexes.into_sealed();
+    let snapshot = producers.snapshot();
     Ok(SideFiles { log_bytes: at, end, offsets, times, transactions, snapshot })
 }
 

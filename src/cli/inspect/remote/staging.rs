@@ -37,7 +37,8 @@ pub(super) fn fetch_log(
         bar.inc(segment.size.0);
         return Ok(());
     }
-    let (mut file, mut written) = (create(&path)?, Ok(()));
+    let mut file = create(&path)?;
+    let mut written = Ok(());
     let read = objects.read(segment, ObjectKind::Log, RANGE_BYTES, &mut |bytes| {
         if written.is_ok() {
             written = file.write_all(bytes);

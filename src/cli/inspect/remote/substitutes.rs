@@ -23,8 +23,10 @@ pub(super) fn replace_missing(
         listing.binary_search_by(|it| it.key.cmp(&key)).is_err()
     };
     let Some(first) = stored.evicted().find(is_missing) else { return Ok(()) };
-    let (catalog, mut epochs) = (&mut stored.catalog, LeaderEpochs::default());
-    let (start, end) = (catalog.log_start, catalog.end);
+    let catalog = &mut stored.catalog;
+    let mut epochs = LeaderEpochs::default();
+    let start = catalog.log_start;
+    let end = catalog.end;
     for entry in &catalog.epochs {
         epochs.assign(entry.epoch, entry.start);
     }

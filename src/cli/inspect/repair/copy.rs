@@ -119,7 +119,8 @@ mod tests {
         let to = directory.path().join("b");
         check(&from, &to).expect("nothing is there");
         tree(&from, &to).expect("copied");
-        let (before, after) = (fs::read(from.join("sparse")), fs::read(to.join("sparse")));
+        let before = fs::read(from.join("sparse"));
+        let after = fs::read(to.join("sparse"));
         assert_eq!(before.expect("readable"), after.expect("readable"));
         assert!(fs::metadata(to.join("sparse")).expect("there").blocks() < 100);
         assert!(!to.join(".lock").exists());
@@ -130,7 +131,8 @@ mod tests {
     #[test]
     fn links_are_followed_but_not_round_and_round() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let (from, elsewhere) = (directory.path().join("a"), directory.path().join("elsewhere"));
+        let from = directory.path().join("a");
+        let elsewhere = directory.path().join("elsewhere");
         fs::create_dir_all(&elsewhere).expect("created");
         fs::create_dir(&from).expect("created");
         fs::write(elsewhere.join("file"), "bytes").expect("written");

@@ -61,7 +61,8 @@ pub fn settle(
     let is_it = |other: &Path| Inode::at(other).is_ok_and(|it| Inode::at(folder) == Ok(it));
     let mut has_any = false;
     for conflict in replayed.conflicts.iter().filter(|it| it.folder.as_deref().is_some_and(is_it)) {
-        let (name, offset) = (quarantine_conflict(conflict)?, conflict.offset);
+        let name = quarantine_conflict(conflict)?;
+        let offset = conflict.offset;
         writeln!(
             out,
             "{}: keeps its own records from offset {offset} on; the journal's, which were \

@@ -159,7 +159,9 @@ pub fn run(options: &RepairOptions, out: &mut dyn Write) -> Result<Outcome, Repa
     if folders.is_empty() {
         return Err(RepairError::NoLogs(source.clone()));
     }
-    let (mut outcome, mut report, mut repaired) = (Outcome::default(), Vec::new(), Vec::new());
+    let mut outcome = Outcome::default();
+    let mut report = Vec::new();
+    let mut repaired = Vec::new();
     if let Some(held) = held {
         writeln!(report, "{}: {held}", source.display())?;
     }
@@ -313,8 +315,8 @@ fn repair(
             // The log of a tiered topic starts before its first local segment.
             let is_tiered =
                 explain::configs(folder).is_some_and(|it| tiered::switch(&it).is_some());
-            let (start, end) =
-                (if is_tiered { Offset(0) } else { report.log_start }, report.log_end);
+            let start = if is_tiered { Offset(0) } else { report.log_start };
+            let end = report.log_end;
             Ok(partition_of(folder).map(|partition| Repaired { partition, start, end }))
         }
         Err(error) => {
@@ -370,7 +372,8 @@ fn open_and_close(
     }
     let finished = disk.run(plan);
     if let Err(failure) = &finished.result {
-        let (what, error) = ("close the repaired log".to_owned(), failure.error);
+        let what = "close the repaired log".to_owned();
+        let error = failure.error;
         return Err(OpenError::Disk { what, error });
     }
     log.complete(finished, now);

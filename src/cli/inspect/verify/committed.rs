@@ -74,8 +74,10 @@ impl Committed {
         }));
         let findings = self.starts.iter().flatten().filter_map(|(key, start)| {
             let name = PartitionName { topic: key.topic, partition: key.partition };
-            let (&(path, end, unread_to), committed) = (logs.get(&name)?, start.to_wire());
-            let (group, topic) = (key.group.clone(), partition_of(path)?.topic.as_str().into());
+            let &(path, end, unread_to) = logs.get(&name)?;
+            let committed = start.to_wire();
+            let group = key.group.clone();
+            let topic = partition_of(path)?.topic.as_str().into();
             let partition = key.partition.0.cast_signed();
             let it = BeyondEnd { group, topic, partition, committed, end };
             (end.max(unread_to) < committed).then(|| Finding::note(path, it.sentence(usize::MAX)))
@@ -106,7 +108,8 @@ impl Committed {
             });
         }
         let findings = found.into_iter().map(|(path, end, (group, at, committed))| {
-            let (group, (topic, partition)) = (group.clone(), at.clone());
+            let group = group.clone();
+            let (topic, partition) = at.clone();
             let it = BeyondEnd { group, topic, partition, committed, end };
             // The files are sound, and a client may commit any offset.
             Finding::note(path, it.sentence(usize::MAX))
@@ -145,7 +148,8 @@ fn coordinators(root: &Path) -> Result<Vec<Offsets>, LogFileError> {
 fn apply_commit(offsets: &mut Offsets, header: &BatchHeader, record: &RecordView<'_>) {
     let key = record.key.unwrap_or_default();
     let Ok(Key::Offset { group, topic, partition }) = Key::decode(key) else { return };
-    let (group, at) = (group.into(), (topic.into(), partition));
+    let group = group.into();
+    let at = (topic.into(), partition);
     match record.value.map(CommittedOffset::decode) {
         None => offsets.remove(&group, &at),
         Some(Ok(committed)) if header.is_transactional() => {

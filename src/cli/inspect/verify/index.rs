@@ -69,7 +69,8 @@ impl Indexes {
                 None
             }
         };
-        let (offset_bytes, time_bytes) = (load(&paths.offsets), load(&paths.times));
+        let offset_bytes = load(&paths.offsets);
+        let time_bytes = load(&paths.times);
         let offsets = offset_bytes.as_deref().map(|bytes| {
             let used = index::offset_index_used(bytes);
             let order = index::check_offset_index(&bytes[..used]);
@@ -89,11 +90,13 @@ impl Indexes {
     /// Checks the entries that this batch decides.
     pub fn pass(&mut self, batch: Passing) {
         let Passing { last_offset, max_timestamp, .. } = batch;
-        let (base, newest) = (self.base, self.newest);
+        let base = self.base;
+        let newest = self.newest;
         while let Some(found) = &mut self.offsets
             && let Some((at, entry)) = self.entries.next_offset(batch.at)
         {
-            let (position, offset) = (entry.position, base + i64::from(entry.relative_offset));
+            let position = entry.position;
+            let offset = base + i64::from(entry.relative_offset);
             if u64::from(position) < batch.at {
                 found.damage(at, format!("the entry points to {position}, where no batch begins"));
             } else if offset != last_offset {
@@ -107,7 +110,8 @@ impl Indexes {
         while let Some(found) = &mut self.times
             && let Some((at, entry)) = self.entries.next_time(last_offset.saturating_sub(base))
         {
-            let (time, offset) = (entry.timestamp, base + i64::from(entry.relative_offset));
+            let time = entry.timestamp;
+            let offset = base + i64::from(entry.relative_offset);
             let what = if offset != last_offset {
                 format!("no batch ends with offset {offset} of the entry")
             } else if time != max_timestamp {
@@ -151,7 +155,8 @@ impl Indexes {
     /// An entry of the time index comes with one of the offset index, but for those of a roll or a
     /// stop. Without any, somebody may have emptied the file; it is whole all the same.
     fn emptied(&self, log_bytes: u64) -> Option<Finding> {
-        let (offsets, count) = (self.offsets.as_ref()?, self.times_alone?);
+        let offsets = self.offsets.as_ref()?;
+        let count = self.times_alone?;
         // These bytes are counted anew at each start.
         let interval = LogConfig::defaults(Durability::Device).index_interval_bytes;
         let is_due = u64_of(count) * interval.0 < log_bytes;

@@ -61,11 +61,14 @@ impl Journals {
         file: &mut LogFile,
         is_kept: impl Fn(PartitionName) -> bool,
     ) -> Result<(), LogFileError> {
-        let (length, block) = (file.length(), u64_of(BLOCK_BYTES));
+        let length = file.length();
+        let block = u64_of(BLOCK_BYTES);
         let head = Superblock::newest(file.bytes(0, length.min(RECORDS_START))?);
         let generation = head.map_err(|it| LogFileError::corrupt(file.path(), it))?.generation;
         // The records lie in a circle, and an abort entry takes back only what is older.
-        let (mut changes, mut at, mut tail) = (Vec::new(), RECORDS_START, 0);
+        let mut changes = Vec::new();
+        let mut at = RECORDS_START;
+        let mut tail = 0;
         while at + block <= length {
             let claim = Record::claim(file.bytes(at, block)?).filter(|it| it.0 == generation);
             let claimed = claim.map_or(0, |it| it.1);

@@ -40,7 +40,8 @@ struct FileState {
 impl Look {
     /// Lists the folder's files.
     pub fn at(folder: &Path) -> Look {
-        let (files, mut findings) = (files(folder), Vec::new());
+        let files = files(folder);
+        let mut findings = Vec::new();
         Look { partition: Partition::list(folder, &mut findings), findings, files }
     }
 

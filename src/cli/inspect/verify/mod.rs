@@ -240,7 +240,9 @@ fn report(
         }
     }
     let count = |kind| findings.iter().filter(|it| it.kind == kind).count();
-    let (damages, notes, unseen) = (count(Kind::Damage), count(Kind::Note), count(Kind::Unseen));
+    let damages = count(Kind::Damage);
+    let notes = count(Kind::Note);
+    let unseen = count(Kind::Unseen);
     if options.json {
         let figures = [
             ("partitions", long(u64_of(counts.partitions))),

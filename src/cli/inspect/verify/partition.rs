@@ -200,7 +200,8 @@ impl Partition {
         let copied = epochs::copied_fall(&self.path, walked.map(|it| &it.epochs));
         for segment in &self.segments {
             if let Some(walked) = segment.walked.as_ref().filter(|_| copied.is_none()) {
-                let (log, changes) = (&segment.paths.log, &walked.epochs);
+                let log = &segment.paths.log;
+                let changes = &walked.epochs;
                 findings.extend(epochs::check(log, changes, &entries, &mut newest));
             }
         }

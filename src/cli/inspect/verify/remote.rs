@@ -27,7 +27,8 @@ pub struct Counts {
 pub fn check(bucket: &Bucket, folders: &[&Path], findings: &mut Vec<Finding>) -> Counts {
     let read = |folder: &Path| catalog::read(folder).ok().flatten();
     let total = folders.iter().filter_map(|it| read(it)).map(|it| it.catalog.size().0).sum();
-    let (bar, mut counts) = (progress::bar("verify the bucket", total), Counts::default());
+    let bar = progress::bar("verify the bucket", total);
+    let mut counts = Counts::default();
     for folder in folders {
         let Some(stored) = read(folder) else { continue };
         if let Err(error) = check_partition(bucket, folder, &stored, &bar, findings) {

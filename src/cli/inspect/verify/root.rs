@@ -51,7 +51,8 @@ impl Root {
             note_writers(&root_of(directory), findings);
             return None;
         }
-        let (mut files, known) = (BTreeMap::new(), Known::load(directory));
+        let mut files = BTreeMap::new();
+        let known = Known::load(directory);
         if known.is_damaged {
             let what = "damaged; the next start writes it anew";
             findings.push(Finding::damage(&directory.join(CHECKSUMS_NAME), None, what));
@@ -102,7 +103,8 @@ impl Root {
         for (name, lines) in &self.files {
             let path = self.path.join(name);
             let mut found = Limited::new(&path);
-            let (mut elsewhere, mut passed) = (0_u64, 0_u64);
+            let mut elsewhere = 0_u64;
+            let mut passed = 0_u64;
             for line in lines {
                 let of =
                     |it: &&Partition| partition_of(&it.path).is_some_and(|of| is_of(line, &of));
@@ -133,7 +135,8 @@ impl Root {
 
     /// Reports a log that ends before its durable point, unless a repair has done so already.
     fn lost_end(&self, partition: &Partition) -> Option<Finding> {
-        let (path, end) = (&partition.path, partition.range().1);
+        let path = &partition.path;
+        let end = partition.range().1;
         let point =
             self.reached.of(path).point.filter(|it| partition.is_seen && end < it.to_wire())?;
         let is_it = |it: &Loss| it.from == Offset::from_wire(end) && Some(point) <= it.to;
@@ -185,7 +188,8 @@ fn check_small(directory: &Path, findings: &mut Vec<Finding>) {
             }
         }
     };
-    let (meta, clean) = (read(properties::FILE_NAME), read(clean_shutdown::FILE_NAME));
+    let meta = read(properties::FILE_NAME);
+    let clean = read(clean_shutdown::FILE_NAME);
     if let Some((path, bytes)) = meta
         && let Err(error) = properties::parse(&bytes)
     {

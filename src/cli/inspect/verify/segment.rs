@@ -215,7 +215,8 @@ impl Walk<'_> {
         header: &BatchHeader,
         codec: Codec,
     ) -> Result<(), LogFileError> {
-        let (producer, offset) = (header.producer_id.0, header.base_offset);
+        let producer = header.producer_id.0;
+        let offset = header.base_offset;
         if header.is_transactional() && !header.is_control() {
             self.walked.events.push(Event::Data { producer, offset });
         }
@@ -263,7 +264,8 @@ impl Walk<'_> {
                     self.found.damage(found.at, "the record of the old format has another CRC-32");
                 }
                 self.offsets(found, old.first_offset, old.last_offset);
-                let (last_offset, max_timestamp) = (old.last_offset, old.max_timestamp);
+                let last_offset = old.last_offset;
+                let max_timestamp = old.max_timestamp;
                 self.indexes.pass(Passing { at: found.at, last_offset, max_timestamp });
                 Ok(())
             }

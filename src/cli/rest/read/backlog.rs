@@ -96,7 +96,8 @@ impl Backlog {
         progress: &mut Progress,
     ) -> Result<Bytes, RestError> {
         let mut out = Output::new(&context.gateway)?;
-        let (mut work, left) = (0, progress.left);
+        let mut work = 0;
+        let left = progress.left;
         while out.size() < PIECE_BYTES && work < WORK_BYTES && 0 < progress.left {
             let Some(part) = self.parts.front_mut() else { break };
             let step = match self.open.take() {
@@ -208,7 +209,8 @@ impl Open {
             if (cursor.next..cursor.end).contains(&offset) {
                 progress.cursors[place].next = offset + 1;
                 if is_in_period(record.timestamp.0, progress.since, progress.before) {
-                    let (shape, topic) = (context.shape, context.topic.as_str());
+                    let shape = context.shape;
+                    let topic = context.topic.as_str();
                     let one = Located { topic, partition: cursor.partition, offset, record };
                     let written = shape.check(&one);
                     let written =

@@ -32,7 +32,8 @@ pub async fn rewind(
         let mut range = Progress { left: u64::MAX, ..progress.clone() };
         for (cursor, tail) in range.cursors.iter_mut().zip(&mut tails) {
             let offsets = tail.step_back().unwrap_or_default();
-            (cursor.next, cursor.end) = (offsets.start, offsets.end);
+            cursor.next = offsets.start;
+            cursor.end = offsets.end;
         }
         if range.is_done() {
             break;

@@ -46,7 +46,8 @@ impl Leaders {
         idle.truncate(if is_large { 1 } else { usize::MAX });
         for (address, from) in idle {
             let partitions = from.iter().map(|it| it.partition).collect();
-            let (client, leader) = (client.clone(), address.clone());
+            let client = client.clone();
+            let leader = address.clone();
             let answer =
                 async move { client.connection_to(&leader).await?.fetch(&from, limits).await };
             self.fetches.push(Fetch { address, partitions, answer: answer.boxed() });

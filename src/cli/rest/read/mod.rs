@@ -74,7 +74,8 @@ async fn of_partition(
     RawQuery(raw): RawQuery,
     headers: HeaderMap,
 ) -> Result<Response, RestError> {
-    let (topic, partition) = (place.topic.to_string(), place.partition.expect("the route has it"));
+    let topic = place.topic.to_string();
+    let partition = place.partition.expect("the route has it");
     let known = [request::PARAMETERS, stateless::PARAMETERS].concat();
     let query = Query::parse(raw.as_deref(), &known)?;
     let is_stateless = stateless::PARAMETERS.iter().any(|it| query.get(it).is_some());
@@ -112,7 +113,8 @@ pub(super) fn put_off(headers: &HeaderMap, error: &RestError) -> Option<Response
 }
 
 async fn open(context: Context, wanted: &Wanted) -> Result<Body, RestError> {
-    let (gateway, shape) = (context.gateway.clone(), context.shape);
+    let gateway = context.gateway.clone();
+    let shape = context.shape;
     let follower = wanted.follows.then(|| gateway.admit_follower()).transpose()?;
     let client = context.client().await?;
     let progress = start::locate(&context, &client, wanted).await?;

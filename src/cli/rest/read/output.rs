@@ -51,7 +51,8 @@ impl AsRef<[u8]> for Output {
 
 impl Write for Output {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let (length, capacity) = (self.bytes.len(), self.bytes.capacity());
+        let length = self.bytes.len();
+        let capacity = self.bytes.capacity();
         if capacity - length < bytes.len() {
             let wanted = (length + bytes.len() + CAPACITY_MIN).max(capacity + capacity / 2);
             if let Err(refusal) = self.held.grow(wanted - capacity) {

@@ -88,14 +88,17 @@ impl Progress {
         let is_last = number().filter(|it| (0..=1).contains(it))? == 1;
         let optional = |number: i64| (0 <= number).then_some(number);
         let partition = optional(number()?).map(i32::try_from).transpose().ok()?;
-        let (since, before) = (optional(number()?), optional(number()?));
+        let since = optional(number()?);
+        let before = optional(number()?);
         let count = i32::try_from(number()?).ok().filter(|it| partition.is_none() || *it == 1)?;
-        let (mut cursors, mut next) = (Vec::new(), 0_i64);
+        let mut cursors = Vec::new();
+        let mut next = 0_i64;
         for at in 0..count {
             next = next.checked_add(number()?).filter(|it| 0 <= *it)?;
             cursors.push(Cursor { partition: partition.unwrap_or(at), next, end: i64::MAX });
         }
-        let (topic_id, left) = (*topic_id, u64::MAX);
+        let topic_id = *topic_id;
+        let left = u64::MAX;
         let is_whole = rest.is_empty() && !cursors.is_empty();
         is_whole
             .then_some((Progress { topic_id, partition, since, before, left, cursors }, is_last))

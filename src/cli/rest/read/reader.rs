@@ -110,12 +110,13 @@ impl Reader {
         if !self.has_backlog() {
             return Ok(Bytes::new());
         }
-        let (mut backlog, mut progress) =
-            (mem::take(&mut self.backlog), mem::take(&mut self.progress));
+        let mut backlog = mem::take(&mut self.backlog);
+        let mut progress = mem::take(&mut self.progress);
         let context = self.context.clone();
         let work = move || (backlog.piece(&context, &mut progress), backlog, progress);
         let (piece, backlog, progress) = self.context.gateway.compute(work).await;
-        (self.backlog, self.progress) = (backlog, progress);
+        self.backlog = backlog;
+        self.progress = progress;
         piece
     }
 

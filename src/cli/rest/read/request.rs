@@ -116,7 +116,8 @@ pub fn accepts_any(headers: &HeaderMap) -> bool {
 
 fn accepted(headers: &HeaderMap, possible: impl Fn(Shape) -> bool) -> Option<Shape> {
     let lines = headers.get_all(ACCEPT).iter().filter_map(|it| it.to_str().ok());
-    let (mut best, mut best_weight) = (None, 0.0);
+    let mut best = None;
+    let mut best_weight = 0.0;
     for range in lines.flat_map(|line| line.split(',')) {
         let mut parts = range.split(';').map(str::trim);
         let name = parts.next().unwrap_or_default();
@@ -126,7 +127,8 @@ fn accepted(headers: &HeaderMap, possible: impl Fn(Shape) -> bool) -> Option<Sha
             && possible(shape)
             && best_weight < weight
         {
-            (best, best_weight) = (Some(shape), weight);
+            best = Some(shape);
+            best_weight = weight;
         }
     }
     best

@@ -60,7 +60,8 @@ pub async fn locate(
         end: end_offset(wanted.until, wanted.follows, end).unwrap_or(i64::MAX),
     };
     let cursors = partitions.iter().zip(nexts).zip(ends).map(cursor).collect();
-    let (partition, left) = (wanted.partition, wanted.limit.unwrap_or(u64::MAX));
+    let partition = wanted.partition;
+    let left = wanted.limit.unwrap_or(u64::MAX);
     let mut progress = Progress { topic_id: topic.id.0, partition, since, before, left, cursors };
     if let Begin::Last(count) = wanted.begin {
         let starts = lookups.offsets(timestamp::EARLIEST, reader).await?;
@@ -89,7 +90,8 @@ fn times(wanted: &Wanted, now: i64) -> Result<(Option<i64>, Option<i64>), RestEr
     if let (Some(since), Some(before)) = (since, before)
         && before < since
     {
-        let (since, before) = (time::utc(since), time::utc(before));
+        let since = time::utc(since);
+        let before = time::utc(before);
         return Err(refusal::bad(format!("until ({before}) is earlier than from ({since})")));
     }
     Ok((since, before))

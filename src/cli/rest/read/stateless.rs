@@ -76,7 +76,8 @@ async fn collect(
     deadline: Instant,
     bytes_max: usize,
 ) -> Result<Vec<Bytes>, RestError> {
-    let (mut pieces, mut bytes) = (Vec::new(), 0);
+    let mut pieces = Vec::new();
+    let mut bytes = 0;
     loop {
         let before = reader.progress().cursors[0].next;
         let wait = deadline.saturating_duration_since(Instant::now()).min(WAIT);

@@ -116,7 +116,8 @@ impl Answer {
         write!(out, r#"{{"topic":"{}","records":{records},"offsets":["#, self.topic)?;
         for (index, (partition, own)) in offsets.0.iter().take(entries_max).enumerate() {
             let comma = if index == 0 { "" } else { "," };
-            let (offset, records) = (own[0].base_offset, count(own));
+            let offset = own[0].base_offset;
+            let records = count(own);
             write!(out, r#"{comma}{{"partition":{partition},"offset":{offset},"#)?;
             write!(out, r#""records":{records}}}"#)?;
         }

@@ -112,7 +112,8 @@ impl<'a> Batcher<'a> {
         loop {
             let open = self.open.entry(partition).or_default();
             if open.records == 0 {
-                (open.base_timestamp, open.max_timestamp) = (new.timestamp, new.timestamp);
+                open.base_timestamp = new.timestamp;
+                open.max_timestamp = new.timestamp;
                 open.first_line = line;
             }
             let delta = new.timestamp.0.wrapping_sub(open.base_timestamp.0);
@@ -150,7 +151,8 @@ impl<'a> Batcher<'a> {
     }
 
     fn check(&self, record: &NewRecord<'_>) -> Result<(), RestError> {
-        let (config, limit) = (&self.to.config, self.to.batch_bytes_max);
+        let config = &self.to.config;
+        let limit = self.to.batch_bytes_max;
         if limit < HEADER_BYTES + record.bytes_max() {
             // The exact size can only be computed below 2 GiB.
             let is_countable = i32::try_from(record.bytes_max()).is_ok();

@@ -49,7 +49,8 @@ impl Conversion {
     /// Validates all records and packs them into batches. The returned conversion holds the
     /// decompressed body, and can be run again.
     pub async fn run(mut self, gateway: &Gateway) -> Result<(Conversion, Converted), RestError> {
-        let (is_light, decoded_bytes_max) = (self.is_light(), gateway.limits.decoded_bytes_max);
+        let is_light = self.is_light();
+        let decoded_bytes_max = gateway.limits.decoded_bytes_max;
         let work = move || -> Result<(Conversion, Converted), RestError> {
             self.decode(decoded_bytes_max)?;
             let converted = self.convert()?;
@@ -107,7 +108,8 @@ impl Conversion {
 }
 
 fn parse(head: &Head, body: &[u8], intake: &mut Intake<'_>) -> Result<Form, RestError> {
-    let (Head { media, parameters, .. }, text) = (head, without_mark(body));
+    let Head { media, parameters, .. } = head;
+    let text = without_mark(body);
     match media.layout(body)? {
         Layout::Plain(format) => {
             let options = parameters.options(format, media.has_header)?;

@@ -41,7 +41,8 @@ impl<'a> DeadLetters<'a> {
         cause: &str,
         memory: &mut Memory,
     ) -> Result<(), RestError> {
-        let (room, size) = (self.room_bytes(), original.len());
+        let room = self.room_bytes();
+        let size = original.len();
         let cause = &cause[..cause.floor_char_boundary(room - size.min(room / 2))];
         let value = &original[..size.min(room - cause.len())];
         let mut digits = itoa::Buffer::new();
@@ -53,7 +54,10 @@ impl<'a> DeadLetters<'a> {
         ]
         .map(|(name, text)| (name.as_bytes(), Some(text.as_bytes())));
         let headers = if value.len() < size { &headers[..] } else { &headers[..3] };
-        let (partition, timestamp, key, value) = (None, None, None, Some(value));
+        let partition = None;
+        let timestamp = None;
+        let key = None;
+        let value = Some(value);
         let record = Record { line, partition, timestamp, key, value, headers };
         self.batcher.push(&record, memory).map(drop).map_err(in_context)
     }

@@ -110,7 +110,8 @@ impl Destination {
     /// Asks for the topic's metadata as a producer does, which creates a new topic. Returns the
     /// cluster's id.
     pub async fn open(&self, client: &Client, is_in_cluster: bool) -> Result<String, RestError> {
-        let (name, began) = (&self.name, Instant::now());
+        let name = &self.name;
+        let began = Instant::now();
         let may_still_come = || is_in_cluster && began.elapsed() < CREATION_WAIT;
         loop {
             let cluster = client.metadata(Some(&[name.as_str()])).await?;
@@ -165,7 +166,8 @@ impl Destination {
 
     /// The error message for a partition that the topic lacks.
     pub fn lacks(&self, partition: i32) -> String {
-        let (name, last) = (&self.name, self.partitions - 1);
+        let name = &self.name;
+        let last = self.partitions - 1;
         format!("topic {name} has no partition {partition}; its partitions are 0 to {last}")
     }
 

@@ -56,7 +56,8 @@ impl Intake<'_> {
         // record that the parser cuts then fills the whole room, and so is marked as truncated.
         let room = self.dead_letters.as_ref().map_or(0, DeadLetters::room_bytes);
         options.record_bytes_max = options.record_bytes_max.max(room);
-        let (to, mut number) = (self.batcher.to, 0);
+        let to = self.batcher.to;
+        let mut number = 0;
         let outcome = ingest::parse_each(part, &options, |record| {
             number += 1;
             let (added, original) = match record {

@@ -108,7 +108,8 @@ async fn to_v3(
     request: Request,
 ) -> Result<Response, RestError> {
     let parameters = Parameters::parse_v3(request.uri().query())?;
-    let (media, encoding) = (Media::of_v3(request.headers())?, Encoding::of(request.headers())?);
+    let media = Media::of_v3(request.headers())?;
+    let encoding = Encoding::of(request.headers())?;
     let head = Head { media, encoding, parameters };
     write(&gateway, &caller, &place.topic, head, request).await
 }

@@ -90,7 +90,8 @@ async fn open(caller: &Caller, conversion: &mut Conversion) -> Result<Opened, Re
     let new_dead_letters_to = dead_letters_to.as_mut().filter(|it| it.is_new);
     let creates = to.is_new || new_dead_letters_to.is_some();
     let client = if creates { caller.creating_client().await? } else { caller.client().await? };
-    let (is_in_cluster, mut has_changed) = (caller.shared.to_brokers.is_some(), false);
+    let is_in_cluster = caller.shared.to_brokers.is_some();
+    let mut has_changed = false;
     if let Some(new) = new_dead_letters_to {
         new.open(&client, is_in_cluster).await.map_err(dead_letters::in_context)?;
         has_changed = new.await_creation(caller).await.map_err(dead_letters::in_context)?;

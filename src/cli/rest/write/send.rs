@@ -98,7 +98,8 @@ pub async fn store(
     mut deadline: Instant,
 ) -> Result<Vec<Stored>, RestError> {
     let count = batches.len();
-    let (mut unsent, mut sent) = (batches.into_iter(), VecDeque::new());
+    let mut unsent = batches.into_iter();
+    let mut sent = VecDeque::new();
     let mut stored: Vec<Stored> = Vec::with_capacity(count);
     while stored.len() < count {
         let step = async {

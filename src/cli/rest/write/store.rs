@@ -87,7 +87,8 @@ impl Writer<'_> {
         batches: Vec<Batch>,
         producer: Option<&mut Producer>,
     ) -> Result<Vec<Stored>, RestError> {
-        let (client, memory) = (&self.client, self.memory.clone());
+        let client = &self.client;
+        let memory = self.memory.clone();
         match producer {
             Some(producer) => resend::store(client, topic, producer, batches, memory).await,
             None => send::store(client, topic.as_str(), batches, memory, self.deadline).await,

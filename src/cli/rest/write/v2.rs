@@ -28,7 +28,9 @@ pub fn parse(
         return Err(RestError::bad_request("records is not an array").at(lines_before + 1));
     }
     let headers = parameters.headers();
-    let (mut partitions, mut key, mut value) = (Vec::new(), Vec::new(), Vec::new());
+    let mut partitions = Vec::new();
+    let mut key = Vec::new();
+    let mut value = Vec::new();
     let add = |intake: &mut Intake<'_>, parsed: Parsed<'_>| {
         let line = parsed.line;
         intake.memory.charge_scratch(2 * parsed.value.len())?;

@@ -72,7 +72,9 @@ type OwnedHeader = (String, Option<Vec<u8>>);
 /// Adds the records of a v3 body to the intake. Returns each record's summary, or `None` for an
 /// invalid record.
 pub fn parse(body: &[u8], intake: &mut Intake<'_>) -> Result<Vec<Option<Summary>>, RestError> {
-    let (mut summaries, mut key, mut value) = (Vec::new(), Vec::new(), Vec::new());
+    let mut summaries = Vec::new();
+    let mut key = Vec::new();
+    let mut value = Vec::new();
     intake.read(
         body,
         embedded::options(intake.batcher.to),

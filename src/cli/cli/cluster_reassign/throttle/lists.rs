@@ -43,7 +43,8 @@ async fn needed(
     let lists = client.settings_of_topics(&Vec::from_iter(topics.keys().copied()), &NAMES).await?;
     let mut changes = Vec::new();
     for (topic, entries) in topics {
-        let (resource, mut alterations) = (Resource::Topic(topic.to_string()), Vec::new());
+        let resource = Resource::Topic(topic.to_string());
+        let mut alterations = Vec::new();
         for (name, entries) in NAMES.map(String::from).into_iter().zip(entries) {
             let list = lists.get(&(topic.to_string(), name.clone()));
             if list.is_none() && !entries.is_empty() {

@@ -32,7 +32,8 @@ pub async fn apply(
     moving: &Moving,
     rate: u64,
 ) -> Result<(), ClientError> {
-    let (mut topics, mut involved) = (BTreeMap::<&str, lists::Entries>::new(), BTreeSet::new());
+    let mut topics = BTreeMap::<&str, lists::Entries>::new();
+    let mut involved = BTreeSet::new();
     for layout in layouts {
         for (side, brokers) in replicas(layout, moving).into_iter().enumerate() {
             for id in brokers {
@@ -58,7 +59,8 @@ pub async fn apply(
 
 /// Undoes the throttles of this and earlier runs, as far as no reassignment needs them any more.
 pub async fn release(client: &Client) -> Result<(), ClientError> {
-    let (topics, moving) = (client.metadata(None).await?.topics, client.reassignments().await?);
+    let topics = client.metadata(None).await?.topics;
+    let moving = client.reassignments().await?;
     let busy = BTreeSet::from_iter(moving.keys().map(|it| it.topic.as_str()));
     let idle = topics.iter().map(|it| it.name.as_str()).filter(|it| !busy.contains(it));
     let mut was_set =
@@ -67,7 +69,8 @@ pub async fn release(client: &Client) -> Result<(), ClientError> {
         output::say("throttled reassignments are under way; run this again when they have ended");
         return Ok(());
     }
-    let (brokers, mut outcome) = (client.describe_cluster().await?.brokers, Ok(()));
+    let brokers = client.describe_cluster().await?.brokers;
+    let mut outcome = Ok(());
     for broker in brokers.iter().filter(|it| !it.fenced) {
         // A broker that fails must not leave the others throttled.
         let released = rates::set(client, broker.id, None).await;

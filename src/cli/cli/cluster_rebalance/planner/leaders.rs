@@ -32,7 +32,8 @@ impl<'a> Graph<'a> {
     fn of(topology: &Topology, items: &'a mut [Item], key: fn(&Item) -> i128) -> Graph<'a> {
         let brokers = topology.roles.len();
         let mut edges = vec![BTreeMap::<usize, Edge>::new(); brokers];
-        let (mut counts, mut bytes) = (vec![0; brokers], vec![0; brokers]);
+        let mut counts = vec![0; brokers];
+        let mut bytes = vec![0; brokers];
         for (at, item) in items.iter().enumerate() {
             let leader = item.replicas[0];
             counts[leader] += 1;
@@ -59,7 +60,8 @@ impl<'a> Graph<'a> {
 
     /// The partitions and their new leaders on a shortest way to a broker that leads two fewer.
     fn path(&self, start: usize) -> Option<Vec<(usize, usize)>> {
-        let (mut reached, mut queue) = (vec![None; self.counts.len()], VecDeque::from([start]));
+        let mut reached = vec![None; self.counts.len()];
+        let mut queue = VecDeque::from([start]);
         let mut end = loop {
             let from = queue.pop_front()?;
             for (to, edge) in self.edges[from].iter().filter(|(to, _)| **to != start) {
@@ -110,7 +112,8 @@ impl<'a> Graph<'a> {
 
     fn hand_over(&mut self, at: usize, to: usize) {
         let item = &mut self.items[at];
-        let (from, entry) = (item.replicas[0], ((self.key)(item), at));
+        let from = item.replicas[0];
+        let entry = ((self.key)(item), at);
         for follower in &item.replicas[1..] {
             self.edges[from].entry(*follower).or_default().remove(&entry);
         }

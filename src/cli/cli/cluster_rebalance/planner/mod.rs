@@ -54,7 +54,8 @@ pub fn plan(
     partitions: &[Partition],
     tolerance: u8,
 ) -> Vec<Vec<i32>> {
-    let (ids, topology) = (Vec::from_iter(brokers.keys().copied()), Topology::of(brokers));
+    let ids = Vec::from_iter(brokers.keys().copied());
+    let topology = Topology::of(brokers);
     let total: i128 = partitions.iter().map(|it| i128::from(it.bytes)).sum();
     let small = SMALL_BYTES.max(mean(total, partitions.len()) / 100);
     let index = |id: &i32| ids.binary_search(id).expect("the caller lists every replica's broker");

@@ -20,7 +20,8 @@ pub(super) fn spread(topology: &Topology, mut items: Vec<&mut Item>, tolerance: 
     if items.iter().all(|it| loads.step(it, Threshold::Start(tolerance), Source::Any).is_none()) {
         return;
     }
-    let (to_mean, onward) = (Threshold::Mean(loads.mean()), Threshold::Continue(tolerance));
+    let to_mean = Threshold::Mean(loads.mean());
+    let onward = Threshold::Continue(tolerance);
     while loads.pass(&mut items, onward, Source::Uncopied)
         || loads.pass(&mut items, to_mean, Source::Any)
         || loads.pass(&mut items, onward, Source::Any)

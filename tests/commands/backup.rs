@@ -112,7 +112,8 @@ impl Place {
 
     /// Every file below a directory, with its bytes. Sparse indexes count by their length.
     fn tree(&self, name: &str) -> BTreeMap<PathBuf, (u64, Vec<u8>)> {
-        let (mut found, mut folders) = (BTreeMap::new(), vec![self.path(name)]);
+        let mut found = BTreeMap::new();
+        let mut folders = vec![self.path(name)];
         while let Some(folder) = folders.pop() {
             for entry in fs::read_dir(folder).expect("readable") {
                 let path = entry.expect("an entry").path();
@@ -131,7 +132,8 @@ impl Place {
     /// As the disk would: the file keeps its time.
     fn flip(&self, name: &str, at: u64) {
         let file = fs::File::options().read(true).write(true).open(self.path(name)).expect(name);
-        let (time, mut byte) = (file.metadata().and_then(|it| it.modified()).expect(name), [0]);
+        let time = file.metadata().and_then(|it| it.modified()).expect(name);
+        let mut byte = [0];
         file.read_exact_at(&mut byte, at).expect(name);
         file.write_all_at(&[byte[0] ^ 1], at).expect(name);
         file.set_modified(time).expect(name);
@@ -296,7 +298,8 @@ fn damage_in_the_source_is_named_and_replaces_no_backup_unasked() {
     let allowed = place.say("backup data copy --allow-damage");
     assert!(allowed.err.contains("t-0 is repaired in the backup"), "{allowed:?}");
     allowed.fine();
-    let (restored, all) = (place.restored(), lines("a", 10) + &lines("b", 50));
+    let restored = place.restored();
+    let all = lines("a", 10) + &lines("b", 50);
     assert!((50..60).contains(&restored.lines().count()));
     assert!(restored.lines().all(|it| all.contains(it)));
     assert_eq!(restored.lines().last(), all.lines().last());
@@ -336,8 +339,8 @@ fn only_a_backup_of_the_same_cluster_is_replaced() {
     // A manifest of version 1, which names its cluster.
     let sample =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/samples/backup-1").join(MANIFEST);
-    let (sample, manifest) =
-        (fs::read_to_string(sample).expect("read"), place.path("notes").join(MANIFEST));
+    let sample = fs::read_to_string(sample).expect("read");
+    let manifest = place.path("notes").join(MANIFEST);
     fs::write(&manifest, &sample).expect("ours");
     assert!(refusal("backup data notes").contains("is a backup of cluster"));
     fs::write(&manifest, sample.replace("\"version\":1", "\"version\":3")).expect("ours");

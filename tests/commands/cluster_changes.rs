@@ -31,9 +31,12 @@ fn with_defaults(text: &str) -> ServerConfig {
 
 /// Whether a cluster without Apache brokers accepts a change of its defaults.
 fn accepts(before: &str, after: &str) -> bool {
-    let (server, before, after) = (&with_defaults(before), map(before), &map(after));
+    let server = &with_defaults(before);
+    let before = map(before);
+    let after = &map(after);
     let written = after.keys().filter(|it| before.get(*it) != after.get(*it));
-    let (written, directory) = (&Vec::from_iter(written.cloned()), Path::new("/data"));
+    let written = &Vec::from_iter(written.cloned());
+    let directory = Path::new("/data");
     let change = ClusterChange { server, directory, is_for_all: true, after, written };
     change.check().and(change.check_alone(false)).is_ok()
 }
@@ -103,7 +106,8 @@ fn only_defaults_give_way_to_other_brokers() {
 
 #[test]
 fn a_broker_that_never_answered_is_awaited_by_later_ones_too() {
-    let (mut first, mut later) = (RetentionSurvey::default(), RetentionSurvey::default());
+    let mut first = RetentionSurvey::default();
+    let mut later = RetentionSurvey::default();
     first.expect(BrokerId(1));
     later.add(BrokerId(3), &values(""), Some(&first));
     assert_eq!(later.awaited(OWN, |_| false), [BrokerId(1)]);
@@ -128,7 +132,8 @@ fn the_first_version_of_the_file_is_read_and_damage_keeps_everything() {
     for text in ["", &SAMPLE.replace("2592", "1592"), &SAMPLE.replacen('1', "2", 1)] {
         assert_eq!(read(text).kept(), Retention::unlimited(), "{text}");
     }
-    let (mut damaged, mut other) = (read(""), read(SAMPLE));
+    let mut damaged = read("");
+    let mut other = read(SAMPLE);
     other.add(OWN, &damaged.kept(), Some(&damaged));
     damaged.add(BrokerId(3), &values(""), Some(&other));
     assert_eq!(damaged.kept().changes(), ["log.retention.ms=2592000000"]);

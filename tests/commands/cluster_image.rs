@@ -29,7 +29,8 @@ fn image(path: &Path) -> Value {
 
 /// A copy of the sample's metadata log, and the path of the snapshot in the middle of it.
 fn copy(version: &str) -> (TempDir, PathBuf) {
-    let (folder, mut snapshots) = (tempfile::tempdir().expect("a folder"), Vec::new());
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut snapshots = Vec::new();
     for entry in fs::read_dir(sample(version).join("data").join(FOLDER)).expect("it is there") {
         let from = entry.expect("listed").path();
         let to = folder.path().join(from.file_name().expect("a name"));
@@ -82,7 +83,8 @@ fn it_says_what_kafkas_tools_say() {
             assert_eq!(image["features"][words[1]], words[7].parse().unwrap_or(level), "{line}");
         }
         for (at, line) in text("brokers.txt").lines().skip(1).enumerate() {
-            let (words, broker) = (Vec::from_iter(line.split_whitespace()), &image["brokers"][at]);
+            let words = Vec::from_iter(line.split_whitespace());
+            let broker = &image["brokers"][at];
             assert_eq!(broker["id"].to_string(), words[0]);
             assert_eq!(broker["listeners"]["PLAINTEXT"], words[1..3].join(":"));
             assert_eq!(broker["rack"], words[3]);
@@ -102,7 +104,8 @@ fn the_table_has_a_row_for_each_partition() {
 #[test]
 fn log_and_snapshot_agree_by_whichever_path() {
     for version in ["4.3.1", "4.4.0"] {
-        let (whole, (folder, snapshot)) = (image(&sample(version).join("data")), copy(version));
+        let whole = image(&sample(version).join("data"));
+        let (folder, snapshot) = copy(version);
         assert_eq!(image(folder.path()), whole);
         assert_eq!(image(&folder.path().join(SEGMENT)), whole);
         let earlier = image(&snapshot);
@@ -119,7 +122,8 @@ fn log_and_snapshot_agree_by_whichever_path() {
 #[test]
 fn a_torn_end_is_named_and_damage_refused() {
     let (folder, snapshot) = copy("4.3.1");
-    let (path, whole) = (folder.path().join(SEGMENT), image(folder.path()));
+    let path = folder.path().join(SEGMENT);
+    let whole = image(folder.path());
     let mut bytes = fs::read(&path).expect("read");
     fs::write(&path, [&bytes[..], &[0; 500]].concat()).expect("written");
     assert_eq!(image(folder.path()), whole);

@@ -174,7 +174,8 @@ fn what_a_controller_took_is_shown_and_voids_nothing_beside_it() {
     assert_eq!((fixed.is_cordoned(), fixed.follower_throttle()), (false, None));
     assert_eq!((config.is_cordoned(), config.follower_throttle()), (true, Some(500)));
     assert_eq!((fixed.leader_throttle(), config.leader_throttle()), (None, Some(600)));
-    let (stored, obeyed) = (describe_common(&config, &all), describe_server(&config));
+    let stored = describe_common(&config, &all);
+    let obeyed = describe_server(&config);
     for (name, set) in &all {
         assert_eq!(value(&stored, name), Some(&**set).filter(|it| *it != "hunter2"));
     }

@@ -91,7 +91,8 @@ fn placeholders_are_filled_by_kafkas_providers_or_refused() {
     let folder = tempfile::tempdir().expect("a folder");
     fs::write(folder.path().join("one"), "\u{feff}7\r\n").expect("written");
     fs::write(folder.path().join("all"), "n=1\r\nN=8\r\n").expect("written");
-    let (at, package) = (folder.path().display(), "org.apache.kafka.common.config.provider");
+    let at = folder.path().display();
+    let package = "org.apache.kafka.common.config.provider";
     let check = |line: &str| {
         let file = format!(
             "config.providers=e, f,d,vault
@@ -132,7 +133,8 @@ fn placeholders_are_filled_by_kafkas_providers_or_refused() {
 
 #[test]
 fn each_source_beats_the_one_before() {
-    let (kafkas, own) = ("KAFKA_LISTENERS=PLAINTEXT://k:2", "URINGLOG_LISTEN=u:3");
+    let kafkas = "KAFKA_LISTENERS=PLAINTEXT://k:2";
+    let own = "URINGLOG_LISTEN=u:3";
     let both = format!("{kafkas} {own}");
     for file in
         ["listeners=PLAINTEXT://f:1", "uringlog.listen = 'f:1'", "\u{feff}listen = 'f:1'\r\n"]

@@ -81,7 +81,8 @@ fn dumped(root: &Path, arguments: &[String]) -> (String, Vec<String>, bool) {
         }
     }
     let options = Line::try_parse_from(words).expect("Kafka's flags").dump.options();
-    let (mut out, mut complaints) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut complaints = Vec::new();
     let outcome = dump::run(&options, &mut out, &mut complaints);
     let text = |bytes: Vec<u8>| {
         let text = String::from_utf8(bytes).expect("text");
@@ -164,7 +165,8 @@ fn dump_file(kind: &str, bytes: &[u8], flags: &[&str]) -> (String, String, Optio
     let words = ["dump"].iter().chain(flags).map(|it| (*it).to_owned());
     let words = words.chain([path.display().to_string()]);
     let options = Line::try_parse_from(words).expect("Kafka's flags").dump.options();
-    let (mut out, mut complaints) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut complaints = Vec::new();
     let outcome = dump::run(&options, &mut out, &mut complaints);
     let prefix = format!("{}/", folder.path().display());
     let text = |bytes| String::from_utf8(bytes).expect("text").replace(&prefix, "");
@@ -194,7 +196,8 @@ fn log_of(case: &str) -> Vec<u8> {
 
 /// Where batches begin.
 fn starts(bytes: &[u8]) -> Vec<usize> {
-    let (mut at, mut starts) = (0, Vec::new());
+    let mut at = 0;
+    let mut starts = Vec::new();
     while let Some(size) = bytes.get(at + 8..at + 12) {
         starts.push(at);
         let size = u32::from_be_bytes(size.try_into().expect("four bytes"));

@@ -99,7 +99,8 @@ impl Place {
     /// Makes `data` a stopped member's, in whose cluster `change` has happened to each partition.
     fn become_member(&self, change: impl Fn(&str, &mut PartitionRecord)) {
         self.say("cluster found data").fine();
-        let (mut records, mut topic) = (self.records(FILE), String::new());
+        let mut records = self.records(FILE);
+        let mut topic = String::new();
         for record in &mut records {
             match record {
                 MetadataRecord::Topic { name, .. } => topic = name.to_string(),
@@ -182,7 +183,8 @@ fn a_controller_is_seeded_once_in_the_file_that_its_version_reads() {
         place.format(file, "cluster.id=c node.id=100", version);
         let features = place.records(file);
         place.say("cluster found data --cluster-id c --controller controller").fine();
-        let (seeded, own) = (place.records(file), place.records(FILE));
+        let seeded = place.records(file);
+        let own = place.records(FILE);
         assert_eq!(seeded, [&features, &own[features.len()..own.len() - 1]].concat());
         fs::write(place.path("controller/__cluster_metadata-0/quorum-state"), "").expect("room");
         place.say(&format!("cluster seed {FILE} controller")).fine();
@@ -220,7 +222,8 @@ fn an_interrupted_founding_keeps_the_node_out_until_a_second_run() {
     let place = Place::new();
     let identity = fs::read(place.path("data/meta.properties")).expect("there");
     place.say("cluster found data --node-id 7").fine();
-    let (file, aside) = (fs::read(place.path(FILE)).expect("there"), place.strays_of("__cluster"));
+    let file = fs::read(place.path(FILE)).expect("there");
+    let aside = place.strays_of("__cluster");
     fs::rename(&aside[0], place.path(METADATA)).expect("there");
     fs::write(place.path("data/meta.properties"), identity).expect("room");
     place.refuses("cluster leave data", "its founding was interrupted");
@@ -327,7 +330,8 @@ fn placed(
     let racks = Racks::from_iter(racks.iter().map(|(id, name)| (*id, rack(name))));
     let run = |all: Vec<Vec<i32>>| {
         let mut layouts = Vec::from_iter((0..).zip(all).map(|(index, current)| {
-            let (topic, in_sync) = ("t".to_owned(), current.clone());
+            let topic = "t".to_owned();
+            let in_sync = current.clone();
             Layout { topic, index, current, in_sync, factor, target: Vec::new() }
         }));
         place(&mut layouts, &racks);

@@ -83,7 +83,8 @@ fn a_locked_port_that_nobody_serves_is_not() {
 
 #[test]
 fn an_address_beats_the_settings() {
-    let (home, server) = (tempfile::tempdir().expect("a temporary directory"), Serving::start());
+    let home = tempfile::tempdir().expect("a temporary directory");
+    let server = Serving::start();
     configure(home.path(), "SSL", "none", "127.0.0.1:1");
     let told = health(home.path(), &format!("health --json -b {}", server.address)).fine();
     assert!(told.contains("\"cluster_id\": \""), "{told}");

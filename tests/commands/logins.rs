@@ -32,7 +32,8 @@ struct Locked {
 impl Locked {
     fn start(password: &str) -> Locked {
         let directory = files(password);
-        let (folder, mut serve) = (directory.path().to_owned(), Command::new(PROGRAM));
+        let folder = directory.path().to_owned();
+        let mut serve = Command::new(PROGRAM);
         serve.args(["serve", "--dir", "data", "--config", "settings"]).current_dir(&folder);
         Locked { server: Serving::spawn(serve, directory), folder }
     }
@@ -134,7 +135,8 @@ fn the_connections_of_a_command_share_one_token() {
 
 #[test]
 fn extensions_reach_the_broker() {
-    let (locked, provider) = (Locked::start("a"), Provider::start(vec![grant("access_token")]));
+    let locked = Locked::start("a");
+    let provider = Provider::start(vec![grant("access_token")]);
     let relay = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let line = format!("health -b {}", relay.local_addr().expect("it is bound"));
     let mut broker = TcpStream::connect(&locked.server.address).expect("it listens");
@@ -142,7 +144,8 @@ fn extensions_reach_the_broker() {
         let (mut client, _) = relay.accept().expect("a client");
         let [mut from, mut to] = [&broker, &client].map(|it| it.try_clone().expect("a socket"));
         std::thread::spawn(move || io::copy(&mut from, &mut to));
-        let (mut heard, mut piece) = (Vec::new(), [0; 1024]);
+        let mut heard = Vec::new();
+        let mut piece = [0; 1024];
         while let Ok(count @ 1..) = client.read(&mut piece) {
             heard.extend_from_slice(&piece[..count]);
             broker.write_all(&piece[..count]).expect("it reads");
@@ -179,7 +182,8 @@ fn passwords_are_read_as_their_files_mean_them() {
 #[test]
 fn a_check_warns_of_a_missing_issuer_and_of_a_blank_in_the_password() {
     for (password, issuer, warns) in [("a \n", "", true), ("a\n", "i", false)] {
-        let (directory, mut check) = (files(password), Command::new(PROGRAM));
+        let directory = files(password);
+        let mut check = Command::new(PROGRAM);
         check.args(["config", "check", "settings", "--set"]).current_dir(directory.path());
         check.arg(format!("sasl.oauthbearer.expected.issuer={issuer}"));
         let out = said(check, b"").fine();
@@ -201,7 +205,8 @@ fn an_https_provider_needs_no_authorities_of_the_system() {
     let script = r#"for it in /etc/ssl /etc/pki; do [ ! -d $it ] || mount -t tmpfs none $it; done
         exec "$0" config check settings --set "$1""#;
     let url = "sasl.oauthbearer.jwks.endpoint.url=https://localhost:1";
-    let (directory, mut check) = (files("a"), unshare());
+    let directory = files("a");
+    let mut check = unshare();
     check.args(["sh", "-ec", script, PROGRAM, url]).current_dir(directory.path());
     said(check, b"").fine();
 }

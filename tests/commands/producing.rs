@@ -92,7 +92,8 @@ fn a_line_without_its_key_ends_the_run_behind_the_lines_before() {
 fn a_file_can_be_one_record() {
     let server = Serving::with_topic("t");
     let file = tempfile::NamedTempFile::new().expect("a file");
-    let (path, text) = (file.path().display(), "\0binary\r\n".repeat(40_000));
+    let path = file.path().display();
+    let text = "\0binary\r\n".repeat(40_000);
     std::fs::write(&file, &text).expect("written");
     server.fine(&format!("produce t --whole --key k {path} {path}"));
     assert!(server.fine("consume t --format %k%s") == format!("k{text}k{text}"));

@@ -76,8 +76,10 @@ fn credentials_go_only_where_they_are_meant_to() {
 
 #[test]
 fn suggested_commands_repeat_the_typed_connection() {
-    let (server, directory) = (Serving::start(), tempfile::tempdir().expect("a directory"));
-    let (home, own) = (directory.path(), |text: &str| text.replace("OWN", &server.address));
+    let server = Serving::start();
+    let directory = tempfile::tempdir().expect("a directory");
+    let home = directory.path();
+    let own = |text: &str| text.replace("OWN", &server.address);
     fs::write(home.join("a;b"), "").expect("written");
     fs::write(home.join("old.csv"), "id,time\n1,2001-01-01T00:00:00Z\n").expect("written");
     run(home, &own("profile create p -b OWN")).fine();
@@ -106,7 +108,8 @@ fn a_dry_run_of_produce_uses_no_profile() {
 #[test]
 fn the_file_is_private_and_can_be_linked_and_edited() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let (home, target) = (directory.path(), directory.path().join("target"));
+    let home = directory.path();
+    let target = directory.path().join("target");
     fs::create_dir_all(home.join("uringlog/profiles")).expect("created");
     symlink("../../target", home.join(FILE)).expect("linked");
     fs::write(home.join("client"), "bootstrap.servers=box\nacks=1\n").expect("written");

@@ -22,10 +22,12 @@ impl Proxy {
         let address = listener.local_addr().expect("it is bound").to_string();
         let server = Serving::with_options(&["--advertise", &address]);
         let proxy = Proxy { address, requests: Requests::default() };
-        let (target, requests) = (server.address.clone(), proxy.requests.clone());
+        let target = server.address.clone();
+        let requests = proxy.requests.clone();
         thread::spawn(move || {
             for client in listener.incoming().flatten() {
-                let (target, requests) = (target.clone(), requests.clone());
+                let target = target.clone();
+                let requests = requests.clone();
                 thread::spawn(move || forward(&client, &target, &requests));
             }
         });

@@ -32,7 +32,8 @@ impl Cluster {
 
     /// The cluster after a run, which a second run must leave alone.
     fn rebalanced(&self) -> Cluster {
-        let (mut after, targets) = (self.clone(), plan(&self.brokers, &self.partitions, 10));
+        let mut after = self.clone();
+        let targets = plan(&self.brokers, &self.partitions, 10);
         after.partitions.iter_mut().zip(&targets).for_each(|(it, to)| it.replicas.clone_from(to));
         assert!(plan(&after.brokers, &after.partitions, 10) == targets, "unstable: {self:?}");
         after
@@ -75,7 +76,9 @@ impl Random {
     }
 
     fn cluster(&mut self) -> Cluster {
-        let (mut cluster, count, racks) = (Cluster::of(""), 1 + self.below(9), 1 + self.below(5));
+        let mut cluster = Cluster::of("");
+        let count = 1 + self.below(9);
+        let racks = 1 + self.below(5);
         for id in 0..count {
             let rack = Some(self.below(racks)).filter(|it| 0 < *it).map(|it| it.to_string());
             let role = match self.below(10) {
@@ -85,7 +88,8 @@ impl Random {
             };
             cluster.brokers.insert(id * 7, Broker { rack, role });
         }
-        let (used, bits) = (1 + self.below(count), 1 + self.below(40));
+        let used = 1 + self.below(count);
+        let bits = 1 + self.below(40);
         for _ in 0..self.below(60) {
             let mut replicas = Vec::from_iter((0..=self.below(5)).map(|_| self.below(used) * 7));
             let mut seen = BTreeSet::new();
@@ -109,7 +113,8 @@ fn any_cluster_keeps_its_factors_racks_cordons_and_pins() {
         let open =
             Vec::from_iter(before.brokers.keys().copied().filter(|it| role(it) == Role::Open));
         for (it, after) in before.partitions.iter().zip(before.rebalanced().partitions) {
-            let (old, new) = (&it.replicas, &after.replicas);
+            let old = &it.replicas;
+            let new = &after.replicas;
             assert_eq!([new.len(), BTreeSet::from_iter(new).len()], [old.len(); 2], "seed {seed}");
             assert!(new.iter().all(|id| old.contains(id) || open.contains(id)), "seed {seed}");
             let must_move = old.iter().any(|id| role(id) == Role::Excluded);
@@ -129,7 +134,8 @@ fn any_cluster_keeps_its_factors_racks_cordons_and_pins() {
 fn new_brokers_get_their_share_and_little_else_moves() {
     for seed in 0..sized(30, 2000) {
         let mut random = Random(seed);
-        let (old, factor) = (3 + random.below(4), 1 + random.below(3));
+        let old = 3 + random.below(4);
+        let factor = 1 + random.below(3);
         let before = Cluster::of("-------").with(old, factor, random.sizes(300));
         let mut after = before.rebalanced();
         let bytes = after.held(|it| it.bytes);

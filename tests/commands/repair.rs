@@ -27,7 +27,8 @@ fn damaged(case: &Unpacked) -> PathBuf {
 }
 
 fn repair(directory: &Path, to: Option<&Path>) -> (Result<Outcome, RepairError>, String) {
-    let (directory, to) = (directory.to_owned(), to.map(Path::to_owned));
+    let directory = directory.to_owned();
+    let to = to.map(Path::to_owned);
     let mut out = Vec::new();
     let outcome = repair::run(&RepairOptions { directory, to, now: NOW }, &mut out);
     (outcome, String::from_utf8(out).expect("text"))
@@ -43,7 +44,8 @@ fn verify(directory: &Path) -> (VerifyOutcome, String) {
 
 /// Path below `root` to bytes.
 fn tree(root: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
-    let (mut found, mut folders) = (BTreeMap::new(), vec![root.to_owned()]);
+    let mut found = BTreeMap::new();
+    let mut folders = vec![root.to_owned()];
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(folder).expect("readable") {
             let path = entry.expect("an entry").path();
@@ -66,7 +68,8 @@ fn a_repaired_copy_is_in_order_and_the_original_as_it_was() {
             continue;
         }
         let case = archive.unpack();
-        let (directory, to) = (damaged(&case), case.path().join("repaired"));
+        let directory = damaged(&case);
+        let to = case.path().join("repaired");
         let before = tree(&directory);
         let (outcome, said) = repair(&directory, Some(&to));
         let outcome = outcome.unwrap_or_else(|error| panic!("{}: {error}", archive.name));

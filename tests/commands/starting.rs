@@ -103,12 +103,14 @@ fn a_server_runs_from_kafkas_file_alone() {
                 num.io.threads=8\nuringlog.http=127.0.0.1:0\nuringlog.durability=page-cache\n";
     fs::write(home.path().join("any.toml"), file).expect("written");
     let service = Service::start(home.path(), "--config any.toml", "");
-    let (kafka, http) = (service.address_after("broker 7 on "), service.address_after("http://"));
+    let kafka = service.address_after("broker 7 on ");
+    let http = service.address_after("http://");
     said(command("health", &kafka), b"").fine();
     assert!(said(command("cluster describe", &kafka), b"").fine().contains("box.invalid:19092"));
     assert!(said(command("health", &http), b"").failed().contains("speaks HTTP"));
     for (path, status) in [("/", " 200 "), ("/health", " 404 ")] {
-        let (mut stream, mut page) = (TcpStream::connect(&http).expect("open"), String::new());
+        let mut stream = TcpStream::connect(&http).expect("open");
+        let mut page = String::new();
         write!(stream, "GET {path} HTTP/1.0\r\n\r\n").expect("sent");
         stream.read_to_string(&mut page).expect("text");
         assert!(page.contains(status) && page.contains("/livez"), "{page}");

@@ -15,7 +15,8 @@ fn server(options: &str) -> Serving {
 
 #[test]
 fn every_format_gives_keys_and_times() {
-    let (server, folder) = (server(""), tempfile::tempdir().expect("a folder"));
+    let server = server("");
+    let folder = tempfile::tempdir().expect("a folder");
     for (name, text) in [
         ("a.csv", "\u{feff}Id;ts\r\na;2024-05-01 12:00\r\n"),
         ("a.txt", "ts\tid\n1714564800\ta"),
@@ -36,7 +37,8 @@ fn every_format_gives_keys_and_times() {
 
 #[test]
 fn a_file_is_not_taken_for_what_it_is_not() {
-    let (server, folder) = (server(""), tempfile::tempdir().expect("a folder"));
+    let server = server("");
+    let folder = tempfile::tempdir().expect("a folder");
     let send = |name: &str, bytes: &[u8], options: &str| {
         let path = folder.path().join(name);
         std::fs::write(&path, bytes).expect("written");

@@ -17,7 +17,8 @@ pub fn typed_at(server: &Serving, line: &str, typed: &[u8]) -> Said {
 
 /// No line is too long, and each word is one of the output in full, or marked as shortened.
 pub fn check_fits(server: &Serving, line: &str) {
-    let (narrow, full) = (shown(server, line, b""), server.fine(line));
+    let narrow = shown(server, line, b"");
+    let full = server.fine(line);
     let words: Vec<_> = full.split_whitespace().collect();
     for row in narrow.lines().filter(|row| row.contains("  ")) {
         assert!(row.chars().count() <= 80, "{narrow}");

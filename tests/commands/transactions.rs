@@ -53,13 +53,15 @@ impl<'a> Producer<'a> {
             .with_producer_id(self.id.into())
             .with_producer_epoch(self.epoch);
         let (code, answer) = self.call(&request, 5, |it| it.error_code);
-        (self.id, self.epoch) = (answer.producer_id.0, answer.producer_epoch);
+        self.id = answer.producer_id.0;
+        self.epoch = answer.producer_epoch;
         code
     }
 
     /// One record of the year 2001.
     fn send(&self, partition: i32, sequence: i32, version: i16) -> i16 {
-        let (id, epoch) = (ProducerId(self.id), ProducerEpoch(self.epoch));
+        let id = ProducerId(self.id);
+        let epoch = ProducerEpoch(self.epoch);
         let batch = BatchBuilder::new(Codec::None).with_producer(id, epoch, Sequence(sequence));
         let mut batch = batch.transactional();
         batch.push(&NewRecord::value(Timestamp(1_000_000_000_000), b"inside"));
@@ -152,8 +154,10 @@ fn in_shell(server: &Serving, command: &str) -> String {
 
 #[test]
 fn an_open_transaction_is_shown_with_what_it_holds_back() {
-    let (server, began) = (server(), Instant::now());
-    let (producer, _idle) = (Producer::new(&server, "billing"), Producer::new(&server, "idle"));
+    let server = server();
+    let began = Instant::now();
+    let producer = Producer::new(&server, "billing");
+    let _idle = Producer::new(&server, "idle");
     assert_eq!([producer.send(0, 0, ADDING), producer.send(1, 0, ADDING)], [0, 0]);
     server.feed("produce t --partition 0", b"c\nd\n");
 
@@ -251,12 +255,13 @@ fn a_hanging_transaction_is_found_and_aborted_in_its_partition() {
 
 #[test]
 fn an_id_stays_text_in_a_terminal_and_in_a_shell() {
-    let (server, id) = (server(), "-a b';$(exit 3)\n\u{1b}[2J");
+    let server = server();
+    let id = "-a b';$(exit 3)\n\u{1b}[2J";
     assert_eq!(Producer::new(&server, id).send(0, 0, ADDING), 0);
     let refusal = server.say("transaction abort -t t -p 0 --start-offset 2").failed();
     let command = refusal.split_once("with: ").expect("it names the command").1;
-    let (listed, described) =
-        (server.fine("transaction list"), server.fine("transaction describe"));
+    let listed = server.fine("transaction list");
+    let described = server.fine("transaction describe");
     assert_eq!(server.json("transaction list")[0]["transactional_id"], id);
     let aborted = in_shell(&server, command);
     for (text, lines) in [(&refusal, 1), (&listed, 2), (&described, 3), (&aborted, 1)] {

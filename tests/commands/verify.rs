@@ -181,7 +181,8 @@ fn every_flipped_bit_is_found() {
             for _ in 0..if files.is_empty() { 0 } else { sized(10, 60) } {
                 let file = &files[numbers.next(files.len())];
                 let good = fs::read(file).expect("readable");
-                let (byte, bit) = (numbers.next(good.len()), numbers.next(8));
+                let byte = numbers.next(good.len());
+                let bit = numbers.next(8);
                 let mut bad = good.clone();
                 bad[byte] ^= 1 << bit;
                 fs::write(file, &bad).expect("writable");

@@ -89,7 +89,8 @@ fn apply(damage: &Damage, path: &Path) -> io::Result<()> {
 
 /// All files below, but locks.
 fn files(root: &Path) -> Vec<PathBuf> {
-    let (mut found, mut folders) = (Vec::new(), vec![root.to_owned()]);
+    let mut found = Vec::new();
+    let mut folders = vec![root.to_owned()];
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(folder).expect("readable") {
             let path = entry.expect("an entry").path();

@@ -24,7 +24,8 @@ fn after_many_rolls(retention_ms: Option<u64>) -> (u64, u64) {
         producer_expiration_ms: 5,
         ..LogConfig::defaults(Durability::PageCache)
     };
-    let (directory, topic_id) = (Path::new("/t-0").into(), TopicId([7; 16]));
+    let directory = Path::new("/t-0").into();
+    let topic_id = TopicId([7; 16]);
     let spec = LogSpec {
         number: 1,
         directory,
@@ -53,7 +54,8 @@ fn after_many_rolls(retention_ms: Option<u64>) -> (u64, u64) {
             log.complete(disk.run(plan), now);
         }
     }
-    let (segments, with) = (log.segments().count() as u64, counting::held());
+    let segments = log.segments().count() as u64;
+    let with = counting::held();
     drop(log);
     (segments, with.saturating_sub(counting::held()))
 }

@@ -130,7 +130,8 @@ impl World {
                 logs.change(number, |log| log.retain(now));
             }
             2 => {
-                let (from, to) = (cursors.log_start, cursors.high_watermark);
+                let from = cursors.log_start;
+                let to = cursors.high_watermark;
                 let to = Offset(from.0 + self.random.below(1 + to.0 - from.0));
                 self.log_mut(slot).advance_log_start(to).expect("up to the high watermark");
             }
@@ -174,7 +175,8 @@ impl World {
 
     /// Renames the directory of a deleted topic that a crash has left in place.
     pub fn clear_away(&mut self, slot: usize) {
-        let (index, number) = (self.slots[slot].index, self.slots[slot].number);
+        let index = self.slots[slot].index;
+        let number = self.slots[slot].number;
         let name = |name| Place { directory: World::root(), name };
         let from = name(format!("topic-{index}").into_boxed_str());
         let to = name(World::deleted_name(index, number));
@@ -224,7 +226,8 @@ impl World {
         }
         self.drain();
         for slot in 0..self.slots.len() {
-            let (shard, number) = (self.shard_of(slot), self.slots[slot].number);
+            let shard = self.shard_of(slot);
+            let number = self.slots[slot].number;
             if !self.slots[slot].is_open || !self.shards[shard].may_resume(number) {
                 continue;
             }

@@ -31,10 +31,12 @@ impl World {
             }
             let logs = self.log_files(slot);
             let cursors = self.log(slot).expect("it was opened").cursors();
-            let (number, is_page_cache) = (slot, self.is_page_cache());
+            let number = slot;
+            let is_page_cache = self.is_page_cache();
             let slot = &mut self.slots[slot];
-            let (known, start, may_gap) =
-                (&slot.known, cursors.log_start, self.may_gap || is_page_cache);
+            let known = &slot.known;
+            let start = cursors.log_start;
+            let may_gap = self.may_gap || is_page_cache;
             let mut view = View { known, start, asked, may_gap, gaps: BTreeSet::new() };
             let (found, next) = view.walk(&logs);
             assert_eq!(next, cursors.log_end.0, "the files end where the log does");

@@ -35,7 +35,8 @@ fn world_of(crowded_from: usize) -> World {
 /// Appends a batch; how many writes its plan has.
 fn writes_of_an_append(world: &mut World) -> usize {
     world.pass_time(1);
-    let (batch, now) = (world.batch(1, 300), world.now);
+    let batch = world.batch(1, 300);
+    let now = world.now;
     world.append(0, batch);
     let plan = world.log_mut(0).plan(now).expect("a batch is staged");
     let writes = plan.steps.iter().filter(|it| matches!(it, Step::Write { .. })).count();

@@ -52,7 +52,8 @@ fn recovered(world: &mut World) -> Result<PartitionLog, OpenError> {
     world.swap_disk(SimDisk::reopen);
     let how =
         Opening { clean: false, recovery_point: None, log_start: None, leader_epoch_bump: false };
-    let (spec, points) = (world.spec(0), world.points_of(0));
+    let spec = world.spec(0);
+    let points = world.points_of(0);
     PartitionLog::open(&mut world.disk, spec, OpenOptions::at(how, &points), world.now)
         .map(|it| it.0)
 }
@@ -96,7 +97,8 @@ fn a_cut_whose_sync_has_failed_is_synced_by_the_next_start() {
     let torn = Bytes::copy_from_slice(&world.batch(1, SMALL_BYTES).as_bytes()[..100]);
     let file = FileId { owner: HANDS, number: 0 };
     let place = Place { directory: world.slots[0].directory.clone(), name: LOG.into() };
-    let (at, parts) = (Position(u64_of(sound.len())), [torn].into_iter().collect());
+    let at = Position(u64_of(sound.len()));
+    let parts = [torn].into_iter().collect();
     let write = Step::Write { file, at, parts };
     by_hand(&mut world, [Step::Open { file, place }, write, Step::Sync { file }]);
 

@@ -134,7 +134,9 @@ fn a_replay_with_enough_memory_syncs_a_segment_once() {
         let mut world = world();
         (0..4).for_each(|_| world.appended(SMALL_BYTES));
         world.swap_disk(SimDisk::reopen);
-        let (root, directory, before) = (World::root(), DIRECTORY_ID, world.hook.syncs());
+        let root = World::root();
+        let directory = DIRECTORY_ID;
+        let before = world.hook.syncs();
         let replay = Replay { root, directory, shards: 1, nonce: 1, part_bytes_max };
         replay.run(&mut world.disk, MAKER).expect("nothing is damaged");
         world.hook.syncs() - before

@@ -57,7 +57,8 @@ pub struct Followed {
 
 impl Batch {
     pub fn of(header: &BatchHeader, bytes: &[u8]) -> Batch {
-        let (base, last) = (header.base().expect("stored"), header.last_offset().expect("stored"));
+        let base = header.base().expect("stored");
+        let last = header.last_offset().expect("stored");
         Batch { base, end: last + 1, epoch: header.leader_epoch, bytes: bytes.to_vec() }
     }
 
@@ -81,7 +82,8 @@ impl Checkpoint {
 impl Followed {
     /// Returns the batches that end after this offset.
     pub fn cut(&mut self, end: Offset) -> Vec<Batch> {
-        (self.stored, self.committed) = (self.stored.min(end), self.committed.min(end));
+        self.stored = self.stored.min(end);
+        self.committed = self.committed.min(end);
         self.batches.split_off(self.batches.partition_point(|it| it.end <= end))
     }
 
@@ -100,7 +102,8 @@ impl World {
     pub fn note_replica(&mut self, slot: usize) {
         self.note_leader(slot);
         let log = self.log(slot).expect("it is open");
-        let (cursors, is_serving) = (log.cursors(), log.state() == LogState::Serving);
+        let cursors = log.cursors();
+        let is_serving = log.state() == LogState::Serving;
         assert!(cursors.high_watermark <= log.stored_end(), "{cursors:?}");
         let is_page_cache = self.is_page_cache();
         let stored = if is_page_cache { cursors.durable_end } else { log.stored_end() };
@@ -135,16 +138,21 @@ impl World {
         );
         assert!(cursors.high_watermark <= it.committed.max(cursors.log_start), "{cursors:?}");
         it.cut(cursors.log_end);
-        (it.stored, it.log_start) = (cursors.durable_end, cursors.log_start);
+        it.stored = cursors.durable_end;
+        it.log_start = cursors.log_start;
         it.committed = it.committed.max(cursors.log_start);
-        (it.truncating, it.is_cut_open, it.is_restarting) = (None, false, false);
+        it.truncating = None;
+        it.is_cut_open = false;
+        it.is_restarting = false;
     }
 
     /// For a log whose files have everything: they, its epochs and its producers are as its batches
     /// say.
     pub fn check_followed_files(&self, slot: usize) {
-        let (log, files) = (self.log(slot).expect("it is open"), self.log_files(slot));
-        let (cursors, it) = (log.cursors(), &self.slots[slot].followed);
+        let log = self.log(slot).expect("it is open");
+        let files = self.log_files(slot);
+        let cursors = log.cursors();
+        let it = &self.slots[slot].followed;
         assert_eq!(
             Vec::from_iter(files.keys().copied()),
             Vec::from_iter(log.segments().map(|it| it.base.0))

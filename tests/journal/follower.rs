@@ -52,7 +52,8 @@ impl World {
         if log.leadership().is_some() {
             return self.append_led(slot, batch);
         }
-        let (next, is_truncating) = (log.cursors().next, log.is_truncating());
+        let next = log.cursors().next;
+        let is_truncating = log.is_truncating();
         let before = next.0.checked_sub(1).and_then(|it| log.epoch_of(Offset(it)));
         let followed = &mut self.slots[slot].followed;
         let last = before.max(followed.batches.last().map(|it| it.epoch)).unwrap_or(LeaderEpoch(0));
@@ -64,7 +65,8 @@ impl World {
                 batch.assign(base, LeaderEpoch(last.0 + self.random.of(&[0, 0, 0, 0, 1, 3])));
             }
         }
-        let (noted, now) = (Batch::of(batch.header(), batch.as_bytes()), self.now);
+        let noted = Batch::of(batch.header(), batch.as_bytes());
+        let now = self.now;
         let (logs, number) = self.logs(slot);
         let appended = logs.append_replicated(number, vec![batch], now);
         assert_eq!(appended.is_err(), is_truncating, "{appended:?}");
@@ -111,7 +113,8 @@ impl World {
         // In the device tier no crash looks like damage.
         let is_last_copy = !self.is_page_cache() && !self.may_gap && self.random.one_in(2);
         let replica = ReplicaOpening { is_last_copy, ..ReplicaOpening::new(high_watermark) };
-        let (spec, points) = (self.spec(slot), self.points_of(slot));
+        let spec = self.spec(slot);
+        let points = self.points_of(slot);
         let options = OpenOptions { replica: Some(replica), ..OpenOptions::at(how, &points) };
         let opened = PartitionLog::open(&mut self.disk, spec, options, self.now)?;
         let end = opened.0.cursors().log_end;
@@ -119,13 +122,14 @@ impl World {
             self.void_points(slot)?;
         }
         let it = &mut self.slots[slot].followed.checkpoint;
-        (it.recovery_point, it.high_watermark) =
-            (it.recovery_point.min(end), it.high_watermark.min(end));
+        it.recovery_point = it.recovery_point.min(end);
+        it.high_watermark = it.high_watermark.min(end);
         Ok(opened)
     }
 
     fn spoil_epochs(&mut self, slot: usize) {
-        let (file, text) = (self.new_file(), self.random.of(&["", "0\n0\n", "0\n2\n1 0\n", "x"]));
+        let file = self.new_file();
+        let text = self.random.of(&["", "0\n0\n", "0\n2\n1 0\n", "x"]);
         let place =
             Place { directory: self.slots[slot].directory.clone(), name: EPOCHS_NAME.into() };
         self.tell(|| format!("the epochs of topic-{slot} become {text:?}"));
@@ -154,13 +158,15 @@ impl World {
 
     pub fn lend(&mut self, slot: usize, limit: ReadLimit) -> Option<LentReader> {
         let slice = self.locate_any(slot, limit)?;
-        let (file, log) = (self.new_file(), self.log(slot)?);
+        let file = self.new_file();
+        let log = self.log(slot)?;
         let cached = log.cached(slice.file, slice.at..slice.end);
         let shown = match limit {
             ReadLimit::HighWatermark => log.cursors().high_watermark,
             ReadLimit::Stored => log.stored_end(),
         };
-        let (cached, truncations) = (cached.downgrade(), self.counts.truncations);
+        let cached = cached.downgrade();
+        let truncations = self.counts.truncations;
         let name = SegmentFile::new(slice.segment, FileKind::Log).to_string().into();
         let place = Place { directory: log.directory().clone(), name };
         self.run_steps([Step::Open { file, place }])?;
@@ -182,7 +188,8 @@ impl World {
                 Located::Empty => return None,
                 Located::Loading => panic!("nothing is in flight"),
                 Located::Load(plan) => {
-                    let (finished, now) = (self.disk.run(plan), self.now);
+                    let finished = self.disk.run(plan);
+                    let now = self.now;
                     self.log_mut(slot).complete(finished, now);
                 }
             }

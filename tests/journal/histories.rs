@@ -96,7 +96,8 @@ impl Kind {
     /// One to three lives; from [`SHORT_FROM`] on a short one.
     pub fn history(self, seed: u64) -> History {
         let salt = crc32c::crc32c(self.name.as_bytes());
-        let (mut random, mut events) = (Random::new(seed ^ (u64::from(salt) << 32)), Vec::new());
+        let mut random = Random::new(seed ^ (u64::from(salt) << 32));
+        let mut events = Vec::new();
         let (lives, steps, actions) = if seed < SHORT_FROM { (3, 600, 50) } else { (1, 150, 12) };
         for _ in 0..=random.below(lives) {
             if random.one_in(2) {
@@ -127,7 +128,8 @@ impl Kind {
         }
         let mut world = World::new(settings, random);
         world.is_replicated = self.is_replicated;
-        (world.has_producers, world.is_told) = (self.has_producers, is_told);
+        world.has_producers = self.has_producers;
+        world.is_told = is_told;
         world.points.is_crowded = self.is_crowded;
         world.tell(|| format!("{:?}", world.settings));
         world.choose_policy();

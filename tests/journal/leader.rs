@@ -42,7 +42,9 @@ impl World {
         let last_batch = self.slots[slot].followed.batches.last().map(|it| it.epoch);
         let last = log.last_epoch().max(last_batch).max(log.leadership());
         let epoch = LeaderEpoch(last.map_or(0, |it| it.0 + 1));
-        let (next, stored, is_free) = (log.cursors().next, log.stored_end(), !log.is_truncating());
+        let next = log.cursors().next;
+        let stored = log.stored_end();
+        let is_free = !log.is_truncating();
         let start = self.log_mut(slot).lead(epoch);
         assert_eq!(start, is_free.then_some(next));
         self.tell(|| format!("topic-{slot} leads in {epoch} from {start:?}"));
@@ -58,7 +60,9 @@ impl World {
             return;
         }
         self.tell(|| format!("topic-{slot} resigns"));
-        let (epoch, batch, now) = (self.spec(slot).leader_epoch, self.batch(1, 10), self.now);
+        let epoch = self.spec(slot).leader_epoch;
+        let batch = self.batch(1, 10);
+        let now = self.now;
         let log = self.log_mut(slot);
         assert_eq!(log.append_replicated(Vec::new(), now), Err(ReplicateError::Leading));
         log.become_follower(epoch);
@@ -68,7 +72,8 @@ impl World {
 
     /// Appends a producer's batch to a log that leads and serves.
     pub fn append_led(&mut self, slot: usize, batch: RecordBatch) {
-        let (copy, now) = (RecordBatch::decode(batch.as_bytes().into()), self.now);
+        let copy = RecordBatch::decode(batch.as_bytes().into());
+        let now = self.now;
         let (logs, number) = self.logs(slot);
         let appended = logs.append(number, batch, AppendOrigin::Verified, now).expect("it leads");
         if !appended.duplicate {
@@ -93,7 +98,8 @@ impl World {
 
     /// No limit, none of anything, or the end of a batch that a follower has.
     fn limit_high_watermark(&mut self, slot: usize) {
-        let (stored, leads) = (self.log(slot).expect("it is open").stored_end(), self.leads(slot));
+        let stored = self.log(slot).expect("it is open").stored_end();
+        let leads = self.leads(slot);
         let followed = &mut self.slots[slot].followed;
         let ends = followed.batches.iter().rev().map(|it| it.end).filter(|it| *it <= stored);
         let limits = Vec::from_iter(ends.take(4).chain([Offset(0), Offset::MAX]));
@@ -120,7 +126,8 @@ impl World {
             return;
         };
         let log = self.log(slot).expect("it is open");
-        let (cursors, stored) = (log.cursors(), log.stored_end());
+        let cursors = log.cursors();
+        let stored = log.stored_end();
         assert_eq!(log.leadership(), Some(led.epoch));
         assert!(led.stored <= stored, "{} was stored: {cursors:?}", led.stored);
         let committed = led.limit.min(stored);

@@ -93,7 +93,8 @@ impl World {
     }
 
     pub fn load_points(&mut self) {
-        (self.points.file, self.points.reached) = (Points::new().file, Vec::new());
+        self.points.file = Points::new().file;
+        self.points.reached = Vec::new();
         if self.points.policy.is_none() {
             return;
         }
@@ -107,7 +108,8 @@ impl World {
 
     /// Now and then behind those of all other partitions, deleted ones too.
     pub fn points_of(&mut self, slot: usize) -> KeptCheckpoints {
-        let (all, own) = (self.points.file.points(), self.slots[slot].name());
+        let all = self.points.file.points();
+        let own = self.slots[slot].name();
         let is_mixed = !all.is_empty() && self.random.one_in(4) && !self.is_replicated;
         let others = all.iter().filter(|(name, _)| is_mixed && **name != own).map(|it| it.1);
         others.chain(all.get(&own)).flatten().cloned().collect()

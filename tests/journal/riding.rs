@@ -14,8 +14,10 @@ const INTERVAL_MS: u64 = 100;
 fn world(has_background_syncs: bool) -> World {
     let mut random = Random::new(0);
     let mut settings = Settings::of(0, &mut random);
-    (settings.partitions, settings.shards) = (1, 1);
-    (settings.journal_bytes, settings.plan_bytes_max) = (ByteCount(8 << 20), ByteCount(128 << 10));
+    settings.partitions = 1;
+    settings.shards = 1;
+    settings.journal_bytes = ByteCount(8 << 20);
+    settings.plan_bytes_max = ByteCount(128 << 10);
     settings.config.segment_bytes = ByteCount(64 << 20);
     let mut world = World::new(settings, random);
     world.points.policy = has_background_syncs.then_some(SyncPolicy {
@@ -49,7 +51,8 @@ fn synced_ends(world: &mut World, batches: u32, looks_every: u32) -> Vec<Offset>
 
 #[test]
 fn points_are_reached_without_a_sync_of_their_own() {
-    let (mut with, mut without) = (world(true), world(false));
+    let mut with = world(true);
+    let mut without = world(false);
     assert_eq!(synced_ends(&mut with, 40, 4), synced_ends(&mut without, 40, 4));
     // The journal syncs with every sixth batch: points of 4, 12 and 24 are seen at 8, 20 and 32.
     assert_eq!(with.counts.points, 3);

@@ -31,7 +31,8 @@ pub fn play_all(kind: Kind, count: u64, is_telling: impl Fn(&Counts) -> bool) {
     let count_max = count * percent.unwrap_or(PERCENT) / 100;
     // The small size plays a quarter, and then goes on only until enough has happened.
     let count_min = if percent.is_some() { count_max } else { count_max / sized(4, 1) };
-    let (began, mut total) = (Instant::now(), Counts::default());
+    let began = Instant::now();
+    let mut total = Counts::default();
     let mut seeds = first..first + count_min;
     kept(kind).into_iter().chain(seeds.clone()).for_each(|seed| total.add(play(kind, seed)));
     while seeds.end < first + count_max && !is_telling(&total) {
@@ -62,7 +63,8 @@ fn play(kind: Kind, seed: u64) -> Counts {
             let _ = file.and_then(|mut it| it.write_all(line.as_bytes()));
         }
         let short = shortest(history.clone(), |it| _ = kind.play(it, false));
-        let (left, all) = (short.events.len(), history.events.len());
+        let left = short.events.len();
+        let all = history.events.len();
         eprintln!("the shortest history found that fails alike has {left} of {all} events:");
         kind.play(&short, true);
         resume_unwind(failure)

@@ -33,7 +33,8 @@ pub fn shortest(mut history: History, play: impl Fn(&History)) -> History {
     };
     let mut run = history.events.len();
     loop {
-        let (mut at, before) = (0, history.events.len());
+        let mut at = 0;
+        let before = history.events.len();
         while at + 1 < history.events.len() {
             let mut shorter = history.clone();
             shorter.events.drain(at..(at + run).min(history.events.len() - 1));

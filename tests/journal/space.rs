@@ -57,7 +57,8 @@ impl SlowDevice {
 
     /// Runs all plans but the background's. The timers never help.
     fn is_acknowledged(&mut self, slots: Range<usize>) -> bool {
-        let (World { shards, disk, now, .. }, mut plans) = (&mut self.world, Vec::new());
+        let World { shards, disk, now, .. } = &mut self.world;
+        let mut plans = Vec::new();
         while shards[0].wants_end() {
             shards[0].end(*now, &mut plans);
             self.background.extend(plans.extract_if(.., |it| it.tag.lane != Lane::Append));
@@ -104,14 +105,15 @@ fn a_request_waits_for_a_few_write_outs_and_not_for_those_of_all_logs() {
 fn internal_logs_markers_and_rolls_pass_the_producers_that_wait() {
     for shortage in [SHORT_JOURNAL, SHORT_CACHE] {
         let mut device = SlowDevice::new(4, shortage);
-        let ([internal, marked, rolled], now) =
-            ([1, 2, 3].map(|it| device.world.slots[it].number), device.world.now);
+        let [internal, marked, rolled] = [1, 2, 3].map(|it| device.world.slots[it].number);
+        let now = device.world.now;
         device.world.shards[0].prioritize(internal);
         device.fill(0);
         assert!(device.produce(1..2));
         assert!(!device.produce(2..3) && !device.produce(3..4));
 
-        let (producer_id, epoch) = (ProducerId(1), ProducerEpoch(0));
+        let producer_id = ProducerId(1);
+        let epoch = ProducerEpoch(0);
         let marker =
             Marker { producer_id, epoch, raises_epoch: false, coordinator_epoch: 0, commits: true };
         device.world.shards[0]

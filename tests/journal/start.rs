@@ -47,7 +47,8 @@ impl World {
 
     fn replay(&mut self) -> Result<JournalReplay, Stopped> {
         let nonce = self.nonces.next();
-        let (root, shards) = (World::root(), self.settings.shards);
+        let root = World::root();
+        let shards = self.settings.shards;
         let replayed = replay(&mut self.disk, MAKER, &root, DIRECTORY_ID, shards, nonce);
         match replayed {
             Ok(_) if self.disk.is_crashed() => Err(Stopped::Cut),
@@ -69,7 +70,8 @@ impl World {
             self.shards.push(Logs::default());
             return Ok(());
         }
-        let (root, shards) = (World::root(), self.settings.shards);
+        let root = World::root();
+        let shards = self.settings.shards;
         let wanted =
             JournalLayout { directory: DIRECTORY_ID, shards, length: self.settings.journal_bytes };
         let nonces = &mut self.nonces;
@@ -133,7 +135,8 @@ impl World {
         let opened = if self.is_replicated {
             self.open_followed(slot, how)
         } else {
-            let (spec, points) = (self.spec(slot), self.points_of(slot));
+            let spec = self.spec(slot);
+            let points = self.points_of(slot);
             PartitionLog::open(&mut self.disk, spec, OpenOptions::at(how, &points), self.now)
         };
         match opened {

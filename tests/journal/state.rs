@@ -21,7 +21,8 @@ const EPOCH: ProducerEpoch = ProducerEpoch(3);
 impl World {
     /// A producer's next batch, or the end of its transaction.
     pub fn transact(&mut self, slot: usize) {
-        let (id, ends) = (self.random.of(&PRODUCERS), self.random.one_in(2));
+        let id = self.random.of(&PRODUCERS);
+        let ends = self.random.one_in(2);
         let Some(log) = self.log(slot).filter(|it| it.state() == LogState::Serving) else { return };
         if ends && log.producers().producer_state(id).is_some_and(|it| it.is_open) {
             return self.end_transaction(slot, id);
@@ -35,7 +36,8 @@ impl World {
     }
 
     fn end_transaction(&mut self, slot: usize, producer_id: ProducerId) {
-        let (commits, now) = (self.random.one_in(3), self.now);
+        let commits = self.random.one_in(3);
+        let now = self.now;
         let marker = Marker {
             producer_id,
             epoch: EPOCH,
@@ -63,7 +65,8 @@ impl World {
     /// For histories in which no batch is deleted and no producer expires.
     pub fn check_producers(&self, slot: usize, logs: &BTreeMap<u64, Vec<u8>>) {
         let log = self.log(slot).expect("it was opened");
-        let (mut model, mut aborted) = (Producers::default(), Vec::new());
+        let mut model = Producers::default();
+        let mut aborted = Vec::new();
         for (_, header, payload) in logs.values().flat_map(|bytes| batches(bytes)) {
             let ended = model.update_with(&header, header.is_control().then_some(5), self.now);
             let first = RecordsIter::new(&header, payload).next().and_then(Result::ok);
@@ -102,10 +105,12 @@ impl World {
         let tree = self.disk.tree(&self.slots[slot].directory).expect("it was opened");
         let log = self.log(slot).expect("it was opened");
         for segment in log.segments().filter(|it| log.cursors().log_start < it.next_base) {
-            let (base, all) = (segment.base, Vec::from_iter(batches(&logs[&segment.base.0])));
+            let base = segment.base;
+            let all = Vec::from_iter(batches(&logs[&segment.base.0]));
             let largest = all.iter().map(|it| it.1.max_timestamp).max();
             let file = |kind| &tree[Path::new(&SegmentFile::new(base, kind).to_string())];
-            let (offsets, times) = (file(FileKind::Index), file(FileKind::TimeIndex));
+            let offsets = file(FileKind::Index);
+            let times = file(FileKind::TimeIndex);
             let known = if segment.largest_timestamp == SegmentInfo::UNREAD {
                 let last = index::time_entries(times).last();
                 last.map_or(Timestamp::NONE, |it| Timestamp(it.timestamp))
@@ -134,7 +139,8 @@ impl World {
 pub fn batches(log: &[u8]) -> impl Iterator<Item = (usize, BatchHeader, &[u8])> {
     let mut end = 0;
     std::iter::from_fn(move || {
-        let (at, header) = (end, BatchHeader::decode(&log[end..]).ok()?);
+        let at = end;
+        let header = BatchHeader::decode(&log[end..]).ok()?;
         end += usize_of(header.size.0);
         Some((at, header, &log[at + HEADER_BYTES..end]))
     })

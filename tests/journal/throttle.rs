@@ -150,7 +150,8 @@ fn syncs_take_their_time_until_they_are_behind_or_late_or_awaited() {
         world.shards[0].unsynced_ms(0);
         world.shards[0].writeback_priority(policy, ms)
     };
-    let (limited, free) = ((Some(1_000_000), u64::MAX), (None, u64::MAX));
+    let limited = (Some(1_000_000), u64::MAX);
+    let free = (None, u64::MAX);
     assert_eq!([haste(limited, 3, 149), haste(free, 9, 0)], [WritebackPriority::None; 2]);
     assert_eq!(haste(limited, 4, 0), WritebackPriority::Behind);
     assert_eq!(haste(limited, 3, 150), WritebackPriority::Full);

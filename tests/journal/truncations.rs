@@ -22,8 +22,10 @@ impl World {
     pub fn begin_truncation(&mut self, slot: usize) {
         self.resign(slot);
         let Some(log) = self.log(slot).filter(|it| !it.is_truncating()) else { return };
-        let (cursors, is_serving) = (log.cursors(), log.state() == LogState::Serving);
-        let (shown, next) = (cursors.high_watermark, cursors.next);
+        let cursors = log.cursors();
+        let is_serving = log.state() == LogState::Serving;
+        let shown = cursors.high_watermark;
+        let next = cursors.next;
         let truncation = match self.random.below(10) {
             0..5 => Truncation::To(shown + self.random.below(next - shown + 2)),
             5..7 => Truncation::To(Offset(next.0.saturating_sub(self.random.below(6)))),
@@ -77,7 +79,8 @@ impl World {
             self.reap(true);
             return Some(Truncating::Preparing(truncation));
         }
-        let (cursors, job) = (logs.log(number).cursors(), logs.start_cut(number, truncation));
+        let cursors = logs.log(number).cursors();
+        let job = logs.start_cut(number, truncation);
         let it = &mut self.slots[slot].followed;
         let (end, keeps_records) = match truncation {
             Truncation::To(offset) if cursors.log_start < offset.min(cursors.next) => {
@@ -88,7 +91,8 @@ impl World {
             Truncation::RestartAt(offset) => (offset, false),
         };
         it.stored = if keeps_records { it.stored.min(end) } else { Offset(0) };
-        (it.is_cut_open, it.is_restarting) = (true, !keeps_records);
+        it.is_cut_open = true;
+        it.is_restarting = !keeps_records;
         Some(Truncating::Cutting(Box::new(job), end, keeps_records))
     }
 
@@ -134,7 +138,8 @@ impl World {
         it.cut_off.retain(|batch| end <= batch.base && self.random.below(8) != 0);
         it.cut_off.reverse();
         assert!(cursors.high_watermark <= it.committed.max(cursors.log_start), "{cursors:?}");
-        (it.stored, it.is_cut_open) = (end, false);
+        it.stored = end;
+        it.is_cut_open = false;
         self.check_followed_files(slot);
         assert!(self.durable_epochs(slot).latest().is_none_or(|it| it.start < end));
     }
@@ -147,7 +152,8 @@ impl World {
         self.write_checkpoint(slot);
         self.log_mut(slot).end_truncation();
         let it = &mut self.slots[slot].followed;
-        (it.log_start, it.is_restarting) = (it.checkpoint.log_start, false);
+        it.log_start = it.checkpoint.log_start;
+        it.is_restarting = false;
         None
     }
 

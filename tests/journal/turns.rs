@@ -25,9 +25,11 @@ impl World {
     /// Many turns with a small batch each, while the device completes no background plan. That
     /// fills the journal, which other actions seldom do.
     pub fn burst(&mut self) {
-        let (mut plans, mut background) = (Vec::new(), Vec::new());
+        let mut plans = Vec::new();
+        let mut background = Vec::new();
         for _ in 0..self.random.below(16) {
-            let (slot, batch) = (self.random.size_below(self.slots.len()), self.batch(1, 40));
+            let slot = self.random.size_below(self.slots.len());
+            let batch = self.batch(1, 40);
             self.append(slot, batch);
             for logs in self.shards.iter_mut().filter(|logs| logs.wants_end()) {
                 logs.end(self.now, &mut plans);
@@ -80,7 +82,8 @@ impl World {
             Some(shard) => usize::try_from(shard).expect("small"),
             None => self.shard_of(slot.expect("a log waits for its plans")),
         };
-        let (result, was_frozen) = (finished.result, self.is_frozen(shard));
+        let result = finished.result;
+        let was_frozen = self.is_frozen(shard);
         for (number, completed) in self.shards[shard].complete(finished, self.now) {
             let is_offline = matches!(completed.stopped, Some(LogState::Offline(_)));
             self.counts.offline += u64::from(is_offline);

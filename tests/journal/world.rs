@@ -303,7 +303,9 @@ impl World {
         let mut topic = [7; 16];
         topic[..8].copy_from_slice(&number.to_be_bytes().repeat(2));
         let at = &mut self.slots[slot];
-        (at.number, at.topic, at.known) = (number, TopicId(topic), Known::default());
+        at.number = number;
+        at.topic = TopicId(topic);
+        at.known = Known::default();
         let create =
             if self.is_replicated { PartitionLog::create_replica } else { PartitionLog::create };
         let (mut log, plan) = create(self.spec(slot), self.now);
@@ -391,7 +393,9 @@ impl World {
         let slot = &mut self.slots[slot];
         bytes[..8].copy_from_slice(&appended.base_offset.0.to_be_bytes());
         bytes[12..16].copy_from_slice(&epoch.0.to_be_bytes());
-        let (index, base, last) = (slot.index, appended.base_offset, appended.last_offset);
+        let index = slot.index;
+        let base = appended.base_offset;
+        let last = appended.last_offset;
         slot.known.stage(appended.base_offset.0, appended.last_offset.0, bytes);
         self.tell(|| format!("append topic-{index} {base} to {last}"));
     }
@@ -406,7 +410,8 @@ impl World {
         if self.is_replicated {
             return self.note_replica(slot);
         }
-        let (cursors, refuses) = (log.cursors(), log.append_refusal().is_some());
+        let cursors = log.cursors();
+        let refuses = log.append_refusal().is_some();
         let safe = if self.is_page_cache() { cursors.durable_end } else { cursors.high_watermark };
         let known = &mut self.slots[slot].known;
         known.ack(safe);

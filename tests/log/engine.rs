@@ -31,7 +31,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// A batch of one record.
 fn batch(bytes: usize) -> RecordBatch {
     let mut builder = BatchBuilder::new(Codec::None);
-    let (timestamp, value) = (Timestamp(1_700_000_000_000), vec![b'x'; bytes]);
+    let timestamp = Timestamp(1_700_000_000_000);
+    let value = vec![b'x'; bytes];
     builder.push(&NewRecord { timestamp, key: None, value: Some(&value), headers: &[] });
     builder.build()
 }

@@ -88,7 +88,8 @@ fn leader() -> Sim {
         leader.log.become_leader(LeaderEpoch(round / 4 * 2), START);
         leader.append(batch(2, 300, START));
         leader.append(idempotent(1, 3 * round, 3));
-        let (producer_id, epoch) = (ProducerId(2 + i64::from(round % 2)), ProducerEpoch(0));
+        let producer_id = ProducerId(2 + i64::from(round % 2));
+        let epoch = ProducerEpoch(0);
         if 2 <= round {
             let commits = round % 3 == 0;
             let marker =
@@ -124,7 +125,8 @@ fn assert_equal(replica: &mut Sim, leader: &mut Sim) {
 #[test]
 fn a_replica_ends_with_the_batches_and_the_state_of_its_leader() {
     let mut leader = leader();
-    let (batches, end) = (leader.batches_from(Offset(0)), leader.log.cursors().log_end);
+    let batches = leader.batches_from(Offset(0));
+    let end = leader.log.cursors().log_end;
     for tier in TIERS {
         let mut replica = replica(LogConfig { segment_bytes: ByteCount(1_500), ..config(tier) });
         assert_eq!(replica.log.last_epoch(), None);
@@ -150,7 +152,8 @@ fn a_replica_ends_with_the_batches_and_the_state_of_its_leader() {
 fn unusual() -> Vec<RecordBatch> {
     let emptied = stamped(20, 1, 3);
     let emptied = with_header(&emptied, BatchHeader { record_count: 0, ..*emptied.header() });
-    let (far, farther) = (1 << 33, 1 << 40);
+    let far = 1 << 33;
+    let farther = 1 << 40;
     let bases = [(5, 1), (10, 2), (30, 100), (200, 1), (far, 2), (far + 9, 1), (farther, 1)];
     let mut batches = Vec::from_iter(bases.map(|(base, count)| stamped(base, 1, count)));
     batches.insert(2, emptied);
@@ -181,7 +184,8 @@ fn gaps_and_batches_beyond_the_limits_are_stored_as_they_are() {
 fn a_power_cut_leaves_a_prefix_with_all_that_was_stored() {
     let config = compacted(Durability::Device);
     for steps in 1.. {
-        let (mut replica, mut stored) = (replica(config.clone()), 0);
+        let mut replica = replica(config.clone());
+        let mut stored = 0;
         replica.disk.crash_after_steps(steps);
         for batch in unusual() {
             let Ok(end) = replica.log.append_replicated(vec![batch], START) else { break };
@@ -204,7 +208,8 @@ fn the_folder_of_a_namesake_is_not_opened() {
     let config = config(Durability::PageCache);
     let mut disk = replica(config.clone()).disk.reopen();
     let spec = spec_of(config);
-    let (expected, found) = (TopicId([8; 16]), spec.topic_id);
+    let expected = TopicId([8; 16]);
+    let found = spec.topic_id;
     let spec = LogSpec { topic_id: expected, ..spec };
     let replica = ReplicaOpening::new(Offset(0));
     let options = OpenOptions { replica: Some(replica), ..OpenOptions::at(KILLED, &[]) };
@@ -248,8 +253,10 @@ fn one_batch_out_of_order_refuses_the_whole_answer() {
     let mut replica = replica(config(Durability::PageCache));
     feed(&mut replica, vec![stamped(0, 2, 3)]);
     replica.settle();
-    let (sound, before) = (stamped(3, 3, 2), (replica.log.cursors(), replica.log.size()));
-    let (header, size) = (*stamped(5, 3, 2).header(), sound.size());
+    let sound = stamped(3, 3, 2);
+    let before = (replica.log.cursors(), replica.log.size());
+    let header = *stamped(5, 3, 2).header();
+    let size = sound.size();
     let order = |found, expected| ReplicateError::OutOfOrder { found, expected };
     let mut cases = vec![
         (vec![stamped(2, 2, 3)], order(Offset(2), Offset(3))),

@@ -26,7 +26,8 @@ fn golden(name: &str) -> Vec<u8> {
 fn batches(log: &[u8]) -> Vec<(BatchHeader, Vec<u8>)> {
     let window = Window { bytes: log, at: Position(0) };
     let end = Position(0) + byte_count(log.len());
-    let (mut batches, mut position) = (Vec::new(), Position(0));
+    let mut batches = Vec::new();
+    let mut position = Position(0);
     loop {
         match batch_at(window, position, end) {
             Scan::Batch { header, at, next } => {
@@ -83,7 +84,8 @@ fn every_codec_holds_the_same_records() {
 
 #[test]
 fn metadata_records_are_read_and_written_alike() {
-    let (mut known, mut unknown) = (0, 0);
+    let mut known = 0;
+    let mut unknown = 0;
     for (header, payload) in batches(&golden("cluster-metadata.log")) {
         if header.is_control() {
             continue;

@@ -29,14 +29,16 @@ const REPEATED_MIN: usize = 18;
 fn histories_leave_the_files_that_kafka_left() {
     // One is a third of all bytes, and the other resembles `size-roll-exact`.
     let left_out = sized(vec!["retention", "size-roll"], Vec::new());
-    let (mut repeated, mut failed) = (0, Vec::new());
+    let mut repeated = 0;
+    let mut failed = Vec::new();
     for archive in Archive::all() {
         if variant(&archive.name).is_some() || left_out.contains(&archive.name.as_str()) {
             continue;
         }
         let root = archive.unpack();
         let timeline = Timeline::read(&root.path());
-        let (mut files, mut differences) = (0, Vec::new());
+        let mut files = 0;
+        let mut differences = Vec::new();
         let mut unknown = timeline.unknown_steps();
         if unknown == ["clean"] {
             unknown.clear();
@@ -278,7 +280,8 @@ fn differ_only_from_the_damage_on(recovered: &Recovered) -> bool {
 
 #[test]
 fn damaged_directories_become_what_kafka_makes_of_them_or_better() {
-    let (mut seen, mut failed) = (0, Vec::new());
+    let mut seen = 0;
+    let mut failed = Vec::new();
     for archive in Archive::all() {
         let Some(variant) = variant(&archive.name) else { continue };
         let root = archive.unpack();
@@ -294,7 +297,8 @@ fn damaged_directories_become_what_kafka_makes_of_them_or_better() {
             }
         };
         if !is_right {
-            let (report, found) = (&recovered.report, recovered.differences.join("\n  "));
+            let report = &recovered.report;
+            let found = recovered.differences.join("\n  ");
             failed.push(format!("{}: {report}\n  {found}", archive.name));
         }
         seen += 1;

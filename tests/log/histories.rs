@@ -53,7 +53,8 @@ fn history<D: Disk>(disk: D, directory: &Path, seed: u64, tier: Durability) -> L
     let mut number = support::OWNER;
     let spec_of = |number| LogSpec { number, ..spec(&place, settings(tier)) };
     let mut store = Store::create(disk, spec_of(number));
-    let (mut cursors, mut sequence) = (Vec::new(), 0);
+    let mut cursors = Vec::new();
+    let mut sequence = 0;
     for _ in 0..ACTIONS {
         match random.below(10) {
             0..=3 => {
@@ -140,8 +141,10 @@ fn simulated(seed: u64, root: &Path) -> SimDisk {
 
 fn check(tier: Durability) {
     for seed in 0..sized(8, 24) {
-        let (one, two) = (tempfile::tempdir(), tempfile::tempdir());
-        let (one, two) = (one.expect("a directory"), two.expect("a directory"));
+        let one = tempfile::tempdir();
+        let two = tempfile::tempdir();
+        let one = one.expect("a directory");
+        let two = two.expect("a directory");
         let plain = history(PlainDisk::new(4_000, None), one.path(), seed, tier);
         let options = RingOptions { files_max: 4_000, ..RingOptions::default() };
         let ring = RingDisk::new(options).expect("io_uring");

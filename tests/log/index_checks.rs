@@ -42,7 +42,8 @@ impl Case {
     /// `time` is a record's distance from [`START`], by its offset.
     fn new(value_bytes: usize, time: fn(i64) -> i64) -> Case {
         let batch = |offset| {
-            let (mut builder, value) = (BatchBuilder::new(Codec::None), vec![b'v'; value_bytes]);
+            let mut builder = BatchBuilder::new(Codec::None);
+            let value = vec![b'v'; value_bytes];
             let record = NewRecord::value(Timestamp(START.0 + time(offset)), &value);
             builder.push(&NewRecord { key: Some(b"key"), ..record });
             builder.build()
@@ -63,7 +64,8 @@ impl Case {
             store.settle();
         }
         store.close();
-        let (files, batch_bytes) = (files(&folder), usize::try_from(size).expect("small"));
+        let files = files(&folder);
+        let batch_bytes = usize::try_from(size).expect("small");
         let point = store.log.closing_checkpoint().and_then(|it| it.1);
         Case { directory, config, faults: FaultHook::new(), files, batch_bytes, point }
     }
@@ -151,7 +153,8 @@ fn no_bit_of_the_last_time_entry_moves_the_moment_of_deletion() {
 fn a_cut_time_index_makes_no_segment_old() {
     let case = Case::rising();
     for segment in 0..3 {
-        let (path, newest) = (case.path(segment, "timeindex"), (segment + 1) * COUNT - 1);
+        let path = case.path(segment, "timeindex");
+        let newest = (segment + 1) * COUNT - 1;
         for length in (0..case.files[&path].len()).step_by(12) {
             let mut store = case.open_with(&path, |it| it.truncate(length));
             assert_eq!(retain(&mut store, newest), segment * COUNT, "{segment}: {length}");
@@ -165,7 +168,8 @@ fn a_cut_time_index_makes_no_segment_old() {
 #[test]
 fn a_damaged_batch_changes_neither_the_index_nor_the_moment_of_deletion() {
     let case = Case::rising();
-    let (log, index) = (case.path(0, "log"), case.path(0, "timeindex"));
+    let log = case.path(0, "log");
+    let index = case.path(0, "timeindex");
     // Its offset, length, magic, and its time upwards and downwards.
     let flips = [(7, 4), (11, 1), (16, 2), (MAX_TIMESTAMP_AT, 64), (MAX_TIMESTAMP_AT + 2, 1)];
     for (batch, (byte, mask)) in [10, 11].into_iter().flat_map(|it| flips.map(|flip| (it, flip))) {
@@ -190,7 +194,8 @@ fn sound_batches_after_damage_count_against_a_wrong_index() {
     // Batches that are longer than a slice, too.
     for value_bytes in [20, 300_000] {
         let mut case = Case::new(value_bytes, |offset| offset);
-        let (log, at) = (case.path(0, "log"), 3 * case.batch_bytes + 11);
+        let log = case.path(0, "log");
+        let at = 3 * case.batch_bytes + 11;
         case.files.get_mut(&log).expect("the log has it")[at] ^= 1;
         let mut store = case.open_with(&case.path(0, "timeindex"), |it| it.truncate(12));
         assert_eq!(retain(&mut store, 11), 0);

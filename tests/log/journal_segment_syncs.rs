@@ -15,7 +15,8 @@ use uringlog::units::{ByteCount, LeaderEpoch, PartitionId, Timestamp, TopicId};
 
 fn batch(bytes: usize) -> RecordBatch {
     let mut builder = BatchBuilder::new(Codec::None);
-    let (timestamp, value) = (Timestamp(1_700_000_000_000), vec![b'x'; bytes]);
+    let timestamp = Timestamp(1_700_000_000_000);
+    let value = vec![b'x'; bytes];
     builder.push(&NewRecord { timestamp, key: None, value: Some(&value), headers: &[] });
     builder.build()
 }

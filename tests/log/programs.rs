@@ -218,7 +218,8 @@ impl Program {
 
 fn restart<D: Disk>(mut store: Store<D>, spec: LogSpec) -> Store<D> {
     store.close();
-    let (now, epoch) = (store.now, store.log.leader_epoch());
+    let now = store.now;
+    let epoch = store.log.leader_epoch();
     let (mut store, report) = Store::open(store.disk, spec, CLEAN).expect("it opens");
     assert!(report.is_uneventful(), "{report}");
     store.now = now;

@@ -315,7 +315,8 @@ fn behind_a_hole_that_was_never_synced_nothing_was_acknowledged() {
     for (tier, expected) in [(Durability::Device, 0..75), (Durability::PageCache, 0..COUNT)] {
         let case = Case::new(tier, false);
         // Far enough from the sealed segments, wide enough for a whole sector.
-        let (hole, from) = (8, usize::try_from(75 - case.bases[2]).expect("it has them"));
+        let hole = 8;
+        let from = usize::try_from(75 - case.bases[2]).expect("it has them");
         case.edit(&case.segment(2, "log"), |bytes| {
             bytes[from * size()..(from + hole) * size()].fill(0);
         });

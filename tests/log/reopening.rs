@@ -54,7 +54,8 @@ fn history(disk: &mut dyn Disk, mut state: u64) -> Vec<String> {
             let mut steps = vec![Step::Create { file: file(round), place: name(round) }];
             steps.push(write(file(round), below(1 << 30)));
             for _ in 0..4 {
-                let (one, other) = (below(round + 1), below(round + 1));
+                let one = below(round + 1);
+                let other = below(round + 1);
                 match below(12) {
                     0 => steps.push(Step::Close { file: file(one) }),
                     1 => steps.push(Step::Sync { file: file(one) }),

@@ -473,7 +473,8 @@ fn a_durable_write_is_one_entry_and_a_registered_one_names_its_buffer() {
 #[test]
 fn a_buffer_of_another_ring_and_one_too_many_are_written_all_the_same() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let (mut disk, mut other) = (small_ring(None), small_ring(None));
+    let mut disk = small_ring(None);
+    let mut other = small_ring(None);
     let file = direct_file(&mut disk, &directory);
     let mut foreign = filled(5);
     other.register(&mut foreign);
@@ -497,14 +498,17 @@ fn a_buffer_of_another_ring_and_one_too_many_are_written_all_the_same() {
 #[test]
 fn a_large_durable_write_stays_in_the_ring() {
     const LARGE: usize = 32 << 10;
-    let (directory, hook) = (tempfile::tempdir().expect("a temporary directory"), FaultHook::new());
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let hook = FaultHook::new();
     let mut disk = small_ring(Some(hook.clone()));
     disk.write_inline(4);
     let file = direct_file(&mut disk, &directory);
-    let (mut kept, mut byte) = (Some(Box::new(Aligned::new(LARGE))), 1);
+    let mut kept = Some(Box::new(Aligned::new(LARGE)));
+    let mut byte = 1;
     disk.register(kept.as_mut().expect("it is at home"));
     let mut write = |disk: &mut RingDisk, at: u64, length: usize| {
-        let (mut buffer, before) = (kept.take().expect("it came back"), disk.counters());
+        let mut buffer = kept.take().expect("it came back");
+        let before = disk.counters();
         byte += 1;
         buffer.memory_mut().fill(byte);
         buffer.set_length(length);
@@ -618,7 +622,8 @@ fn a_file_that_was_written_inline_leaves_no_descriptor_behind() {
 #[test]
 fn an_append_with_a_sync_is_a_chain_however_large() {
     const LARGE: usize = 256 << 10;
-    let (directory, hook) = (tempfile::tempdir().expect("a temporary directory"), FaultHook::new());
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let hook = FaultHook::new();
     let options = RingOptions { entries: 8, faults: Some(hook.clone()), ..RingOptions::default() };
     let mut disk = RingDisk::new(options).expect("io_uring");
     disk.write_inline(64);
@@ -689,12 +694,14 @@ fn a_long_background_sync_leaves_the_ring_and_its_plan_goes_on() {
         at += length;
         let absent = Place { directory: directory.path().into(), name: "absent".into() };
         let open = Step::Open { file: FileId { owner: 1, number: 2 }, place: absent };
-        let (mut sync, before) = (plan(vec![Step::Sync { file: FILE }, open]), disk.counters());
+        let mut sync = plan(vec![Step::Sync { file: FILE }, open]);
+        let before = disk.counters();
         sync.tag.lane = lane;
         disk.submit(sync);
         disk.enter();
         let finished = loop {
-            let (descriptor, wait) = (disk.descriptor(), Timespec { tv_sec: 60, tv_nsec: 0 });
+            let descriptor = disk.descriptor();
+            let wait = Timespec { tv_sec: 60, tv_nsec: 0 };
             let woken = poll(&mut [PollFd::new(&descriptor, PollFlags::IN)], Some(&wait));
             assert_ne!(woken, Ok(0), "nothing woke the ring");
             if let Some(finished) = disk.reap(false) {

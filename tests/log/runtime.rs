@@ -17,8 +17,8 @@ fn a_socket_is_served_while_long_work_gives_way() {
         let (stream, _) = listener.accept().expect("one has connected");
         stream.peek(&mut [0]).expect("the bytes arrive");
         let work = async {
-            let (socket, got) =
-                (Socket::from_std(stream).expect("a socket"), Rc::new(Cell::new(0)));
+            let socket = Socket::from_std(stream).expect("a socket");
+            let got = Rc::new(Cell::new(0));
             let noted = got.clone();
             runtime::spawn(async move {
                 noted.set(socket.receive(Vec::with_capacity(16)).await.0.expect("bytes"));
@@ -44,7 +44,8 @@ fn a_busy_socket_does_not_keep_the_ring_from_being_submitted() {
         let arrived = stream.try_clone().expect("a descriptor");
         let work = async {
             let socket = Socket::from_std(stream).expect("a socket");
-            let (requests, mut longest) = (Rc::new(Cell::new(0)), 0);
+            let requests = Rc::new(Cell::new(0));
+            let mut longest = 0;
             let counted = requests.clone();
             runtime::spawn(async move {
                 while counted.get() < 1000 {

@@ -66,7 +66,8 @@ struct Known {
 
 impl Known {
     fn stage(&mut self, store: &mut Store<SimDisk>, batch: uringlog::format::batch::RecordBatch) {
-        let (crc, size) = (batch.header().crc, batch.size().0);
+        let crc = batch.header().crc;
+        let size = batch.size().0;
         let appended = store.append(batch);
         assert!(!appended.duplicate);
         let base = appended.base_offset.0;
@@ -107,7 +108,8 @@ impl Run {
     }
 
     fn disk(&self) -> SimDisk {
-        let (seed, root) = (self.seed, "/data".into());
+        let seed = self.seed;
+        let root = "/data".into();
         SimDisk::new(SimOptions { seed, root, ..SimOptions::default() })
     }
 
@@ -146,8 +148,10 @@ impl Run {
         store.now = Timestamp(store.now.0 + 1);
         match random.below(20) {
             0..12 => {
-                let (count, bytes) = (1 + random.below(3), random.below(700));
-                let (count, bytes) = (size_of(count), size_of(bytes));
+                let count = 1 + random.below(3);
+                let bytes = random.below(700);
+                let count = size_of(count);
+                let bytes = size_of(bytes);
                 let now = store.now;
                 known.stage(&mut store, batch(count, bytes, now));
             }
@@ -328,7 +332,8 @@ fn the_device_tier_survives_power_cuts() {
 /// acknowledged stays, and the log comes back.
 #[test]
 fn failing_disks_lose_nothing_acknowledged() {
-    let (mut read_only, mut offline) = (0, 0);
+    let mut read_only = 0;
+    let mut offline = 0;
     for seed in 1..60 {
         let run = Run { seed, tier: Durability::Device, end: End::PowerCut };
         let mut random = Random(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
@@ -416,7 +421,8 @@ fn a_segment_whose_indexes_were_lost_is_not_taken_for_old() {
         let (mut store, _) = Store::open(store.disk.crash(), spec, how).expect("it opens");
         store.log.retain(Timestamp(START.0 + 1));
         store.settle();
-        let (first, cursors) = (store.log.segments().next(), store.log.cursors());
+        let first = store.log.segments().next();
+        let cursors = store.log.cursors();
         assert_eq!(first.map(|it| it.base), Some(Offset(0)), "seed {seed}");
         assert_eq!((cursors.log_start, cursors.log_end), (Offset(0), end), "seed {seed}");
     }

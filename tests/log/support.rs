@@ -37,7 +37,8 @@ pub fn idempotent(id: i64, sequence: i32, count: usize) -> RecordBatch {
 /// Builds a batch from an idempotent producer whose records have this timestamp.
 pub fn idempotent_at(id: i64, sequence: i32, count: usize, timestamp: Timestamp) -> RecordBatch {
     let builder = BatchBuilder::new(Codec::None);
-    let (id, epoch) = (ProducerId(id), ProducerEpoch(0));
+    let id = ProducerId(id);
+    let epoch = ProducerEpoch(0);
     filled(builder.with_producer(id, epoch, Sequence(sequence)), count, 10, timestamp)
 }
 
@@ -186,7 +187,8 @@ impl<D: Disk> Store<D> {
             .iter()
             .map(|batch| {
                 let header = batch.header();
-                let (base, last) = (header.base(), header.last_offset());
+                let base = header.base();
+                let last = header.last_offset();
                 (base.expect("stored").0, last.expect("stored").0)
             })
             .collect()
@@ -194,7 +196,8 @@ impl<D: Disk> Store<D> {
 
     /// Every batch from `offset` on, checksums verified.
     pub fn batches_from(&mut self, offset: Offset) -> Vec<RecordBatch> {
-        let (mut offset, mut batches) = (offset, Vec::new());
+        let mut offset = offset;
+        let mut batches = Vec::new();
         while let Some(slice) = self.locate(offset) {
             let bytes = self.bytes(slice.file, slice.at, slice.end);
             let mut rest = &bytes[..];

@@ -41,7 +41,8 @@ fn filled_on(options: SimOptions, durability: Durability) -> Store<SimDisk> {
 }
 
 fn list(store: &mut Store<SimDisk>, info: SegmentInfo) -> bool {
-    let (topic, topic_id) = (TopicName::new("topic").expect("a name"), TopicId([7; 16]));
+    let topic = TopicName::new("topic").expect("a name");
+    let topic_id = TopicId([7; 16]);
     let segment = RemoteSegment {
         id: SegmentId::default(),
         base: info.base,
@@ -140,9 +141,12 @@ fn retention_counts_each_byte_once_and_crosses_the_border() {
 #[test]
 fn overlapping_segments_delete_nothing_within_the_retention() {
     let mut store = filled(1, Durability::Device);
-    let (first, all) = (store.log.segments().next().expect("a segment"), store.log.size());
+    let first = store.log.segments().next().expect("a segment");
+    let all = store.log.size();
     for (base, end) in [(0, 3), (2, 4), (3, 5)] {
-        let (base, next_base, size) = (Offset(base), Offset(end), ByteCount(6000));
+        let base = Offset(base);
+        let next_base = Offset(end);
+        let size = ByteCount(6000);
         assert!(list(&mut store, SegmentInfo { base, next_base, size, ..first }));
     }
     evict_before(&mut store, 5);
@@ -259,7 +263,8 @@ fn a_deletion_up_to_the_local_start_is_checkpointed() {
 
 #[test]
 fn lost_local_files_never_hide_the_records_in_the_bucket() {
-    let (fourth, fifth) = ("00000000000000000004.log", "00000000000000000005.log");
+    let fourth = "00000000000000000004.log";
+    let fifth = "00000000000000000005.log";
     let without = |names: &[&str]| {
         let mut store = filled(1, Durability::Device);
         evict_before(&mut store, 4);

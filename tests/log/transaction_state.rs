@@ -51,7 +51,8 @@ fn logs(root: &Path) -> Vec<PathBuf> {
 fn records(log: &[u8]) -> Vec<Bytes> {
     let window = Window { bytes: log, at: Position(0) };
     let end = Position(0) + byte_count(log.len());
-    let (mut records, mut position) = (Vec::new(), Position(0));
+    let mut records = Vec::new();
+    let mut position = Position(0);
     while let Scan::Batch { header, at, next } = batch_at(window, position, end) {
         let payload = &bytes_of(window, at, &header)[batch::HEADER_BYTES..];
         for record in RecordsIter::new(&header, payload) {

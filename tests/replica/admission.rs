@@ -13,13 +13,15 @@ struct Case {
 }
 
 fn broker(id: u8, epoch: i64) -> BrokerFacts {
-    let (directories, listeners) = (vec![DirectoryId([id; 16])], vec!["INTERNAL".to_owned()]);
+    let directories = vec![DirectoryId([id; 16])];
+    let listeners = vec!["INTERNAL".to_owned()];
     BrokerFacts { id: BrokerId(id.into()), epoch, directories, listeners, is_active: true }
 }
 
 /// Node 4 comes back after a clean stop.
 fn sound() -> Case {
-    let (node, directory_id) = (BrokerId(4), Some(DirectoryId([4; 16])));
+    let node = BrokerId(4);
+    let directory_id = Some(DirectoryId([4; 16]));
     let identity = Some(MetaProperties { cluster_id: "ours".into(), node_id: node, directory_id });
     Case {
         applicant: Applicant {
@@ -73,7 +75,8 @@ fn each_refusal_has_its_reason() {
 #[test]
 fn a_listener_may_be_renamed_while_all_brokers_are_stopped() {
     let renamed = |it: &mut Case| {
-        (it.applicant.inter_broker_listener, it.cluster.brokers[0].is_active) = ("OTHER", false);
+        it.applicant.inter_broker_listener = "OTHER";
+        it.cluster.brokers[0].is_active = false;
     };
     assert_eq!(decision(renamed), Ok(()));
 }

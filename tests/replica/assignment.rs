@@ -73,7 +73,8 @@ impl World {
             }
             // As Kafka's controller, it elects by the directory before the assignment.
             if partition.is_next_leader && partition.directory == Some(Directory::Own) {
-                (partition.leader, partition.is_next_leader) = (Leader::This, false);
+                partition.leader = Leader::This;
+                partition.is_next_leader = false;
             }
             partition.directory = Some(*directory);
             partition.partition_epoch += 1;
@@ -93,8 +94,9 @@ impl World {
 fn in_the_end_every_sound_replica_is_back_and_no_other_leads() {
     for seed in 0..100 {
         let partitions = Vec::from_iter((0..6).map(|it| replica(it, Leader::Other, None)));
-        let (random, image, assignments) =
-            (Random::new(seed), partitions.clone(), Assignments::default());
+        let random = Random::new(seed);
+        let image = partitions.clone();
+        let assignments = Assignments::default();
         let mut world = World { random, now: 0, partitions, image, assignments };
         for _ in 0..100 {
             world.disturb();

@@ -108,7 +108,8 @@ impl Rig {
     fn store(&mut self, task: &Task) {
         let Action::Append(append) = &task.action else { panic!("{task:?}") };
         let last = append.batches.last().expect("it has batches").header();
-        let (next, last_epoch) = (last.last_offset().expect("valid") + 1, last.leader_epoch);
+        let next = last.last_offset().expect("valid") + 1;
+        let last_epoch = last.leader_epoch;
         self.logs.0.insert(task.ticket.key, Ends { next, stored_end: next, last_epoch, ..ENDS });
         self.follower.done(task.ticket, Ok(()), self.moment.now);
     }
@@ -166,7 +167,9 @@ fn batches_are_taken_in_order_and_up_to_the_epoch_of_the_request() {
         let selected = select(records, FACTS.leader_epoch, ends);
         selected.map(|it| (it.restart_at.map(|it| it.0), it.batches.len(), it.next.0))
     };
-    let (at, least, most) = (Offset(20), ENDS.last_epoch, FACTS.leader_epoch);
+    let at = Offset(20);
+    let least = ENDS.last_epoch;
+    let most = FACTS.leader_epoch;
     let epoch = |it| Err(BadBatch::Epoch { at, epoch: LeaderEpoch(it), least, most });
     assert_eq!(check(batches(&[]), ENDS), Ok((None, 0, 20)));
     assert_eq!(check(batches(&[(20, 5), (40, 9), (42, -1)]), ENDS), Ok((None, 3, 44)));
@@ -403,7 +406,8 @@ fn a_log_that_refuses_again_and_again_is_told_once() {
 
 #[test]
 fn an_error_is_tried_again_soon_and_told_only_if_it_lasts() {
-    let (mut rig, mut delays) = (Rig::new(1), Vec::new());
+    let mut rig = Rig::new(1);
+    let mut delays = Vec::new();
     for _ in 0..8 {
         assert_eq!(cuts(&rig.round(vec![failing(75)])), "");
         let Next::Wait(Some(until)) = rig.next() else { panic!("it does not wait") };

@@ -8,7 +8,9 @@ use crate::assignment::replica;
 /// The first and the last time in two minutes at which the disk counts as hung. `answer_ms` gives
 /// the time at which a probe ends from the time at which it begins.
 fn check(sample: fn(u64) -> Sample, answer_ms: fn(u64) -> u64) -> Option<(u64, u64)> {
-    let (mut detector, mut probe_end_ms, mut hung) = (Detector::new(9000), 0, Vec::new());
+    let mut detector = Detector::new(9000);
+    let mut probe_end_ms = 0;
+    let mut hung = Vec::new();
     for ms in (1..=480).map(|it| it * CHECK_EVERY_MS) {
         if detector.check(Sample { is_probing: ms < probe_end_ms, ..sample(ms) }) {
             assert!(probe_end_ms <= ms, "one probe runs at a time");

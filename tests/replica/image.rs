@@ -52,7 +52,8 @@ fn newest_snapshot(version: &str) -> (SnapshotId, Snapshot) {
 
 /// All that an image says, in an order that doesn't depend on how it was made.
 fn contents(image: &Image) -> String {
-    let (topics, brokers) = (Vec::from_iter(image.topics()), Vec::from_iter(image.brokers()));
+    let topics = Vec::from_iter(image.topics());
+    let brokers = Vec::from_iter(image.brokers());
     let acls = BTreeSet::from_iter(image.acls().all());
     let rest = (image.features(), image.settings(), Vec::from_iter(image.controller_ids()));
     format!("{topics:#?} {brokers:#?} {acls:#?} {rest:#?} {}", image.log_end)
@@ -65,14 +66,17 @@ fn described(image: &Image) -> BTreeSet<String> {
     for topic in image.topics() {
         for (number, it) in topic.registrations.iter().enumerate() {
             let leader = it.leader().map_or("none".to_owned(), |it| it.to_string());
-            let (name, replicas, isr) = (&topic.name, list(it.replicas()), list(it.isr()));
+            let name = &topic.name;
+            let replicas = list(it.replicas());
+            let isr = list(it.isr());
             let moving = match (list(it.adding()), list(it.removing())) {
                 (adding, removing) if adding.is_empty() && removing.is_empty() => String::new(),
                 (adding, removing) => {
                     format!("\tAdding Replicas: {adding}\tRemoving Replicas: {removing}")
                 }
             };
-            let (eligible, last_known) = (list(it.eligible()), list(it.last_known_eligible()));
+            let eligible = list(it.eligible());
+            let last_known = list(it.last_known_eligible());
             lines.insert(format!(
                 "\tTopic: {name}\tPartition: {number}\tLeader: {leader}\tReplicas: {replicas}\
                  \tIsr: {isr}{moving}\tElr: {eligible}\tLastKnownElr: {last_known}"
@@ -86,7 +90,8 @@ fn described(image: &Image) -> BTreeSet<String> {
 fn it_says_what_kafkas_tools_say() {
     for (version, level) in VERSIONS.into_iter().zip([30, 33]) {
         let replay = whole(version);
-        let (image, topics) = (replay.image(), sample(version).join("topics.txt"));
+        let image = replay.image();
+        let topics = sample(version).join("topics.txt");
         let topics = fs::read_to_string(topics).expect("it is there");
         let partitions = topics.lines().filter(|it| it.starts_with('\t')).map(str::to_owned);
         assert_eq!(described(image), BTreeSet::from_iter(partitions), "{version}");
@@ -115,8 +120,8 @@ fn snapshots_say_what_the_log_says() {
         let of_snapshot = Replay::of_cluster_snapshot(id, kafkas).expect("Kafka wrote it");
         let of_log = replayed(Replay::of_cluster(), version, Offset(0)..id.end);
         assert_eq!(contents(of_snapshot.image()), contents(of_log.image()));
-        let (resumed, whole) =
-            (replayed(of_snapshot, version, id.end..Offset::MAX), whole(version));
+        let resumed = replayed(of_snapshot, version, id.end..Offset::MAX);
+        let whole = whole(version);
         assert_eq!(contents(resumed.image()), contents(whole.image()));
         let id = SnapshotId { end: whole.image().log_end, ..id };
         let of_ours = Replay::of_cluster_snapshot(id, whole.state.snapshot()).expect("it is sound");
@@ -144,7 +149,8 @@ fn take(replay: &mut Replay, values: &[Vec<u8>]) -> bool {
 #[test]
 fn only_a_change_is_a_new_version() {
     let mut replay = whole("4.3.1");
-    let (version, end) = (replay.image().version, replay.image().log_end);
+    let version = replay.image().version;
+    let end = replay.image().log_end;
     assert!(take(&mut replay, &[MetadataRecord::NoOp.encode()]));
     assert_eq!((replay.image().version, replay.image().log_end), (version, end + 1));
     let off = MetadataRecord::FeatureLevel { name: "share.version".to_owned(), level: 0 };
@@ -171,7 +177,8 @@ fn records_and_batches_out_of_order_are_faults() {
 fn clearing_eligible_replicas_changes_only_partitions_that_have_some() {
     let mut image = whole("4.3.1").image().clone();
     let first = |image: &Image, name| image.topic(name).expect("there").registrations[0].clone();
-    let (before, untouched) = (first(&image, "orders"), first(&image, "again"));
+    let before = first(&image, "orders");
+    let untouched = first(&image, "again");
     assert_eq!(before.eligible(), [BrokerId(2)]);
     image.apply(&MetadataRecord::Cluster(ClusterRecord::ClearElr(String::new()))).expect("taken");
     let after = first(&image, "orders");
@@ -214,7 +221,8 @@ fn may_write_by(mut image: Image, rules: &[(&str, Permission)], address: &str) -
         };
         image.apply(&MetadataRecord::Acl { id: [id; 16], acl }).expect("it is new");
     }
-    let (config, principal) = (&AuthorizerConfig::default(), &"User:a".into());
+    let config = &AuthorizerConfig::default();
+    let principal = &"User:a".into();
     let address = address.parse().expect("an address");
     let rights = Rights { config, acls: image.acls(), principal, address };
     [rights.rule(Operation::Write, Resource::Topic("t")).allows(), rights.may_write_some_topic()]

@@ -81,7 +81,8 @@ impl Image {
     }
 
     fn set_isr(&mut self, isr: &[i32]) {
-        (self.isr, self.partition_epoch) = (ids(isr), self.partition_epoch + 1);
+        self.isr = ids(isr);
+        self.partition_epoch = self.partition_epoch + 1;
     }
 }
 
@@ -110,7 +111,8 @@ impl Scene {
         for (epoch, start) in [(1, 10), (3, 50), (EPOCH, START)] {
             epochs.assign(LeaderEpoch(epoch), Offset(start));
         }
-        let (next, now) = (Offset(START), Timestamp(50_000));
+        let next = Offset(START);
+        let now = Timestamp(50_000);
         let ends = Ends {
             log_start: Offset(10),
             high_watermark: Offset(80),
@@ -127,14 +129,16 @@ impl Scene {
     fn publish(&mut self, change: impl FnOnce(&mut Image)) -> IsrMoves {
         change(&mut self.image);
         self.epochs.assign(LeaderEpoch(self.image.leader_epoch), self.ends.next);
-        let (next, now) = (self.ends.next, self.now);
+        let next = self.ends.next;
+        let now = self.now;
         let moves = self.image.with_facts(|it| self.leadership.update(it, next, now));
         self.advance();
         moves
     }
 
     fn store_up_to(&mut self, end: u64) {
-        (self.ends.stored_end, self.ends.next) = (Offset(end), Offset(end));
+        self.ends.stored_end = Offset(end);
+        self.ends.next = Offset(end);
         self.advance();
     }
 

@@ -41,7 +41,8 @@ impl Controller {
             before => {
                 let epoch = self.log_end;
                 self.trusts_logs = before.is_some_and(|it| it.1 == request.previous_epoch);
-                (self.registered, self.is_unfenced) = (Some((incarnation, epoch)), false);
+                self.registered = Some((incarnation, epoch));
+                self.is_unfenced = false;
                 self.log_end += 1;
                 self.epochs_given += 1;
                 RegistrationOutcome::Accepted(epoch)
@@ -56,7 +57,8 @@ impl Controller {
         self.heard_ms = Some(now);
         let is_caught_up = request.broker_epoch <= request.metadata_offset;
         self.is_unfenced = is_caught_up && !request.wants_fence && !request.wants_shutdown;
-        let (is_fenced, should_shut_down) = (!self.is_unfenced, request.wants_shutdown);
+        let is_fenced = !self.is_unfenced;
+        let should_shut_down = request.wants_shutdown;
         HeartbeatOutcome::Accepted { is_fenced, should_shut_down }
     }
 
@@ -121,7 +123,8 @@ impl World {
 
     /// One request in five is lost, on its way there or back.
     fn send(&mut self, process: &mut Process, action: Action) {
-        let (now, is_lost) = (self.now, self.random.one_in(5));
+        let now = self.now;
+        let is_lost = self.random.one_in(5);
         let arrives = !is_lost || self.random.one_in(2);
         let outcome = match action {
             Action::WaitUntil(_) | Action::End(_) => return,
@@ -169,8 +172,8 @@ impl World {
         if let (0.., Some(registered)) = (claim, self.controller.epoch()) {
             assert_eq!(claim, registered, "the marker looks like a restored directory's");
         }
-        let (lifecycle, epochs) =
-            (Lifecycle::new(TIMING, claim, self.now), self.controller.epochs_given);
+        let lifecycle = Lifecycle::new(TIMING, claim, self.now);
+        let epochs = self.controller.epochs_given;
         let retractions = u32::from(self.has_loss && 0 <= claim);
         let mut process =
             Process { number, lifecycle, in_flight: None, heartbeat_ms: None, is_recovered: false };
@@ -197,7 +200,8 @@ impl World {
 #[test]
 fn histories_of_starts_stops_kills_and_losses_keep_the_controllers_rules() {
     for seed in 0..100 {
-        let (random, controller) = (Random::new(seed), Controller::default());
+        let random = Random::new(seed);
+        let controller = Controller::default();
         let mut world = World { random, now: 0, controller, marker: -1, has_loss: false };
         (0..10).for_each(|number| world.live(number));
     }

@@ -86,7 +86,8 @@ impl Node {
             Action::Publish => {
                 let end = self.applier.end();
                 assert_eq!(Some(end.offset), said, "published away from the high watermark");
-                let (entry, before) = (&committed[end.offset.0 as usize - 1], self.end());
+                let entry = &committed[end.offset.0 as usize - 1];
+                let before = self.end();
                 self.published = self.applier.publish();
                 assert_eq!((end, self.topics()), (entry.end, entry.topics.clone()));
                 assert!(before <= self.end(), "the image goes back");
@@ -138,7 +139,8 @@ impl Node {
 
 /// A cluster with so many committed topics, and a node that has them.
 fn following(topics: u64) -> (Quorum, Node) {
-    let (mut quorum, mut node) = (Quorum::new(1), Node::new());
+    let mut quorum = Quorum::new(1);
+    let mut node = Node::new();
     (0..topics).for_each(|_| _ = quorum.create_topic());
     quorum.commit_all();
     node.catch_up(&quorum);
@@ -180,7 +182,9 @@ fn restarted(quorum: &Quorum, random: &mut Random) -> Node {
 }
 
 fn history(seed: u64, counts: &mut BTreeMap<&'static str, u64>) {
-    let (mut random, mut quorum, mut node) = (Random::new(seed), Quorum::new(1), Node::new());
+    let mut random = Random::new(seed);
+    let mut quorum = Quorum::new(1);
+    let mut node = Node::new();
     let mut late = Vec::new();
     for _ in 0..150 {
         (0..random.below(3)).for_each(|_| change(&mut quorum, &mut random));

@@ -75,7 +75,8 @@ fn follow(page: &Path, target: &str) -> Option<PathBuf> {
 
 /// As GitHub makes them of headings: lower case, without punctuation, hyphens for blanks.
 fn anchors(text: &str) -> Vec<String> {
-    let (mut anchors, mut title) = (Vec::new(), String::new());
+    let mut anchors = Vec::new();
+    let mut title = String::new();
     for event in Parser::new_ext(text, Options::ENABLE_TABLES) {
         match event {
             Event::Start(Tag::Heading { .. }) => title.clear(),

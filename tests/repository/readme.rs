@@ -94,7 +94,9 @@ fn commands(text: &str) -> Vec<Vec<String>> {
 
 /// Words as a shell takes them apart, for what the examples use: quotes, blanks, pipes, comments.
 fn pipeline(line: &str) -> Vec<Vec<String>> {
-    let (mut all, mut words, mut word) = (Vec::new(), Vec::new(), String::new());
+    let mut all = Vec::new();
+    let mut words = Vec::new();
+    let mut word = String::new();
     let mut quote = None;
     for character in line.chars() {
         match (quote, character) {

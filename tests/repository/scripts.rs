@@ -120,8 +120,8 @@ fn a_change_selects_the_tests_that_it_can_affect() {
 /// A new test program that is missing from these lists would never run.
 #[test]
 fn every_test_program_is_run_and_affected_by_the_log() {
-    let (script, of_log) =
-        (read(top().join("scripts/test")), affected("src/engine/log/append.rs\n"));
+    let script = read(top().join("scripts/test"));
+    let of_log = affected("src/engine/log/append.rs\n");
     let listed = script.lines().find_map(|it| it.strip_prefix("programs=(")).expect("a list");
     for entry in fs::read_dir(top().join("tests")).expect("the repository is readable") {
         let entry = entry.expect("readable");

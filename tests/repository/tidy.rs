@@ -434,7 +434,8 @@ fn first_segments(path: &str) -> Vec<&str> {
     if !path.starts_with('{') {
         return vec![name(path)];
     }
-    let (mut names, mut depth) = (Vec::new(), 0);
+    let mut names = Vec::new();
+    let mut depth = 0;
     for (at, sign) in path.char_indices() {
         depth += i32::from(sign == '{') - i32::from(sign == '}');
         match (depth, sign) {
@@ -449,7 +450,8 @@ fn first_segments(path: &str) -> Vec<&str> {
 
 /// A lower layer could call such a method without any import.
 fn exported_methods(code: &[&str]) -> Vec<(usize, String)> {
-    let (mut found, mut is_inside) = (Vec::new(), false);
+    let mut found = Vec::new();
+    let mut is_inside = false;
     for (index, line) in code.iter().enumerate() {
         is_inside =
             ["impl BrokerShard {", "impl Shared {"].contains(line) || is_inside && *line != "}";

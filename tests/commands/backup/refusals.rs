@@ -160,7 +160,8 @@ fn a_source_that_has_lost_files_is_refused_stopped_and_running() {
     let place = Place::new();
     place.stop(with_segments(&place), "data");
     place.back_up("");
-    let (middle, last) = ("t-0/00000000000000000020", "t-0/00000000000000000040");
+    let middle = "t-0/00000000000000000020";
+    let last = "t-0/00000000000000000040";
     for (damage, stopped, running) in [
         ("rm -r t-0".to_owned(), "t-0 is missing", "t-0 ends at offset 0"),
         ("rm t-0/*".to_owned(), "t-0 is missing", "t-0 is missing"),

@@ -104,7 +104,8 @@ fn a_damaged_backup_is_restored_only_when_that_is_asked_for() {
     }
     place.say("restore bad new --allow-damage").fine();
     assert_eq!(place.say("repair new --in-place").code, Some(1));
-    let (records, all) = (place.serve("new").fine("consume t"), lines("a", 30));
+    let records = place.serve("new").fine("consume t");
+    let all = lines("a", 30);
     assert!(
         (15..30).contains(&records.lines().count()) && records.lines().all(|it| all.contains(it))
     );

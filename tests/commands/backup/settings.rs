@@ -24,7 +24,8 @@ const AUTHORIZER: &str =
 impl Place {
     /// Starts a server and kills it. Returns its log: as `Ok` if it got ready, as `Err` if not.
     fn start(&self, arguments: &str) -> Result<String, String> {
-        let (path, small) = (self.path("log"), "--set journal.bytes=1048576 --shards 1");
+        let path = self.path("log");
+        let small = "--set journal.bytes=1048576 --shards 1";
         let mut serve = self
             .command(&format!("serve {small} --set uringlog.reserve.bytes=0 --dir {arguments}"));
         if !arguments.contains("listeners=") {
@@ -176,7 +177,8 @@ fn a_first_start_with_less_security_is_refused_until_it_is_allowed() {
     place.back_up("");
     place.shell("! grep -r s3cret copy");
 
-    let (before, open) = (place.tree("copy"), "PLAINTEXT://127.0.0.1:0");
+    let before = place.tree("copy");
+    let open = "PLAINTEXT://127.0.0.1:0";
     for (options, reason) in [
         (String::new(), "ACLs were enforced"),
         (acls.clone(), "had SASL without TLS, and listener PLAINTEXT has neither"),

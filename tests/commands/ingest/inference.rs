@@ -188,7 +188,8 @@ fn a_refusal_names_an_option_that_reads_the_file() {
         ("a\tb\n1\t\"Low\"", "quoting=double", "{a:1,b:Low}"),
         ("a,b\n1,'x'\n2,'y'", "quoting=single", "{a:1,b:x}{a:2,b:y}"),
     ] {
-        let (refusal, found) = (read("", body), read(option, body));
+        let refusal = read("", body);
+        let found = read(option, body);
         let is_named = refusal.contains("is ambiguous") && refusal.contains(option);
         if !is_named || !found.starts_with(start) || found.contains("line ") {
             wrong.push((body, refusal, found));
@@ -234,7 +235,8 @@ fn rows_after_the_sample_are_checked_against_it() {
 
 #[test]
 fn a_slow_input_is_settled_once_it_has_a_record() {
-    let (mut parser, mut found) = (Parser::new(csv("")), Vec::new());
+    let mut parser = Parser::new(csv(""));
+    let mut found = Vec::new();
     for (line, count) in [("Stock\n", 0), ("id;n\n", 0), ("a;1\nb", 1), (";2\n", 2)] {
         let mut each = |record: super::Outcome<'_, '_>| -> Result<(), ParseError> {
             found.push(shown(record));
@@ -257,7 +259,8 @@ fn one_odd_record_spoils_no_other() {
         let mut rows = vec!["id,t,n", "a,1796047200,1", "b,1796047201,2"];
         rows.insert(place, odd);
         let options = Options { record_bytes_max: 64, ..csv("time=t") };
-        let (mut times, mut bad) = (Vec::new(), Vec::new());
+        let mut times = Vec::new();
+        let mut bad = Vec::new();
         let reading =
             ingest::parse_each::<ParseError>(rows.join("\n").as_bytes(), &options, |it| {
                 match it {
@@ -281,7 +284,8 @@ fn a_bad_json_value_is_not_skipped_with_the_good_ones_after_it() {
         (r#"{"a":0}{"a":1{"a":2}{"a":3}"#, None),
         (r#"[{"m":"5" disk"},{"a":2},{"m":"5" disk"}]"#, None),
     ] {
-        let (options, mut good) = (Options::new(Format::Json), 0);
+        let options = Options::new(Format::Json);
+        let mut good = 0;
         let parsed = ingest::parse_each::<ParseError>(body.as_bytes(), &options, |it| {
             good += usize::from(it.is_ok());
             Ok(())
@@ -294,7 +298,8 @@ fn a_bad_json_value_is_not_skipped_with_the_good_ones_after_it() {
 fn the_other_records_show_the_unit_of_a_time() {
     let last = |times: &str| {
         let body: String = times.split(' ').map(|it| format!("{{\"t\":{it}}}\n")).collect();
-        let (options, mut last) = (with_fields(Format::Ndjson, "", "t"), None);
+        let options = with_fields(Format::Ndjson, "", "t");
+        let mut last = None;
         let parsed = ingest::parse_each::<ParseError>(body.as_bytes(), &options, |it| {
             last = it.ok().and_then(|record| record.timestamp).map(|time| time.0);
             Ok(())

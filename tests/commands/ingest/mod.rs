@@ -31,7 +31,8 @@ fn shown(record: Outcome<'_, '_>) -> String {
 
 /// All records, with those skipped that can be; an error that ends the input begins with `!`.
 fn in_pieces(body: &[u8], options: &Options, piece_bytes: usize) -> Vec<String> {
-    let (mut parser, mut found) = (Parser::new(options.clone()), Vec::new());
+    let mut parser = Parser::new(options.clone());
+    let mut found = Vec::new();
     let mut each = |record: Outcome<'_, '_>| -> Result<(), ParseError> {
         found.push(shown(record));
         Ok(())
@@ -109,7 +110,8 @@ fn depth_and_size_have_limits() {
     check(&plain, body, &["1 - [[", "line 2: the JSON is nested deeper than 100", "3 - \""]);
 
     let small = |format| Options { record_bytes_max: 10, ..Options::new(format) };
-    let (long, large) = ("1".repeat(50), "the record is larger than 10 bytes");
+    let long = "1".repeat(50);
+    let large = "the record is larger than 10 bytes";
     let body = format!("1234567890\r\n12345678901\n{long}\n4");
     let [second, third] = [2, 3].map(|line| format!("line {line}: {large}"));
     check(&small(Format::Ndjson), body, &["1 - 1234567890", &second, &third, "4 - 4"]);

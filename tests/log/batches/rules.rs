@@ -14,7 +14,8 @@ use crate::batches::make::*;
 fn a_good_batch_stays_as_it_is() {
     for codec in CODECS {
         let good = batch(codec, &[NOW.0 - 5, NOW.0, NOW.0 - 9]);
-        let (bytes, at) = (good.as_bytes().to_vec(), good.as_bytes().as_ptr());
+        let bytes = good.as_bytes().to_vec();
+        let at = good.as_bytes().as_ptr();
         let validated = validate(good, &config(), NOW).expect("valid");
         assert_eq!(validated.batch.as_bytes(), bytes, "{codec:?}");
         assert_eq!(validated.batch.as_bytes().as_ptr(), at, "{codec:?}: copied");
@@ -39,16 +40,19 @@ fn headers_that_lie_are_refused_in_order() {
     check("control batch", |header| header.attributes |= CONTROL);
     check("no sequence (-1)", |header| header.base_sequence = Sequence(-1));
     check("announces 3 records and has 2", |header| {
-        (header.record_count, header.last_offset_delta) = (3, 2);
+        header.record_count = 3;
+        header.last_offset_delta = 2;
     });
     check("left after the last record", |header| {
-        (header.record_count, header.last_offset_delta) = (1, 0);
+        header.record_count = 1;
+        header.last_offset_delta = 0;
     });
     // The first fault decides.
     check("base offset", |header| (header.base_offset, header.record_count) = (1, -1));
     // Without a producer id no sequence is asked for.
     let plain = changed(&good, |header| {
-        (header.producer_id, header.base_sequence) = (ProducerId::NONE, Sequence(-1));
+        header.producer_id = ProducerId::NONE;
+        header.base_sequence = Sequence(-1);
     });
     validate(plain, &config(), NOW).expect("valid");
 }
@@ -101,7 +105,8 @@ fn a_bomb_is_refused() {
         let bytes = u64_of(unpacked(&packed).len());
         let limited = |limit| LogConfig { decompressed_bytes_max: limit, ..config() };
         validate(changed(&packed, |_| ()), &limited(ByteCount(bytes)), NOW).expect("fits");
-        let (size, limit) = (packed.size(), ByteCount(bytes - 1));
+        let size = packed.size();
+        let limit = ByteCount(bytes - 1);
         let error = refusal(packed, &limited(limit));
         assert_eq!(error, AppendError::DecompressedTooLarge { size, limit }, "{codec:?}");
     }

@@ -43,7 +43,8 @@ fn the_newest_stray_snapshot_is_kept() {
         store.append(idempotent(5, sequence, 1));
     }
     store.close();
-    let (bases, end) = (bases(&store), store.log.cursors().log_end.0);
+    let bases = bases(&store);
+    let end = store.log.cursors().log_end.0;
     let last = *bases.last().expect("one is active");
     assert!(3 <= bases.len() && last + 2 < end);
     drop(store);

@@ -104,7 +104,8 @@ impl<D: Disk> History<D> {
             }
             6..8 => {
                 let sequence = self.sequence;
-                let (id, epoch) = (IDEMPOTENT, ProducerEpoch(0));
+                let id = IDEMPOTENT;
+                let epoch = ProducerEpoch(0);
                 let of = |it: BatchBuilder| it.with_producer(id, epoch, Sequence(sequence));
                 let batch = self.batch(of, Fate::Counts);
                 self.sequence += batch.header().record_count;
@@ -196,7 +197,8 @@ impl<D: Disk> History<D> {
             recovery_point: Some(cursors.recovery_point),
             ..if is_clean { CLEAN } else { KILLED }
         };
-        let (first_dirty, now) = (self.store.log.first_dirty(), self.store.now);
+        let first_dirty = self.store.log.first_dirty();
+        let now = self.store.now;
         self.spec.number += 1;
         let (mut store, report) =
             Store::open(self.store.disk, self.spec.clone(), how).expect("it opens");
@@ -302,7 +304,8 @@ fn committed(
     let mut ahead = aborted(Offset(0), end);
     ahead.sort_by_key(|it| it.1);
     let mut ahead = ahead.into_iter().peekable();
-    let (mut ongoing, mut seen) = (Vec::new(), Vec::new());
+    let mut ongoing = Vec::new();
+    let mut seen = Vec::new();
     for batch in batches {
         let header = batch.header();
         let last = header.last_offset().expect("stored");

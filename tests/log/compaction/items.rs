@@ -291,7 +291,8 @@ fn item_101_a_damaged_length_ends_the_round_and_changes_nothing() {
     let third = topic.batches()[..2].iter().map(|it| it.as_bytes().len()).sum::<usize>();
     let third = u64::try_from(third).expect("small");
     topic.store.disk.flip_bit(&log, third + 8, 6);
-    let (now, options) = (topic.store.now, rounds::options(rounds::MEMORY, 200));
+    let now = topic.store.now;
+    let options = rounds::options(rounds::MEMORY, 200);
     let cleanable = topic.store.log.cleanable(now).expect("it serves");
     topic.store.log.begin_cleaning(&cleanable, options, now);
     topic.store.settle();

@@ -223,7 +223,8 @@ fn missing_kind(found: &BTreeSet<String>) -> Option<String> {
 
 /// Checks a round for each seed. The small size stops once crashes have left every kind of name.
 fn check_seeds(seeds: [u64; 3], end: End) {
-    let (mut found, mut steps) = (BTreeSet::new(), 0);
+    let mut found = BTreeSet::new();
+    let mut steps = 0;
     for seed in seeds {
         steps += check(seed, end, &mut found);
         if sized(50 < steps && missing_kind(&found).is_none(), false) {

@@ -149,7 +149,8 @@ impl Topic {
     pub fn restart(self, is_clean: bool) -> Topic {
         let Topic { mut store, faults, spec, sequence } = self;
         store.settle();
-        let (first_dirty, now) = (store.log.first_dirty(), store.now);
+        let first_dirty = store.log.first_dirty();
+        let now = store.now;
         let recovery_point = Some(store.log.cursors().recovery_point);
         let how = if is_clean { CLEAN } else { KILLED };
         if is_clean {

@@ -64,7 +64,9 @@ fn moved(plan: &Plan) -> (u64, u64) {
 fn no_append_waits_for_more_than_the_slice_under_way() {
     let mut topic = filled();
     begin(&mut topic, rounds::options(rounds::MEMORY, SLICE_BYTES));
-    let (mut slices, mut waited_max, mut waited) = (0_u64, 0, 0);
+    let mut slices = 0_u64;
+    let mut waited_max = 0;
+    let mut waited = 0;
     while topic.store.log.is_cleaning() {
         let now = topic.store.now;
         let Some(slice) = topic.store.log.housekeeping(now) else { break };

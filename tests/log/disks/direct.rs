@@ -105,7 +105,8 @@ fn stored(disk: &mut dyn Disk, root: &Path) -> Vec<u8> {
 
 #[test]
 fn direct_writes_and_their_remainders_leave_the_same_bytes() {
-    let (large, small) = (blocks(1, 64), blocks(100, 1));
+    let large = blocks(1, 64);
+    let small = blocks(100, 1);
     for (name, mut disk) in all_disks(None) {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let root = root_for(name, &directory);
@@ -141,7 +142,8 @@ fn more_parts_than_one_call_takes_are_all_written() {
 
 #[test]
 fn a_short_direct_write_keeps_whole_blocks_and_ends_its_plan() {
-    let (hook, bytes) = (FaultHook::new(), blocks(1, 3));
+    let hook = FaultHook::new();
+    let bytes = blocks(1, 3);
     for (name, mut disk) in all_disks(Some(&hook)) {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let root = root_for(name, &directory);
@@ -160,7 +162,8 @@ fn a_short_direct_write_keeps_whole_blocks_and_ends_its_plan() {
 /// The file system is unmounted while its disk lives, so no file may be left in a scratch slot.
 #[test]
 fn a_direct_write_fills_a_file_system_and_goes_on_when_there_is_room() {
-    let (large, small) = (blocks(1, 1280), blocks(7, 2));
+    let large = blocks(1, 1280);
+    let small = blocks(7, 2);
     for kind in ["tmpfs", "ext4"] {
         for (name, mut disk) in real_disks() {
             let mounted = Mounted::new(kind);
@@ -191,7 +194,8 @@ fn write_refused(disk: &mut dyn Disk) {
     let root = directory.path();
     let mut chunk = Chunk::new(2 * BLOCK_BYTES, &Arc::default()).expect("memory");
     chunk.append(&blocks(1, 2));
-    let (odd, even) = (chunk.slice(1..BLOCK_BYTES + 1), blocks(5, 1));
+    let odd = chunk.slice(1..BLOCK_BYTES + 1);
+    let even = blocks(5, 1);
     let steps = vec![
         create(root),
         direct(root, 0, &[&odd]),
@@ -218,7 +222,8 @@ fn a_refused_direct_write_goes_through_the_page_cache_and_is_not_counted() {
 #[test]
 fn the_plain_disk_leaves_direct_writes_to_its_pool() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let (root, bytes) = (directory.path(), blocks(1, 2));
+    let root = directory.path();
+    let bytes = blocks(1, 2);
     let mut plain = direct_plain(None);
     let after = Step::CreateDirectory { place: place(root, "d") };
     plain.submit(plan(vec![create(root), direct(root, 0, &[&bytes]), after]));
@@ -235,7 +240,8 @@ fn a_direct_append_with_its_indexes_and_its_sync_is_one_chain() {
         ring.write_inline(8);
         let index = |number, name| Step::Create { file: file(number), place: place(root, name) };
         run(&mut ring, vec![create(root), index(2, "index"), index(3, "timeindex")]);
-        let (large, small) = (blocks(1, 64), blocks(1, 63));
+        let large = blocks(1, 64);
+        let small = blocks(1, 63);
         // The first direct write to a file also asks for its inode.
         run(&mut ring, vec![direct(root, 0, &[&small])]);
         for (parts, fixed) in [(&[&large][..], 1), (&[&small], 0), (&[&large, &small], 0)] {
@@ -283,7 +289,9 @@ fn a_low_memlock_limit_is_met_once_and_a_dropped_chunk_makes_room() {
             assert!(std::fs::read(root.join("f")).expect("the file").starts_with(bytes));
             before < disk.below().counters().direct_fixed_writes
         };
-        let (first, second, small) = (blocks(1, 256), blocks(2, 256), blocks(3, 64));
+        let first = blocks(1, 256);
+        let second = blocks(2, 256);
+        let small = blocks(3, 64);
         assert!(is_fixed(&mut disk, &first));
         assert!(!is_fixed(&mut disk, &second), "the limit refuses it");
         disk.unregister_dropped();
@@ -325,7 +333,8 @@ fn a_lock_lasts_until_its_file_is_closed() {
 
 #[test]
 fn a_file_that_was_written_directly_is_synced_before_it_is_parked() {
-    let (root, bytes) = (Path::new("/"), blocks(1, 1));
+    let root = Path::new("/");
+    let bytes = blocks(1, 1);
     let mut disk = Reopening::new(SimDisk::new(SimOptions::default()), 1);
     let other = |number| Step::Create { file: file(number), place: place(root, "other") };
     for step in [create(root), other(2), direct(root, 0, &[&bytes]), other(3)] {
@@ -371,7 +380,8 @@ fn a_killed_process_writes_late_unless_the_next_one_waits_for_its_lock() {
 
 #[test]
 fn a_power_cut_leaves_any_sectors_of_a_direct_write_until_it_is_synced() {
-    let (root, bytes) = (Path::new("/"), blocks(1, 1));
+    let root = Path::new("/");
+    let bytes = blocks(1, 1);
     let outcomes = |is_synced: bool| {
         BTreeSet::from_iter((0..64).map(|seed| {
             let mut disk = SimDisk::new(SimOptions { seed, ..SimOptions::default() });

@@ -165,7 +165,8 @@ fn faults_on_demand_hit_durable_writes() {
         all.push((results, tree(disk, root)));
     });
     let (results, tree) = &all[0];
-    let (broken, full) = (DiskError::Io(libc::EIO), DiskError::NoSpace);
+    let broken = DiskError::Io(libc::EIO);
+    let full = DiskError::NoSpace;
     let failed = |error| failure(0, error);
     let expected =
         [failed(broken), failed(broken), Ok(()), failed(full), failed(full), failed(broken)];

@@ -90,7 +90,8 @@ fn nothing_is_kept_after_a_damaged_batch() {
 
 #[test]
 fn nothing_is_kept_after_a_segment_that_is_gone_or_short() {
-    let (tier, size) = (Durability::Device, stamped(0, 0, 2).size().0);
+    let tier = Durability::Device;
+    let size = stamped(0, 0, 2).size().0;
     for how in [CLEAN, KILLED] {
         let mut disk = stopped(tier);
         run(&mut disk, [Step::Remove { place: segment(2) }]);
@@ -105,14 +106,16 @@ fn nothing_is_kept_after_a_segment_that_is_gone_or_short() {
 
 #[test]
 fn the_gaps_of_an_earlier_compaction_are_no_holes() {
-    let (tier, size) = (Durability::Device, stamped(0, 0, 2).size().0);
+    let tier = Durability::Device;
+    let size = stamped(0, 0, 2).size().0;
     let opens = |step: u64, first_dirty: Option<u64>, how: Opening| {
         let batches = (0..2 * PER_SEGMENT).map(|it| stamped(it * step, 1, 2));
         let mut replica = committed(config(tier), batches.collect());
         replica.close();
         let mut disk = replica.disk.reopen();
         shorten(&mut disk, segment(0), ByteCount(3 * size));
-        let (first_dirty, usual) = (first_dirty.map(Offset), ReplicaOpening::new(Offset::MAX));
+        let first_dirty = first_dirty.map(Offset);
+        let usual = ReplicaOpening::new(Offset::MAX);
         let replica = Some(ReplicaOpening { is_last_copy: true, first_dirty, ..usual });
         let options = OpenOptions { replica, ..OpenOptions::at(how, &[]) };
         PartitionLog::open(&mut disk, spec_of(config(tier)), options, START).is_ok()
@@ -144,7 +147,8 @@ fn a_kill_reopens_no_transaction_that_the_cleaner_has_removed() {
         replica.close();
         let mut disk = replica.disk.reopen();
         if is_removed {
-            let (file, parts) = (FILE, [stamped(0, 0, 2).freeze()].into_iter().collect());
+            let file = FILE;
+            let parts = [stamped(0, 0, 2).freeze()].into_iter().collect();
             let write = Step::Write { file, at: Position(0), parts };
             run(&mut disk, [Step::Open { file, place: segment(0) }, write, Step::Close { file }]);
         }
@@ -154,7 +158,8 @@ fn a_kill_reopens_no_transaction_that_the_cleaner_has_removed() {
         let opened = PartitionLog::open(&mut disk, spec_of(config), options, START);
         opened.expect("it opens").0.last_stable()
     };
-    let (end, cleaned) = (Offset(8 * PER_SEGMENT), Some(Offset(6 * PER_SEGMENT)));
+    let end = Offset(8 * PER_SEGMENT);
+    let cleaned = Some(Offset(6 * PER_SEGMENT));
     assert_eq!(last_stable(true, true, None), end);
     assert_eq!(last_stable(true, false, cleaned), end, "the policy has changed since");
     assert_eq!(last_stable(false, true, None), Offset(0), "the transaction is still open");
@@ -163,7 +168,8 @@ fn a_kill_reopens_no_transaction_that_the_cleaner_has_removed() {
 
 #[test]
 fn a_damaged_marker_is_not_written_anew() {
-    let (tier, batches) = (Durability::Device, leader().batches_from(Offset(0)));
+    let tier = Durability::Device;
+    let batches = leader().batches_from(Offset(0));
     let marker = batches.iter().position(|it| it.header().is_control()).expect("there is one");
     let at: u64 = batches[..=marker].iter().map(|it| it.size().0).sum();
     let mut disk = committed(config(tier), copies(&batches)).disk.reopen();
@@ -173,7 +179,8 @@ fn a_damaged_marker_is_not_written_anew() {
 
 #[test]
 fn the_last_copy_is_opened_without_its_torn_tail() {
-    let (tier, size) = (Durability::Device, stamped(0, 0, 2).size().0);
+    let tier = Durability::Device;
+    let size = stamped(0, 0, 2).size().0;
     let mut disk = stopped(tier);
     shorten(&mut disk, segment(3), ByteCount(2 * size + 20));
     let (log, report) = open(&mut disk, tier, KILLED, true).expect("it opens");
@@ -184,7 +191,8 @@ fn the_last_copy_is_opened_without_its_torn_tail() {
 #[test]
 fn epochs_that_their_file_lacks_are_taken_from_the_batches() {
     for text in ["", "\0\0\0\0", "0\n0\n", "0\n2\n0 0\n1 10\n", "0\n2\n0 0\n8 10\n"] {
-        let (mut disk, file) = (stopped(Durability::Device), FILE);
+        let mut disk = stopped(Durability::Device);
+        let file = FILE;
         let place = || place("leader-epoch-checkpoint");
         shorten(&mut disk, place(), ByteCount(0));
         let parts = [text.as_bytes().into()].into_iter().collect();

@@ -73,7 +73,8 @@ fn a_follower_waits_for_the_disk_and_a_consumer_for_the_leader() {
 fn copy_without_batches(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("room");
     for entry in fs::read_dir(from).expect("it is there").flatten() {
-        let (from, to) = (entry.path(), to.join(entry.file_name()));
+        let from = entry.path();
+        let to = to.join(entry.file_name());
         match from.extension().and_then(|it| it.to_str()) {
             _ if from.is_dir() => copy_without_batches(&from, &to),
             Some("log" | "index" | "timeindex") => fs::write(to, b"").expect("room"),
@@ -87,7 +88,8 @@ fn copy_without_batches(from: &Path, to: &Path) {
 fn batches_with_gaps_come_back_from_the_journal() {
     const BASES: [u64; 3] = [7, 20, 500];
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let (first, second) = (directory.path().join("first"), directory.path().join("second"));
+    let first = directory.path().join("first");
+    let second = directory.path().join("second");
     let options = |path: &Path| {
         let mut options = EngineOptions::new(path, EngineKind::PlainFile);
         options.journals.mode = JournalMode::Always;
@@ -117,7 +119,8 @@ fn batches_with_gaps_come_back_from_the_journal() {
 fn transaction_across_segments() -> Vec<RecordBatch> {
     let spec = spec_of(config(Durability::PageCache));
     let mut leader = Store::create(SimDisk::new(SimOptions::default()), spec);
-    let (producer_id, epoch) = (ProducerId(2), ProducerEpoch(0));
+    let producer_id = ProducerId(2);
+    let epoch = ProducerEpoch(0);
     let builder = BatchBuilder::new(Codec::None);
     let mut builder = builder.with_producer(producer_id, epoch, Sequence(0)).transactional();
     builder.push(&NewRecord::value(START, b"in a transaction"));
@@ -143,7 +146,8 @@ fn flip_bit_near_end(file: &Path) {
 fn the_end_of_a_transaction_whose_marker_is_damaged_is_not_guessed() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let options = |path: &Path| EngineOptions::new(path, EngineKind::PlainFile);
-    let (path, small) = (directory.path().to_owned(), || spec(0, config(Durability::Device)));
+    let path = directory.path().to_owned();
+    let small = || spec(0, config(Durability::Device));
     let run = runtime::run(RuntimeKind::Tokio, async move {
         let engine = Engine::start(options(&path)).expect("a directory");
         let replica = within("creating", engine.create_replica(small())).await.expect("made");

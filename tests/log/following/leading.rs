@@ -48,7 +48,8 @@ fn epochs_file(sim: &Sim) -> String {
 }
 
 fn marker(producer: i64, commits: bool) -> Marker {
-    let (producer_id, epoch) = (ProducerId(producer), ProducerEpoch(0));
+    let producer_id = ProducerId(producer);
+    let epoch = ProducerEpoch(0);
     Marker { producer_id, epoch, raises_epoch: false, coordinator_epoch: 5, commits }
 }
 
@@ -123,7 +124,8 @@ fn followers_read_across_rolls_up_to_what_is_stored() {
     (0..6).for_each(|_| _ = sim.append(batch(1, 1_500, START)));
     sim.settle();
     sim.append(batch(1, 10, START));
-    let (mut bytes, segments) = (0, Vec::from_iter(sim.log.segments()));
+    let mut bytes = 0;
+    let segments = Vec::from_iter(sim.log.segments());
     for segment in &segments {
         let Ok(Located::Slice(slice)) = sim.log.locate_to(segment.base, ReadLimit::Stored) else {
             panic!("segment {} is stored", segment.base)
@@ -138,7 +140,8 @@ fn followers_read_across_rolls_up_to_what_is_stored() {
 
 #[test]
 fn a_new_leader_goes_on_with_the_producers_and_transactions_of_the_old_one() {
-    let (mut old, mut new) = (leader(), replica(config(Durability::Device)));
+    let mut old = leader();
+    let mut new = replica(config(Durability::Device));
     let end = feed(&mut new, copies(&old.batches_from(Offset(0))));
     new.settle();
     new.log.lead(EPOCH);
@@ -243,7 +246,8 @@ fn who_waits_for_a_leader_that_resigns_is_never_answered_through_other_records()
         let committed = partition.wait_for_high_watermark(Offset(8));
         let waiting =
             partition.wait_for_high_watermark(stored(&partition, batch(2, 9, START)).await);
-        let (one, other) = (partition.clone(), partition.clone());
+        let one = partition.clone();
+        let other = partition.clone();
         let consumer = spawn_local(async move { one.changed(Offset(8)).await });
         let follower = spawn_local(async move { other.changed_stored(Offset(99)).await });
         yield_now().await;
@@ -274,7 +278,8 @@ fn a_followers_slice_never_gives_the_batches_that_have_taken_its_place() {
             let located = partition.locate_stored(Offset(offset), ByteCount(bytes), true).await;
             located.expect("it serves").expect("it is stored")
         };
-        let (committed, uncommitted) = (locate(6, 1).await, locate(6, ALL.0).await);
+        let committed = locate(6, 1).await;
+        let uncommitted = locate(6, ALL.0).await;
         assert_eq!(uncommitted.length.0, 2 * committed.length.0);
 
         partition.become_follower(LeaderEpoch(10));

@@ -31,7 +31,8 @@ fn elected(epoch: i16, batches: impl Iterator<Item = RecordBatch>) -> Sim {
 
 /// Returns the first offsets of the aborted transactions.
 fn abort(leader: &mut Sim, epoch: i16) -> Result<Vec<Offset>, AppendError> {
-    let (producer_id, epoch) = (ProducerId(0), ProducerEpoch(epoch));
+    let producer_id = ProducerId(0);
+    let epoch = ProducerEpoch(epoch);
     let marker =
         Marker { producer_id, epoch, raises_epoch: true, coordinator_epoch: 0, commits: false };
     leader.log.append_marker(&marker, START)?;

@@ -26,9 +26,11 @@ const EIO: i32 = 5;
 /// Runs a test on both engines, with a journal, a write cache, and room for so many files.
 pub fn on_engines(files_max: u32, test: impl AsyncFn(Engine, FaultHook) + Copy + 'static) {
     for kind in [EngineKind::Ring, EngineKind::PlainFile] {
-        let (directory, faults) = (tempfile::tempdir().expect("a directory"), FaultHook::new());
+        let directory = tempfile::tempdir().expect("a directory");
+        let faults = FaultHook::new();
         let mut options = EngineOptions::new(directory.path(), kind);
-        (options.journals.mode, options.journals.bytes) = (JournalMode::Always, ALL);
+        options.journals.mode = JournalMode::Always;
+        options.journals.bytes = ALL;
         options.write_behind = Some(WriteBehind::new(ByteCount(8 << 20)));
         options.ring = RingOptions { files_max, ..RingOptions::default() };
         options.files_max = usize::try_from(files_max).expect("small");
@@ -89,7 +91,8 @@ fn segment(replica: &Partition) -> PathBuf {
 fn a_cut_above_the_high_watermark_is_made_in_place() {
     on_engines(64, async |engine, _| {
         let replica = filled(&engine, 0, 2).await;
-        let (slice, file) = (held(&replica).await, File::open(segment(&replica)).expect("a file"));
+        let slice = held(&replica).await;
+        let file = File::open(segment(&replica)).expect("a file");
         diverge(&replica).await;
         assert_eq!(slice.bytes().await.expect("it is open"), with_epochs(&[1]));
         let inode = fs::metadata(segment(&replica)).expect("a file").ino();
@@ -103,7 +106,8 @@ fn a_cut_above_the_high_watermark_is_made_in_place() {
 #[test]
 fn a_slice_and_a_socket_keep_their_bytes_when_those_are_cut() {
     on_engines(64, async |engine, _| {
-        let (replica, old) = (filled(&engine, 0, 8).await, with_epochs(&[1, 1, 1, 1]));
+        let replica = filled(&engine, 0, 8).await;
+        let old = with_epochs(&[1, 1, 1, 1]);
         let slice = held(&replica).await;
         while fs::read(segment(&replica)).expect("a file") != old {
             yield_now().await;

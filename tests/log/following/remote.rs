@@ -22,7 +22,8 @@ fn remote_start() -> RemoteStart {
     let mut last = idempotent(42, 0, 1);
     last.assign(Offset(END.0 - 1), LeaderEpoch(5));
     let leader = committed(config(Durability::Device), vec![stamped(0, 0, 2), last]).log;
-    let (topic, topic_id) = (TopicName::new("topic").expect("a valid name"), TopicId([7; 16]));
+    let topic = TopicName::new("topic").expect("a valid name");
+    let topic_id = TopicId([7; 16]);
     let partition = RemotePartition { topic, topic_id, partition: PartitionId(0) };
     let mut catalog = Catalog::new(partition, Offset(0));
     catalog.push(RemoteSegment {
@@ -40,7 +41,8 @@ fn remote_start() -> RemoteStart {
 /// Returns the disk after so many steps of the restart of a replica that has ten records.
 fn interrupted(steps: u64) -> SimDisk {
     let Store { log, mut disk, now } = committed(small_segments(), pairs(5));
-    let (mut logs, mut plans) = (Logs::new(None), Vec::new());
+    let mut logs = Logs::new(None);
+    let mut plans = Vec::new();
     logs.insert(log);
     logs.begin_truncation(OWNER).expect("it serves");
     while !logs.prepare_cut(OWNER, now).expect("it serves") {

@@ -22,7 +22,8 @@ fn try_truncate(
     truncation: Truncation,
 ) -> Result<Sim, CutError> {
     assert!(log.is_changed_by(truncation));
-    let (mut logs, mut plans) = (Logs::new(None), Vec::new());
+    let mut logs = Logs::new(None);
+    let mut plans = Vec::new();
     logs.insert(log);
     logs.begin_truncation(OWNER).expect("it serves");
     while !logs.prepare_cut(OWNER, now).expect("it serves") {
@@ -154,7 +155,8 @@ fn unknown_damage_before_the_cut_fails_the_truncation() {
 }
 
 fn keyed(offset: u64) -> RecordBatch {
-    let (mut builder, key) = (BatchBuilder::new(Codec::None), (offset % 25).to_be_bytes());
+    let mut builder = BatchBuilder::new(Codec::None);
+    let key = (offset % 25).to_be_bytes();
     builder.push(&NewRecord { key: Some(&key), ..NewRecord::value(START, &[b'v'; 300]) });
     let mut batch = builder.build();
     batch.assign(Offset(offset), LeaderEpoch(1));

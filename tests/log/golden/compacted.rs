@@ -39,7 +39,9 @@ struct Replay {
 /// Repeats every topic of a case, and keeps what is left where that is wanted; returns how many
 /// files were compared, and what differs.
 pub fn repeat_case(root: &Path, keep: &Keep) -> (usize, Vec<String>) {
-    let (mut files, mut repacked, mut differences) = (0, 0, Vec::new());
+    let mut files = 0;
+    let mut repacked = 0;
+    let mut differences = Vec::new();
     for history in histories(root) {
         let replay = repeat(history);
         keep.partition(&replay.spec.directory, &replay.configs, None);
@@ -207,7 +209,8 @@ impl Replay {
     /// checkpoint's line.
     fn compare(&mut self, copy: &Path) {
         let place = copy.join(&self.folder);
-        let (mut ours, theirs) = (files(&self.spec.directory), files(&place));
+        let mut ours = files(&self.spec.directory);
+        let theirs = files(&place);
         self.files += theirs.len();
         for (name, bytes) in &theirs {
             let Some(found) = ours.get(name).filter(|it| *it != bytes && is_repacked(it, bytes))
@@ -236,7 +239,8 @@ fn is_repacked(ours: &[u8], theirs: &[u8]) -> bool {
 /// Our offset index as it would be if the batches of our `.log` lay where those of Kafka's lie.
 fn moved(index: &[u8], ours: &[u8], theirs: &[u8]) -> Vec<u8> {
     const POSITION_AT: usize = 4;
-    let (ours, theirs) = (positions(ours), positions(theirs));
+    let ours = positions(ours);
+    let theirs = positions(theirs);
     let entries = index.chunks_exact(OFFSET_ENTRY_BYTES).flat_map(|entry| {
         let (offset, position) = entry.split_at(POSITION_AT);
         let number = ours.iter().position(|it| it == position);
@@ -248,7 +252,8 @@ fn moved(index: &[u8], ours: &[u8], theirs: &[u8]) -> Vec<u8> {
 
 /// Where the batches of a `.log` begin, as an index has it.
 fn positions(bytes: &[u8]) -> Vec<[u8; 4]> {
-    let (mut at, mut positions) = (0, Vec::new());
+    let mut at = 0;
+    let mut positions = Vec::new();
     while let Ok(header) = BatchHeader::decode(&bytes[at..]) {
         positions.push(u32::try_from(at).expect("a segment is that short").to_be_bytes());
         at += usize::try_from(header.size.0).expect("small");
@@ -259,7 +264,9 @@ fn positions(bytes: &[u8]) -> Vec<[u8; 4]> {
 /// The batches of a `.log`, records unpacked, without what depends on the packing; `None` where
 /// nothing is packed.
 fn unpacked(bytes: &[u8]) -> Option<Vec<(BatchHeader, Vec<u8>)>> {
-    let (mut rest, mut batches, mut is_packed) = (bytes, Vec::new(), false);
+    let mut rest = bytes;
+    let mut batches = Vec::new();
+    let mut is_packed = false;
     while !rest.is_empty() {
         let header = BatchHeader::decode(rest).ok()?;
         let size = usize::try_from(header.size.0).expect("small");

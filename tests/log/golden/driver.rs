@@ -194,7 +194,8 @@ impl Replay {
         let plan = self.log.close(now);
         self.run(plan, now);
         self.checkpoint();
-        (self.is_clean, self.is_running) = (true, false);
+        self.is_clean = true;
+        self.is_running = false;
     }
 
     fn checkpoint(&mut self) {
@@ -207,7 +208,8 @@ impl Replay {
     fn kill(&mut self) {
         self.checkpoint();
         self.disk = PlainDisk::new(FILES_MAX, None);
-        (self.is_clean, self.is_running) = (false, false);
+        self.is_clean = false;
+        self.is_running = false;
     }
 
     fn start(&mut self, now: Timestamp) {
@@ -320,7 +322,8 @@ fn was_asked_for(name: &str, bytes: &[u8], files: &BTreeMap<String, Vec<u8>>) ->
 /// Whether the epochs of `ours` go on from those of `theirs`.
 fn begins(ours: &[u8], theirs: &[u8]) -> bool {
     let parse = |bytes: &[u8]| checkpoint::parse_epochs(bytes).expect("a checkpoint of epochs");
-    let (ours, theirs) = (parse(ours), parse(theirs));
+    let ours = parse(ours);
+    let theirs = parse(theirs);
     theirs.len() + 1 == ours.len() && ours.starts_with(&theirs)
 }
 
@@ -342,7 +345,8 @@ pub fn marker(batch: &RecordBatch, raises_epoch: bool) -> Option<Marker> {
         return None;
     }
     let record = RecordsIter::new(header, batch.payload()).next()?.ok()?;
-    let (key, value) = (record.key?, record.value?);
+    let key = record.key?;
+    let value = record.value?;
     Some(Marker {
         producer_id: header.producer_id,
         epoch: header.producer_epoch,

@@ -440,7 +440,9 @@ fn settings(table: &toml::Table) -> BTreeMap<String, String> {
 fn logged_at(line: &str) -> i64 {
     let digits: String = line.chars().take(24).filter(char::is_ascii_digit).collect();
     let number = |from: usize, to: usize| digits[from..to].parse::<i64>().expect("digits");
-    let (year, month, day) = (number(0, 4), number(4, 6), number(6, 8));
+    let year = number(0, 4);
+    let month = number(4, 6);
+    let day = number(6, 8);
     // Days since 1970, with years that begin in March, so that the odd day is the last.
     let (year, month) = if month < 3 { (year - 1, month + 9) } else { (year, month - 3) };
     let days = 365 * year + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day;

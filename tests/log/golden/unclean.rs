@@ -65,7 +65,8 @@ pub fn recover(root: &Path, keep: &Keep) -> Recovered {
     settle(&mut log, &mut disk, started);
 
     let kafkas = |directory: &str| Some(root.join(directory).join(&name)).filter(|it| it.is_dir());
-    let (first, second) = (kafkas("dir-2-started"), kafkas("dir-3-stopped"));
+    let first = kafkas("dir-2-started");
+    let second = kafkas("dir-3-stopped");
     let mut found = Vec::new();
     found.extend(first.iter().flat_map(|it| differences(&files(&folder), it, false)));
     let plan = log.close(stopped);

@@ -86,7 +86,8 @@ fn no_bit_of_an_unread_entry_moves_the_moment_of_deletion() {
 #[test]
 fn a_damaged_newest_batch_expires_by_its_entry_or_not_at_all() {
     let mut case = Case::rising();
-    let (log, at) = (case.path(0, "log"), 11 * case.batch_bytes + MAX_TIMESTAMP_AT);
+    let log = case.path(0, "log");
+    let at = 11 * case.batch_bytes + MAX_TIMESTAMP_AT;
     case.files.get_mut(&log).expect("the log has it")[at] ^= 64;
     for (zeros, log_start, mismatches) in [(0, COUNT, 0), (12, 0, 1)] {
         case.restore_with(&case.path(0, "timeindex"), |it| {

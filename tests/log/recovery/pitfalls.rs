@@ -49,7 +49,8 @@ fn keyed() -> Store<SimDisk> {
 }
 
 fn begin_round(store: &mut Store<SimDisk>) {
-    let (map, slice_bytes) = (OffsetMap::new(ByteCount(4_800), 900, (1, 2)), ByteCount(2_000));
+    let map = OffsetMap::new(ByteCount(4_800), 900, (1, 2));
+    let slice_bytes = ByteCount(2_000);
     let cleanable = store.log.cleanable(START).expect("it is compacted");
     store.log.begin_cleaning(
         &cleanable,

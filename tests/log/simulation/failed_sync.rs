@@ -44,7 +44,8 @@ fn what_was_cut_off_before_a_failed_sync_stays_away() {
         let mut store = run.create(seed);
         run.append(&mut store);
         let end = store.log.cursors().log_end;
-        let (whole, cut) = (batch(1, 700, START), batch(1, 700, START));
+        let whole = batch(1, 700, START);
+        let cut = batch(1, 700, START);
         run.hook.short_write(1, whole.size().0, libc::ENOSPC);
         store.append(whole);
         store.append(cut);
@@ -84,12 +85,14 @@ impl Run {
         let mut random = Random(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
         let is_checkpointed = random.below(2) == 0;
         let spec = spec(Path::new(DIRECTORY), config(Durability::Device));
-        let (hook, known) = (FaultHook::new(), Known::default());
+        let hook = FaultHook::new();
+        let known = Known::default();
         Run { random, hook, spec, known, is_checkpointed }
     }
 
     fn create(&self, seed: u64) -> Store<SimDisk> {
-        let (root, faults) = ("/data".into(), Some(self.hook.clone()));
+        let root = "/data".into();
+        let faults = Some(self.hook.clone());
         let options = SimOptions { seed, root, faults, ..SimOptions::default() };
         Store::create(SimDisk::new(options), self.spec.clone())
     }

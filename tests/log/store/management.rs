@@ -96,7 +96,8 @@ fn bad_names_and_options_are_refused() {
 
 #[test]
 fn a_directory_has_one_store_at_a_time_and_a_process_may_have_several() {
-    let (first, second) = (directory(), directory());
+    let first = directory();
+    let second = directory();
     let stores = [open(first.path()), open(second.path())];
     let refused = Store::open(first.path().join(".")).wait();
     assert!(matches!(refused, Err(Error::Locked { pid, .. }) if pid == std::process::id()));
@@ -171,7 +172,8 @@ fn a_folder_of_other_files_is_no_log_and_stays_as_it_is() {
 fn a_copied_folder_is_not_mixed_up_with_its_original() {
     let directory = directory();
     append_numbers(&create(&open(directory.path()), "log", LogOptions::new()), 0..2);
-    let (original, copy) = (directory.path().join("log-0"), directory.path().join("copy-0"));
+    let original = directory.path().join("log-0");
+    let copy = directory.path().join("copy-0");
     std::fs::create_dir(&copy).expect("created");
     for entry in std::fs::read_dir(original).expect("a folder").flatten() {
         std::fs::copy(entry.path(), copy.join(entry.file_name())).expect("copied");

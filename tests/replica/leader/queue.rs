@@ -34,7 +34,9 @@ fn one_request_is_in_flight_and_the_next_takes_all_that_waits() {
 #[test]
 fn a_change_is_never_given_up() {
     let change = change(0, 2);
-    let (mut queue, mut now_ms, mut pauses) = (in_flight(&change), 0, Vec::new());
+    let mut queue = in_flight(&change);
+    let mut now_ms = 0;
+    let mut pauses = Vec::new();
     for round in 0..7 {
         match round % 4 {
             0 => queue.failed(now_ms),

@@ -133,7 +133,8 @@ fn the_next_epoch_keeps_the_offsets_and_a_later_one_does_not() {
         let mut scene = Scene::new(&[1, 2, 3], 2);
         scene.fetch(2, START);
         scene.publish(|it| {
-            (it.leader_epoch, it.replicas) = (it.leader_epoch + epochs, ids(&[1, 2]));
+            it.leader_epoch = it.leader_epoch + epochs;
+            it.replicas = ids(&[1, 2]);
             it.set_isr(&[1, 2]);
         });
         assert_eq!(scene.high_watermark(), expected);

@@ -112,7 +112,8 @@ impl Quorum {
 
     pub fn append_any(&mut self, random: &mut Random) {
         let last = self.leader.log.last().expect("the level is there");
-        let (is_open, topics) = (last.open.is_some(), last.open.as_ref().unwrap_or(&last.topics));
+        let is_open = last.open.is_some();
+        let topics = last.open.as_ref().unwrap_or(&last.topics);
         match (random.below(8), topics.first().copied()) {
             (0, _) if is_open => self.append(&MetadataRecord::Abort),
             (1 | 2, _) if is_open => self.append(&MetadataRecord::End),
@@ -140,7 +141,8 @@ impl Quorum {
         self.deposed = Some(self.leader.clone());
         let leader = &mut self.leader;
         leader.log.truncate(kept.max(leader.committed));
-        (leader.place, leader.epoch.0) = ((leader.place + 1) % ADDRESSES.len(), leader.epoch.0 + 1);
+        leader.place = (leader.place + 1) % ADDRESSES.len();
+        leader.epoch.0 = leader.epoch.0 + 1;
         let is_open = leader.log.last().is_some_and(|it| it.open.is_some());
         self.append(if is_open { &MetadataRecord::Abort } else { &MetadataRecord::NoOp });
     }

@@ -69,7 +69,8 @@ impl Broker for Apache {
             let log = self.logs.entry(*key).or_default();
             if partition.leader == Some(self.id) {
                 let leadership = self.leading.entry(*key).or_insert_with(|| {
-                    let (epoch, start) = (partition.leader_epoch, log.end);
+                    let epoch = partition.leader_epoch;
+                    let start = log.end;
                     log.epochs.assign(epoch, start);
                     let followers = BTreeMap::new();
                     Leadership { epoch, start, partition_epoch: 0, pending: None, followers }
@@ -85,7 +86,8 @@ impl Broker for Apache {
 
     fn produce(&mut self, key: Key, id: u32, records: u64) {
         if let Some((leadership, log)) = self.leading.get(&key).zip(self.logs.get_mut(&key)) {
-            let (base, previous) = (log.end, log.batches.last().map_or(0, |it| it.id));
+            let base = log.end;
+            let previous = log.batches.last().map_or(0, |it| it.id);
             log.append(Batch { base, next: base + records, epoch: leadership.epoch, id, previous });
             self.advance(key);
         }
@@ -124,7 +126,8 @@ impl Apache {
 
     /// With `lost`, so many offsets at the end of each log were only in the page cache.
     pub fn stop(&mut self, lost: Option<u64>) {
-        (self.broker_epoch, self.was_stop_clean) = (None, lost.is_none());
+        self.broker_epoch = None;
+        self.was_stop_clean = lost.is_none();
         self.leading.clear();
         for (log, lost) in self.logs.values_mut().filter_map(|log| Some((log, lost?))) {
             log.truncate(Offset(log.end.0.saturating_sub(lost)).max(log.start));
@@ -233,7 +236,8 @@ impl Apache {
         if let Some(leadership) = self.leading.get_mut(&key) {
             let epoch = |id| leadership.followers.get(&id).map_or(-1, |it| it.1);
             let isr = isr.into_iter().map(|id| (id, epoch(id))).collect();
-            let (leader_epoch, partition_epoch) = (leadership.epoch, leadership.partition_epoch);
+            let leader_epoch = leadership.epoch;
+            let partition_epoch = leadership.partition_epoch;
             leadership.pending.get_or_insert(Proposal { key, leader_epoch, partition_epoch, isr });
         }
     }

@@ -109,7 +109,9 @@ impl Registration {
         };
         let has_removed = target.len() < self.replicas.len();
         self.lost.retain(|it| target.contains(it));
-        (self.isr, self.elr, self.replicas) = (target.clone(), Vec::new(), target);
+        self.isr = target.clone();
+        self.elr = Vec::new();
+        self.replicas = target;
         if has_removed && self.leader.is_some_and(|it| self.isr.contains(&it)) {
             self.set_leader(self.leader);
         }
@@ -225,7 +227,8 @@ impl Controller {
 
     pub fn alter(&mut self, by: BrokerId, proposal: &Proposal) -> Result<Committed, i16> {
         self.image().check(by, proposal)?;
-        let (key, isr) = (proposal.key, Vec::from_iter(proposal.isr.iter().map(|it| it.0)));
+        let key = proposal.key;
+        let isr = Vec::from_iter(proposal.isr.iter().map(|it| it.0));
         let before = self.image().clone();
         for id in isr.iter().filter(|it| !before.partitions[&key].isr.contains(it)) {
             self.lossy.remove(&(key, *id));
@@ -252,7 +255,9 @@ impl Controller {
         let is_active = self.image().brokers[&leader].is_active();
         self.change_partition(key, |it| {
             if is_active && it.replicas.contains(&leader) && !it.lost.contains(&leader) {
-                (it.isr, it.elr, it.had_unclean_election) = (vec![leader], Vec::new(), true);
+                it.isr = vec![leader];
+                it.elr = Vec::new();
+                it.had_unclean_election = true;
                 it.set_leader(Some(leader));
             }
         });

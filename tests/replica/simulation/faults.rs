@@ -73,7 +73,8 @@ pub const CLEAN: &[Fault] = &[
 ];
 
 pub fn inject(world: &mut World, fault: Fault) {
-    let (keys, id) = (world.keys(), world.random.of(&BROKERS));
+    let keys = world.keys();
+    let id = world.random.of(&BROKERS);
     let key = world.random.of(&keys);
     let until = Timestamp(world.now.0 + world.random.of(&[100, 300, 700, 1200]));
     match fault {

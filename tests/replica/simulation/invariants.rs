@@ -74,7 +74,8 @@ pub fn describe(world: &World, key: Key) -> String {
         let broker = world.broker(id);
         let ends = broker.replica(key).map(|it| (it.start.0, it.high_watermark.0, it.end.0));
         let node = world.nodes.get(&id).map(|it| (it.health(key), it.follower.status(key)));
-        let (epoch, presumed) = (broker.broker_epoch(), broker.presumed(key));
+        let epoch = broker.broker_epoch();
+        let presumed = broker.presumed(key);
         write!(text, "\nbroker {id}, epoch {epoch:?}: {ends:?} {presumed:?} {node:?}")
             .expect("a string takes it");
     }
@@ -85,7 +86,8 @@ pub fn describe(world: &World, key: Key) -> String {
 fn is_settled(world: &World, key: Key) -> Option<bool> {
     let partition = &world.controller.image().partitions[&key];
     let leader = world.broker(partition.leader?);
-    let (presumed, theirs) = (leader.presumed(key)?, leader.replica(key)?);
+    let presumed = leader.presumed(key)?;
+    let theirs = leader.replica(key)?;
     let is_copy = |id: &BrokerId| {
         world.broker(*id).replica(key).is_some_and(|ours| {
             let from = ours.start.max(world.truths[&key].deleted);
@@ -108,7 +110,8 @@ fn observe(world: &World, key: Key, partition: &Registration, truth: &mut Truth)
     for log in leaders.filter(|it| it.presumed(key).is_some()).filter_map(|it| it.replica(key)) {
         truth.deleted = truth.deleted.max(log.start);
         if !partition.had_unclean_election {
-            let (visible, end) = (log::before(log.batches, log.high_watermark), truth.end());
+            let visible = log::before(log.batches, log.high_watermark);
+            let end = truth.end();
             truth.committed.extend(log::from(visible, end));
         }
     }

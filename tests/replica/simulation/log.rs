@@ -82,7 +82,8 @@ impl Log {
         let to = from(&self.batches, to).first().map_or(to, |it| it.base.min(to)).min(self.end);
         self.batches.retain(|it| it.next <= to);
         self.epochs.truncate_from_end(to);
-        (self.start, self.high_watermark) = (self.start.min(to), self.high_watermark.min(to));
+        self.start = self.start.min(to);
+        self.high_watermark = self.high_watermark.min(to);
         self.end = to;
     }
 

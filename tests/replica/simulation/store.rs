@@ -41,7 +41,8 @@ impl Store {
             index_interval_bytes: ByteCount(300),
             ..LogConfig::defaults(durability)
         };
-        let (directory, leader_epoch) = (Arc::from(Path::new(DIRECTORY)), LeaderEpoch(i32::MAX));
+        let directory = Arc::from(Path::new(DIRECTORY));
+        let leader_epoch = LeaderEpoch(i32::MAX);
         let spec =
             LogSpec { number: NUMBER, directory, topic_id, config, leader_epoch, jitter_seed: 0 };
         let mut disk = SimDisk::new(SimOptions { seed, ..SimOptions::default() });
@@ -66,8 +67,8 @@ impl Store {
 
     /// Stages a producer's batch, if the log takes it.
     pub fn produce(&mut self, id: u32, records: u64) {
-        let (base, previous) =
-            (self.log().cursors().next, self.batches.last().map_or(0, |it| it.id));
+        let base = self.log().cursors().next;
+        let previous = self.batches.last().map_or(0, |it| it.id);
         let epoch = self.log().leadership().unwrap_or(LeaderEpoch::NONE);
         let batch = Batch { base, next: base + records, epoch, id, previous };
         match self.logs.append(NUMBER, batch.unassigned(), AppendOrigin::Unverified, TIME) {
@@ -117,7 +118,8 @@ impl Store {
         }
         let is_durable = is_clean || self.spec.config.durability() == Durability::Device;
         let promised = if is_durable { self.log().stored_end() } else { Offset(0) };
-        let (mut disk, (log_start, high_watermark)) = (self.disk.crash(), self.checkpoint);
+        let mut disk = self.disk.crash();
+        let (log_start, high_watermark) = self.checkpoint;
         let opening = Opening {
             clean: is_clean,
             recovery_point: None,
@@ -192,7 +194,8 @@ impl Store {
     fn follow_cut(&mut self) {
         let cursors = self.log().cursors();
         self.batches.retain(|it| it.next <= cursors.next && cursors.log_start < cursors.next);
-        (self.checked, self.log_start) = (self.checked.min(self.batches.len()), Offset(0));
+        self.checked = self.checked.min(self.batches.len());
+        self.log_start = Offset(0);
         self.note_checkpoint();
         self.verify();
     }

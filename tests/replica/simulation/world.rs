@@ -109,7 +109,8 @@ impl World {
     /// One of the things that a healthy cluster does.
     pub fn step(&mut self, produces: bool) {
         self.now.0 += 2;
-        let (keys, id) = (self.keys(), self.random.of(&BROKERS));
+        let keys = self.keys();
+        let id = self.random.of(&BROKERS);
         let key = self.random.of(&keys);
         match self.random.below(20) {
             0..2 if produces => self.produce(key),
@@ -125,7 +126,8 @@ impl World {
     fn produce(&mut self, key: Key) {
         for id in BROKERS {
             self.last_id += 1;
-            let (batch, records) = (self.last_id, 1 + self.random.below(3));
+            let batch = self.last_id;
+            let records = 1 + self.random.below(3);
             self.broker_mut(id).produce(key, batch, records);
         }
     }
@@ -137,7 +139,8 @@ impl World {
             return;
         }
         let index = self.random.size_below(2 * later.len()).min(later.len() - 1);
-        let (image, now) = (later[index].clone(), self.now);
+        let image = later[index].clone();
+        let now = self.now;
         self.broker_mut(id).apply(image, now);
     }
 
@@ -179,7 +182,8 @@ impl World {
 
     /// One whole round, without a delay.
     fn follow_as_apache(&mut self, id: BrokerId, key: Key) {
-        let (apache, now) = (&self.apaches[&id], self.now);
+        let apache = &self.apaches[&id];
+        let now = self.now;
         let leader = apache.image().partitions.get(&key).and_then(|it| it.leader);
         let leader = leader.filter(|it| *it != id && self.is_up(*it));
         let Some((leader, ask)) = leader.zip(apache.ask(key)) else { return };
@@ -220,7 +224,8 @@ impl World {
         match message {
             Message::Fetch(fetch) => {
                 let by = Sender { id: *from, broker_epoch: fetch.broker_epoch, now: self.now };
-                let (cache, limit) = (self.sessions.get_mut(to)?, 1 + self.random.size_below(12));
+                let cache = self.sessions.get_mut(to)?;
+                let limit = 1 + self.random.size_below(12);
                 Some(Message::Fetched(sessions::serve(leader, cache, fetch, by, limit)))
             }
             Message::Lookup(it) => {

@@ -163,7 +163,9 @@ fn configs_are_changed_explained_and_kept() {
         let broker = Launch::new(engine).start();
         let mut client = broker.connect();
         client.create("topic", 1, &[]);
-        let (topic, own, all) = ((OF_TOPIC, "topic"), (OF_BROKER, "1"), (OF_BROKER, ""));
+        let topic = (OF_TOPIC, "topic");
+        let own = (OF_BROKER, "1");
+        let all = (OF_BROKER, "");
         let of_topic = |client: &mut Client| value(client, topic, "retention.ms");
         assert_eq!(of_topic(&mut client).1, FROM_DEFAULT);
         let set = |value| ("log.retention.ms", SET, Some(value));
@@ -230,7 +232,8 @@ fn configs_that_make_no_sense_are_refused() {
     client.create("topic", 1, &[]);
     let mut refused =
         |resource, config, value| alter(&mut client, resource, (config, SET, value), false);
-    let (topic, own) = ((OF_TOPIC, "topic"), (OF_BROKER, "1"));
+    let topic = (OF_TOPIC, "topic");
+    let own = (OF_BROKER, "1");
     assert_eq!(refused(topic, "retention.ms", Some("soon")), INVALID_CONFIG);
     assert_eq!(refused(topic, "no.such.config", Some("1")), INVALID_CONFIG);
     assert_eq!(refused(topic, "retention.ms", None), INVALID_REQUEST);

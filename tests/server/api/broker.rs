@@ -139,7 +139,8 @@ fn records_come_back_from_every_partition_of_two_shards() {
                 cluster.topics[0].partitions.iter().map(|partition| partition.leader).collect();
             assert_eq!(leaders, [1; 4]);
             for partition in 0..4 {
-                let (one, two) = (format!("{partition}-a"), format!("{partition}-b"));
+                let one = format!("{partition}-a");
+                let two = format!("{partition}-b");
                 let first = client.produce(to("flights", partition), batch(&[&one])).await;
                 assert_eq!(first.expect("appended").base_offset, 0);
                 let second = client.produce(to("flights", partition), batch(&[&two])).await;
@@ -341,7 +342,8 @@ fn until_the_sync_is_over_nobody_sees_the_record() {
         let setup = Setup { faults: Some(faults.clone()), ..Setup::new(engine, 1) };
         let server = setup.start(directory.path());
         block_on(async {
-            let (writer, reader) = (client(&server).await, client(&server).await);
+            let writer = client(&server).await;
+            let reader = client(&server).await;
             writer.create_topic(&topic("held", 1)).await.expect("a new topic");
             faults.hold_syncs();
             let produce = writer.produce(to("held", 0), batch(&["secret"]));
@@ -477,7 +479,8 @@ fn a_fetch_from_an_older_segment_waits_for_nothing() {
 
 #[test]
 fn a_stop_waits_for_the_topic_that_is_being_made() {
-    let (directory, faults) = (temporary(), FaultHook::new());
+    let directory = temporary();
+    let faults = FaultHook::new();
     let setup = Setup { faults: Some(faults.clone()), ..Setup::new(EngineChoice::PlainFile, 2) };
     let server = setup.start(directory.path());
     let port = server.addresses().next().expect("it listens").port();

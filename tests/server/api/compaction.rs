@@ -43,8 +43,10 @@ impl Sent {
     fn round_to(&mut self, client: &mut Client, topic: &str) {
         let mut batch = BatchBuilder::new(Codec::Lz4);
         for key in 0..KEYS {
-            let (key, value) = (format!("key-{key}"), value(self.records));
-            let (name, text) = (Some(key.as_bytes()), Some(value.as_bytes()));
+            let key = format!("key-{key}");
+            let value = value(self.records);
+            let name = Some(key.as_bytes());
+            let text = Some(value.as_bytes());
             batch.push(&NewRecord { timestamp: now(), key: name, value: text, headers: &[] });
             self.newest.insert(key, value);
             self.records += 1;
@@ -77,7 +79,8 @@ fn value(number: i64) -> String {
 /// Keys and values of all records, in the order of their offsets, batches without records and gaps
 /// passed over as consumers do.
 fn consume(client: &mut Client) -> Vec<(String, String)> {
-    let (mut next, mut found) = (0, Vec::new());
+    let mut next = 0;
+    let mut found = Vec::new();
     loop {
         let answer = client.fetch("topic", 0, next, 1 << 20);
         assert_eq!(answer.error_code, 0, "at {next}");
@@ -202,7 +205,8 @@ fn survive(host: &str, launch: Launch) {
 /// Sends a record with a key, or a tombstone.
 fn send(client: &mut Client, topic: &str, key: &str, value: Option<&str>) {
     let mut batch = BatchBuilder::new(Codec::None);
-    let (key, value) = (Some(key.as_bytes()), value.map(str::as_bytes));
+    let key = Some(key.as_bytes());
+    let value = value.map(str::as_bytes);
     batch.push(&NewRecord { timestamp: now(), key, value, headers: &[] });
     client.accepted(topic, 0, batch.build().freeze());
 }

@@ -137,7 +137,8 @@ fn a_request_cut_off_anywhere_ends_its_connection_and_others_are_served() {
     for (number, (host, launch)) in hosts().into_iter().enumerate() {
         let (broker, mut witness) = witnessed(&launch);
         for (sample, _) in samples::requests() {
-            let (key, version) = (sample.api_key, sample.version);
+            let key = sample.api_key;
+            let version = sample.version;
             let range = versions::find(key).expect("it is advertised");
             let has_tags = range.request_header_has_tags(version);
             for cut in (3 * number % step..sample.body.len()).step_by(step) {

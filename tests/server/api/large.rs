@@ -243,7 +243,8 @@ fn many_large_requests_at_once_are_all_served_within_the_budget() {
     // Nine requests are the fewest that would exceed the limit below if all were held.
     let clients: Vec<_> = (0..sized(9, 12))
         .map(|_| {
-            let (mut client, body) = (broker.connect(), body.clone());
+            let mut client = broker.connect();
+            let body = body.clone();
             std::thread::spawn(move || client.outcome(&body))
         })
         .collect();

@@ -77,7 +77,8 @@ fn records_in_the_place_of_a_late_partition_are_taken_over_before_the_answer() {
     client.create("old", 1, &[]);
     client.accepted("old", 0, of(&["kept"]));
     let (_, launch) = broker.stop();
-    let (segment, place) = ("00000000000000000000.log", launch.place());
+    let segment = "00000000000000000000.log";
+    let place = launch.place();
     let folder = place.join(format!("{TOPIC}-{LAST}"));
     fs::create_dir(&folder).expect("it is ours");
     fs::copy(place.join("old-0").join(segment), folder.join(segment)).expect("it is ours");

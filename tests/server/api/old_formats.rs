@@ -33,7 +33,8 @@ fn message(magic: u8, codec: Codec, offset: i64, time: i64, key: &[u8], value: &
 fn five(magic: u8, codec: Codec, first: i64, time: i64) -> Vec<u8> {
     let base = if magic == 1 && codec != Codec::None { first } else { 0 };
     let one = |at: i64| {
-        let (key, value) = ((at % KEYS).to_string(), at.to_string());
+        let key = (at % KEYS).to_string();
+        let value = at.to_string();
         message(magic, Codec::None, at - base, time + at, key.as_bytes(), value.as_bytes())
     };
     let plain: Vec<u8> = (first..first + 5).flat_map(one).collect();

@@ -131,7 +131,8 @@ fn pipelined_requests_for_all_shards_are_answered_in_order_and_share_messages() 
         for number in 0..100 {
             assert_eq!(produced(&mut client), [(0, number); 16], "{host}");
         }
-        let (errands, messages) = (broker.count("handovers"), broker.count("handover_messages"));
+        let errands = broker.count("handovers");
+        let messages = broker.count("handover_messages");
         assert_eq!(errands, 2 * 3 * 100, "{host}: to each other shard and back, once a request");
         assert!(messages < errands, "{host}: {messages}");
         for it in 0..16 {
@@ -150,10 +151,13 @@ fn four_shards_answer_a_fetch_as_one_does() {
         broker.connect().create(TOPIC, 9, &[]);
         fill(&mut broker.connect(), 9, 20, 1000);
         let answers = |broker: &Broker| -> Vec<_> {
-            let (mut client, mut random) = (broker.connect(), Random::new(16));
+            let mut client = broker.connect();
+            let mut random = Random::new(16);
             let mut below = move |limit| i32::try_from(random.below(limit)).expect("small");
             let requests = (0..200).map(|_| {
-                let (first, count, bytes_max) = (below(10), 1 + below(10), below(25_000));
+                let first = below(10);
+                let count = 1 + below(10);
+                let bytes_max = below(25_000);
                 let wanted = (first..first + count).map(|it| (it % 10, i64::from(below(22))));
                 let request = fetch_all(wanted, bytes_max).with_max_bytes(below(60_000));
                 request.with_min_bytes(below(9_000)).with_max_wait_ms(below(2))
@@ -175,7 +179,8 @@ fn four_shards_answer_a_fetch_as_one_does() {
 #[test]
 fn a_long_poll_wakes_on_any_shard_and_counts_the_sum() {
     let broker = Launch::new("uring").shards(4).start();
-    let (mut reader, mut writer) = (broker.connect(), broker.connect());
+    let mut reader = broker.connect();
+    let mut writer = broker.connect();
     writer.create(TOPIC, 4, &[]);
     let mut ends = [0; 4];
     for (place, partition) in (0..4).enumerate() {
@@ -248,7 +253,8 @@ fn a_connection_follows_its_partition_with_its_pipeline_and_its_session() {
             }
         }
         assert!(broker.count("handovers") <= 2 * (64 + 72), "{host}");
-        let (moved, mut session) = (broker.count("connections_moved"), 0);
+        let moved = broker.count("connections_moved");
+        let mut session = 0;
         for epoch in 0..100 {
             let request = fetch_request(TOPIC, 0, i64::from(epoch), 1);
             let answer =
@@ -266,7 +272,8 @@ fn a_connection_follows_its_partition_with_its_pipeline_and_its_session() {
 fn an_idempotent_producer_keeps_its_order_on_all_shards_through_kills() {
     let mut broker = Launch::new("uring").shards(4).start();
     broker.connect().create(TOPIC, 8, &[]);
-    let (producer, mut acknowledged) = (broker.connect().producer_id(), 0);
+    let producer = broker.connect().producer_id();
+    let mut acknowledged = 0;
     let request = |at: i32| produce_all(8, |_| batch::sequenced(producer, at, &[at.to_string()]));
     for shards in [2, 3, 4, 1, 4, 2] {
         let mut client = broker.connect();
@@ -313,7 +320,8 @@ fn with_faults(engine: EngineChoice, directory: &TempDir, faults: &FaultHook) ->
 
 #[test]
 fn a_late_partition_makes_only_its_own_batch_time_out_on_any_shard() {
-    let (directory, faults) = (tempfile::tempdir().expect("a directory"), FaultHook::new());
+    let directory = tempfile::tempdir().expect("a directory");
+    let faults = FaultHook::new();
     let server = with_faults(EngineChoice::Uring, &directory, &faults);
     let mut client = Client::open(server.addresses().next().expect("a port").port());
     client.create(TOPIC, 2, &[]);
@@ -338,7 +346,8 @@ fn a_late_partition_makes_only_its_own_batch_time_out_on_any_shard() {
 
 #[test]
 fn a_shard_that_hangs_costs_its_own_partitions_only_and_comes_back() {
-    let (directory, faults) = (tempfile::tempdir().expect("a directory"), FaultHook::new());
+    let directory = tempfile::tempdir().expect("a directory");
+    let faults = FaultHook::new();
     // The syncs of this engine block the thread.
     let server = with_faults(EngineChoice::PlainFile, &directory, &faults);
     let connect = || Client::open(server.addresses().next().expect("a port").port());

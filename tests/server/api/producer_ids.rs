@@ -27,7 +27,8 @@ const NEXT: i64 = i64::MAX - BLOCK - 1;
 const EPOCH_LAST: i16 = i16::MAX - 1;
 
 fn blocks_are_given_up_to(next: i64) -> RecordBatch {
-    let (broker, next) = (BrokerId(1), ProducerId(next));
+    let broker = BrokerId(1);
+    let next = ProducerId(next);
     let value = MetadataRecord::ProducerIds { broker, broker_epoch: 0, next }.encode();
     let mut builder = BatchBuilder::new(Codec::None);
     let value = Some(value.as_slice());
@@ -111,7 +112,8 @@ fn a_transactional_id_whose_epochs_are_used_up_goes_on_with_another_producer_id(
         .with_transaction_timeout_ms(60_000)
         .with_producer_id((-1).into())
         .with_producer_epoch(-1);
-    let (mut seen, mut next) = (vec![start], (start.0, start.1 + 1));
+    let mut seen = vec![start];
+    let mut next = (start.0, start.1 + 1);
     while next.0 == start.0 {
         for _ in 0..DEPTH {
             client.post(&request, 4).expect("the server reads");

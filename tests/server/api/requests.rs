@@ -113,7 +113,8 @@ fn illegal_topic_names_are_refused_and_leave_no_directory() {
     let kept = directory();
     let broker = Launch::at("uring", kept.path()).start();
     let mut client = broker.connect();
-    let (long, longest) = ("x".repeat(250), "x".repeat(249));
+    let long = "x".repeat(250);
+    let longest = "x".repeat(249);
     let illegal = [
         "",
         ".",

@@ -221,7 +221,8 @@ fn batches_that_follow_one_another_wait_for_the_first_ones_word() {
 fn ids_that_nobody_uses_are_forgotten_and_stay_so() {
     let cluster = Cluster::new(launch("uring").start());
     cluster.broker.connect().create("topic", 1, &[]);
-    let (unused, used) = (cluster.init("unused", 60_000), cluster.init("used", 600_000));
+    let unused = cluster.init("unused", 60_000);
+    let used = cluster.init("used", 600_000);
     let batch = transactional(used, 0, &["x"]);
     assert_eq!(cluster.produce("used", PRODUCE_2, "topic", 0, batch), 0);
     // Ids expire only from here on, or the used one could go before its first batch.

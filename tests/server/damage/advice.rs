@@ -19,7 +19,8 @@ fn records_that_are_taken_over_as_advised_outlast_the_default_retention() {
     let mut client = source.connect();
     client.create("orders", 1, &[("segment.bytes", "1048576")]);
     (0..5).for_each(|seed| _ = client.accepted("orders", 0, large(seed, 400_000)));
-    let (source, launch) = (source.stop().1, Launch::new("auto").start().stop().1);
+    let source = source.stop().1;
+    let launch = Launch::new("auto").start().stop().1;
     let folder = launch.place().join("orders-0");
     fs::rename(source.place().join("orders-0"), &folder).expect("it is ours");
     let launch = launch
@@ -29,7 +30,8 @@ fn records_that_are_taken_over_as_advised_outlast_the_default_retention() {
     let broker = launch.start();
     wait::until("the folder is named", || broker.output().contains("take such records over"));
 
-    let (output, mut client) = (broker.output(), broker.connect());
+    let output = broker.output();
+    let mut client = broker.connect();
     fs::remove_file(folder.join("partition.metadata")).expect("it is ours");
     client.create("orders", 1, &advised_configs(&output, "take such records over"));
 

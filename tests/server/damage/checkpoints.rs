@@ -264,14 +264,12 @@ fn a_raised_recovery_point_reports_no_loss() {
 
 #[test]
 fn the_cleaner_skips_nothing_for_a_damaged_offset_or_a_restored_folder() {
-    let (launch, configs) = (
-        launch(),
-        [
-            ("cleanup.policy", "compact"),
-            ("internal.segment.bytes", "1024"),
-            ("min.cleanable.dirty.ratio", "0"),
-        ],
-    );
+    let launch = launch();
+    let configs = [
+        ("cleanup.policy", "compact"),
+        ("internal.segment.bytes", "1024"),
+        ("min.cleanable.dirty.ratio", "0"),
+    ];
     let idle = launch.clone().set("log.cleaner.enable=false");
     // Each batch fills a segment.
     let append = |count| {
@@ -326,7 +324,8 @@ fn wrong_leader_epochs_are_rebuilt_from_the_batches() {
 fn version_1_of_both_files_is_read_and_no_flipped_bit_is() {
     let samples = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/samples/checksums-1");
     let read = |name| fs::read(samples.join(name)).expect("a sample");
-    let (copy, sums) = (read("uringlog-offsets"), read("checkpoint-checksums"));
+    let copy = read("uringlog-offsets");
+    let sums = read("checkpoint-checksums");
     let expected = OffsetCopy {
         topic: TopicId([7; 16]),
         log_start: Offset(35),
@@ -335,7 +334,8 @@ fn version_1_of_both_files_is_read_and_no_flipped_bit_is() {
         clean_bytes: ByteCount(4711),
     };
     assert_eq!(OffsetCopy::parse(&copy), Some(expected));
-    let (new, old) = (Checksum::of(b"0\n1\ntopic 0 35\n"), Checksum::of(b"0\n0\n"));
+    let new = Checksum::of(b"0\n1\ntopic 0 35\n");
+    let old = Checksum::of(b"0\n0\n");
     let versions = Versions { is_confirmed: true, new, old };
     assert_eq!(checksums::parse(&sums), Some([(STARTS.to_owned(), versions)].into()));
     for sound in [copy, sums] {

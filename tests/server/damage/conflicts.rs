@@ -33,7 +33,8 @@ impl Cut {
         let within = directory();
         let launch = Launch::at("auto", &within.path().join("data")).journal(true);
         let launch = launch.set("uringlog.sync.interval.ms=0").set("log.index.size.max.bytes=4096");
-        let (broker, cut) = (launch.start(), Cut { launch, within });
+        let broker = launch.start();
+        let cut = Cut { launch, within };
         let mut client = broker.connect();
         let length = |folder: &str| fs::metadata(cut.log(folder)).expect("it is there").len();
         let mut synced = Vec::new();
@@ -66,15 +67,19 @@ impl Cut {
 
     /// Appends a batch for each value as Kafka would, in a later epoch. `None` is a control batch.
     fn append(&self, folder: &str, values: &[Option<Vec<u8>>], rolls: bool) {
-        let (mut path, mut bytes) = (self.log(folder), fs::read(self.log(folder)).expect("a log"));
-        let (mut at, mut next) = (0, Offset(0));
+        let mut path = self.log(folder);
+        let mut bytes = fs::read(self.log(folder)).expect("a log");
+        let mut at = 0;
+        let mut next = Offset(0);
         while let Ok(header) = BatchHeader::decode(&bytes[at..]) {
-            (at, next) = (at + usize_of(header.size.0), header.last_offset().expect("stored") + 1);
+            at = at + usize_of(header.size.0);
+            next = header.last_offset().expect("stored") + 1;
         }
         let epochs = format!("0\n2\n0 0\n1 {next}\n");
         fs::write(path.with_file_name("leader-epoch-checkpoint"), epochs).expect("it is ours");
         if rolls {
-            (path, bytes) = (path.with_file_name(format!("{:020}.log", next.0)), Vec::new());
+            path = path.with_file_name(format!("{:020}.log", next.0));
+            bytes = Vec::new();
         }
         for value in values {
             let mut builder = BatchBuilder::new(Codec::None);
@@ -276,7 +281,8 @@ fn a_conflict_file_of_version_1_is_replayed() {
 #[test]
 fn the_kept_records_wait_for_the_right_folder() {
     let cut = Cut::new();
-    let (folder, right) = (cut.path("one-0"), cut.within.path().join("right"));
+    let folder = cut.path("one-0");
+    let right = cut.within.path().join("right");
     fs::create_dir(&right).expect("it is ours");
     for name in names(&folder, |_| true) {
         fs::copy(folder.join(&name), right.join(&name)).expect("it is ours");

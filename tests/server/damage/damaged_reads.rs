@@ -274,7 +274,8 @@ fn the_librarys_readers_go_on_after_damage() {
     let within = directory();
     let read = async {
         let engine = Engine::start(EngineOptions::new(within.path(), EngineKind::PlainFile));
-        let (engine, name) = (engine.expect("it starts"), TopicName::new("topic").expect("a name"));
+        let engine = engine.expect("it starts");
+        let name = TopicName::new("topic").expect("a name");
         let spec = PartitionSpec::new(name, Durability::PageCache);
         let partition = engine.create(spec).await.expect("it is made");
         // A reader at the end makes the batches that follow the tail, which is not checked.

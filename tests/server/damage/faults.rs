@@ -89,8 +89,10 @@ fn survives_in(tier: &str, rule: &str, cases: Vec<(&str, usize)>, passes: bool) 
         let Some(mut disk) = FaultyDisk::mount() else { return };
         let launch = disk.launch(engine, "data").journal(true).set("log.cleaner.backoff.ms=1");
         let launch = launch.with(&["--durability", tier]);
-        let (broker, mut acknowledged) = (launch.start(), Acknowledged::default());
-        let (mut client, small) = (broker.connect(), ("internal.segment.bytes", "1024"));
+        let broker = launch.start();
+        let mut acknowledged = Acknowledged::default();
+        let mut client = broker.connect();
+        let small = ("internal.segment.bytes", "1024");
         client.create("plain", 1, &[small]);
         client.create("keyed", 1, &[small, ("cleanup.policy", "compact")]);
         assert!((0..7).all(|_| acknowledged.produce(&mut client)));
@@ -173,7 +175,8 @@ fn a_report_that_only_the_page_cache_has_is_written_again_at_the_stop() {
 /// A file may not even keep its length, and then shows no trace of the records.
 #[test]
 fn a_failed_sync_of_acknowledged_records_is_reported_and_ends_the_epoch() {
-    let (of_log, of_all) = ("EIO sync topic-0/.*log$ 0", "EIO sync topic-0 0");
+    let of_log = "EIO sync topic-0/.*log$ 0";
+    let of_all = "EIO sync topic-0 0";
     let cases = [
         ("kill", 50, of_log),
         ("stop", 0, of_log),
@@ -298,7 +301,8 @@ fn a_disk_that_stalls_holds_producers_back_and_loses_nothing() {
 /// The bytes that each partition serves first, and where it ends.
 fn served(launch: &Launch) -> Vec<(Option<bytes::Bytes>, i64)> {
     let broker = launch.start();
-    let (mut client, mut all) = (broker.connect(), Vec::new());
+    let mut client = broker.connect();
+    let mut all = Vec::new();
     for topic in client.try_metadata(None).expect("an answer").topics {
         let name = topic.name.expect("a name");
         for partition in topic.partitions {

@@ -67,9 +67,11 @@ fn assert_all_served(launch: &Launch, end: i64, said: &[&str]) {
 #[test]
 fn a_wrong_byte_in_a_topic_id_makes_no_stray_and_drops_no_journal_entry() {
     let launch = stopped();
-    let (own, metadata) = ("topic-0/partition.metadata", "__cluster_metadata-0/partition.metadata");
+    let own = "topic-0/partition.metadata";
+    let metadata = "__cluster_metadata-0/partition.metadata";
     for (name, byte, wrong) in [(own, 30, None), (own, 2, Some(0xff)), (metadata, 30, None)] {
-        let (end, sound) = (kill_with_a_journaled_record(&launch), read(&launch, name));
+        let end = kill_with_a_journaled_record(&launch);
+        let sound = read(&launch, name);
         let mut bytes = sound.clone();
         bytes[byte] = wrong.unwrap_or(if sound[byte] == b'B' { b'C' } else { b'B' });
         fs::write(launch.place().join(name), bytes).expect("it is ours");

@@ -28,7 +28,8 @@ fn a_repair_keeps_what_follows() {
 
 #[test]
 fn a_take_over_keeps_what_follows() {
-    let (other, launch) = (stopped_with_a_hole(), Launch::new("auto"));
+    let other = stopped_with_a_hole();
+    let launch = Launch::new("auto");
     let broker = launch.start();
     fs::remove_file(folder(&other).join("partition.metadata")).expect("it is ours");
     fs::rename(folder(&other), folder(&launch)).expect("it is ours");

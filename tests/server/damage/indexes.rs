@@ -136,8 +136,10 @@ fn the_scrubber_has_wrong_indexes_rebuilt() {
 fn entries_as_older_versions_of_kafka_wrote_them_are_no_mismatch() {
     // Twenty batches of four records and 5,000 bytes; all have one time.
     let wrong = |offsets: &[(u32, u32)], newest: u32| {
-        let (base, time) = (Offset(0), Timestamp(9));
-        let (size, next_base) = (ByteCount(100_000), Offset(80));
+        let base = Offset(0);
+        let time = Timestamp(9);
+        let size = ByteCount(100_000);
+        let next_base = Offset(80);
         let segment =
             SegmentInfo { base, size, largest_timestamp: time, modified_ms: 0, next_base };
         let entry = |&(relative_offset, position): &_| OffsetEntry { relative_offset, position };

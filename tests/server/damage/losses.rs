@@ -64,7 +64,8 @@ pub fn segment(launch: &Launch, base: u64) -> fs::File {
 }
 
 pub fn flip(launch: &Launch, offset: u64, byte: u64) {
-    let (file, mut found) = (segment(launch, offset / 10 * 10), [0]);
+    let file = segment(launch, offset / 10 * 10);
+    let mut found = [0];
     let at = offset % 10 * BATCH_BYTES + byte;
     file.read_exact_at(&mut found, at).expect("it is that long");
     file.write_all_at(&[found[0] ^ 4], at).expect("it is ours");
@@ -79,7 +80,8 @@ pub fn epoch(broker: &Broker) -> i32 {
 fn resume(broker: &Broker, believed: i32) -> PartitionData {
     let mut request = fetch_request("topic", 0, 45, 1 << 20);
     let wanted = &mut request.topics[0].partitions[0];
-    (wanted.current_leader_epoch, wanted.last_fetched_epoch) = (believed, 0);
+    wanted.current_leader_epoch = believed;
+    wanted.last_fetched_epoch = 0;
     broker.connect().call(&request, FETCH).responses.remove(0).partitions.remove(0)
 }
 
@@ -101,7 +103,8 @@ fn a_consumer_reaches_the_end_of_a_log_whose_last_records_are_lost() {
         filled(&launch).kill();
         segment(&launch, 30).set_len(kept * BATCH_BYTES).expect("it is ours");
         segment(&launch, 40).set_len(0).expect("it is ours");
-        let (broker, lost) = (launch.start(), 30 + kept.cast_signed());
+        let broker = launch.start();
+        let lost = 30 + kept.cast_signed();
         assert_eq!(offsets(&broker, 0), Vec::from_iter(0..lost));
         let fetched = |from| broker.connect().fetch("topic", 0, from, 1 << 20).records;
         for from in [lost, 39] {
@@ -237,7 +240,8 @@ fn a_pass_goes_on_after_a_restart_and_fills_no_page_cache() {
     rustix::fs::fadvise(segment(&launch, 10), 0, None, advice).expect("a file");
     let path = folder(&launch).join("00000000000000000010.log");
     let cached = || Command::new("fincore").arg(&path).output().ok().map(|it| it.stdout);
-    let (before, broker) = (cached(), scrubbing(&launch).start());
+    let before = cached();
+    let broker = scrubbing(&launch).start();
     await_pass(&broker);
     assert_eq!(reported(&folder(&launch)), ["damaged 33 34", "damaged 3 4", "missing 20 30"]);
     assert_eq!(cached(), before);
@@ -247,7 +251,8 @@ fn a_pass_goes_on_after_a_restart_and_fills_no_page_cache() {
 fn what_compaction_and_retention_take_away_is_no_loss() {
     let launch = scrubbing(&Launch::new("auto")).set("log.retention.check.interval.ms=1");
     let broker = launch.set("log.cleaner.backoff.ms=1").start();
-    let (mut client, small) = (broker.connect(), ("internal.segment.bytes", "1024"));
+    let mut client = broker.connect();
+    let small = ("internal.segment.bytes", "1024");
     client.create("keyed", 1, &[small, ("cleanup.policy", "compact")]);
     client.create("brief", 1, &[small, ("retention.bytes", "3000")]);
     wait::until("all have run side by side", || {
@@ -302,8 +307,8 @@ pub fn repaired(launch: Launch, to: &Path) -> Launch {
 
 #[test]
 fn losses_that_adjoin_are_not_reported_again_as_one() {
-    let (launch, kept) =
-        (filled(&Launch::new("auto")).stop().1, crate::support::process::directory());
+    let launch = filled(&Launch::new("auto")).stop().1;
+    let kept = crate::support::process::directory();
     segment(&launch, 0).set_len(0).expect("it is ours");
     flip(&launch, 10, 900);
     let launch = repaired(launch, &kept.path().join("copy"));

@@ -61,8 +61,8 @@ fn every_flipped_bit_of_a_batch_is_turned_back_and_no_two_are() {
 
 #[test]
 fn a_flipped_bit_costs_no_change_and_no_start() {
-    let (launch, within) =
-        (Launch::new("auto").set("auto.create.topics.enable=false"), directory());
+    let launch = Launch::new("auto").set("auto.create.topics.enable=false");
+    let within = directory();
     let (file, [first, _, last]) = changed(&launch, [("first", 1), ("wide", 70), ("last", 1)]);
     let path = folder(&launch).join("00000000000000000000.log");
     let sound = fs::read(&path).expect("it is there");
@@ -157,7 +157,8 @@ fn no_record_is_removed_during_the_pause() {
 
 #[test]
 fn damage_that_only_the_replay_meets_is_named_with_its_place_and_remedy() {
-    let (launch, within) = (Launch::new("auto"), directory());
+    let launch = Launch::new("auto");
+    let within = directory();
     let (file, [first, ..]) = changed(&launch, [("first", 1), ("wide", 70), ("later", 1)]);
     file.write_all_at(b"damage", first + 64).expect("it is ours");
     let said = launch.refusal();
@@ -168,7 +169,8 @@ fn damage_that_only_the_replay_meets_is_named_with_its_place_and_remedy() {
 
 #[test]
 fn a_write_that_a_crash_tore_is_no_loss_to_a_repair_either() {
-    let (launch, within) = (Launch::new("auto"), directory());
+    let launch = Launch::new("auto");
+    let within = directory();
     let (file, [last]) = changed(&launch, [("topic", 1)]);
     launch.start().kill();
     let log = fs::read(folder(&launch).join("00000000000000000000.log")).expect("it is there");

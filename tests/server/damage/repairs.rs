@@ -87,7 +87,8 @@ fn what_the_journal_cannot_place_is_a_loss_that_consumers_learn_of() {
 #[test]
 fn the_journals_of_a_further_crash_are_kept_apart() {
     let within = directory();
-    let (mut launch, backup) = (crashed(within.path()), within.path().join("data.before-repair"));
+    let mut launch = crashed(within.path());
+    let backup = within.path().join("data.before-repair");
     for (name, journals) in [("topic-0", ""), ("__cluster_metadata-0", "journals.2")] {
         let mut command = launch.command(&["repair", ".", "--in-place"]);
         let done = command.current_dir(launch.place().join(name)).output().expect("it runs");
@@ -154,7 +155,8 @@ fn verify_of_one_partition_names_the_journals() {
 #[test]
 fn the_checkpoint_of_a_deleted_namesake_shows_no_loss() {
     let within = directory();
-    let (launch, data) = (crashed(within.path()), within.path().join("data"));
+    let launch = crashed(within.path());
+    let data = within.path().join("data");
     fs::write(data.join("recovery-point-offset-checkpoint"), "0\n1\ntopic 0 99\n").expect("ours");
     assert_eq!(repair(&launch, &["data", "--to", "alone"]).0, Some(1));
     fs::create_dir(data.join(format!("topic-0.{:032}-delete", 7))).expect("it is ours");

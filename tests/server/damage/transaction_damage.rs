@@ -47,13 +47,15 @@ impl<'a> Writer<'a> {
         if !self.raises_epoch {
             assert_eq!(self.cluster.add(self.name, self.producer, "topic", &[0]), [0]);
         }
-        let (id, epoch) = (ProducerId(self.producer.0), ProducerEpoch(self.producer.1));
+        let id = ProducerId(self.producer.0);
+        let epoch = ProducerEpoch(self.producer.1);
         let builder = BatchBuilder::new(Codec::None);
         let mut builder = builder.with_producer(id, epoch, Sequence(self.sequence)).transactional();
         let value = format!("{word:150}");
         let record = NewRecord::value(batch::now(), value.as_bytes());
         builder.push(&NewRecord { key: Some(word.as_bytes()), ..record });
-        let (version, bytes) = (11 + i16::from(self.raises_epoch), builder.build());
+        let version = 11 + i16::from(self.raises_epoch);
+        let bytes = builder.build();
         let sent = self.cluster.produce(self.name, version, "topic", 0, bytes.as_bytes().into());
         assert_eq!(sent, 0);
         self.sequence += 1;
@@ -63,7 +65,8 @@ impl<'a> Writer<'a> {
         let version = 4 + i16::from(self.raises_epoch);
         let ended = self.cluster.end(self.name, version, self.producer, commits).expect("it ends");
         if self.raises_epoch {
-            (self.producer, self.sequence) = (ended, 0);
+            self.producer = ended;
+            self.sequence = 0;
         }
         let state = || self.cluster.describe(self.name).transaction_state;
         wait::until("its markers are written", || state().starts_with("Complete"));
@@ -94,7 +97,8 @@ impl Original {
         cluster.broker.connect().create("topic", 1, configs);
         write(&cluster);
         let (_, launch) = cluster.broker.stop();
-        let (mut files, mut folders) = (Vec::new(), vec![PathBuf::new()]);
+        let mut files = Vec::new();
+        let mut folders = vec![PathBuf::new()];
         while let Some(folder) = folders.pop() {
             for name in files::names(&launch.place().join(&folder), |_| true) {
                 match fs::read(launch.place().join(&folder).join(&name)) {
@@ -135,8 +139,8 @@ fn interleaved(policy: &str) -> Original {
         ("min.cleanable.dirty.ratio", "0"),
     ];
     Original::written(&configs, |cluster| {
-        let (mut one, mut long) =
-            (Writer::new(cluster, "one", false), Writer::new(cluster, "long", true));
+        let mut one = Writer::new(cluster, "one", false);
+        let mut long = Writer::new(cluster, "long", true);
         one.transact(1..3);
         long.write("abort-long");
         one.transact(3..5);
@@ -148,7 +152,8 @@ fn interleaved(policy: &str) -> Original {
 /// What a consumer gets from an offset on. As in Kafka's client, only an abort marker ends an
 /// aborted transaction.
 fn committed(broker: &Broker, mut offset: i64) -> Vec<String> {
-    let (mut client, mut words) = (broker.connect(), Vec::new());
+    let mut client = broker.connect();
+    let mut words = Vec::new();
     loop {
         let request = fetch_request("topic", 0, offset, 1 << 20).with_isolation_level(1);
         let answer = client.call(&request, FETCH).responses.remove(0).partitions.remove(0);
@@ -156,8 +161,8 @@ fn committed(broker: &Broker, mut offset: i64) -> Vec<String> {
         if offset == answer.high_watermark {
             return words;
         }
-        let (mut ahead, mut aborted) =
-            (answer.aborted_transactions.unwrap_or_default(), Vec::new());
+        let mut ahead = answer.aborted_transactions.unwrap_or_default();
+        let mut aborted = Vec::new();
         let bytes = answer.records.unwrap_or_default();
         assert!(!bytes.is_empty(), "a consumer waits at {offset}");
         for (header, range) in batches(&bytes) {
@@ -175,7 +180,8 @@ fn committed(broker: &Broker, mut offset: i64) -> Vec<String> {
 }
 
 fn batches(bytes: &[u8]) -> Vec<(BatchHeader, Range<usize>)> {
-    let (mut found, mut at) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut at = 0;
     while let Ok(header) = BatchHeader::decode(&bytes[at..]) {
         found.push((header, at..at + usize_of(header.size.0)));
         at += usize_of(header.size.0);
@@ -244,7 +250,8 @@ fn every_flipped_bit_of_an_index_is_noticed_and_changes_no_entry() {
             is_compacted: false,
         };
         let run = || check.run(&mut PlainDisk::new(4, None), None).expect("it can be read");
-        let (right, path) = (run(), pair[0].with_extension("txnindex"));
+        let right = run();
+        let path = pair[0].with_extension("txnindex");
         let entries: Vec<u8> = right.aborted.iter().flat_map(|it| it.entry().encode()).collect();
         assert!(right.is_index_right && fs::read(&path).is_ok_and(|it| it == entries));
         for bit in 0..8 * entries.len() {
@@ -455,7 +462,8 @@ fn a_marker_with_a_flipped_bit_is_restored_as_it_was_without_another_witness() {
 
 #[test]
 fn a_destroyed_marker_is_restored_from_the_index_or_the_coordinators_log() {
-    let (by_index, by_coordinator) = ("the transaction index", "the coordinator's log");
+    let by_index = "the transaction index";
+    let by_coordinator = "the coordinator's log";
     for raises_epoch in [false, true] {
         let original = five(raises_epoch);
         for (offsets, witness, expected) in [
@@ -486,7 +494,8 @@ fn without_a_witness_a_transaction_counts_as_aborted_and_is_named() {
         let within = directory();
         let launch = original.copy(within.path());
         let log = fs::read(&paths(&launch, ".log")[0]).expect("it is there");
-        let (producer, first) = (batches(&log)[0].0.producer_id, offset - 1);
+        let producer = batches(&log)[0].0.producer_id;
+        let first = offset - 1;
         damage(&launch, offset..offset + 1, |it| it.fill(0));
         remove_indexes(&launch);
         remove_coordinator(&launch);
@@ -514,7 +523,8 @@ fn a_destroyed_marker_ends_only_its_own_of_two_open_transactions() {
         if !has_coordinator {
             remove_coordinator(&launch);
         }
-        let (said, is_known) = (repair(&launch), has_index || has_coordinator);
+        let said = repair(&launch);
+        let is_known = has_index || has_coordinator;
         assert_eq!(said.contains("in doubt"), !is_known, "{said}");
         let expected = COMMITTED.into_iter().filter(|it| is_known || *it != "commit-3");
         assert_eq!(committed(&launch.start(), 0), Vec::from_iter(expected), "{said}");
@@ -653,7 +663,8 @@ fn a_torn_marker_that_the_coordinator_will_write_again_is_not_taken_for_an_abort
 
 #[test]
 fn a_restored_marker_without_a_time_places_no_decision() {
-    let (original, within) = (five(false), directory());
+    let original = five(false);
+    let within = directory();
     let launch = original.copy(within.path());
     // The marker of commit-3 comes back from the index alone.
     damage(&launch, 5..6, |it| it.fill(0xee));
@@ -822,8 +833,8 @@ fn the_index_is_a_witness_in_a_part_that_is_split_off() {
 fn an_index_proves_no_commit_of_a_transaction_that_may_have_ended_in_a_later_hole() {
     let configs = [("internal.segment.bytes", "1024")];
     let original = Original::written(&configs, |cluster| {
-        let (mut one, mut long) =
-            (Writer::new(cluster, "one", false), Writer::new(cluster, "long", true));
+        let mut one = Writer::new(cluster, "one", false);
+        let mut long = Writer::new(cluster, "long", true);
         long.write("abort-long");
         one.transact(1..4);
         long.end(false);

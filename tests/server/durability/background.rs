@@ -34,7 +34,8 @@ fn producers_that_outrun_the_syncs_are_slowed_and_lose_nothing() {
 #[test]
 fn with_a_pool_a_shard_of_plain_files_answers_during_a_sync() {
     for journal in [true, false] {
-        let (place, faults) = (directory(), FaultHook::new());
+        let place = directory();
+        let faults = FaultHook::new();
         let set = ["uringlog.plain.syncs=pool", "uringlog.sync.interval.ms=0"].map(str::to_owned);
         let set = [set.as_slice(), &[format!("journal.enable={journal}")]].concat();
         let server = Server::start(ServerOptions {

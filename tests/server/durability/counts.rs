@@ -204,7 +204,8 @@ fn cached_ranges_are_spliced_however_many_come_in_a_row() {
     }
     let stored = fs::read(&log).expect("the segment");
     for batches in [1; 20].into_iter().chain([10]) {
-        let (splices, length) = (broker.count("ring_splices"), stored.len() / 10 * batches);
+        let splices = broker.count("ring_splices");
+        let length = stored.len() / 10 * batches;
         let bytes_out = broker.count("bytes_out") + u64::try_from(length).expect("small");
         let answer = client.fetch("topic", 0, 0, i32::try_from(length).expect("small"));
         assert!(answer.records.expect("records") == stored[..length]);

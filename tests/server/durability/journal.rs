@@ -253,7 +253,8 @@ fn assert_whole(launch: &Launch, records: i64) {
             continue;
         }
         let bytes = fs::read(&path).expect("it is there");
-        let (mut at, mut next) = (0, 0);
+        let mut at = 0;
+        let mut next = 0;
         while at < bytes.len() {
             let header = BatchHeader::decode(&bytes[at..]).expect("a batch");
             assert_eq!(header.base_offset, next, "{}", path.display());
@@ -401,7 +402,8 @@ fn a_hole_is_a_loss_for_recover_only_where_records_may_have_been_acknowledged() 
         broker.connect().accepted("topic", 0, of(&["one"]));
         broker.kill();
         let path = launch.place().join("topic-0/00000000000000000000.log");
-        let (first, mut later) = (fs::read(&path).expect("it is there"), of(&["later"]));
+        let first = fs::read(&path).expect("it is there");
+        let mut later = of(&["later"]);
         later[..8].copy_from_slice(&5_u64.to_be_bytes());
         fs::write(&path, [first, vec![0; 2048], later].concat()).expect("it is ours");
         reboot(&launch);

@@ -125,7 +125,8 @@ fn a_consumer_at_the_end_is_served_from_the_cache_on_any_shard() {
                 assert!(consume(&mut client, "topic", partition, offset) == [(offset, value)]);
             }
         }
-        let (cached, sent) = (broker.count("cache_bytes_out"), broker.count("bytes_out"));
+        let cached = broker.count("cache_bytes_out");
+        let sent = broker.count("bytes_out");
         assert!(7 * MIB < sent && sent * 9 / 10 <= cached, "{engine}: {cached} of {sent} bytes");
     }
 }
@@ -187,7 +188,8 @@ fn tools_see_everything_of_an_idle_server_and_no_damage_of_a_busy_one() {
         assert!(output.status.success() && !said.contains("invalid bytes"), "{output:?}");
     };
     let log = mount.path().join(FIRST_LOG);
-    let (log, data) = (log.to_str().expect("ASCII"), launch.place().to_str().expect("ASCII"));
+    let log = log.to_str().expect("ASCII");
+    let data = launch.place().to_str().expect("ASCII");
     let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -214,7 +216,8 @@ fn tools_see_everything_of_an_idle_server_and_no_damage_of_a_busy_one() {
 #[test]
 fn kafka_is_kept_out_until_the_journals_are_replayed() {
     let mount = Mount::ext4(200);
-    let (launch, guard) = (launch("uring", &mount), mount.outside("data").join(KAFKA_GUARD_NAME));
+    let launch = launch("uring", &mount);
+    let guard = mount.outside("data").join(KAFKA_GUARD_NAME);
     let broker = launch.start();
     assert!(guard.is_dir(), "before the first acknowledgement");
     broker.stop();
@@ -254,7 +257,8 @@ fn retention_frees_a_disk_that_is_too_full_for_what_was_acknowledged() {
 fn an_answer_from_the_cache_outlives_its_topic() {
     let mount = Mount::ext4(200);
     let broker = started(&launch("uring", &mount), 1);
-    let (mut client, mut stalled) = (broker.connect(), broker.connect());
+    let mut client = broker.connect();
+    let mut stalled = broker.connect();
     pipeline(&broker, 1, 100_000, 70);
     // Appends keep the shard from being idle, which would write the last batch out.
     client.create("other", 1, &[]);
@@ -321,7 +325,8 @@ fn a_full_disk_after_the_acknowledgement_loses_nothing() {
 
 #[test]
 fn a_low_memlock_limit_is_named_once_and_writes_stay_direct() {
-    let (mount, bin) = (Mount::ext4(200), directory());
+    let mount = Mount::ext4(200);
+    let bin = directory();
     let launch = launch("uring", &mount).binary(public_binary(&bin));
     // The kernel counts locked memory by user.
     let launch = launch.wrapped(["prlimit", "--memlock=1500000", "setpriv", "--reuid=54340"]);

@@ -34,7 +34,8 @@ impl Clock {
 fn a_jump_ahead_expels_no_consumer_and_loses_no_record() {
     let (clock, launch) = Clock::new();
     let broker = launch.start();
-    let (mut load, mut client) = (Load::create(&broker, "topic", 1, 100), broker.connect());
+    let mut load = Load::create(&broker, "topic", 1, 100);
+    let mut client = broker.connect();
     client.create("stamped", 1, &[("message.timestamp.type", "LogAppendTime")]);
     coordinated(&mut client);
     let epoch = client.call(&beat("m", 0), 1).member_epoch;

@@ -84,8 +84,8 @@ fn while_kept_full(mount: &Mount, test: impl FnOnce()) {
             self.0.store(true, Ordering::Relaxed);
         }
     }
-    let (file, is_over) =
-        (File::create(mount.outside("other")).expect("room"), AtomicBool::new(false));
+    let file = File::create(mount.outside("other")).expect("room");
+    let is_over = AtomicBool::new(false);
     let mut length = 0;
     let mut take_all = || {
         for bytes in [16 << 20, 256 << 10, 4096] {
@@ -130,7 +130,8 @@ fn everything_frees_a_disk_that_is_kept_full(engine: &str, mount: &Mount) {
     for topic in ["time", "stopped", "all", "gone"] {
         create_filled(&mut client, topic, &[]);
     }
-    let (reserve, mut stopped_at) = (reserve_bytes(mount), 0);
+    let reserve = reserve_bytes(mount);
+    let mut stopped_at = 0;
     while_kept_full(mount, || {
         stopped_at = produce_until_refused(&mut client, "stopped");
         // More than the last block of the metadata log has room for.
@@ -184,7 +185,8 @@ fn retention_and_deletions_free_an_xfs_that_is_kept_full() {
 fn a_kill_after_the_deletion_of_an_unwritten_segment_keeps_the_offsets() {
     let mount = Mount::xfs(320);
     let broker = started("uring", &mount);
-    let (mut client, mut end) = (broker.connect(), 0);
+    let mut client = broker.connect();
+    let mut end = 0;
     create_filled(&mut client, "topic", &[]);
     let mut launch = None;
     while_kept_full(&mount, || {
@@ -216,7 +218,8 @@ fn commit(client: &mut Client, offset: i64) -> i16 {
 fn a_group_goes_on_committing_at_the_cost_of_the_reserve() {
     let mount = Mount::ext4(96);
     let broker = started("uring", &mount);
-    let (mut client, reserve) = (broker.connect(), reserve_bytes(&mount));
+    let mut client = broker.connect();
+    let reserve = reserve_bytes(&mount);
     client.create("topic", 1, &[]);
     coordinated(&mut client);
     mount.fill("filler");
@@ -235,7 +238,8 @@ fn a_group_goes_on_committing_at_the_cost_of_the_reserve() {
 fn writing_resumes_although_the_reserve_cannot_be_refilled() {
     let mount = Mount::ext4(96);
     let broker = started("uring", &mount);
-    let (mut client, reserve) = (broker.connect(), reserve_bytes(&mount));
+    let mut client = broker.connect();
+    let reserve = reserve_bytes(&mount);
     client.create("topic", 1, &[]);
     coordinated(&mut client);
     std::os::unix::fs::symlink("nowhere", mount.outside("link")).expect("room");

@@ -189,7 +189,8 @@ fn a_topic_that_a_full_file_system_leaves_half_made_is_refused_with_the_cause_an
     let broker = launch.journal(false).set("uringlog.reserve.bytes=0").start();
     let metadata = mount.outside("data/__cluster_metadata-0/00000000000000000000.log");
     let length = || fs::metadata(&metadata).expect("it is there").len();
-    let (mut client, page) = (broker.connect(), fs::metadata(&metadata).expect("there").blksize());
+    let mut client = broker.connect();
+    let page = fs::metadata(&metadata).expect("there").blksize();
     // Until the last page has room to make a topic, and none for a batch that takes it back.
     let is_tight = (100..500).any(|number| {
         let before = length();

@@ -134,7 +134,8 @@ fn a_wrong_index_costs_readers_nothing_and_is_reported() {
 fn timestamps_in_other_units_are_refused_replaced_or_named() {
     let launch = retaining("uring");
     let broker = launch.start();
-    let (mut client, now) = (broker.connect(), batch::now().0);
+    let mut client = broker.connect();
+    let now = batch::now().0;
     let lax = [("message.timestamp.after.max.ms", "9223372036854775807"), ("retention.ms", "1")];
     client.create("strict", 1, &[("message.timestamp.before.max.ms", "86400000")]);
     client.create("lax", 1, &lax);
@@ -210,8 +211,8 @@ fn file_systems_without_direct_or_nonblocking_io_are_served() {
                    mount -t overlay none -o lowerdir=l,upperdir=u,workdir=w $0";
     for (mount, word) in [("mount -t ramfs none $0", "direct"), (overlay, "")] {
         let launch = Launch::new("uring").shards(2);
-        let (script, place) =
-            (format!("{mount} && exec \"$@\""), launch.place().display().to_string());
+        let script = format!("{mount} && exec \"$@\"");
+        let place = launch.place().display().to_string();
         let wrapper = ["unshare", "--mount", "sh", "-c", &script, &place];
         if !Command::new(wrapper[0])
             .args(&wrapper[1..])
@@ -270,7 +271,8 @@ fn little_or_no_locked_memory_is_enough() {
 #[test]
 fn all_who_wait_for_a_failed_sync_get_its_error() {
     for kind in [EngineKind::Ring, EngineKind::PlainFile] {
-        let (directory, faults) = (directory(), FaultHook::new());
+        let directory = directory();
+        let faults = FaultHook::new();
         let options = EngineOptions {
             faults: Some(faults.clone()),
             ..EngineOptions::new(directory.path(), kind)
@@ -297,7 +299,8 @@ fn a_server_on_a_full_disk_gives_up_its_reserve_to_start_and_to_stop() {
         let launch =
             Launch::at(engine, &mount.path().join("data")).wrapped(mount.wrapper()).journal(false);
         let launch = launch.set("uringlog.reserve.bytes=2097152");
-        let (mut broker, reserve) = (launch.start(), mount.outside("data/uringlog-reserve"));
+        let mut broker = launch.start();
+        let reserve = mount.outside("data/uringlog-reserve");
         broker.connect().create("topic", 1, &[]);
         broker.connect().accepted("topic", 0, of(&["one"]));
         wait::until("it is held", || fs::metadata(&reserve).is_ok_and(|it| it.len() == 2 << 20));

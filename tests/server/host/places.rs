@@ -42,7 +42,8 @@ pub fn assert_says(output: &str, words: &[&str]) {
 
 #[test]
 fn a_directory_without_permission_is_named_with_the_remedy() {
-    let (bin, place) = (directory(), directory());
+    let bin = directory();
+    let place = directory();
     let binary = public_binary(&bin);
     open_to_all(place.path());
     let closed = place.path().join("data");

@@ -42,7 +42,8 @@ fn copy(from: &Path, to: &Path) {
 /// Rolls, retention, compaction, direct writes, reopened files, and a topic that comes and goes.
 fn work(broker: &Broker, load: &mut Load, own: &Path) {
     let mut client = broker.connect();
-    let (small, rounds) = (("internal.segment.bytes", "1024"), broker.count("cleaner_rounds"));
+    let small = ("internal.segment.bytes", "1024");
+    let rounds = broker.count("cleaner_rounds");
     client.create("short", 1, &[small, ("retention.bytes", "1024")]);
     client.create("keyed", 1, &[small, ("cleanup.policy", "compact")]);
     client.create("passing", 1, &[]);
@@ -53,7 +54,8 @@ fn work(broker: &Broker, load: &mut Load, own: &Path) {
     }
     load.produce(broker, 2);
     client.delete("passing");
-    let (passes, scrubbed) = (broker.count("scrub_passes"), broker.count("scrub_bytes"));
+    let passes = broker.count("scrub_passes");
+    let scrubbed = broker.count("scrub_bytes");
     wait::until("retention, the cleaner, the scrubber and the deletion have run", || {
         !own.join("short-0/00000000000000000000.log").exists()
             && rounds < broker.count("cleaner_rounds")
@@ -85,7 +87,8 @@ fn a_server_stays_in_its_directory_whatever_takes_the_name() {
             true => copy(&data.join("."), &other),
             false => fs::create_dir(&other).expect("it is ours"),
         }
-        let (before, broker) = (contents(&other), launch.start());
+        let before = contents(&other);
+        let broker = launch.start();
         let unnamed = if is_link { fs::remove_file(&data) } else { fs::rename(&data, &own) };
         let named = if is_link { symlink("other", &data) } else { fs::rename(&other, &data) };
         unnamed.and(named).expect("it is ours");

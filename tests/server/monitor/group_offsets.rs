@@ -164,7 +164,9 @@ fn many_groups_take_few_requests_and_few_messages_between_shards() {
     let broker = crowded(2_100);
     for line in ["uringlog group list", "uringlog group describe"] {
         let counts = || ["requests", "handover_messages"].map(|it| broker.count(it));
-        let (before, groups, after) = (counts(), json(&broker, line), counts());
+        let before = counts();
+        let groups = json(&broker, line);
+        let after = counts();
         let lags = groups.as_array().expect("a list").iter().map(|it| it["lag"].as_i64());
         assert!(lags.eq((0..2_100).map(|number| Some(3 - number % 4))), "{line}");
         let [requests, messages] = [0, 1].map(|it| after[it] - before[it]);

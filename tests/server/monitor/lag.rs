@@ -43,7 +43,8 @@ fn run(broker: &Broker, arguments: &[&str]) -> (bool, String) {
 fn a_group_is_opened_with_its_cause_and_its_search_finds_its_partitions() {
     let broker = lagging();
     let status = status(&broker, &format!("group={ESCAPED}&match={ESCAPED}"));
-    let (group, worst) = (&status["group"], &status["group"]["partitions"][0]);
+    let group = &status["group"];
+    let worst = &status["group"]["partitions"][0];
     assert_eq!([&group["cause"], &group["lag"]], [&json!("no_members"), &json!(4)]);
     assert_eq!([&worst["partition"], &worst["committed_offset"], &worst["lag"]], [0, 2, 3]);
     assert!(worst["last_commit_age_ms"].is_u64(), "{worst}");

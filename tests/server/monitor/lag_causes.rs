@@ -28,7 +28,8 @@ fn committing_every(
     end: Offsets,
     read: Offsets,
 ) -> Partition<'static> {
-    let (age_ms, end) = (now_ms % interval_ms, end(now_ms));
+    let age_ms = now_ms % interval_ms;
+    let end = end(now_ms);
     Partition {
         topic: "t",
         member: Some(MEMBER.id),
@@ -69,7 +70,8 @@ fn watch(
 ) -> (Vec<(i64, Option<Cause>)>, History) {
     let mut history = History::default();
     let causes = (0..=END_MS / look_ms).map(|look| {
-        let (now_ms, group) = (look * look_ms, group(at(look * look_ms)));
+        let now_ms = look * look_ms;
+        let group = group(at(look * look_ms));
         history.observe(&group, now_ms);
         (now_ms, Diagnosis::of(&group, Some(&history)).cause())
     });
@@ -98,8 +100,8 @@ fn a_group_that_keeps_up_or_catches_up_has_no_cause() {
     let burst = |ms| if ms < 21_000 { 0 } else { 10_000 };
     check(None, |ms| vec![partition(ms, burst, |ms| steady(ms - 21_000).clamp(0, 10_000))]);
     // A client finishes one partition before it begins the next.
-    let (first, second): (Offsets, Offsets) =
-        (|ms| steady(ms).min(9_000), |ms| (steady(ms) - 9_000).clamp(0, 9_000));
+    let first: Offsets = |ms| steady(ms).min(9_000);
+    let second: Offsets = |ms| (steady(ms) - 9_000).clamp(0, 9_000);
     check(None, |ms| vec![partition(ms, |_| 9_000, first), partition(ms, |_| 9_000, second)]);
 }
 
@@ -139,13 +141,15 @@ fn a_long_time_between_two_looks_is_no_stall() {
 #[test]
 fn the_trend_rises_with_a_partition_that_was_never_committed() {
     let at = |ms| vec![partition(ms, steady, steady), uncommitted(ms, steady)];
-    let (group, (_, history)) = (group(at(END_MS)), watch(2_000, &at));
+    let group = group(at(END_MS));
+    let (_, history) = watch(2_000, &at);
     assert_eq!(Diagnosis::of(&group, Some(&history)).summary()["trend"], "rising");
 }
 
 #[test]
 fn a_partition_stalls_whether_its_offset_is_committed_again_or_not_or_never() {
-    let (stalled, healthy) = (Some(Cause::StalledPartition), |ms| partition(ms, steady, steady));
+    let stalled = Some(Cause::StalledPartition);
+    let healthy = |ms| partition(ms, steady, steady);
     check(stalled, |ms| vec![healthy(ms), partition(ms, steady, |_| 0)]);
     check(stalled, |ms| vec![healthy(ms), committing_every(i64::MAX, ms, steady, steady)]);
     check(stalled, |ms| vec![healthy(ms), uncommitted(ms, |_| 50)]);
@@ -157,7 +161,8 @@ fn a_partition_stalls_whether_its_offset_is_committed_again_or_not_or_never() {
 
 #[test]
 fn only_a_group_that_stands_at_an_old_transaction_is_held_by_it() {
-    let (open, healthy) = (Some(Cause::OpenTransaction), |ms| partition(ms, steady, steady));
+    let open = Some(Cause::OpenTransaction);
+    let healthy = |ms| partition(ms, steady, steady);
     check(open, |ms| vec![healthy(ms), held(ms, 0, partition(ms, steady, |_| 0))]);
     check(open, |ms| vec![held(ms, 0, uncommitted(ms, steady))]);
     // Before the marker of the transaction before.
@@ -212,7 +217,8 @@ fn the_trend_ignores_the_rise_between_commits() {
         [(steady, "steady"), (|ms| ms / 20, "rising"), (|ms| ms / 5, "falling")];
     for (read, expected) in reads {
         let at = |ms| vec![partition(ms, |ms| 50_000 + steady(ms), read)];
-        let (group, (_, history)) = (group(at(END_MS)), watch(2_000, &at));
+        let group = group(at(END_MS));
+        let (_, history) = watch(2_000, &at);
         let details = Diagnosis::of(&group, Some(&history)).details(1);
         assert_eq!(details["trend"], expected);
         assert_eq!(details["history"].as_array().map(Vec::len), Some(60));
@@ -222,7 +228,8 @@ fn the_trend_ignores_the_rise_between_commits() {
 #[test]
 fn a_stall_is_still_named_after_its_member_is_expelled() {
     let at = |ms: i64| Vec::from_iter((ms < END_MS - 10_000).then(|| uncommitted(ms, steady)));
-    let (empty, (_, mut history)) = (group(Vec::new()), watch(2_000, &at));
+    let empty = group(Vec::new());
+    let (_, mut history) = watch(2_000, &at);
     let details = Diagnosis::of(&empty, Some(&history)).details(1);
     assert_eq!(details["cause"], "no_members");
     assert!(details["findings"].to_string().contains("Nobody reads t-0"), "{details}");

@@ -137,8 +137,10 @@ fn producer_ids_count_for_each_partition() {
     let mut client = broker.connect();
     client.create("t", 2, &[]);
     client.accepted("t", 1, batch::of(&["a"]));
-    let (launch, timestamp) = (broker.stop().1, batch::now());
-    let (last_sequence, last_offset) = (Sequence(0), Offset(0));
+    let launch = broker.stop().1;
+    let timestamp = batch::now();
+    let last_sequence = Sequence(0);
+    let last_offset = Offset(0);
     let entries = Vec::from_iter((0..79_999).map(|id| ProducerEntry {
         producer_id: ProducerId(1_000_000 + id),
         epoch: ProducerEpoch(0),

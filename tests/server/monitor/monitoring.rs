@@ -155,7 +155,8 @@ fn an_open_transaction_ages_by_the_servers_clock_and_across_a_restart() {
     let cluster = Cluster::new(launch().set("transaction.state.log.num.partitions=2").start());
     cluster.broker.connect().create("t", 2, &[]);
     cluster.broker.connect().accepted("t", 0, batch::of(&["a", "b"]));
-    let (producer, before) = (cluster.init("copier", 600_000), Instant::now());
+    let producer = cluster.init("copier", 600_000);
+    let before = Instant::now();
     let of_2001 = batch::transactional_at(Timestamp(1_000_000_000_000), producer, 0, &["c"]);
     assert_eq!(cluster.produce("copier", 12, "t", 0, of_2001), 0);
     let after = Instant::now();
@@ -222,7 +223,8 @@ fn a_full_disk_shows_as_free_space_and_a_read_only_partition() {
 
 #[test]
 fn a_scrape_answers_while_a_shard_hangs_and_shows_a_failed_sync() {
-    let (directory, faults) = (directory(), FaultHook::new());
+    let directory = directory();
+    let faults = FaultHook::new();
     // A background sync would take the fault that is meant for an append.
     let set = vec!["journal.enable=false".to_owned(), "uringlog.sync.interval.ms=0".to_owned()];
     let listen = || Listen::resolve("127.0.0.1", 0).expect("an address");
@@ -237,8 +239,10 @@ fn a_scrape_answers_while_a_shard_hangs_and_shows_a_failed_sync() {
         log_levels: None,
         faults: Some(faults.clone()),
     });
-    let (server, bound) = (server.expect("it starts"), listen().bind(0).expect("a port"));
-    let (monitor, ready) = (Arc::new(server.monitor().into()), Arc::new(true.into()));
+    let server = server.expect("it starts");
+    let bound = listen().bind(0).expect("a port");
+    let monitor = Arc::new(server.monitor().into());
+    let ready = Arc::new(true.into());
     let sources = http::Sources {
         monitor,
         ready,
@@ -247,7 +251,8 @@ fn a_scrape_answers_while_a_shard_hangs_and_shows_a_failed_sync() {
         lock: Lock::Loopback,
         tls: None,
     };
-    let (port, (_serving, stop)) = (bound[0].0.port(), tokio::sync::oneshot::channel());
+    let port = bound[0].0.port();
+    let (_serving, stop) = tokio::sync::oneshot::channel();
     std::thread::spawn(|| http::serve(bound, sources, stop));
     let scrape = || Scrape::parse(&http_get(port, "/metrics", ""));
     let connect = || Client::open(server.addresses().next().expect("a port").port());

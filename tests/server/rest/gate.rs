@@ -82,7 +82,8 @@ fn a_request_that_breaks_the_rules_of_http_stores_nothing() {
         http.send(format!("GET /topics HTTP/{version}\r\n\r\n").as_bytes());
         assert_eq!(http.head().status, status, "HTTP/{version} without Host");
     }
-    let (host, coding) = (("Host", "localhost"), "Transfer-Encoding");
+    let host = ("Host", "localhost");
+    let coding = "Transfer-Encoding";
     for (headers, status) in [
         ([host, host], 400),
         ([host, ("Content-Range", "bytes 5-15/16")], 400),
@@ -215,7 +216,8 @@ fn a_refusal_reaches_a_client_that_sends_first_and_one_that_asks_first() {
 #[test]
 fn connections_that_say_nothing_are_closed() {
     let (_broker, port) = start(&["uringlog.rest.receive.timeout.ms=500"]);
-    let (mut silent, mut slow) = (Http::open(port), Http::open(port));
+    let mut silent = Http::open(port);
+    let mut slow = Http::open(port);
     slow.send(b"GET / HTTP/1.1\r\nHost: loc");
     let (_other, other_port) = start(&["uringlog.rest.idle.timeout.ms=100"]);
     let mut idle = Http::open(other_port);
@@ -341,7 +343,8 @@ fn a_quota_lets_a_request_through_whole_and_holds_the_next_on_any_connection() {
 fn a_stop_ends_streams_and_answers_the_request_in_progress() {
     let (mut broker, port) = start(&[]);
     broker.connect().create("t", 1, &[]);
-    let (mut stream, mut writer) = (follow(port), Http::open(port));
+    let mut stream = follow(port);
+    let mut writer = Http::open(port);
     let headers =
         [("Content-Type", "text/plain"), ("Content-Length", "1"), ("Expect", "100-continue")];
     writer.request("POST", "/topics/t", &headers, b"");

@@ -281,7 +281,8 @@ fn events_resume_after_any_of_them_and_across_a_restart() {
     };
     (0..3).for_each(|_| take_one(port));
     let broker = broker.stop().1.start();
-    let (port, mut client) = (rest::port_of(&broker), broker.connect());
+    let port = rest::port_of(&broker);
+    let mut client = broker.connect();
     assert_eq!(create_partitions(&mut client, "t", 3, false), 0);
     client.accepted("t", 2, timed(&[2500, 9000]));
     (0..2).for_each(|_| take_one(port));
@@ -313,7 +314,8 @@ fn deleted_records_and_a_replaced_topic_are_told() {
     let (_broker, port, mut client) = started(launch(), 1);
     client.accepted("t", 0, of(&["a", "b", "c"]));
     let mut stream = Stream::open(port, "", &[EVENTS]);
-    let (first, second) = (stream.news(), stream.news());
+    let first = stream.news();
+    let second = stream.news();
     assert_eq!(delete_records(&mut client, "t", 2), (0, 2));
     assert_refused(&resumed(port, "", &first.id), 410, 41001, "were deleted");
     assert_eq!(Stream::resume(port, "", &second.id).news().data["value"], "c");

@@ -73,7 +73,8 @@ impl Server {
         let fetched = self.kafka.fetch(topic, partition, from, 32 << 20);
         assert_eq!(fetched.error_code, 0, "{topic}-{partition}");
         let bytes = fetched.records.unwrap_or_default();
-        let (mut rest, mut found) = (&bytes[..], Vec::new());
+        let mut rest = &bytes[..];
+        let mut found = Vec::new();
         while let Ok(header) = BatchHeader::decode(rest) {
             let (batch, after) = rest.split_at(usize_of(header.size.0));
             let payload = &batch[uringlog::format::batch::HEADER_BYTES..];
@@ -261,7 +262,8 @@ fn compressed_bodies_are_stored_whole_or_not_at_all() {
     server.kafka.create("t", 1, &[]);
     // Enough to outgrow the first buffer of the output.
     let lines = ["x".repeat(200_000), "y".repeat(100_000)];
-    let (one, two) = (format!("{}\n", lines[0]).into_bytes(), lines[1].as_bytes());
+    let one = format!("{}\n", lines[0]).into_bytes();
+    let two = lines[1].as_bytes();
     let whole = [&one[..], two].concat();
     let mut framed = snap::write::FrameEncoder::new(Vec::new());
     framed.write_all(&whole).expect("in memory");

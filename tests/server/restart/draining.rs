@@ -94,7 +94,8 @@ fn a_batch_and_a_commit_that_wait_for_the_disk_are_answered() {
     let Some(mut disk) = FaultyDisk::mount() else { return };
     let launch = disk.launch("uring", "data").journal(false);
     let mut broker = launch.set("offsets.topic.num.partitions=1").start();
-    let (mut producer, mut consumer) = (broker.connect(), broker.connect());
+    let mut producer = broker.connect();
+    let mut consumer = broker.connect();
     producer.create("topic", PARTITIONS, &[]);
     coordinated(&mut consumer);
     producer.accepted("topic", 0, batch::of(&["first"]));
@@ -192,12 +193,14 @@ fn long_polls_end_with_an_answer() {
     for (_, launch) in hosts() {
         let launch = launch.shards(2).set("group.initial.rebalance.delay.ms=600000");
         let broker = launch.set("offsets.topic.num.partitions=1").start();
-        let (mut client, mut reader, mut member) =
-            (broker.connect(), broker.connect(), broker.connect());
+        let mut client = broker.connect();
+        let mut reader = broker.connect();
+        let mut member = broker.connect();
         client.create("topic", 1, &[]);
         client.accepted("topic", 0, batch::of(&["too little"]));
         coordinated(&mut client);
-        let (group, before) = (GroupId(text("group")), broker.count("requests"));
+        let group = GroupId(text("group"));
+        let before = broker.count("requests");
         let fetch = fetch_request("topic", 0, 0, 1 << 20).with_min_bytes(1 << 20);
         reader.post(&fetch.with_max_wait_ms(i32::MAX), FETCH).expect("the server reads");
         wait::until("the fetch is taken", || before < broker.count("requests"));
@@ -226,7 +229,8 @@ fn long_polls_end_with_an_answer() {
 fn clients_that_never_read_or_never_close_are_cut_off() {
     const BATCHES: i64 = 32;
     let mut broker = Launch::new("uring").with(&["--durability", "page-cache"]).start();
-    let (mut deaf, mut endless) = (broker.connect(), broker.connect());
+    let mut deaf = broker.connect();
+    let mut endless = broker.connect();
     deaf.create("topic", PARTITIONS, &[]);
     let large = Bytes::from(batch::large(1, 1_000_000));
     for _ in 0..BATCHES {
@@ -276,7 +280,8 @@ fn every_http_write_that_is_stored_is_answered() {
     const IN_FLIGHT: usize = 100;
     let (mut broker, port) = rest::start(Launch::new("uring"));
     broker.connect().create("topic", PARTITIONS, &[]);
-    let (mut writer, headers) = (Http::open(port), [("Content-Type", "text/plain")]);
+    let mut writer = Http::open(port);
+    let headers = [("Content-Type", "text/plain")];
     let body = [b'x'; 4_000];
     (0..IN_FLIGHT).for_each(|_| writer.request("POST", "/topics/topic", &headers, &body));
     let mut acknowledged = 0;

@@ -66,7 +66,8 @@ fn kill_under_load(broker: Broker, producers: &mut [Producer]) -> Launch {
     std::thread::scope(|scope| {
         let (told, acknowledgements) = std::sync::mpsc::channel();
         for producer in producers {
-            let (mut client, told) = (broker.connect(), told.clone());
+            let mut client = broker.connect();
+            let told = told.clone();
             scope.spawn(move || {
                 let enough = producer.acknowledged + 20 * RECORDS_PER_BATCH;
                 producer.run(&mut client, enough).expect("nobody kills it yet");
@@ -211,7 +212,8 @@ fn a_start_can_be_stopped() {
     let directory = directory();
     // Reading it takes as long as somebody has it open to write.
     let pipe = directory.path().join("log-start-offset-checkpoint");
-    let (kind, mode) = (rustix::fs::FileType::Fifo, rustix::fs::Mode::RWXU);
+    let kind = rustix::fs::FileType::Fifo;
+    let mode = rustix::fs::Mode::RWXU;
     rustix::fs::mknodat(rustix::fs::CWD, &pipe, kind, mode, 0).expect("pipes have names");
     let broker = Launch::at("plain-file", directory.path()).starting();
     let flags = rustix::fs::OFlags::WRONLY | rustix::fs::OFlags::NONBLOCK;

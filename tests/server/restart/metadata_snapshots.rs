@@ -53,7 +53,8 @@ fn read(path: PathBuf) -> Snapshot {
 /// Waits until the folder has a pair of snapshots other than `former`, and only their segment.
 fn await_pair(folder: &Path, former: &[String]) -> Vec<String> {
     wait::for_some("a pair of snapshots stands for the log", || {
-        let (found, segments) = (snapshots(folder), segments(folder));
+        let found = snapshots(folder);
+        let segments = segments(folder);
         let is_pair = found.len() == 2 && found.iter().all(|it| it.ends_with(".checkpoint"));
         let is_done = is_pair && segments == [format!("{}.log", &found[0][..20])];
         (is_done && found[1..] != former[former.len().min(1)..]).then_some(found)
@@ -70,7 +71,8 @@ fn retention(number: usize) -> MetadataRecord {
 }
 
 fn append_records(launch: &Launch, records: &[MetadataRecord]) {
-    let (mut builder, time) = (BatchBuilder::new(Codec::None), batch::now());
+    let mut builder = BatchBuilder::new(Codec::None);
+    let time = batch::now();
     records.iter().for_each(|it| builder.push(&NewRecord::value(time, &it.encode())));
     let appending = append(launch.place(), "__cluster_metadata", 0, builder.build());
     runtime::run(RuntimeKind::Tokio, appending).expect("the runtime starts");
@@ -145,9 +147,11 @@ fn a_snapshot_has_every_kind_of_record_also_after_a_start_from_one() {
         permission: Permission::Deny,
     };
     let entity = QuotaEntity::from([("user".to_owned(), None)]);
-    let (key, value) = ("producer_byte_rate".to_owned(), Some(QuotaValue(1e9)));
+    let key = "producer_byte_rate".to_owned();
+    let value = Some(QuotaValue(1e9));
     let [salt, stored_key, server_key] = [1, 2, 3].map(|it| vec![it; 32]);
-    let (user, iterations) = ("ada".to_owned(), 4096);
+    let user = "ada".to_owned();
+    let iterations = 4096;
     let scram = ScramRecord { user, mechanism: 1, salt, stored_key, server_key, iterations };
     let next = ProducerId(7000);
     let kept = [
@@ -165,7 +169,8 @@ fn a_snapshot_has_every_kind_of_record_also_after_a_start_from_one() {
     let gone =
         [MetadataRecord::Acl { id: [2; 16], acl }, MetadataRecord::RemoveAcl { id: [2; 16] }];
     append_records(&launch, &[&kept[..], &gone].concat());
-    let (folder, broker) = (folder(&launch), launch.start());
+    let folder = folder(&launch);
+    let broker = launch.start();
     let pair = await_pair(&folder, &[]);
     let first = read(folder.join(&pair[1]));
     let records = first.values.iter().map(|it| MetadataRecord::decode(it).expect("a record"));
@@ -311,7 +316,8 @@ fn a_full_disk_postpones_the_snapshot() {
     let mount = Mount::tmpfs("size=16m");
     let launch = Launch::at("auto", &mount.path().join("data")).wrapped(mount.wrapper());
     let launch = launch.journal(false).set("uringlog.reserve.bytes=0").set(AT_EVERY_CHANGE);
-    let (broker, folder) = (launch.start(), mount.outside("data").join(FOLDER));
+    let broker = launch.start();
+    let folder = mount.outside("data").join(FOLDER);
     let pair = await_pair(&folder, &[]);
     fs::write(mount.outside("filler"), vec![1; 16 << 20]).expect_err("it fills up");
     // The segment's last page has room for these.
@@ -386,7 +392,8 @@ fn registrations_are_those_of_kafkas_own_snapshots() {
     let unpacked = kafkas_directories();
     let folder = unpacked.path().join("dir-restop").join(FOLDER);
     let mut log = BytesMut::from(&fs::read(folder.join(FIRST_SEGMENT)).expect("it is there")[..]);
-    let (mut registrations, mut next) = (Registrations::default(), 0);
+    let mut registrations = Registrations::default();
+    let mut next = 0;
     let all = snapshots(&folder);
     assert_eq!(all.len(), 11);
     for name in all {

@@ -30,7 +30,8 @@ fn check(release: &str, name: &str) {
         lines.sort();
         lines
     };
-    let (found, wanted) = (sorted(output.expect("it runs").stdout), sorted(unpacked("want")));
+    let found = sorted(output.expect("it runs").stdout);
+    let wanted = sorted(unpacked("want"));
     assert!(1_000 < wanted.len() && found == wanted, "{release} {name}: {} lines", found.len());
     assert_eq!(broker.count("losses"), 0, "{release} {name}");
     assert!(broker.stop().0.status.success(), "{release} {name}");

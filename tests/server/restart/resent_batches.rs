@@ -42,10 +42,12 @@ impl History {
     fn write(self, broker: &Broker) -> Vec<Sent> {
         let mut client = broker.connect();
         client.create(TOPIC, 1, &[("segment.bytes", "1048576"), ("retention.ms", "-1")]);
-        let (producers, mut sent) = ([client.producer_id(), client.producer_id()], Vec::new());
+        let producers = [client.producer_id(), client.producer_id()];
+        let mut sent = Vec::new();
         for sequence in 0..7 {
             for (id, epoch) in producers {
-                let (id, epoch) = (ProducerId(id), ProducerEpoch(epoch));
+                let id = ProducerId(id);
+                let epoch = ProducerEpoch(epoch);
                 let mut builder =
                     BatchBuilder::new(Codec::None).with_producer(id, epoch, Sequence(sequence));
                 builder.push(&NewRecord::value(self.timestamp, b"order"));

@@ -142,7 +142,8 @@ fn a_missing_torn_or_newer_file_costs_only_time() {
 #[test]
 fn a_restored_folder_is_served_as_it_is_and_voids_its_points() {
     let launch = sample("stopped");
-    let (folder, backup) = (launch.place().join("kept-0"), launch.place().join("backup"));
+    let folder = launch.place().join("kept-0");
+    let backup = launch.place().join("backup");
     assert!(Command::new("cp").arg("-r").args([&folder, &backup]).status().expect("cp").success());
     let broker = launch.start();
     broker.connect().accepted("kept", 0, sequenced(20));
@@ -288,7 +289,8 @@ fn recovering() -> (Server, FaultHook, Launch) {
     let broker = launch("auto").start();
     broker.connect().create("many", PARTITIONS, &[]);
     broker.connect().accepted("many", PARTITIONS - 1, batch::of(&["before"]));
-    let (launch, faults) = (broker.kill(), FaultHook::new());
+    let launch = broker.kill();
+    let faults = FaultHook::new();
     // The metadata log is opened first, and has to get through.
     faults.hold_syncs_from_opening(2);
     let set =
@@ -313,7 +315,8 @@ fn recovering() -> (Server, FaultHook, Launch) {
 #[test]
 fn during_recovery_all_are_answered_and_batches_keep_their_order() {
     let (server, faults, launch) = recovering();
-    let (port, last) = (server.addresses().next().expect("it listens").port(), PARTITIONS - 1);
+    let port = server.addresses().next().expect("it listens").port();
+    let last = PARTITIONS - 1;
     let mut producer = Client::open(port);
     let request = |sequence| produce_request("many", last, sequenced(sequence).into(), -1);
     let impatient = producer.call(&request(0).with_timeout_ms(1), PRODUCE);

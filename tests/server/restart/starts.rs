@@ -80,7 +80,8 @@ fn prepared(open: &Open) -> RecordBatch {
     let id = TransactionalId::from(open.id.as_str());
     let (key, value) = Record { id, transaction: Some(transaction) }.encode();
     let mut builder = BatchBuilder::new(Codec::None);
-    let (key, value) = (Some(key.as_slice()), value.as_deref());
+    let key = Some(key.as_slice());
+    let value = value.as_deref();
     builder.push(&NewRecord { timestamp: now(), key, value, headers: &[] });
     builder.build()
 }
@@ -141,7 +142,8 @@ fn markers_wait_for_a_shard_that_shows_no_topics_yet() {
 
         let faults = FaultHook::new();
         faults.hold_syncs();
-        let (directory, held) = (launch.place().to_owned(), faults.clone());
+        let directory = launch.place().to_owned();
+        let held = faults.clone();
         let starting = std::thread::spawn(move || start(engine, &directory, held));
         wait::until("the missing partition is being made", || 1 <= faults.syncs_waiting());
         faults.release_syncs();

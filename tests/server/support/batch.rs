@@ -49,7 +49,8 @@ pub fn packed<T: AsRef<[u8]>>(codec: Codec, values: &[T]) -> Vec<u8> {
 pub fn sequenced(producer: (i64, i16), sequence: i32, values: &[String]) -> Vec<u8> {
     let (id, epoch) = producer;
     let builder = BatchBuilder::new(Codec::None);
-    let (id, epoch) = (ProducerId(id), ProducerEpoch(epoch));
+    let id = ProducerId(id);
+    let epoch = ProducerEpoch(epoch);
     build(builder.with_producer(id, epoch, Sequence(sequence)), now(), values)
 }
 
@@ -65,7 +66,8 @@ pub fn transactional_at(
     sequence: i32,
     values: &[&str],
 ) -> Vec<u8> {
-    let (id, epoch) = (ProducerId(producer.0), ProducerEpoch(producer.1));
+    let id = ProducerId(producer.0);
+    let epoch = ProducerEpoch(producer.1);
     let builder = BatchBuilder::new(Codec::None).with_producer(id, epoch, Sequence(sequence));
     build(builder.transactional(), at, values)
 }
@@ -131,7 +133,8 @@ pub fn committed(mut bytes: &[u8], aborted: &[(i64, i64)]) -> Vec<Vec<u8>> {
     while let Ok(header) = BatchHeader::decode(bytes) {
         let size = usize_of(header.size.0);
         let Some(batch) = bytes.get(..size) else { break };
-        let (producer, base) = (header.producer_id.0, header.base_offset);
+        let producer = header.producer_id.0;
+        let base = header.base_offset;
         let ended = over.iter().position(|(id, first)| *id == producer && *first <= base);
         match ended {
             Some(at) if header.is_control() => drop(over.remove(at)),

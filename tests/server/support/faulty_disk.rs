@@ -24,7 +24,8 @@ pub struct Fault<'a>(&'a mut FaultyDisk);
 impl FaultyDisk {
     /// `None`, with the reason printed, where FUSE can't be mounted.
     pub fn mount() -> Option<FaultyDisk> {
-        let (below, at) = (directory(), directory());
+        let below = directory();
+        let at = directory();
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/server/support/faulty_disk.py");
         let mut command = Command::new("unshare");
         command.args(["--mount", "python3", "-S", script]).args([below.path(), at.path()]);

@@ -102,7 +102,9 @@ impl Load {
     /// acknowledged in all, then goes on until the server is killed.
     pub fn kill(&mut self, broker: Broker, records: usize) -> Launch {
         let leaders = leaders(&broker, self.topic);
-        let (topic, value_bytes, has_large) = (self.topic, self.value_bytes, self.has_large);
+        let topic = self.topic;
+        let value_bytes = self.value_bytes;
+        let has_large = self.has_large;
         let count = AtomicU64::new(0);
         std::thread::scope(|scope| {
             for ((partition, ledger), port) in (0..).zip(&mut self.partitions).zip(leaders) {
@@ -152,7 +154,8 @@ impl Load {
     pub fn check_new(&mut self, broker: &Broker) {
         let leaders = leaders(broker, self.topic);
         for ((partition, ledger), port) in (0..).zip(&mut self.partitions).zip(leaders) {
-            let (what, from) = (format!("{}-{partition}", self.topic), ledger.unchecked);
+            let what = format!("{}-{partition}", self.topic);
+            let from = ledger.unchecked;
             let stored = batch::consume(&mut Client::open(port), self.topic, partition, from);
             ledger.check(&what, from, &stored);
             ledger.unchecked = stored.last().map_or(from, |(offset, _)| offset + 1);

@@ -42,7 +42,8 @@ impl Mount {
 
     /// Runs a shell command that mounts something on the directory `$0`.
     fn by(command: &str) -> Mount {
-        let (at, script) = (directory(), format!("{command} && echo mounted && read -r _"));
+        let at = directory();
+        let script = format!("{command} && echo mounted && read -r _");
         let mut holder = Command::new("unshare")
             .args(["--mount", "sh", "-c", &script])
             .arg(at.path())

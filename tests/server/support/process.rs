@@ -172,7 +172,8 @@ impl Launch {
         words.extend(["serve", "--dir"].map(OsString::from));
         words.push(self.directory.clone().into());
         let listen = format!("127.0.0.1:{port}");
-        let (shards, http_at) = (self.shards.to_string(), format!("127.0.0.1:{http}"));
+        let shards = self.shards.to_string();
+        let http_at = format!("127.0.0.1:{http}");
         let flags = ["--listen", &listen, "--engine", &self.engine, "--shards", &shards];
         words.extend(flags.map(OsString::from));
         words.extend(["--http", &http_at].map(OsString::from));
@@ -311,7 +312,8 @@ impl Broker {
     pub fn stop(mut self) -> (Stopped, Launch) {
         kill_process(Pid::from_child(&self.child), Signal::TERM).expect("it is ours");
         let status = self.status();
-        let (status, output) = (status, self.drained());
+        let status = status;
+        let output = self.drained();
         (Stopped { status, output }, self.launch.clone())
     }
 

@@ -60,7 +60,8 @@ pub struct Cost {
 
 /// Runs `call` and says what it allocated.
 pub fn measure<T>(call: impl FnOnce() -> T) -> (T, Cost) {
-    let (count, live) = (COUNT.get(), LIVE.get());
+    let count = COUNT.get();
+    let live = LIVE.get();
     PEAK.set(live);
     let result = call();
     (result, Cost { count: COUNT.get() - count, peak: PEAK.get() - live })

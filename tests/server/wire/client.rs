@@ -137,7 +137,8 @@ async fn connect(port: i32, timeout: Duration) -> Client {
 #[test]
 fn a_batch_follows_its_leader() {
     run(async {
-        let ((first, first_port), (second, second_port)) = (listen().await, listen().await);
+        let (first, first_port) = listen().await;
+        let (second, second_port) = listen().await;
         let asked = Rc::new(RefCell::new(0));
         let count = Rc::clone(&asked);
         let both = [first_port, second_port];

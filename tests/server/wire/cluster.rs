@@ -216,7 +216,8 @@ fn client(nodes: &[&Rc<Node>], request_timeout: Duration) -> ControllerClient {
 #[test]
 fn a_controller_of_another_cluster_gets_no_request() {
     run(async {
-        let (foreign, own) = (Node::start().await, Node::start().await);
+        let foreign = Node::start().await;
+        let own = Node::start().await;
         foreign.is_of_other_cluster.set(true);
         let addresses = vec![foreign.address.clone(), own.address.clone()];
         let controllers = Controllers::new(addresses, Security::default(), BrokerId(4), PATIENCE);
@@ -228,8 +229,9 @@ fn a_controller_of_another_cluster_gets_no_request() {
 #[test]
 fn the_active_controller_is_found_through_a_standby_and_after_a_failover() {
     run(async {
-        let (standby, first, second) =
-            (Node::start().await, Node::start().await, Node::start().await);
+        let standby = Node::start().await;
+        let first = Node::start().await;
+        let second = Node::start().await;
         standby.active.set((1, first.port));
         let mut client = client(&[&standby], PATIENCE);
         first.assert_answers(&mut client).await;
@@ -241,7 +243,8 @@ fn the_active_controller_is_found_through_a_standby_and_after_a_failover() {
 #[test]
 fn calls_with_short_limits_get_past_a_paused_controller_and_close_its_connection() {
     run(async {
-        let (first, second) = (Node::start().await, Node::start().await);
+        let first = Node::start().await;
+        let second = Node::start().await;
         let mut client = client(&[&first, &second], 10 * PATIENCE);
         first.assert_answers(&mut client).await;
         first.is_paused.set(true);
@@ -274,7 +277,8 @@ fn a_broker_and_an_old_controller_are_named_as_such() {
 #[test]
 fn answers_share_a_buffer_unless_one_is_kept() {
     run(async {
-        let (node, options) = (Node::start().await, ConnectionOptions::default());
+        let node = Node::start().await;
+        let options = ConnectionOptions::default();
         let peer = Peer::open(&node.address, &options, &Security::default()).await.expect("open");
         let fetch = async |length: usize| {
             node.records.set(length);

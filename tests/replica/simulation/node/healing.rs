@@ -42,7 +42,8 @@ impl Node {
     /// Checks a replica when the disk has space again. A cut takes so many offsets. Says whether
     /// the log was cut.
     pub fn heal(&mut self, key: Key, offsets: u64, now: Timestamp) -> bool {
-        let (replica, cuts) = (self.describe(key), self.is_damaged(key));
+        let replica = self.describe(key);
+        let cuts = self.is_damaged(key);
         let condition = if cuts { Condition::Broken } else { Condition::Working };
         match self.healing.check(&replica, condition, &self.follower, ms(now)) {
             Some(Transition::Fail { .. })
@@ -71,7 +72,8 @@ impl Node {
         if request.is_empty() || self.assigning.is_some() {
             return None;
         }
-        let (serial, deadline) = (self.next_serial(), Timestamp(now.0 + TIMEOUT_MS));
+        let serial = self.next_serial();
+        let deadline = Timestamp(now.0 + TIMEOUT_MS);
         self.assigning = Some(Assigning { serial, deadline, request: request.clone() });
         Some(Message::Assign(serial, request))
     }
@@ -89,7 +91,8 @@ impl Node {
     }
 
     pub(super) fn describe(&self, key: Key) -> Replica {
-        let (id, partition) = (self.id, &self.image.partitions[&key]);
+        let id = self.id;
+        let partition = &self.image.partitions[&key];
         let election = Election {
             partition_epoch: partition.partition_epoch,
             leader: partition.leader,

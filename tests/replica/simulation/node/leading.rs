@@ -28,7 +28,8 @@ impl Node {
         if let Some((serial, _)) = self.altering.filter(|(_, deadline)| *deadline <= now) {
             self.altered(serial, None, now);
         }
-        let (broker_epoch, changes) = (self.broker_epoch?, self.isr_changes.request(ms(now))?);
+        let broker_epoch = self.broker_epoch?;
+        let changes = self.isr_changes.request(ms(now))?;
         let proposal = |change: Change| Proposal {
             key: change.key,
             leader_epoch: change.leader_epoch,

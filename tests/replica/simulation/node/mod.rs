@@ -94,7 +94,8 @@ impl Broker for Node {
     }
 
     fn replica(&self, key: Key) -> Option<Replica<'_>> {
-        let (store, ends) = (self.stores.0.get(&key)?, self.stores.ends(key)?);
+        let store = self.stores.0.get(&key)?;
+        let ends = self.stores.ends(key)?;
         Some(Replica {
             batches: log::before(&store.batches, ends.stored_end),
             start: ends.log_start,
@@ -208,7 +209,8 @@ impl Node {
         let stores = Stores(stores.map(|(key, it)| (key, it.restart(is_clean))).collect());
         let mut failed = mem::take(&mut self.failed);
         failed.retain(|key, it| *it == Failure::Damaged && stores.0.contains_key(key));
-        let (was_stop_clean, has_loss) = (is_clean && !self.has_loss, !failed.is_empty());
+        let was_stop_clean = is_clean && !self.has_loss;
+        let has_loss = !failed.is_empty();
         let new = Node::new(self.id, self.durability);
         *self = Node { was_stop_clean, stores, failed, has_loss, ..new };
     }

@@ -199,7 +199,8 @@ fn of_journal(file: &File, random: &mut Random) -> Vec<(usize, u8)> {
 pub fn journal_records(file: &File) -> Vec<Range<usize>> {
     let generation = |at: usize| file.head.get(at + 16..at + 32);
     let newest = generation(0).max(generation(BLOCK_BYTES));
-    let (mut records, mut at) = (Vec::new(), 2 * BLOCK_BYTES);
+    let mut records = Vec::new();
+    let mut at = 2 * BLOCK_BYTES;
     while generation(at) == newest {
         let length = u32::from_be_bytes(file.head[at + 8..at + 12].try_into().expect("four bytes"));
         let end = at + usize_of(u64::from(length));

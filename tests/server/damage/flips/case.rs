@@ -73,7 +73,8 @@ pub fn flipped(flips: &[Flip]) -> CheckResult<Vec<Outcome>> {
     let directory = directory(flips[0].state);
     let mut image = directory.image.clone();
     flips.iter().for_each(|it| image.file(&it.path).flip(it.byte, it.bit));
-    let (mut hits, mut model) = (Hits::default(), directory.model.clone());
+    let mut hits = Hits::default();
+    let mut model = directory.model.clone();
     for flip in flips {
         hits.0.push(Hit::of(flip, &directory.image).moved(flip, &image, &mut model));
     }
@@ -89,7 +90,8 @@ fn run(image: &Image, before: &Model, hits: &Hits, engine: &str) -> CheckResult<
     // Syncs cost nothing on tmpfs.
     let root = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
     let root = root.expect("a temporary directory");
-    let (root, mut model) = (root.path(), before.clone());
+    let root = root.path();
+    let mut model = before.clone();
     image.write(root);
     let launch = configured(Launch::at(engine, root));
     let launch = variable("FLIPS_BINARY").into_iter().fold(launch, Launch::binary);
@@ -119,7 +121,8 @@ fn run(image: &Image, before: &Model, hits: &Hits, engine: &str) -> CheckResult<
 
 fn refusal(stopped: &Stopped, hits: &Hits, image: &Image, root: &Path) -> CheckResult<Outcome> {
     let [hit] = &hits.0[..] else { return Err(format!("no start\n{}", stopped.output)) };
-    let (Stopped { status, output }, after) = (stopped, Image::read(root));
+    let Stopped { status, output } = stopped;
+    let after = Image::read(root);
     let fault = if status.code().is_none() || output.contains("panicked") {
         format!("the start crashes: {status}")
     } else if !matches!(hit.place, Place::Identity) {

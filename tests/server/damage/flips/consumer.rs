@@ -44,7 +44,8 @@ pub struct Page {
 /// Tries until it works, less and less often, so that a case that hangs takes no CPU from others.
 pub fn patiently<T>(mut attempt: impl FnMut() -> CheckResult<T>) -> CheckResult<T> {
     let patience = variable("FLIPS_PATIENCE").map_or(PATIENCE, Duration::from_secs);
-    let (began, mut pause) = (Instant::now(), Duration::from_millis(10));
+    let began = Instant::now();
+    let mut pause = Duration::from_millis(10);
     loop {
         match attempt() {
             Err(_) if began.elapsed() < patience => std::thread::sleep(pause),
@@ -149,17 +150,21 @@ pub fn fetch(
 fn decode(answer: &PartitionData, from: i64) -> CheckResult<Page> {
     let mut announced: Vec<_> = answer.aborted_transactions.iter().flatten().collect();
     let mut bytes = answer.records.as_deref().unwrap_or_default();
-    let (mut records, mut next, mut aborting) = (Vec::new(), 0, BTreeSet::new());
+    let mut records = Vec::new();
+    let mut next = 0;
+    let mut aborting = BTreeSet::new();
     while HEADER_BYTES <= bytes.len() {
         let header = BatchHeader::decode(bytes).map_err(|it| format!("after {next}: {it}"))?;
         let Some((batch, rest)) = bytes.split_at_checked(usize_of(header.size.0)) else { break };
-        let (base, producer) = (header.base_offset, header.producer_id.0);
+        let base = header.base_offset;
+        let producer = header.producer_id.0;
         check_crc(&header, batch).map_err(|it| format!("the batch at {base}: {it}"))?;
         let end = base.saturating_add(i64::from(header.last_offset_delta) + 1);
         if base < next || answer.high_watermark < end {
             return Err(format!("a batch at {base} follows one that ends at {next}"));
         }
-        (bytes, next) = (rest, end);
+        bytes = rest;
+        next = end;
         let begun = announced.extract_if(.., |it| it.first_offset < end);
         aborting.extend(begun.map(|it| it.producer_id.0));
         let is_aborted = header.is_transactional() && aborting.contains(&producer);
@@ -170,7 +175,8 @@ fn decode(answer: &PartitionData, from: i64) -> CheckResult<Page> {
             if header.is_control() && record.key == Some(ABORT_KEY) {
                 aborting.remove(&producer);
             } else if !header.is_control() && !is_aborted && from <= offset {
-                let (key, value) = (words(record.key.unwrap_or_default()), record.value.map(words));
+                let key = words(record.key.unwrap_or_default());
+                let value = record.value.map(words);
                 records.push(Record { offset, time: record.timestamp.0, key, value });
             }
         }

@@ -65,7 +65,8 @@ impl Hits {
 impl Hit {
     /// `image` is the directory before the flip.
     pub fn of(flip: &Flip, image: &Image) -> Hit {
-        let (file, (_, name)) = (&image.files[&flip.path], split(&flip.path));
+        let file = &image.files[&flip.path];
+        let (_, name) = split(&flip.path);
         let place = if name.ends_with(".log") {
             let batch = file.batches().into_iter().rfind(|(at, _)| *at <= flip.byte);
             let (at, header) = batch.expect("the file begins with a batch");

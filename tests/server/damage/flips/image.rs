@@ -29,7 +29,8 @@ pub struct Image {
 
 impl File {
     fn of(mut bytes: Vec<u8>) -> File {
-        let (length, zeros) = (bytes.len(), [0; BLOCK_BYTES]);
+        let length = bytes.len();
+        let zeros = [0; BLOCK_BYTES];
         let last = bytes.chunks(BLOCK_BYTES).rposition(|block| block != &zeros[..block.len()]);
         bytes.truncate((last.unwrap_or(0) + 1) * BLOCK_BYTES);
         File { head: bytes, length }
@@ -37,7 +38,8 @@ impl File {
 
     /// Position and header of each batch of a sound segment or metadata snapshot.
     pub fn batches(&self) -> Vec<(usize, BatchHeader)> {
-        let (mut found, mut at) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut at = 0;
         while let Some(Ok(header)) = self.head.get(at..).map(BatchHeader::decode) {
             found.push((at, header));
             at += usize_of(header.size.0);

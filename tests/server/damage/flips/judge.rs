@@ -44,7 +44,8 @@ impl<'a> Judge<'a> {
             })?;
         }
         for topic in std::mem::take(&mut model.topics) {
-            let (name, id) = (topic.name, topic.id);
+            let name = topic.name;
+            let id = topic.id;
             if listed.get(name) == Some(&id) {
                 self.configs(&topic)?;
                 model.topics.push(topic);
@@ -151,7 +152,8 @@ impl<'a> Judge<'a> {
     fn read(&mut self, topic: &Topic, isolation: Isolation) -> CheckResult<Vec<Record>> {
         // Retention may still be at work before this offset.
         let from = topic.retained_from;
-        let (mut records, mut next) = (Vec::new(), from);
+        let mut records = Vec::new();
+        let mut next = from;
         loop {
             let page = consumer::fetch(&mut self.client, topic.name, next, isolation)?;
             if page.next == next {

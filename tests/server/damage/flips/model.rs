@@ -121,7 +121,8 @@ impl Topic {
 
 pub fn batch_of(mut builder: BatchBuilder, records: &[Record]) -> Vec<u8> {
     for Record { time, key, value, .. } in records {
-        let (key, value) = (Some(key.as_bytes()), value.as_ref().map(String::as_bytes));
+        let key = Some(key.as_bytes());
+        let value = value.as_ref().map(String::as_bytes);
         builder.push(&NewRecord { timestamp: Timestamp(*time), key, value, headers: &[] });
     }
     builder.build().as_bytes().to_vec()

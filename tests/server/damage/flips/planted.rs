@@ -10,7 +10,8 @@ use crate::support::batch::sealed;
 
 fn check(expected: &str, plant: impl FnOnce(&mut Image, &mut Model)) {
     let directory = directory("stopped");
-    let (mut image, mut model) = (directory.image.clone(), directory.model.clone());
+    let mut image = directory.image.clone();
+    let mut model = directory.model.clone();
     plant(&mut image, &mut model);
     let fault = case::control(&image, &model, "plain-file").expect_err("the judge refuses it");
     assert!(fault.lines().next().is_some_and(|it| it.contains(expected)), "{fault}");
@@ -43,7 +44,8 @@ fn an_aborted_record_that_shows_is_found() {
 fn a_deleted_record_that_shows_is_found() {
     check("starts at 11, not at 12", |_, model| {
         let topic = model.topic(CONSUMED);
-        (topic.start, topic.retained_from) = (12, 12);
+        topic.start = 12;
+        topic.retained_from = 12;
     });
 }
 

@@ -43,7 +43,8 @@ pub fn chosen() -> Option<Vec<Case>> {
     }
     assert!(!chosen.is_empty(), "no case is chosen");
     // Mixed, so that a fault of any kind shows early in a long run.
-    let (flips, mut random) = (chosen.len(), Random::new(seed, "order"));
+    let flips = chosen.len();
+    let mut random = Random::new(seed, "order");
     let cases = into_cases(random.shuffled(chosen).collect());
     let cases = Vec::from_iter(random.shuffled(cases));
     println!("{flips} flips in {} cases", cases.len());
@@ -52,7 +53,8 @@ pub fn chosen() -> Option<Vec<Case>> {
 
 /// Starting and stopping servers takes most of the time, so flips in different folders share them.
 pub fn into_cases(flips: Vec<Flip>) -> Vec<Case> {
-    let (mut alone, mut shared) = (Vec::new(), BTreeMap::<_, Case>::new());
+    let mut alone = Vec::new();
+    let mut shared = BTreeMap::<_, Case>::new();
     let mut counts = BTreeMap::<_, usize>::new();
     for flip in flips {
         let Some(folder) = flip.confined_to() else {

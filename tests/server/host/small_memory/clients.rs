@@ -70,7 +70,8 @@ fn consumers_that_do_not_read_leave_memory_for_the_others() {
     for engine in sampled(ENGINES) {
         let Some(cgroup) = Cgroup::limited(64) else { return };
         let broker = cgroup.around(Launch::new(engine).shards(2)).start();
-        let (mut client, batch) = (broker.connect(), large(1, 1_000_000));
+        let mut client = broker.connect();
+        let batch = large(1, 1_000_000);
         client.create("topic", 1, &[]);
         for _ in 0..BATCHES {
             client.accepted("topic", 0, batch.clone());

@@ -19,7 +19,8 @@ const COMPACTED: &[(&str, &str)] = &[("cleanup.policy", "compact"), ("segment.ms
 
 /// A batch with records from an hour ago, so that the next batch of the present rolls its segment.
 fn old_batch<K: AsRef<[u8]>>(codec: Codec, keys: impl Iterator<Item = K>, value: &[u8]) -> Vec<u8> {
-    let (mut batch, mut time) = (BatchBuilder::new(codec), now());
+    let mut batch = BatchBuilder::new(codec);
+    let mut time = now();
     time.0 -= 3_600_000;
     for key in keys {
         batch.push(&NewRecord { key: Some(key.as_ref()), ..NewRecord::value(time, value) });
@@ -158,7 +159,8 @@ fn a_conflict_keeps_the_entries_of_all_parts() {
     const REQUESTS: i64 = 100;
     let launch = killed_with_a_long_journal(REQUESTS).set(SMALL_PARTS);
     let path = launch.place().join(format!("topic-7/{:020}.log", 0));
-    let (own, another) = (fs::read(&path).expect("it is there"), batch::of(&["another"]));
+    let own = fs::read(&path).expect("it is there");
+    let another = batch::of(&["another"]);
     let another = batch::patched(&another, 0, &1_i64.to_be_bytes());
     fs::write(&path, [&own[..], &another].concat()).expect("it is ours");
     let broker = launch.start();

@@ -56,7 +56,9 @@ fn v1_is_base64_from_confluents_clients_and_json_from_rsyslog() {
     const V1: &str = "application/vnd.kafka.v1+json";
     let mut server = Server::start(&[]);
     server.kafka.create("t", 1, &[]);
-    let (node, rsyslog, curl) = (("Accept", V1), ("Accept", "*/*"), ("User-Agent", "curl/8"));
+    let node = ("Accept", V1);
+    let rsyslog = ("Accept", "*/*");
+    let curl = ("User-Agent", "curl/8");
     let send = |server: &Server, sender: (&str, &str), json: &str| {
         let body = format!(r#"{{"records":[{{"value":{json}}}]}}"#);
         server.send("/topics/t", &[("Content-Type", V1), sender], body.as_bytes())
@@ -74,7 +76,8 @@ fn v1_is_base64_from_confluents_clients_and_json_from_rsyslog() {
         assert_eq!(server.stored_by(|it| send(it, sender, json)), [expected]);
     }
     assert_refused(&send(&server, curl, r#""done""#), 415, &[V2_JSON, V2_BINARY]);
-    let (path, headers) = ("/topics/t?skip_invalid=true", [("Content-Type", V1), curl]);
+    let path = "/topics/t?skip_invalid=true";
+    let headers = [("Content-Type", V1), curl];
     let body = br#"{"records":[{"message":1},{"value":"aGVsbG8="}]}"#;
     assert_eq!(server.stored_by(|it| it.send(path, &headers, body)), ["hello"]);
 }

@@ -13,7 +13,8 @@ fn a_full_disk_is_503_until_there_is_space() {
     let mut server = Server::of(launch);
     server.kafka.create("t", 1, &[]);
     mount.fill("filler");
-    let (line, mut acknowledged) = ("x".repeat(900_000), 0);
+    let line = "x".repeat(900_000);
+    let mut acknowledged = 0;
     let refusal = wait::for_some("the disk is full", || {
         let answer = server.post("/topics/t", TEXT, &line);
         acknowledged += i64::from(answer.status == 200);

@@ -65,7 +65,9 @@ fn damaged_bodies_are_stored_whole_or_refused() {
         ("/topics/t", NDJSON, "zstd", zstandard(&lines)),
         ("/topics/t", NDJSON, "snappy", snappy(&lines)),
     ];
-    let (mut http, mut random, mut stored) = (Http::open(server.port), Random(42), 0);
+    let mut http = Http::open(server.port);
+    let mut random = Random(42);
+    let mut stored = 0;
     for round in 0..rounds {
         for (path, kind, encoding, seed) in &seeds {
             let mut body = seed.clone();

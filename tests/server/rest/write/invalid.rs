@@ -24,7 +24,8 @@ struct Shape {
 fn check(server: &mut Server, shape: &Shape, cases: &[(&str, &str)]) -> String {
     let mut last = String::new();
     for (bad, word) in cases {
-        let (end, dead_end) = (server.kafka.end("t", 0), server.kafka.end("dead", 0));
+        let end = server.kafka.end("t", 0);
+        let dead_end = server.kafka.end("dead", 0);
         for policy in ["skip_invalid=true", DEAD] {
             let path = format!("{}{policy}", shape.path);
             let answer = server.post(&path, shape.kind, shape.body.replace('@', bad));

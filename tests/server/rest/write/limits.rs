@@ -72,7 +72,8 @@ fn small_bodies_that_expand_are_refused_under_a_cap_on_memory() {
         let bomb = frame.repeat((4 * MIB / frame.len()).min(4096));
         assert_refused(&server.send("/topics/t", &headers, &bomb), 413, &["decompressed"]);
     }
-    let (long, rows) = ("x".repeat(30_000), "1\n".repeat(50_000));
+    let long = "x".repeat(30_000);
+    let rows = "1\n".repeat(50_000);
     let expanding = [
         server.post(&format!("/topics/t?key={long}"), TEXT, &rows),
         server.post(&format!("/topics/t?header=h:{long}"), NDJSON, &rows),

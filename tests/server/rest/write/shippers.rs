@@ -13,9 +13,11 @@ const TWO: &str = r#"{"message":"two"}"#;
 fn what_each_shipper_sends_is_stored() {
     let mut server = Server::start(&[]);
     server.kafka.create("t", 1, &[]);
-    let (array, lines) = (format!("[{ONE},{TWO}]"), format!("{ONE}\n{TWO}\n"));
+    let array = format!("[{ONE},{TWO}]");
+    let lines = format!("{ONE}\n{TWO}\n");
     let records = format!(r#"{{"records":[{{"value":{ONE}}},{{"value":{TWO}}}]}}"#);
-    let (fluent, vector) = ("Fluent-Bit", "Vector/0.50.0 (x86_64-unknown-linux-gnu)");
+    let fluent = "Fluent-Bit";
+    let vector = "Vector/0.50.0 (x86_64-unknown-linux-gnu)";
     let v1 = "application/vnd.kafka.v1+json";
     let cases: [(&str, &str, &str, Vec<u8>); 14] = [
         (fluent, V2_JSON, "", records.clone().into()),
@@ -52,7 +54,8 @@ fn what_each_shipper_sends_is_stored() {
         let body = chunked(&gzip(format!("{line}\n").as_bytes()), 7);
         assert_eq!(server.stored_by(|it| it.send("/topics/t", telegraf, &body)), [line]);
     }
-    let (logstash, form) = ([("User-Agent", "Logstash/9.0"), ("Content-Type", FORM)], "a=1&b=x+y");
+    let logstash = [("User-Agent", "Logstash/9.0"), ("Content-Type", FORM)];
+    let form = "a=1&b=x+y";
     assert_eq!(server.stored_by(|it| it.send("/topics/t", &logstash, form.as_bytes())), [form]);
 }
 

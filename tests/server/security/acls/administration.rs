@@ -80,8 +80,8 @@ fn a_server_that_starts_allows_nothing_before_it_has_its_acls() {
     let port = free_ports(3);
     let _broker = broker.kill().spawn(port);
     wait::for_some("it listens", || Client::try_open(port).ok());
-    let (mut asking, mut writing) =
-        (Client::open_from(GUEST, port), Client::open_from(GUEST, port));
+    let mut asking = Client::open_from(GUEST, port);
+    let mut writing = Client::open_from(GUEST, port);
     asking
         .post(&CreateAclsRequest::default().with_creations(everything(GUEST).into()), 3)
         .expect("sent");
@@ -109,7 +109,8 @@ fn only_a_super_user_or_no_authorizer_gets_past_a_deny() {
 
 #[test]
 fn settings_that_would_not_lock_or_would_lock_out_are_refused() {
-    let (plain, checked) = (Launch::new("uring"), authorizing(Launch::new("uring")));
+    let plain = Launch::new("uring");
+    let checked = authorizing(Launch::new("uring"));
     for (launch, setting, remedy) in [
         (&plain, "super.users=User:a", "every client may do anything"),
         (&plain, "allow.everyone.if.no.acl.found=false", "every client may do anything"),
@@ -125,7 +126,8 @@ fn settings_that_would_not_lock_or_would_lock_out_are_refused() {
 #[test]
 fn the_audit_log_has_kafkas_lines_and_is_not_flooded() {
     let (broker, _) = locked();
-    let (mut guest, began) = (guest(&broker), std::time::Instant::now());
+    let mut guest = guest(&broker);
+    let began = std::time::Instant::now();
     for _ in 0..500 {
         assert_eq!(guest.fetch("t", 0, 0, 1).error_code, TOPIC_DENIED);
     }

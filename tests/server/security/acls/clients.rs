@@ -75,8 +75,9 @@ fn a_change_counts_at_the_next_request_on_every_shard() {
 #[test]
 fn neither_a_session_nor_a_waiting_fetch_outlasts_the_right() {
     let broker = authorizing(Launch::new("uring")).with(&["--log-level", "debug"]).start();
-    let (mut admin, mut waiting, mut in_session) =
-        (broker.connect(), guest(&broker), guest(&broker));
+    let mut admin = broker.connect();
+    let mut waiting = guest(&broker);
+    let mut in_session = guest(&broker);
     admin.create("t", 1, &[]);
     let request = fetch_request("t", 0, 0, 1000);
     waiting.post(&request.clone().with_min_bytes(1).with_max_wait_ms(60_000), FETCH).expect("sent");
@@ -110,7 +111,8 @@ fn a_replica_needs_the_right_of_a_broker() {
 #[test]
 fn the_first_acl_of_a_topic_locks_others_out_and_acks_0_closes() {
     let broker = authorizing(Launch::new("uring")).start();
-    let (mut admin, mut guest) = (broker.connect(), guest(&broker));
+    let mut admin = broker.connect();
+    let mut guest = guest(&broker);
     guest.create("t", 1, &[]);
     guest.create("open", 1, &[]);
     create(&mut admin, [allow(ADMIN, (Read, Topic, "t"))]);

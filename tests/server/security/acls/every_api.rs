@@ -174,7 +174,8 @@ fn code((_, kind, _): Right<'_>) -> i16 {
 }
 
 fn send(client: &mut Client, sample: &Sample) -> Bytes {
-    let (range, version) = (versions::find(sample.api_key).expect("advertised"), sample.version);
+    let range = versions::find(sample.api_key).expect("advertised");
+    let version = sample.version;
     client
         .send(&frame(range.key, version, range.is_flexible(version), &sample.body))
         .expect("sent");
@@ -222,10 +223,12 @@ fn prepared(admin: &mut Client, sample: &Sample) -> Sample {
 #[test]
 fn each_api_needs_its_rights_and_no_others() {
     let (broker, mut admin) = locked();
-    let (mut clients, mut wrong) = (HashMap::new(), Vec::new());
+    let mut clients = HashMap::new();
+    let mut wrong = Vec::new();
     for (sample, _) in requests() {
         let Sample { api_key, version, .. } = sample;
-        let (Row { rights, denials }, other) = (row(api_key, version), alternative(api_key));
+        let Row { rights, denials } = row(api_key, version);
+        let other = alternative(api_key);
         let lacking =
             |it: &Right<'static>| (Vec::from_iter(other.into_iter().chain([*it])), Some(code(*it)));
         let sufficient = other.map(|it| vec![it]).into_iter().chain([rights.clone()]);

@@ -13,7 +13,8 @@ use super::{Sample, id, their_text};
 const HEAD_BYTES: usize = 6 + 2 + 4;
 
 pub fn sample(api_key: i16, version: i16) -> Sample {
-    let (group, member) = (Some(GroupId(their_text("group"))), Some(their_text("m")));
+    let group = Some(GroupId(their_text("group")));
+    let member = Some(their_text("m"));
     let (first, at, added) = if api_key == api::SHARE_FETCH {
         let topic = FetchTopic::default().with_partitions(vec![FetchPartition::default()]);
         let mut request = ShareFetchRequest::default().with_group_id(group).with_member_id(member);
@@ -25,7 +26,8 @@ pub fn sample(api_key: i16, version: i16) -> Sample {
         let partition = AcknowledgePartition::default().with_acknowledgement_batches(vec![batch]);
         let topic = AcknowledgeTopic::default().with_partitions(vec![partition]);
         let mut request = ShareAcknowledgeRequest::default().with_group_id(group);
-        (request.member_id, request.topics) = (member, vec![topic.with_topic_id(id(7))]);
+        request.member_id = member;
+        request.topics = vec![topic.with_topic_id(id(7))];
         (Sample::new(api_key, 1, &request), HEAD_BYTES, &[0][..])
     };
     let (head, rest) = first.body.split_at(at);

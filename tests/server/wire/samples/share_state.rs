@@ -10,7 +10,9 @@ use super::Sample;
 
 /// Encodes a request as a broker sends it, since the codec lacks the newest versions.
 pub fn sample(api_key: i16, version: i16) -> (Sample, Option<Request>) {
-    let (state_epoch, leader_epoch, start) = (3, LeaderEpoch(4), Some(Offset(5)));
+    let state_epoch = 3;
+    let leader_epoch = LeaderEpoch(4);
+    let start = Some(Offset(5));
     let batches = Vec::from_iter(StateBatch::from_wire(6..=8, 2, 1));
     let done_count = if version == 0 { -1 } else { 3 };
     let operations = [

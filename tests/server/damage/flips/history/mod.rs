@@ -95,7 +95,8 @@ fn write_first_part(writer: &mut Writer) {
     // In the middle of a segment and of a batch.
     assert_eq!(delete_records(&mut writer.client, CONSUMED, 11), (0, 11));
     let trimmed = writer.model.topic(CONSUMED);
-    (trimmed.start, trimmed.retained_from) = (11, 11);
+    trimmed.start = 11;
+    trimmed.retained_from = 11;
     writer.play(DAMAGED, &"ab ".repeat(5));
     writer.model.topic(DAMAGED).records.drain(2..4);
 }

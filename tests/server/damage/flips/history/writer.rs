@@ -178,7 +178,8 @@ impl Writer {
     }
 
     pub fn commit_in_transaction(&mut self, group: &'static str, offset: i64, commits: bool) {
-        let (from, (producer, _)) = (self.client.end(OFFSETS, 0), self.producers["1"]);
+        let from = self.client.end(OFFSETS, 0);
+        let (producer, _) = self.producers["1"];
         let key = (group, CONSUMED, 0);
         assert_eq!(self.cluster.commit_offset("1", VERSION_2, producer, key, offset), 0);
         self.end("1", commits);

@@ -48,10 +48,12 @@ impl Report {
             let of = |all: &[Sent]| -> Vec<Sent> {
                 all.iter().filter(|it| it.partition == partition).cloned().collect()
             };
-            let (wanted, got) = (of(sent), of(received));
+            let wanted = of(sent);
+            let got = of(received);
             if wanted != got {
                 let at = wanted.iter().zip(&got).position(|(one, other)| one != other);
-                let (many, of) = (got.len(), wanted.len());
+                let many = got.len();
+                let of = wanted.len();
                 let text = format!("partition {partition}: {many} of {of}, differ at {at:?}");
                 self.fail(what, &text);
                 return;

@@ -104,7 +104,8 @@ impl Run {
 
     /// Reads until there are so many records.
     fn read(&self, consumer: &BaseConsumer, many: usize) -> Outcome<Vec<Sent>> {
-        let (mut found, deadline) = (Vec::new(), Instant::now() + PATIENCE);
+        let mut found = Vec::new();
+        let deadline = Instant::now() + PATIENCE;
         while found.len() < many && Instant::now() < deadline {
             if let Some(message) = consumer.poll(POLL) {
                 found.push(as_sent(&message?)?);
@@ -177,7 +178,8 @@ impl Run {
     }
 
     async fn sharing(&mut self, protocol: &str) -> Outcome<()> {
-        let (topic, group) = (self.topic("shared").await?, name("group"));
+        let topic = self.topic("shared").await?;
+        let group = name("group");
         let mut sent = records(9000);
         for (at, one) in sent.iter_mut().enumerate() {
             one.value = Some(at.to_string());
@@ -225,8 +227,10 @@ impl Run {
     }
 
     async fn transactions(&mut self) -> Outcome<()> {
-        let (topic, source) = (self.topic("committed").await?, self.topic("source").await?);
-        let (sent, group) = (records(4000), name("group"));
+        let topic = self.topic("committed").await?;
+        let source = self.topic("source").await?;
+        let sent = records(4000);
+        let group = name("group");
         self.produce(&source, "none", &sent[..60])?;
         let mut config = self.config();
         let producer: BaseProducer = config.set("transactional.id", name("t")).create()?;

@@ -60,7 +60,8 @@ async fn partition_of(client: &Client, topic: &str, number: usize) -> Outcome<Pa
 
 /// Every record from an offset up to the high watermark.
 async fn read(partition: &PartitionClient, from: i64) -> Outcome<Vec<Record>> {
-    let (mut found, mut next) = (Vec::new(), from);
+    let mut found = Vec::new();
+    let mut next = from;
     loop {
         let (records, watermark) = partition.fetch_records(next, 1..1 << 20, 1000).await?;
         for it in records {

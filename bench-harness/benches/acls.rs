@@ -30,7 +30,8 @@ fn acl(number: u128, topics: u128) -> Acl {
 }
 
 fn measure(criterion: &mut Criterion, count: u128, topics: u128) {
-    let (mut acls, mut clients) = (Acls::default(), Vec::new());
+    let mut acls = Acls::default();
+    let mut clients = Vec::new();
     for number in 0..count {
         assert!(acls.insert(number.to_be_bytes(), &acl(number, topics)));
     }
@@ -38,7 +39,8 @@ fn measure(criterion: &mut Criterion, count: u128, topics: u128) {
     for acl in (0..count).map(|number| acl(number * 7919 % count, topics)) {
         clients.push((Arc::<str>::from(acl.principal), acl.name));
     }
-    let (config, address) = (&AuthorizerConfig::default(), [10, 0, 0, 1].into());
+    let config = &AuthorizerConfig::default();
+    let address = [10, 0, 0, 1].into();
     let mut turns = clients.iter().cycle().map(|(principal, topic)| {
         (Rights { config, acls: &acls, principal, address }, Topic(topic))
     });

@@ -28,7 +28,8 @@ fn main() {
     let mut ways = [(Way::Eventfd, Vec::new()), (Way::MsgRing, Vec::new())];
     for _ in 0..ROUNDS {
         for (way, rounds) in &mut ways {
-            let (addresses, both) = ([OnceLock::new(), OnceLock::new()], Barrier::new(2));
+            let addresses = [OnceLock::new(), OnceLock::new()];
+            let both = Barrier::new(2);
             let play = |side| play(*way, side, &addresses, &both).expect("io_uring works here");
             rounds.push(std::thread::scope(|scope| {
                 scope.spawn(|| play(1));
@@ -38,7 +39,9 @@ fn main() {
     }
     for (way, mut us) in ways {
         us.sort_by(f64::total_cmp);
-        let (least, median, most) = (us[0], us[ROUNDS / 2], us[ROUNDS - 1]);
+        let least = us[0];
+        let median = us[ROUNDS / 2];
+        let most = us[ROUNDS - 1];
         println!("{way:?}: {median:.1} us a round trip ({least:.1} to {most:.1})");
     }
 }
@@ -56,8 +59,8 @@ fn play(
         IoUring::builder().setup_single_issuer().setup_coop_taskrun().build(8)?;
     let own = Address { eventfd: eventfd(0, EventfdFlags::NONBLOCK)?, ring: ring.as_raw_fd() };
     let poll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
-    let (data, edges) =
-        (epoll::EventData::new_u64(0), epoll::EventFlags::IN | epoll::EventFlags::ET);
+    let data = epoll::EventData::new_u64(0);
+    let edges = epoll::EventFlags::IN | epoll::EventFlags::ET;
     epoll::add(&poll, &own.eventfd, data, edges)?;
     // SAFETY: `ring` owns the descriptor until this function ends.
     epoll::add(&poll, unsafe { BorrowedFd::borrow_raw(own.ring) }, data, edges)?;
@@ -65,7 +68,8 @@ fn play(
     let other = addresses[1 - side].wait();
     let message = opcode::MsgRingData::new(types::Fd(other.ring), 0, 0, None).build();
     let message = message.flags(squeue::Flags::SKIP_SUCCESS);
-    let (began, mut events) = (Instant::now(), Vec::with_capacity(2));
+    let began = Instant::now();
+    let mut events = Vec::with_capacity(2);
     for turn in (0..TRIPS).flat_map(|_| [0, 1]) {
         match (turn == side, way) {
             (true, Way::Eventfd) => drop(rustix::io::write(&other.eventfd, &1_u64.to_ne_bytes())?),

@@ -67,7 +67,8 @@ struct Compared {
 /// Folders without a run; a regression.
 pub fn run(before: &Path, after: &Path, only: &[String]) -> Result<(), Failure> {
     let is_paired = pairs::are_paired(before, after);
-    let (mut before, mut after) = (Run::load(before)?, Run::load(after)?);
+    let mut before = Run::load(before)?;
+    let mut after = Run::load(after)?;
     forget_new_parameters(&mut before.figures, &after.figures);
     forget_new_parameters(&mut after.figures, &before.figures);
     let names = |text: &String, it: &Figure| it.figure.contains(text);
@@ -99,8 +100,9 @@ pub fn run(before: &Path, after: &Path, only: &[String]) -> Result<(), Failure> 
             println!("only in {which}: {figures} figures of {experiment}");
         }
     }
-    let (worse, gains, same) =
-        (count(Finding::Regression), count(Finding::Gain), count(Finding::Same));
+    let worse = count(Finding::Regression);
+    let gains = count(Finding::Gain);
+    let same = count(Finding::Same);
     println!(
         "{} figures: {worse} worse, {gains} better, {same} without difference",
         compared.len()
@@ -190,7 +192,9 @@ impl After<'_> {
 }
 
 fn compare(before: &[Figure], after: &After<'_>, threshold: f64) -> Vec<Compared> {
-    let (before, second, after) = (by_name(before), after, by_name(after.figures));
+    let before = by_name(before);
+    let second = after;
+    let after = by_name(after.figures);
     let timed = before.iter().filter(|it| matches!(it.1[0].better, Better::Lower | Better::Higher));
     let shifts: BTreeMap<_, _> = timed
         .filter_map(|(name, old)| Some((name, Shift::of(old, after.get(name)?, second.is_paired)?)))
@@ -219,7 +223,8 @@ fn compare(before: &[Figure], after: &After<'_>, threshold: f64) -> Vec<Compared
         compared.push(Compared { name: name.clone(), finding, text });
     }
     for (name, new) in after.iter().filter(|(name, _)| !before.contains_key(*name)) {
-        let (finding, text) = (Finding::OnlyAfter, new[0].value.to_string());
+        let finding = Finding::OnlyAfter;
+        let text = new[0].value.to_string();
         compared.push(Compared { name: name.clone(), finding, text });
     }
     compared.sort_by(|one, other| (one.finding, &one.name).cmp(&(other.finding, &other.name)));
@@ -249,7 +254,8 @@ fn judge_exact(before: &[&Figure], after: &[&Figure]) -> (Finding, String) {
 
 /// `cutoffs` are the p-values that a gain and a regression must reach among all figures.
 fn judge(shift: &Shift, better: Better, cutoffs: [f64; 2], threshold: f64) -> Finding {
-    let (is_up, least) = (0.0 < shift.moved.median, THRESHOLD_MIN.ln_1p());
+    let is_up = 0.0 < shift.moved.median;
+    let least = THRESHOLD_MIN.ln_1p();
     let is_worse = is_up == (better == Better::Lower);
     let found = if is_worse { Finding::Regression } else { Finding::Gain };
     match shift.chances.map(|it| it[usize::from(is_up)]) {
@@ -269,7 +275,8 @@ fn told(shift: &Shift, before: &[&Figure], after: &[&Figure]) -> String {
     });
     let [low, ratio, high] = [shift.moved.min, shift.moved.median, shift.moved.max].map(f64::exp);
     let chance = shift.chances.map(|it| format!("p = {}", digits(it[0].min(it[1]))));
-    let (chance, unit) = (chance.as_deref().unwrap_or("few rounds"), &before[0].unit);
+    let chance = chance.as_deref().unwrap_or("few rounds");
+    let unit = &before[0].unit;
     format!("{old} {unit}, then {new}: x {ratio:.2} ({low:.2} .. {high:.2}, {chance})")
 }
 
@@ -408,7 +415,8 @@ mod tests {
 
     #[test]
     fn a_parameter_that_one_version_lacks_parts_no_figures() {
-        let (old, mut new) = (figures("p", &[1], unit::NS), figures("p", &[9, 9], unit::NS));
+        let old = figures("p", &[1], unit::NS);
+        let mut new = figures("p", &[9, 9], unit::NS);
         for it in &mut new {
             it.parameters.insert("rates".to_owned(), 1.into());
         }

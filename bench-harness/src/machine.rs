@@ -127,7 +127,8 @@ fn read(path: &Path) -> String {
 
 /// Processor, memory and kernel, in a line.
 pub fn host() -> String {
-    let (cores, gigabytes) = (measure::cores(), memory_bytes() / 1_000_000_000);
+    let cores = measure::cores();
+    let gigabytes = memory_bytes() / 1_000_000_000;
     format!("{cores} cores ({}), {gigabytes} GB, Linux {}", processor(), kernel())
 }
 

@@ -96,7 +96,8 @@ pub const fn number(
     unit: &'static str,
     help: &'static str,
 ) -> Parameter {
-    let (min, max) = (*bounds.start(), *bounds.end());
+    let min = *bounds.start();
+    let max = *bounds.end();
     Parameter { name, kind: Kind::Number { default, min, max }, unit, help }
 }
 
@@ -108,7 +109,8 @@ pub const fn numbers(
     unit: &'static str,
     help: &'static str,
 ) -> Parameter {
-    let (min, max) = (*bounds.start(), *bounds.end());
+    let min = *bounds.start();
+    let max = *bounds.end();
     Parameter { name, kind: Kind::Numbers { default, min, max }, unit, help }
 }
 
@@ -120,7 +122,8 @@ pub const fn decimal(
     unit: &'static str,
     help: &'static str,
 ) -> Parameter {
-    let (min, max) = (*bounds.start(), *bounds.end());
+    let min = *bounds.start();
+    let max = *bounds.end();
     Parameter { name, kind: Kind::Decimal { default, min, max }, unit, help }
 }
 
@@ -207,7 +210,8 @@ impl Parameter {
             }
         };
         parsed.ok_or_else(|| {
-            let (name, bounds) = (self.name, self.bounds());
+            let name = self.name;
+            let bounds = self.bounds();
             Failure::Usage(format!("--set {name}={text}: {name} must be {bounds}"))
         })
     }

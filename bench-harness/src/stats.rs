@@ -33,20 +33,23 @@ pub fn median_interval(values: &[f64]) -> Option<Spread> {
 pub fn interval_of(count: usize) -> (usize, f64) {
     let real = |it: usize| f64_of(u64_of(it));
     let mut chance = 0.5_f64.powf(real(count));
-    let (mut cut, mut outside) = (0, 2.0 * chance);
+    let mut cut = 0;
+    let mut outside = 2.0 * chance;
     loop {
         chance *= real(count - cut) / real(cut + 1);
         if 0.1 < outside + 2.0 * chance {
             return (cut, 1.0 - outside);
         }
-        (cut, outside) = (cut + 1, outside + 2.0 * chance);
+        cut = cut + 1;
+        outside = outside + 2.0 * chance;
     }
 }
 
 fn trimmed(values: &[f64], cut: usize) -> Option<Spread> {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
-    let (min, max) = (*sorted.get(cut)?, *sorted.iter().nth_back(cut)?);
+    let min = *sorted.get(cut)?;
+    let max = *sorted.iter().nth_back(cut)?;
     Some(Spread { min, median: median_of_sorted(&sorted), max })
 }
 

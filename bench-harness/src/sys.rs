@@ -354,7 +354,8 @@ mod tests {
     #[test]
     fn a_chain_writes_in_order_and_stops_at_the_first_failure() {
         let file = tempfile::tempfile().expect("a temporary file");
-        let (whole, refused) = (file.as_raw_fd(), -1);
+        let whole = file.as_raw_fd();
+        let refused = -1;
         let write = |file, at| Op::Write { file, parts: vec!["ab".into(), "c".into()], at };
         let done = outcome(vec![write(whole, 0), write(refused, 0), write(whole, 3)]);
         assert_eq!((done.tag, done.ops.len()), (7, 3));

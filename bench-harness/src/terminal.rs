@@ -70,7 +70,8 @@ impl Terminal {
         let style = ProgressStyle::with_template(style).expect("the template is a constant");
         bar.set_style(style.progress_chars("=> "));
         bar.set_message(what.to_owned());
-        let (told, is_shown) = (Cell::new(Instant::now()), Cell::new(false));
+        let told = Cell::new(Instant::now());
+        let is_shown = Cell::new(false);
         Task { terminal: self.clone(), bar, told, is_shown }
     }
 }
@@ -104,8 +105,10 @@ impl Task {
             return;
         }
         self.told.set(Instant::now());
-        let (done, total) = (self.bar.position(), self.bar.length().unwrap_or_default());
-        let (what, left) = (self.bar.message(), self.bar.eta().as_secs());
+        let done = self.bar.position();
+        let total = self.bar.length().unwrap_or_default();
+        let what = self.bar.message();
+        let left = self.bar.eta().as_secs();
         self.terminal.tell(&format!("  {what}: {done} of {total}, about {left} s left"));
     }
 }

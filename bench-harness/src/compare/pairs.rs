@@ -56,7 +56,8 @@ pub fn run(options: &Options) -> Result<(), Failure> {
     let stamp = clock::stamp();
     let out = options.out.clone().unwrap_or_else(|| format!("results/run-{stamp}").into());
     check(options, &out)?;
-    let (folders, interrupt) = (SIDES.map(|it| out.join(it)), Interrupt::listen()?);
+    let folders = SIDES.map(|it| out.join(it));
+    let interrupt = Interrupt::listen()?;
     let mark = format!("pairs begun {stamp} by process {}\n", std::process::id());
     let mut gathered = [None, None];
     for round in 0..options.rounds {
@@ -127,7 +128,8 @@ fn joined(so_far: Option<Run>, mut turn: Run, round: u32, rounds: u32) -> Run {
     all.figures.extend(turn.figures);
     all.noise.extend(turn.noise);
     all.state.cells.extend(turn.state.cells);
-    (all.state.state, all.state.ended) = (turn.state.state, turn.state.ended);
+    all.state.state = turn.state.state;
+    all.state.ended = turn.state.ended;
     all
 }
 

@@ -33,7 +33,8 @@ pub fn signed_rank(differences: &[f64]) -> f64 {
 /// The Mann-Whitney test that `high` lies above `low`, for rounds that are no pairs.
 pub fn rank_sum(low: &[f64], high: &[f64]) -> f64 {
     let ranks = doubled_ranks(&[high, low].concat());
-    let (seen, all): (usize, usize) = (ranks[..high.len()].iter().sum(), ranks.iter().sum());
+    let seen: usize = ranks[..high.len()].iter().sum();
+    let all: usize = ranks.iter().sum();
     if EXACT_MAX < ranks.len() {
         let mean = real(high.len() * (ranks.len() + 1));
         return normal_tail((real(seen) - 1.0 - mean) / (mean * real(low.len()) / 3.0).sqrt());

@@ -23,16 +23,20 @@ pub struct Shift {
 impl Shift {
     /// `None` unless all values are positive numbers.
     pub fn of(before: &[&Figure], after: &[&Figure], is_paired: bool) -> Option<Shift> {
-        let (old, new) = (by_round(before)?, by_round(after)?);
+        let old = by_round(before)?;
+        let new = by_round(after)?;
         let rises: Vec<f64> = old.iter().filter_map(|(at, it)| Some(new.get(at)? - it)).collect();
         if is_paired && PAIRS_MIN <= rises.len() {
-            let (moved, falls) = (spread(&rises)?, rises.iter().map(|it| -it).collect::<Vec<_>>());
+            let moved = spread(&rises)?;
+            let falls = rises.iter().map(|it| -it).collect::<Vec<_>>();
             let chances = Some([signed_rank(&falls), signed_rank(&rises)]);
             let scatter = ranges(rises.len() - 1) * (moved.max - moved.min);
             return Some(Shift { moved, chances, scatter });
         }
         let [old, new] = [old, new].map(|it| Vec::from_iter(it.into_values()));
-        let (a, b, rounds) = (spread(&old)?, spread(&new)?, old.len().min(new.len()));
+        let a = spread(&old)?;
+        let b = spread(&new)?;
+        let rounds = old.len().min(new.len());
         Some(Shift {
             moved: Spread { min: b.min - a.max, median: b.median - a.median, max: b.max - a.min },
             chances: (ROUNDS_MIN <= rounds).then(|| [rank_sum(&new, &old), rank_sum(&old, &new)]),

@@ -329,7 +329,8 @@ struct Place<'a> {
 
 impl Place<'_> {
     fn server(&self, address: String, process: Process) -> Server {
-        let (data, log) = (self.folder.join("data"), self.log.clone());
+        let data = self.folder.join("data");
+        let log = self.log.clone();
         Server { address, data, log, process, is_told: false, endings: self.endings.clone() }
     }
 }

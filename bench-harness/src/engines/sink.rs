@@ -74,7 +74,8 @@ impl Sink {
     /// A topic that the server has already.
     pub async fn attach(server: &Server, topic: &str, partitions: u32) -> Result<Sink, Failure> {
         let client = server.client().await?;
-        let (topic, data) = (topic.to_owned(), server.data.clone());
+        let topic = topic.to_owned();
+        let data = server.data.clone();
         Ok(Sink::Wire(Remote { client, topic, partitions, data }))
     }
 

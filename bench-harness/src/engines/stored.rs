@@ -113,12 +113,14 @@ mod tests {
             let name = SegmentFile::new(Offset(base), FileKind::Log).to_string();
             fs::write(folder.path().join(name), bytes).expect("a file");
         };
-        let (one, two) = (batch(b"one"), batch(b"second"));
+        let one = batch(b"one");
+        let two = batch(b"second");
         write(0, &[one.as_bytes(), two.as_bytes()].concat());
         write(4, one.as_bytes());
         let found = batches(folder.path()).expect("three batches");
         let shown: Vec<_> = found.iter().map(|it| (it.position, it.bytes())).collect();
-        let (first, second) = (one.size().0, two.size().0);
+        let first = one.size().0;
+        let second = two.size().0;
         assert_eq!(shown, [(0, first), (first, second), (0, first)]);
         let mut values = Vec::new();
         let look = |record: &RecordView<'_>| values.extend(record.value.map(<[u8]>::to_vec));

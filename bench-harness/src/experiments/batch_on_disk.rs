@@ -123,8 +123,8 @@ fn check(context: &Context) -> Result<(), Failure> {
     let most = |name: &str| parameters.numbers(name).into_iter().max().unwrap_or_default();
     let size = most("record_sizes").max(parameters.number("cost_record_size"));
     let swept = ("batch_records", most("batch_records"), "record_sizes", size);
-    let (count, size) =
-        (parameters.number("codec_records"), parameters.number("codec_record_size"));
+    let count = parameters.number("codec_records");
+    let size = parameters.number("codec_record_size");
     let packed = ("codec_records", count, "codec_record_size", size);
     for (records, count, sizes, size) in [swept, packed] {
         if VALUES_BYTES_MAX < count.saturating_mul(size) {

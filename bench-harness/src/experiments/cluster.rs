@@ -187,13 +187,15 @@ impl Contender<'_> {
     }
 
     fn at_full_speed(&self, topic: &str, recorder: &mut Recorder) -> Result<(), Failure> {
-        let (context, brokers) = (self.context, self.cluster.brokers.as_slice());
+        let context = self.context;
+        let brokers = self.cluster.brokers.as_slice();
         warm::touch_and_free(3 * self.number("turn_bytes"));
         let lead_in = self.flat_out(topic, 4)?.tally.bytes();
         let mut fast = Spent::default();
         fast.count(context, brokers, |moved| {
             let measured = self.flat_out(topic, 1)?;
-            (moved.bytes, moved.time) = (measured.tally.bytes(), measured.after);
+            moved.bytes = measured.tally.bytes();
+            moved.time = measured.after;
             Ok(())
         })?;
         record(recorder, &fast);
@@ -206,12 +208,14 @@ impl Contender<'_> {
     }
 
     fn at_rate(&self, topic: &str, recorder: &mut Recorder) -> Result<(), Failure> {
-        let (mut paced, mut reached, time) = (Spent::default(), 0.0, self.turn_time());
+        let mut paced = Spent::default();
+        let mut reached = 0.0;
+        let time = self.turn_time();
         paced.count(self.context, &self.cluster.brokers, |moved| {
             let measured = self.load(topic, self.pace(), time / 4, time * 5 / 2)?;
             reached = measured.bytes_rate();
-            (moved.bytes, moved.late_p99) =
-                (measured.tally.bytes_ever(), measured.tally.late_p99());
+            moved.bytes = measured.tally.bytes_ever();
+            moved.late_p99 = measured.tally.late_p99();
             moved.latency = measured.tally.latencies;
             Ok(())
         })?;

@@ -80,7 +80,8 @@ const LOADS: &[(&str, Load)] = &[
 ];
 /// The values of the parameter `load`.
 const NAMES: &[&str] = &{
-    let (mut names, mut at) = (["all"; LOADS.len() + 1], 0);
+    let mut names = ["all"; LOADS.len() + 1];
+    let mut at = 0;
     while at < LOADS.len() {
         names[at + 1] = LOADS[at].0;
         at += 1;
@@ -204,7 +205,8 @@ fn measure(
         let mut contenders = Vec::new();
         // Who starts first gets the first blocks of the device for its journal.
         for at in order(context.engines.len(), context.round) {
-            let (engine, cgroup) = (context.engines[at], cgroups.get(at));
+            let engine = context.engines[at];
+            let cgroup = cgroups.get(at);
             let running = kafka.take_if(|_| engine == EngineName::Kafka);
             contenders.push(ready(work, engine, cgroup, running, cores, load)?);
         }
@@ -247,7 +249,8 @@ fn ready<'a>(
     cores: &Cores,
     load: Load,
 ) -> Result<Contender<'a>, Failure> {
-    let (is_new, has_all) = (running.is_none(), load == Load::KeyedOnAllShards);
+    let is_new = running.is_none();
+    let has_all = load == Load::KeyedOnAllShards;
     let start = || Contender::start(work.context, engine, cgroup, cores, has_all);
     let contender = running.map_or_else(start, Ok)?;
     let is_kafka = contender.engine == EngineName::Kafka;

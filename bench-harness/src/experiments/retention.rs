@@ -226,7 +226,8 @@ fn by_library(
     options.first_retention_ms = CHECK_MS;
     let (seen, lifetimes, held) = library::with_engine(context, options, async |engine| {
         let reach = Reach::Library(context, engine);
-        let (lifetimes, held) = (lifetime::run(context, engine), held::run(context, engine));
+        let lifetimes = lifetime::run(context, engine);
+        let held = held::run(context, engine);
         tokio::try_join!(all_stages(context, &reach, runs), lifetimes, held)
     })?;
     record(context, &seen, runs, recorder);

@@ -137,7 +137,8 @@ fn check(
     delay: Duration,
 ) -> Result<(), Failure> {
     let parameters = &context.parameters;
-    let (every, delays) = (parameters.number("delay_every"), parameters.number("delays"));
+    let every = parameters.number("delay_every");
+    let delays = parameters.number("delays");
     let delay_ns = u64::try_from(delay.as_nanos()).expect("some seconds at most");
     let slices = parse_log(&latency.log("append"));
     let slices = slices.ok_or_else(|| Failure::Wrong("the log can't be read back".to_owned()))?;

@@ -157,7 +157,8 @@ fn soak(
     let kept = Watcher::start(every, move || Some(Kept::of(&data, TOPIC)))?;
     let whole = plan.warm_up + plan.counted;
     let progress = context.progress(whole.as_secs(), "soak");
-    let (warm_up, mut told) = (plan.warm_up, 0);
+    let warm_up = plan.warm_up;
+    let mut told = 0;
     let mut each = |elapsed: Duration, tally: &mut Tally, samples: &[Usage]| {
         progress.advance(elapsed.as_secs().saturating_sub(told));
         told = elapsed.as_secs();
@@ -214,7 +215,8 @@ fn retention(
     }
     let (starts, ends) = server::block_on(async {
         let client = server.client().await?;
-        let (mut starts, mut ends) = (Vec::new(), Vec::new());
+        let mut starts = Vec::new();
+        let mut ends = Vec::new();
         let partitions = parameters.number("partitions");
         for partition in 0..i32::try_from(partitions).expect("bounded by the table") {
             for (at, list) in [(timestamp::EARLIEST, &mut starts), (timestamp::LATEST, &mut ends)] {

@@ -45,7 +45,8 @@ impl Blocks {
     }
 
     pub fn push(&mut self, bytes: &[u8]) {
-        let (start, end) = (self.filled, self.filled + bytes.len());
+        let start = self.filled;
+        let end = self.filled + bytes.len();
         if self.memory.capacity() < end {
             let mut larger = Aligned::new(2 * end);
             larger.memory_mut()[..start].copy_from_slice(self.bytes());

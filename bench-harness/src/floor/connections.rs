@@ -44,7 +44,8 @@ impl Connections {
         socket.set_nodelay(true)?;
         let receive = Op::Receive { socket: socket.as_raw_fd(), buffer: vec![0; RECEIVE_BYTES] };
         ring.push(u64_of(self.all.len()), vec![receive])?;
-        let (partial, responses) = (Vec::new(), Vec::new());
+        let partial = Vec::new();
+        let responses = Vec::new();
         self.all.push(Some(Connection { socket, partial, responses, committing_bytes: 0 }));
         self.open += 1;
         Ok(())

@@ -68,7 +68,8 @@ impl Partition {
 
     /// Caches the batch, and returns its base offset.
     pub fn append(&mut self, batch: &Batch<'_>) -> u64 {
-        let (base_offset, at) = (self.next_offset, self.cache_at + u64_of(self.cache.filled));
+        let base_offset = self.next_offset;
+        let at = self.cache_at + u64_of(self.cache.filled);
         batch.copy_to(&mut self.cache, base_offset);
         self.next_offset += u64::from(batch.records);
         self.max_timestamp = self.max_timestamp.max(batch.max_timestamp);
@@ -87,7 +88,8 @@ impl Partition {
         self.syncing_bytes = mem::take(&mut self.unwritten_bytes);
         self.time_index.unwritten.extend(self.max_timestamp.to_be_bytes());
         self.time_index.push_low_half(self.next_offset - 1);
-        let (mut full, at) = (mem::replace(&mut self.cache, spare), self.cache_at);
+        let mut full = mem::replace(&mut self.cache, spare);
+        let at = self.cache_at;
         let whole = full.filled - full.filled % BLOCK_BYTES;
         // The next direct write begins with the incomplete block, so the cache keeps that block.
         self.cache.push(&full.bytes()[whole..]);

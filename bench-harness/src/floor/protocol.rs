@@ -46,7 +46,8 @@ pub fn respond(
     out: &mut Vec<u8>,
     append: impl FnMut(u32, &Batch<'_>) -> Option<u64>,
 ) -> Option<Due> {
-    let (api_key, version) = (request.try_get_i16().ok()?, request.try_get_i16().ok()?);
+    let api_key = request.try_get_i16().ok()?;
+    let version = request.try_get_i16().ok()?;
     let correlation_id = request.try_get_i32().ok()?;
     let start = out.len();
     out.put_u32(0);
@@ -92,7 +93,9 @@ fn produce(
         let partition = request.try_get_u32().ok()?;
         let batch = check(compact_bytes(&mut request)?)?;
         request = request.strip_prefix(b"\0")?;
-        let (error_code, log_append_time, log_start) = (0, -1, 0);
+        let error_code = 0;
+        let log_append_time = -1;
+        let log_start = 0;
         out.put_u32(partition);
         out.put_i16(error_code);
         out.put_u64(append(partition, &batch)?);

@@ -46,7 +46,8 @@ pub struct Store {
 
 impl Store {
     pub fn create(options: &Options) -> Result<Store, Failure> {
-        let (folder, journal_bytes) = (options.dir.as_path(), options.journal_bytes);
+        let folder = options.dir.as_path();
+        let journal_bytes = options.journal_bytes;
         fs::create_dir_all(folder).doing_to("make the folder", folder)?;
         let path = folder.join("journal");
         File::create_new(&path).doing_to("create", &path)?;

@@ -162,7 +162,8 @@ pub fn summed_log(slices: &[Slice], tag: &str) -> String {
 
 /// The percentile distribution (in nanoseconds) in the text form that HdrHistogram's plotters read.
 pub fn hgrm(latencies: &Histogram<u64>) -> String {
-    let (text, buckets) = (distribution(latencies, 1.0, 16), latencies.buckets());
+    let text = distribution(latencies, 1.0, 16);
+    let buckets = latencies.buckets();
     format!("{text}#[Buckets = {buckets:>12}, SubBuckets     = {:>12}]\n", 2048)
 }
 
@@ -183,8 +184,10 @@ pub fn distribution(latencies: &Histogram<u64>, ns_per_unit: f64, width: usize) 
         }
         text.push('\n');
     }
-    let (mean, deviation) = (latencies.mean() / ns_per_unit, latencies.stdev() / ns_per_unit);
-    let (max, count) = (f64_of(latencies.max()) / ns_per_unit, latencies.len());
+    let mean = latencies.mean() / ns_per_unit;
+    let deviation = latencies.stdev() / ns_per_unit;
+    let max = f64_of(latencies.max()) / ns_per_unit;
+    let count = latencies.len();
     text + &format!(
         "#[Mean    = {mean:>12.3}, StdDeviation   = {deviation:>12.3}]\n\
          #[Max     = {max:>width$.3}, Total count    = {count:>12}]\n"

@@ -26,7 +26,9 @@ pub struct Picture {
 impl Picture {
     /// Declares a picture of all data that `draw` names.
     pub fn new(name: &str, title: &str, see: &str, draw: Kind) -> Picture {
-        let (name, title, see) = (name.to_owned(), title.to_owned(), see.to_owned());
+        let name = name.to_owned();
+        let title = title.to_owned();
+        let see = see.to_owned();
         Picture { name, title, see, draw, only: Vec::new(), marks: Vec::new() }
     }
 

@@ -139,7 +139,8 @@ impl Recorder {
         expected: impl Into<Value>,
         source: &str,
     ) {
-        let (measured, expected) = (measured.into(), expected.into());
+        let measured = measured.into();
+        let expected = expected.into();
         if measured != expected {
             self.mismatches.push(format!("{name} is {measured}, not {expected} ({source})"));
         }

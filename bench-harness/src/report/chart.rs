@@ -190,7 +190,10 @@ pub struct Chart {
 impl Panel {
     /// Without anything in it.
     pub fn new(x: Axis, y: Axis) -> Panel {
-        let (curves, patches, bars, events) = (vec![], vec![], vec![], vec![]);
+        let curves = vec![];
+        let patches = vec![];
+        let bars = vec![];
+        let events = vec![];
         Panel { title: String::new(), x, y, curves, patches, bars, events }
     }
 
@@ -352,7 +355,8 @@ fn log_ticks(from: f64, to: f64) -> Vec<f64> {
     let decades = (to / from).log10();
     let between: &[f64] = if decades < 3.0 { &[1.0, 2.0, 5.0] } else { &[1.0] };
     let every = if decades <= 10.0 { 1 } else { 3 };
-    let (first, last) = (from.log10().floor(), to.log10().ceil());
+    let first = from.log10().floor();
+    let last = to.log10().ceil();
     let exponents = (0u32..64).map(|number| first + f64::from(number * every));
     let ticks = exponents
         .take_while(|it| *it <= last)
@@ -424,7 +428,8 @@ mod tests {
 
     #[test]
     fn shares_follow_the_axis() {
-        let (linear, log) = (Axis::linear("", Scale::Plain), Axis::log("", Scale::Plain));
+        let linear = Axis::linear("", Scale::Plain);
+        let log = Axis::log("", Scale::Plain);
         assert!((linear.share(5.0, (0.0, 10.0)) - 0.5).abs() < 1e-9);
         assert!((log.share(10.0, (1.0, 100.0)) - 0.5).abs() < 1e-9);
         assert!(log.share(0.0, (1.0, 100.0)).abs() < 1e-9);
@@ -436,7 +441,8 @@ mod tests {
         assert!(panel.is_empty());
         let point = Point { x: 10.0, low: 1.0, y: 2.0, high: 4.0 };
         let other = Point { x: 1000.0, ..point };
-        let (label, engine) = ("uring".to_owned(), "uring".to_owned());
+        let label = "uring".to_owned();
+        let engine = "uring".to_owned();
         panel.curves.push(Curve { label, engine, points: vec![point, other] });
         assert!(!panel.is_empty());
         let (from, to) = panel.x_range();

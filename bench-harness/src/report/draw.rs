@@ -23,7 +23,8 @@ const STAND_INS: [(&str, &str); 2] =
 
 /// The chart as the text of an SVG file.
 pub fn svg(chart: &Chart) -> String {
-    let (mut svg, mut top) = (Svg::default(), 20.0);
+    let mut svg = Svg::default();
+    let mut top = 20.0;
     for line in wrapped(&chart.title, 72) {
         svg.text("title", (MARGIN, top), &line);
         top += 20.0;
@@ -109,7 +110,8 @@ fn plot(svg: &mut Svg, panel: &Panel, top: f64, height: f64) -> f64 {
     let ends: Vec<At> = last.map(|it| (x.at(it.x), y.at(it.y))).collect();
     let wanted: Vec<_> = ends.iter().map(|it| it.1).zip(heights).collect();
     for (number, level) in apart(&wanted, top, bottom).into_iter().enumerate() {
-        let (colour, end) = (colour(panel, &curves[number].engine), ends[number]);
+        let colour = colour(panel, &curves[number].engine);
+        let end = ends[number];
         curve(svg, curves[number], &x, &y, &colour, number);
         // A long leader would read as more of the line; one that ends early is told by its marker.
         if right - end.0 < 2.0 * LEADER {
@@ -171,7 +173,8 @@ fn events(svg: &mut Svg, panel: &Panel, x: &Ruler, top: f64, bottom: f64) {
 
 /// Bars lie on their side, where names of any length fit; returns where they end.
 fn bars(svg: &mut Svg, panel: &Panel, top: f64) -> f64 {
-    let (top, mut rows) = (top - 6.0, Vec::new());
+    let top = top - 6.0;
+    let mut rows = Vec::new();
     let mut bottom = top;
     for group in panel.groups() {
         if !group.is_empty() {
@@ -240,7 +243,8 @@ mod tests {
         let point = |x: f64| Point { x, low: 1e3, y: 2e3, high: 4e3 };
         let points = vec![point(1.0), point(1000.0)];
         for engine in ["uring", "plain-file & more"] {
-            let (label, engine) = (engine.to_owned(), engine.to_owned());
+            let label = engine.to_owned();
+            let engine = engine.to_owned();
             lines.curves.push(Curve { label, engine, points: points.clone() });
         }
         lines.events.push((10.0, "roll".to_owned()));
@@ -248,10 +252,12 @@ mod tests {
         heat.title = "of uring".to_owned();
         heat.patches.push(Patch { x: (0.0, 1.0), y: (1e3, 1e4), heat: 0.5 });
         let mut bars = Panel::new(axes().0, Axis::linear("rate", Scale::Plain));
-        let (group, label) = ("one".to_owned(), "kafka".to_owned());
+        let group = "one".to_owned();
+        let label = "kafka".to_owned();
         let engine = label.clone();
         bars.bars.push(Bar { group, label, engine, low: 1.0, value: 2.0, high: 3.0 });
-        let (title, subtitle) = ("A title".to_owned(), "<b>".to_owned());
+        let title = "A title".to_owned();
+        let subtitle = "<b>".to_owned();
         let text = svg(&Chart { title, subtitle, panels: vec![lines, heat, bars] });
         let parts = ["<svg", "A title", "uring", "plain-file &amp; more", "roll", "of uring"];
         for part in parts.iter().chain(&["latency", "kafka", "size one", "&lt;b", "2 us"]) {

@@ -77,7 +77,8 @@ fn state(run: &Run) -> String {
                      had recorded by then.\n\n";
         }
         State::Partial => {
-            let (gone, planned) = (run.state.cells.len(), run.state.planned);
+            let gone = run.state.cells.len();
+            let planned = run.state.planned;
             text += &format!(
                 "**Partial: {gone} of {planned} cells were gone about, and some of them are not \
                  done; see below.**\n\n"
@@ -146,7 +147,8 @@ pub fn experiment(runs: &[Run], name: &str, drawn: &[Drawn]) -> String {
     let question = known.map_or("", |it| it.question);
     let mut text = format!("# {}\n\n{question}\n\n", plain(name));
     for run in runs.iter().filter(|it| it.experiments().any(|it| it == name)) {
-        let (label, revision) = (plain(&run.label), plain(&run.machine.revision));
+        let label = plain(&run.label);
+        let revision = plain(&run.machine.revision);
         text += &format!("[Run {label}](runs.md), revision {revision}:\n\n");
         text += &(fenced(&[&run.state.command]) + "\n");
     }

@@ -88,7 +88,8 @@ impl Layout {
     fn link(&self, to: &Path) -> String {
         let whole =
             |it: &Path| it.canonicalize().or_else(|_| path::absolute(it)).unwrap_or_default();
-        let (from, to) = (whole(&self.folder.join(".")), whole(to));
+        let from = whole(&self.folder.join("."));
+        let to = whole(to);
         let same = from.iter().zip(&to).take_while(|it| it.0 == it.1).count();
         let up = from.iter().skip(same).map(|_| Path::new("..").as_os_str());
         let way: PathBuf = up.chain(to.iter().skip(same)).collect();
@@ -116,7 +117,8 @@ pub fn write(options: &Options) -> Result<PathBuf, Failure> {
         }
     };
     let is_published = matches!(&options.folders[..], [folder] if data_of(folder) != *folder);
-    let (mut runs, layout) = (runs(options)?, Layout::beside(&path, is_published));
+    let mut runs = runs(options)?;
+    let layout = Layout::beside(&path, is_published);
     if !is_published {
         layout.write(&layout.appendix("runs"), &markdown::head(&runs))?;
         for name in names(&runs) {

@@ -54,7 +54,8 @@ pub fn replace(run: &Path, out: &Path, is_cluster: bool) -> Result<(), Failure> 
     let is_apart = new.join(DATA).join(RUN_FILE).exists();
     condense(&Run::load(run)?, &new.join(if is_apart { CLUSTER_DATA } else { DATA }))?;
     super::write(&super::Options { folders: vec![new.to_owned()], ..Default::default() })?;
-    let (names, mut old) = (files(new, Path::new("")), listed(out));
+    let names = files(new, Path::new(""));
+    let mut old = listed(out);
     if let Some(name) = names.iter().find(|it| out.join(it).exists() && !old.contains(it)) {
         return Err(in_the_way(&out.join(name)));
     }

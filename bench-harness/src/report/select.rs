@@ -166,7 +166,8 @@ impl Source<'_> {
             match panel.curves.iter_mut().find(|it| it.label == *name) {
                 Some(curve) => curve.points.push(point),
                 None => {
-                    let (label, engine) = (name.clone(), place.engine.clone());
+                    let label = name.clone();
+                    let engine = place.engine.clone();
                     panel.curves.push(Curve { label, engine, points: vec![point] });
                 }
             }
@@ -428,7 +429,8 @@ mod tests {
         let mut figures = Vec::new();
         for (engine, ms) in LATENCY_MS {
             for round in 0..3 {
-                let (terminal, place) = (Terminal::quiet(), Place::example(engine, round));
+                let terminal = Terminal::quiet();
+                let place = Place::example(engine, round);
                 let mut recorder =
                     Recorder::new(output.clone(), terminal, place, BTreeMap::default());
                 for size in [0, 10, u64::MAX] {
@@ -488,7 +490,8 @@ mod tests {
         let panels = panels(&Picture::new("p", "", "", kind).only("size", 10));
         assert_eq!(curves(&panels[0]), ["uring", "plain-file"]);
         for (curve, (_, ms)) in panels[0].curves.iter().zip(LATENCY_MS) {
-            let (first, last) = (curve.points[0], *curve.points.last().expect("points"));
+            let first = curve.points[0];
+            let last = *curve.points.last().expect("points");
             assert!((last.x - 300.0).abs() < 1e-9, "100 values of three rounds each");
             assert!((first.x - 1.0).abs() < 1e-9);
             assert!((last.y / 1e6 - f64_of(ms)).abs() < 0.01, "{}", last.y);
@@ -529,7 +532,8 @@ mod tests {
 
     #[test]
     fn time_goes_by_in_a_panel_for_each_engine() {
-        let (series, events) = (names(&["rate"]), names(&["roll"]));
+        let series = names(&["rate"]);
+        let events = names(&["roll"]);
         let timeline = Kind::Timeline { series, events };
         let over_time = panels(&Picture::new("p", "", "", timeline));
         let titles: Vec<&str> = over_time.iter().map(|it| it.title.as_str()).collect();

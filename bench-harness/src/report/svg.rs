@@ -42,7 +42,8 @@ pub struct Svg(String);
 impl Svg {
     /// One line, with its middle at this height.
     pub fn text(&mut self, class: &str, (x, y): At, text: &str) {
-        let (y, text) = (y + 4.0, escaped(text));
+        let y = y + 4.0;
+        let text = escaped(text);
         self.0 += &format!("<text class=\"{class}\" x=\"{x:.0}\" y=\"{y:.0}\">{text}</text>\n");
     }
 

@@ -80,7 +80,8 @@ fn brief(value: &Value) -> String {
     match value.as_array() {
         Some(list) if LIST_MAX < list.len() => {
             let texts: Vec<_> = list.iter().map(shown).collect();
-            let (first, last) = (&texts[..LIST_MAX - 2], &texts[texts.len() - 1]);
+            let first = &texts[..LIST_MAX - 2];
+            let last = &texts[texts.len() - 1];
             format!("{}, ... {last} ({} of them)", first.join(", "), texts.len())
         }
         Some(list) => list.iter().map(shown).join(", "),
@@ -109,7 +110,8 @@ pub fn figures(runs: &[Run], name: &str) -> String {
         row
     });
     let heads = [&["figure", "with", "mode", "file system"][..], &engines[..]].concat();
-    let (constant, table) = (constant(&all, &varied), whole_table(&heads, rows));
+    let constant = constant(&all, &varied);
+    let table = whole_table(&heads, rows);
     format!("<details><summary>All figures</summary>\n\n{constant}{table}</details>\n\n")
 }
 

@@ -56,7 +56,8 @@ impl Cell {
 /// All cells, engines by turns within each round, rounds within each tier and file system;
 /// and what was asked for and isn't there.
 pub fn plan(choice: &Choice) -> (Vec<Cell>, Vec<String>) {
-    let (mut cells, mut left_out) = (Vec::new(), Vec::new());
+    let mut cells = Vec::new();
+    let mut left_out = Vec::new();
     for experiment in &choice.experiments {
         let engines = axis(&choice.engines, experiment.engines);
         let tiers = axis(&choice.tiers, experiment.tiers);
@@ -72,7 +73,8 @@ pub fn plan(choice: &Choice) -> (Vec<Cell>, Vec<String>) {
         let places = if experiment.file_systems { choice.file_systems } else { 1 };
         for (file_system, &tier, round) in iproduct!(0..places, &tiers, 0..choice.rounds) {
             for engine in order(engines.len(), round).into_iter().map(|it| engines[it]) {
-                let (engines, seconds) = (choice.engines.clone(), choice.seconds);
+                let engines = choice.engines.clone();
+                let seconds = choice.seconds;
                 cells.push(Cell { experiment, engine, engines, tier, file_system, round, seconds });
             }
         }

@@ -33,7 +33,10 @@ pub fn journal(given: &journal::Options) -> Result<(), Failure> {
 pub fn replaced(command: &str, part: &str, arguments: &[String]) -> Result<(), Failure> {
     eprintln!("`{command}` is replaced by `bench-harness run uring --set part={part}`");
     let mut words = vec!["uring".to_owned(), format!("--set=part={part}")];
-    let (mut dir, mut label, mut out, mut in_flight) = (".", None, None, Vec::new());
+    let mut dir = ".";
+    let mut label = None;
+    let mut out = None;
+    let mut in_flight = Vec::new();
     let pieces = |it: &str| if it.starts_with("--") { 2 } else { 1 };
     let mut rest = arguments.iter().flat_map(|it| it.splitn(pieces(it), '=')).peekable();
     while let Some(option) = rest.next() {

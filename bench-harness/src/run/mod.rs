@@ -218,7 +218,8 @@ impl Run {
         };
         let seconds = started.elapsed().as_secs_f64();
         let why = reason.as_ref().map_or(String::new(), |why| format!(": {why}"));
-        let (shown, left) = (place.shown(), about(estimate(left, self.options.scale())));
+        let shown = place.shown();
+        let left = about(estimate(left, self.options.scale()));
         self.terminal.tell(&format!("{shown}: {state} in {seconds:.1} s{why} ({left} left)"));
         self.state.cells.push(CellState { place, state: state.to_owned(), reason, seconds });
         self.output.write_figures(&self.figures)?;

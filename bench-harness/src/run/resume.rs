@@ -123,7 +123,8 @@ mod tests {
     #[test]
     fn variants_belong_to_the_cell_that_compared_them() {
         let place = Place::example;
-        let (whole, engine) = (place("none", 0), place("uring", 0));
+        let whole = place("none", 0);
+        let engine = place("uring", 0);
         assert!(is_of(&place("linked", 0), &[&whole]));
         assert!(!is_of(&place("linked", 1), &[&whole]));
         assert!(is_of(&place("uring", 0), &[&engine]));

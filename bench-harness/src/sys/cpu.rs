@@ -7,7 +7,8 @@ use rustix::process::Pid;
 
 /// The CPU time of a process so far, kernel workers included, or `None` if it is gone.
 pub fn time_of(pid: Pid) -> Option<Duration> {
-    let (mut clock, mut time) = (0, libc::timespec { tv_sec: 0, tv_nsec: 0 });
+    let mut clock = 0;
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the call writes only `clock`, which this function owns.
     let is_found = unsafe { libc::clock_getcpuclockid(pid.as_raw_pid(), &mut clock) } == 0;
     // SAFETY: the call writes only `time`, which this function owns.

@@ -197,7 +197,8 @@ impl WriteRing {
     pub fn reap(&mut self, over: &mut Vec<Appended>) {
         for completion in self.ring.completion() {
             let number = usize::try_from(completion.user_data()).expect("usize is 64 bits");
-            let (index, is_sync) = (number / 2, number % 2 == 1);
+            let index = number / 2;
+            let is_sync = number % 2 == 1;
             let flying = self.flying[index].as_mut().expect("a completion belongs to an append");
             let result =
                 if is_sync { &mut flying.appended.sync } else { &mut flying.appended.write };

@@ -120,7 +120,8 @@ fn stopped_at(
         let began = Instant::now();
         let mut harness = spawn(out, &[&["end-to-end"], ONE].concat(), set);
         await_text(&out.join("end-to-end/series.jsonl"), &format!("produce {percent} %"));
-        let (server, until) = (server_of(&harness), Instant::now() + PATIENCE);
+        let server = server_of(&harness);
+        let until = Instant::now() + PATIENCE;
         while stored() < requests.start && harness.try_wait().expect("it is ours").is_none() {
             assert!(Instant::now() < until, "{requests:?} requests never came");
             std::thread::sleep(Duration::from_millis(10));
@@ -245,7 +246,8 @@ fn a_killed_server_is_named_its_points_are_kept_and_the_run_goes_on() {
     let expected = kill_server(&out, harness, server);
     // The point before has taken two seconds of the run.
     let after_max = began.elapsed().as_secs_f64() - 2.0;
-    let (ten, fifty) = ([("percent", Value::from(10))], [("percent", Value::from(50))]);
+    let ten = [("percent", Value::from(10))];
+    let fifty = [("percent", Value::from(50))];
     assert_eq!(values(&out, "produce_latency_p50", &ten).len(), 1);
     assert_eq!(values(&out, "produce_latency_p50", &fifty).len(), 0);
     let after = numbers(&out, "broken_off_after", &fifty);

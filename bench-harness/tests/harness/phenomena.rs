@@ -183,7 +183,8 @@ fn roll_by_time_cuts_by_the_times_of_records_only() {
     let together =
         |jitter: u64| values(&results, "most_that_roll_together", &[("jitter_ms", jitter.into())]);
     assert_eq!(together(0), vec![Value::from(8); 4]);
-    let (spread, first) = (together(10_000), values(&results, "first_roll_ms", &[]));
+    let spread = together(10_000);
+    let first = values(&results, "first_roll_ms", &[]);
     assert_eq!((spread.len(), first.len()), (4, 8));
     assert!(spread.iter().all(|it| it.as_u64() < Some(8)), "{spread:?}");
     assert!(10 <= files(&out, ".svg").len(), "{:?}", files(&out, ".svg"));
@@ -410,7 +411,8 @@ fn uring_compares_the_same_work_in_every_way_and_says_where_the_ring_loses() {
         let read = |cache: &str| of(way, "device_bytes_read", &[("cache", cache.into())]);
         // Single points can be off: pages that a socket still holds are not dropped, and what the
         // program itself is paged in from counts, too.
-        let (cold, hot) = (read("cold"), read("hot"));
+        let cold = read("cold");
+        let hot = read("hot");
         assert!(hot.iter().sum::<f64>() < cold.iter().sum(), "{way}: {cold:?}, {hot:?}");
     }
     let compared = of("none", "points_compared", &[]);

@@ -168,7 +168,8 @@ fn a_failed_round_does_not_count() {
 
 #[test]
 fn the_page_of_many_runs_is_short_and_its_html_stands_alone() {
-    let (run, out) = (folder(), folder());
+    let run = folder();
+    let out = folder();
     record(run.path(), &of(4.0, 2.0), "", json!([]));
     let path = out.path().join("all.md");
     let options = ["report", "--note", "<script>", "--out", text(&path)];
@@ -212,7 +213,8 @@ fn publishing_replaces_the_last_set_and_nothing_else() {
     let told = publish(out, &of(4.0, 2.0));
     assert!(told.contains("published: "), "{told}");
     let read = |name: &str| fs::read_to_string(out.join(name)).expect(name);
-    let (report, further) = (read("report.md"), read("figures.md"));
+    let report = read("report.md");
+    let further = read("figures.md");
     assert!(further.contains("| 1 MB batches, throughput | 400 MB/s | 50 MB/s |"), "{further}");
     assert!(further.contains("## TLS\n\nSo.\n") && further.contains("| on | 3 (2 to 4) |"));
     fs::remove_file(out.join("report.md")).expect("it was there");
@@ -258,7 +260,8 @@ fn three_brokers_are_published_beside_the_other_figures() {
 
 #[test]
 fn the_committed_pages_are_what_their_data_gives() {
-    let (results, copy) = (results(), folder());
+    let results = results();
+    let copy = folder();
     let list = fs::read_to_string(results.join("data/files.txt")).expect("a published set");
     let (data, pages): (Vec<_>, Vec<_>) = list.lines().partition(|it| it.starts_with("data/"));
     for name in data {
@@ -331,7 +334,8 @@ fn the_figures_script_takes_its_former_options_and_names_their_replacements() {
 
 #[test]
 fn pairs_take_turns_and_leave_two_runs() {
-    let (out, program) = (folder(), env!("CARGO_BIN_EXE_bench-harness"));
+    let out = folder();
+    let program = env!("CARGO_BIN_EXE_bench-harness");
     let pairs = |other: &str, run: &str| {
         let mut all = vec!["pairs", program, other, "--out", text(out.path())];
         all.extend("--rounds 2 --only scheduled --".split(' ').chain(run.split(' ')));

@@ -73,7 +73,8 @@ fn replaced_commands_name_and_run_what_replaces_them() {
 fn the_journal_command_takes_ratios_round_by_round_and_writes_both_files() {
     let folder = folder();
     let dir = folder.path().to_str().expect("a path of ours");
-    let (place, out) = (format!("{dir}=here"), format!("{dir}/journal.md"));
+    let place = format!("{dir}=here");
+    let out = format!("{dir}/journal.md");
     let options = "--cells 2x16k,3x64k --variants linked,journal --rounds 2 --journal-bytes 1m \
                    --plan-max none --sustain 0.5 --seconds-max 60 --core none --quiet-wait 0";
     let mut arguments = vec!["journal", "--dir", &place, "--out", &out];
@@ -248,11 +249,13 @@ fn three_brokers_are_skipped_without_kafka_and_the_remedy_is_named() {
 #[test]
 fn a_kafka_that_does_not_start_in_time_leaves_no_process() {
     let folder = folder();
-    let (out, cache) = (folder.path().join("out"), folder.path().join("uringlog/kafka-4.3.1"));
+    let out = folder.path().join("out");
+    let cache = folder.path().join("uringlog/kafka-4.3.1");
     // No Kafka at all: as many jars as `scripts/kafka` looks for, and a java that only waits.
     fs::create_dir_all(&cache).expect("a folder");
     fs::write(cache.join(".complete"), "").expect("a file");
-    let (java, pid) = (folder.path().join("java"), folder.path().join("java.pid"));
+    let java = folder.path().join("java");
+    let pid = folder.path().join("java.pid");
     let broker = format!("echo $$ >{}; exec sleep 300", pid.display());
     let text = format!("#!/bin/sh\ncase \"$*\" in\n*kafka.Kafka*) {broker} ;;\nesac\necho 17\n");
     fs::write(&java, text).expect("a file");

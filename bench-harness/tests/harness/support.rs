@@ -12,7 +12,8 @@ pub fn harness(arguments: &[&str]) -> Output {
 }
 
 pub fn said(output: &Output) -> String {
-    let (out, err) = (&output.stdout, &output.stderr);
+    let out = &output.stdout;
+    let err = &output.stderr;
     format!("{}{}", String::from_utf8_lossy(out), String::from_utf8_lossy(err))
 }
 

@@ -62,8 +62,10 @@ impl Cluster {
                 continue;
             }
             let own = [("node.id", id), ("uringlog.join", controller.address.as_str())];
-            let (name, address) = (format!("{engine}-{id}"), format!("127.0.0.1:{port}"));
-            let (confinement, settings) = (&Confinement::default(), [own, SETTINGS].concat());
+            let name = format!("{engine}-{id}");
+            let address = format!("127.0.0.1:{port}");
+            let confinement = &Confinement::default();
+            let settings = [own, SETTINGS].concat();
             brokers.push(Server::launch(context, engine, confinement, &name, &address, &settings)?);
         }
         brokers.extend(up(context, &formatted, &KAFKA_JAVA)?);

@@ -37,7 +37,8 @@ pub async fn run(
 }
 
 fn values(parameters: &Parameters, seed: u64) -> Vec<Vec<u8>> {
-    let (size, kind) = (parameters.length("codec_record_size"), parameters.choice("codec_values"));
+    let size = parameters.length("codec_record_size");
+    let kind = parameters.choice("codec_values");
     (0..parameters.number("codec_records")).map(|it| value(kind, size, seed ^ it)).collect()
 }
 

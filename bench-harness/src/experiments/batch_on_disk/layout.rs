@@ -59,7 +59,8 @@ pub async fn run(
     }
     let stored = stored::batches(&sink.directory(0))?;
     let list = |of: &dyn Fn(&StoredBatch) -> u64| stored.iter().map(of).collect::<Vec<u64>>();
-    let (positions, lengths) = (list(&|it| it.position), list(&StoredBatch::bytes));
+    let positions = list(&|it| it.position);
+    let lengths = list(&StoredBatch::bytes);
     let crcs = list(&|it| u64::from(it.header.crc));
     let overhead = overhead(&stored)?;
     if is_known {
@@ -143,7 +144,8 @@ fn tables(stored: &[StoredBatch], recorder: &mut Recorder) -> Result<(), Failure
     for it in stored {
         let header = &it.header;
         let last = header.base_offset + i64::from(header.last_offset_delta);
-        let (transactional, control) = (header.is_transactional(), header.is_control());
+        let transactional = header.is_transactional();
+        let control = header.is_control();
         let magic = it.as_bytes()[16];
         let codec = it.codec()?;
         let cells: [&dyn Display; 15] = [

@@ -22,8 +22,8 @@ pub async fn run(
     reach: &Reach<'_>,
     recorder: &mut Recorder,
 ) -> Result<(), Failure> {
-    let (counts, sizes) =
-        (context.parameters.numbers("batch_records"), context.parameters.numbers("record_sizes"));
+    let counts = context.parameters.numbers("batch_records");
+    let sizes = context.parameters.numbers("record_sizes");
     sizes_on_disk(context, reach, recorder).await?;
     recorder.vary("record_sizes", Value::from(sizes));
     if reach.is_measured(context) {
@@ -68,13 +68,16 @@ async fn sizes_on_disk(
         recorder.expect("batches", stored.len(), counts.len(), "one for each point");
         for (batch, count) in stored.iter().zip(&counts) {
             recorder.vary("batch_records", *count);
-            let (mut records, mut values) = (0, 0);
+            let mut records = 0;
+            let mut values = 0;
             batch.each_record(|record| {
                 records += 1;
                 values += u64_of(record.value.map_or(0, <[u8]>::len));
             })?;
-            let (bytes, beside) = (batch.bytes(), f64_of(batch.bytes() - values));
-            let (each, share) = (beside / f64_of(records), beside / f64_of(bytes));
+            let bytes = batch.bytes();
+            let beside = f64_of(batch.bytes() - values);
+            let each = beside / f64_of(records);
+            let share = beside / f64_of(bytes);
             recorder.expect("records", records, *count, "what was appended");
             recorder.figure("bytes_in_batch", bytes, unit::BYTES);
             recorder.figure("overhead_per_record", each, BYTES_PER_RECORD);

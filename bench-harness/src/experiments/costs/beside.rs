@@ -99,7 +99,8 @@ fn creation(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
 }
 
 fn compaction(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
-    let (metrics, bytes) = (free_address()?, context.parameters.number("case_mb") * MB);
+    let metrics = free_address()?;
+    let bytes = context.parameters.number("case_mb") * MB;
     let records = bytes / 100;
     with_server(
         context,
@@ -110,7 +111,8 @@ fn compaction(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
                 let topic = Sink::wire(server, TOPIC, 1, &settings).await?;
                 for first in (0..records).step_by(5000) {
                     context.check()?;
-                    let (mut batch, now) = (BatchBuilder::new(Codec::None), uringlog::now());
+                    let mut batch = BatchBuilder::new(Codec::None);
+                    let now = uringlog::now();
                     for key in (first..first + 5000).map(|it| (it % (records / 4)).to_be_bytes()) {
                         batch.push(&NewRecord {
                             key: Some(&key),
@@ -125,8 +127,8 @@ fn compaction(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
             let case = format!("compacting {records} records");
             row(context, rows, &case, server, Kind::Fetch, || {
                 let compact = [Alteration::Set("cleanup.policy".to_owned(), "compact".to_owned())];
-                let (topic, until) =
-                    (Resource::Topic(TOPIC.to_owned()), Instant::now() + COMPACTION_MAX);
+                let topic = Resource::Topic(TOPIC.to_owned());
+                let until = Instant::now() + COMPACTION_MAX;
                 block_on(async {
                     Ok(server.client().await?.alter_settings(&topic, &compact, false).await?)
                 })?;

@@ -60,14 +60,18 @@ impl Load<'_> {
         server: &Server,
         connection: &Connection,
     ) -> Result<Took, Failure> {
-        let (batch, mut waiting) = (self.batch(), VecDeque::new());
+        let batch = self.batch();
+        let mut waiting = VecDeque::new();
         let mut latencies = Histogram::new(3).expect("3 digits are fine");
-        let (cpu, began) = (server.cpu(), Instant::now());
+        let cpu = server.cpu();
+        let began = Instant::now();
         for (left, partition) in (0..self.batches).rev().zip(self.partitions.iter().cycle()) {
             context.check()?;
-            let (to, how) = ((TOPIC, *partition), (Acks::All, 30_000));
+            let to = (TOPIC, *partition);
+            let how = (Acks::All, 30_000);
             let request = encode_produce(connection, to, batch.clone(), how)?;
-            let (version, sent) = (request.header.version, Instant::now());
+            let version = request.header.version;
+            let sent = Instant::now();
             waiting.push_back((connection.send(request).await?, sent));
             while (left == 0 || self.in_flight <= waiting.len())
                 && let Some((answering, sent)) = waiting.pop_front()
@@ -120,7 +124,8 @@ pub fn paced_beside<T>(
     })?;
     let plan = paced(context, server, kind);
     thread::scope(|scope| {
-        let ((begin, begun), (working, worked)) = (mpsc::channel(), mpsc::channel::<()>());
+        let (begin, begun) = mpsc::channel();
+        let (working, worked) = mpsc::channel::<()>();
         let client = scope.spawn(move || {
             let mut due = None;
             let mut watch = |_: Duration, tally: &mut Tally| {
@@ -165,7 +170,8 @@ pub fn repeat(
     mut step: impl FnMut() -> Result<(), Failure>,
 ) -> Result<f64, Failure> {
     let length = Duration::from_millis(context.parameters.number("beside_ms"));
-    let (began, mut steps) = (Instant::now(), 0);
+    let began = Instant::now();
+    let mut steps = 0;
     while steps == 0 || began.elapsed() < length {
         context.check()?;
         step()?;
@@ -188,7 +194,8 @@ pub fn free_address() -> Result<String, Failure> {
 
 /// The sum of the series whose names, after `uringlog_`, begin so.
 pub fn metric(address: &str, name: &str) -> Result<u64, Failure> {
-    let (page, name) = (Http::open(address)?.ask("GET /metrics", &[])?, format!("uringlog_{name}"));
+    let page = Http::open(address)?.ask("GET /metrics", &[])?;
+    let name = format!("uringlog_{name}");
     let series = page.lines().filter(|it| it.starts_with(&name));
     let values = series.filter_map(|it| it.rsplit(' ').next()?.parse::<u64>().ok());
     values.reduce(|sum, it| sum + it).ok_or_else(|| Failure::Wrong(format!("no metric {name}")))

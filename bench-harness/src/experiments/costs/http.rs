@@ -46,8 +46,10 @@ fn against_kafka(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> 
     let librdkafka = Librdkafka::find(context)?;
     let bodies = context.parameters.number("case_mb") / CONNECTIONS;
     for size in [1000, 200] {
-        let (line, lines) = (log_line(size), BODY_BYTES / (size + 1));
-        let (body, records) = (body(size), CONNECTIONS * bodies * u64_of(lines));
+        let line = log_line(size);
+        let lines = BODY_BYTES / (size + 1);
+        let body = body(size);
+        let records = CONNECTIONS * bodies * u64_of(lines);
         let options = format!(
             "-s {size} -m {line} -X batch.num.messages={lines} -X batch.size={BODY_BYTES} \
              -X linger.ms=5 -X queue.buffering.max.kbytes=200000"
@@ -64,7 +66,8 @@ fn against_kafka(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> 
                     let running = librdkafka.produce(&server.address, TOPIC, records, &options)?;
                     running.finish(context)?.time
                 };
-                let (bytes, cpu) = (f64_of(bytes), ns(server.cpu() - before));
+                let bytes = f64_of(bytes);
+                let cpu = ns(server.cpu() - before);
                 let case = format!("{size} B records, {client}");
                 rows.add(&case, &[bytes / took.as_secs_f64(), cpu / bytes]);
                 rows.expect("records_stored", records_of(server)?, records);
@@ -99,7 +102,8 @@ fn beside(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
     for (case, is_posting) in in_turn(context, &[("nothing", false), ("10 MB/s over HTTP", true)]) {
         with_rest(context, |server, rest| {
             settle(context)?;
-            let (mut http, mut posts) = (Http::open(rest)?, 0_u32);
+            let mut http = Http::open(rest)?;
+            let mut posts = 0_u32;
             let (waits, _) = paced_beside(context, server, Kind::Produce, || {
                 if !is_posting {
                     return idle(context);

@@ -49,7 +49,8 @@ fn hand_over(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
         ("after the connection has moved", 1, true),
     ];
     for (case, shard, may_move) in in_turn(context, &cases) {
-        let (metrics, follows) = (free_address()?, may_move.to_string());
+        let metrics = free_address()?;
+        let follows = may_move.to_string();
         let settings = [(SHARDS, "2"), (METRICS, metrics.as_str()), (FOLLOWS, follows.as_str())];
         with_server(context, &settings, |server| {
             block_on(async {
@@ -91,7 +92,8 @@ async fn connect_to_shard(
     shard: usize,
 ) -> Result<Connection, Failure> {
     let opened = || metric(metrics, &format!("connections_opened_total{{shard=\"{shard}\"}}"));
-    let (before, mut missed) = (opened()?, Vec::new());
+    let before = opened()?;
+    let mut missed = Vec::new();
     for _ in 0..16 {
         let connection = connect(server).await?;
         if before < opened()? {

@@ -71,7 +71,8 @@ fn run(context: &Context, rows: &mut Rows<'_>) -> Result<(), Failure> {
 
 /// Returns how many of the load's batches came back.
 async fn fetch_all(context: &Context, client: &Client, load: Load<'_>) -> Result<u64, Failure> {
-    let (length, mut batches) = (load.batch().len(), 0);
+    let length = load.batch().len();
+    let mut batches = 0;
     let bytes_max = i32::try_from(4 * length).expect("a megabyte");
     while batches < load.batches {
         context.check()?;

@@ -37,7 +37,8 @@ pub fn directly(context: &Context, recorder: &mut Recorder) -> Result<(), Failur
                 it.batch_bytes_max = ByteCount(BATCH_BYTES_MAX);
             };
             let sink = Sink::library(context, engine, "flush", 1, change).await?;
-            let (count, started) = (context.parameters.number("flush_appends"), Instant::now());
+            let count = context.parameters.number("flush_appends");
+            let started = Instant::now();
             Ok((appends(context, &sink, count).await?, started))
         })?;
         record(recorder, "library", &latency, started);
@@ -65,7 +66,8 @@ pub fn through_the_wire(
             let sink = Sink::wire(server, &topic, 1, &settings).await?;
             // The first one finds the leader, and makes the connection.
             appends(context, &sink, 1).await?;
-            let (cpu, started) = (server.cpu(), Instant::now());
+            let cpu = server.cpu();
+            let started = Instant::now();
             Ok((appends(context, &sink, count).await?, started, cpu))
         })?;
         record(recorder, "wire", &latency, started);

@@ -188,7 +188,8 @@ fn by_retention(
 /// A segment goes when its newest record is older than that. The active one is never asked: all of
 /// it would have to be older.
 fn first_kept(hours: u64) -> u64 {
-    let (count, span) = (HOURLY, DAY_HOURS + 1);
+    let count = HOURLY;
+    let span = DAY_HOURS + 1;
     // Record n is count - 1 - n hours and a half old.
     let is_gone = |segment: &u64| hours <= count - segment * span;
     (1..=count / span).filter(is_gone).map(|it| it * span).max().unwrap_or_default()

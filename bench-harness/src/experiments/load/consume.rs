@@ -30,7 +30,8 @@ async fn fetch(
     partition: i32,
     offset: i64,
 ) -> Result<Vec<u8>, ClientError> {
-    let (topic, bytes_max) = (run.plan.topic.clone(), run.plan.fetch_bytes);
+    let topic = run.plan.topic.clone();
+    let bytes_max = run.plan.fetch_bytes;
     let from = FetchFrom { topic, partition, offset, bytes_max };
     let request = encode_fetch(connection, &[from], FetchLimits::default())?;
     let version = request.header.version;

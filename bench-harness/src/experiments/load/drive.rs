@@ -200,7 +200,8 @@ pub async fn drive(plan: Plan, watch: Watch<'_>) -> Result<Measured, Failure> {
     let places = plan.in_flight * usize_of(u64::from(plan.connections.unsigned_abs()));
     let mut tally = Tally::new();
     if !plan.is_sliced {
-        (tally.latencies, tally.acknowledged) = (Latency::unsliced(), Latency::unsliced());
+        tally.latencies = Latency::unsliced();
+        tally.acknowledged = Latency::unsliced();
     }
     let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let run = Rc::new(Run {
@@ -262,7 +263,8 @@ async fn measured(
     };
     let (cpu, wall) = ended.unwrap_or_else(|| (measure::thread_cpu() - cpu, run.start.elapsed()));
     let tally = run.tally.replace(Tally::new());
-    let (plan, after) = (run.plan.clone(), run.start.elapsed());
+    let plan = run.plan.clone();
+    let after = run.start.elapsed();
     Measured { plan, cpu, wall, after, tally, broken_off }
 }
 
@@ -385,7 +387,8 @@ async fn create_topic(client: &Client, plan: &Plan) -> Result<(), Failure> {
     if known.topics.iter().any(|topic| topic.error_code == 0) {
         return Ok(());
     }
-    let (name, partitions) = (plan.topic.clone(), plan.partitions);
+    let name = plan.topic.clone();
+    let partitions = plan.partitions;
     let configs = plan.topic_settings.clone();
     let topic = NewTopic { name, partitions, replication_factor: -1, configs };
     crate::engines::topic::create(client, topic).await?;

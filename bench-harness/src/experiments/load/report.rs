@@ -40,7 +40,8 @@ pub fn write(measured: &Measured, options: &Options) -> Result<(), Failure> {
 }
 
 fn summary(measured: &Measured, options: &Options) -> String {
-    let (tally, latencies) = (&measured.tally, measured.tally.latencies.total());
+    let tally = &measured.tally;
+    let latencies = measured.tally.latencies.total();
     let at = |quantile| ms(latencies.value_at_quantile(quantile));
     let seconds = f64_of(options.seconds);
     let mut text = format!(
@@ -57,14 +58,16 @@ fn summary(measured: &Measured, options: &Options) -> String {
         ms(latencies.max()),
     );
     let late = ms(tally.late_p99());
-    let (failed, open) = (tally.failed_count(), tally.open());
+    let failed = tally.failed_count();
+    let open = tally.open();
     write!(text, "; failed {failed}, unanswered {open}; sent late p99 {late:.3}")
         .expect("a string takes everything");
     text
 }
 
 fn line(measured: &Measured, options: &Options) -> serde_json::Value {
-    let (tally, latencies) = (&measured.tally, measured.tally.latencies.total());
+    let tally = &measured.tally;
+    let latencies = measured.tally.latencies.total();
     let at = |quantile| ms(latencies.value_at_quantile(quantile));
     json!({
         "experiment": "load",

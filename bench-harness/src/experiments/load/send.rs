@@ -32,7 +32,8 @@ pub async fn serve(
     let same = batch(&run, Duration::ZERO);
     let mut offsets: Vec<_> =
         partitions.iter().map(|&(partition, end)| Offsets::new(partition, end)).collect();
-    let (mut turn, batches) = (0, run.plan.request_batches);
+    let mut turn = 0;
+    let batches = run.plan.request_batches;
     while let Some(due) = due.recv().await {
         let partition = partitions[turn].0;
         let is_stamped = run.plan.is_stamped || run.plan.kind == Kind::EndToEnd;
@@ -118,7 +119,8 @@ fn fetch(
     partition: i32,
     offset: i64,
 ) -> Result<(Encoded, usize), ClientError> {
-    let (topic, bytes_max) = (run.plan.topic.clone(), run.plan.fetch_bytes);
+    let topic = run.plan.topic.clone();
+    let bytes_max = run.plan.fetch_bytes;
     let limits = FetchLimits { bytes_max, ..FetchLimits::default() };
     let from = FetchFrom { topic, partition, offset, bytes_max };
     Ok((encode_fetch(connection, &[from], limits)?, 0))
@@ -149,7 +151,8 @@ pub fn due_at(value: &[u8]) -> Option<SystemTime> {
 
 /// Each record has a key of 16 bytes. A broker doesn't look at which partition a key belongs to.
 pub fn keyed_batch(records: usize, value: &[u8]) -> Bytes {
-    let (mut batch, now) = (BatchBuilder::new(Codec::None), now());
+    let mut batch = BatchBuilder::new(Codec::None);
+    let now = now();
     for number in 0..records {
         let key = format!("key-{number:012}");
         batch.push(&NewRecord { key: Some(key.as_bytes()), ..NewRecord::value(now, value) });

@@ -56,7 +56,8 @@ impl Cost {
 impl Observed {
     /// `None` when the load broke off before anything counted.
     pub fn cost(&self) -> Option<Cost> {
-        let ((begin, before), end) = (self.begin?, self.end?);
+        let (begin, before) = self.begin?;
+        let end = self.end?;
         Some(Cost {
             cpu: end.cpu.saturating_sub(begin.cpu),
             wall: end.at - begin.at,
@@ -72,7 +73,8 @@ impl Observed {
 
     /// The figures of an open loop that went on to its end; its latencies are named after `load`.
     pub fn record(&self, load: &str, recorder: &mut Recorder) {
-        let (measured, tally) = (&self.measured, &self.measured.tally);
+        let measured = &self.measured;
+        let tally = &self.measured.tally;
         recorder.latency(&format!("{load}_latency"), &tally.latencies);
         if measured.plan.kind == Kind::EndToEnd {
             recorder.latency(&format!("{load}_acknowledged"), &tally.acknowledged);
@@ -109,9 +111,11 @@ pub fn observe(
     every: Duration,
     each: Each<'_>,
 ) -> Result<Observed, Failure> {
-    let (pid, warm_up) = (server.pid(), plan.warm_up);
+    let pid = server.pid();
+    let warm_up = plan.warm_up;
     let watcher = Watcher::start(every, move || Usage::of(pid))?;
-    let (mut samples, mut begin) = (Vec::new(), None);
+    let mut samples = Vec::new();
+    let mut begin = None;
     let mut watch = |elapsed: Duration, tally: &mut Tally| {
         context.check()?;
         if let Some(error) = tally.first_error() {

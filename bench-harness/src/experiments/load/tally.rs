@@ -225,20 +225,23 @@ pub mod tests {
     use super::*;
 
     pub fn measured(pace: Pace, latency: Duration, late: Duration) -> Measured {
-        let (warm_up, counted) = (Duration::from_secs(1), Duration::from_secs(9));
+        let warm_up = Duration::from_secs(1);
+        let counted = Duration::from_secs(9);
         let plan = Plan { pace, warm_up, counted, ..Plan::new(Kind::Produce, "", "") };
         let mut tally = Tally::new();
         for _ in 0..100 {
             tally.scheduled(late, true);
             tally.answered(Duration::from_secs(1), latency, 10, true);
         }
-        let (cpu, wall) = (Duration::from_secs(1), Duration::from_secs(10));
+        let cpu = Duration::from_secs(1);
+        let wall = Duration::from_secs(10);
         Measured { plan, cpu, wall, after: wall, tally, broken_off: None }
     }
 
     #[test]
     fn a_late_harness_says_so() {
-        let (short, long) = (Duration::from_micros(50), Duration::from_millis(5));
+        let short = Duration::from_micros(50);
+        let long = Duration::from_millis(5);
         let rate = Pace::Rate(10.0);
         assert_eq!(measured(rate, short, short).bottleneck(), None);
         let late = measured(rate, short, long).bottleneck();
@@ -271,7 +274,8 @@ pub mod tests {
         let mut tally = Tally::new();
         tally.scheduled(Duration::ZERO, false);
         assert_eq!(tally.open(), 1);
-        let (at, latency) = (Duration::ZERO, Duration::from_millis(1));
+        let at = Duration::ZERO;
+        let latency = Duration::from_millis(1);
         tally.answered(at, latency, 10, false);
         assert_eq!((tally.open(), tally.latencies.total().len(), tally.bytes), (0, 0, 0));
         assert_eq!(tally.bytes_ever(), 10);

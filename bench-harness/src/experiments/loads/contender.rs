@@ -200,7 +200,8 @@ impl Spent {
         let clocks = || [cpu(servers), compilers(), machine_cpu(), process_cpu()];
         settle(context, servers)?;
         let memory = Watcher::start(MEMORY_EVERY, resident.clone())?;
-        let (before, read_before) = (clocks(), read());
+        let before = clocks();
+        let read_before = read();
         work(&mut self.moved)?;
         let last = resident();
         self.memory = memory.read().into_iter().flatten().chain(last).fold(self.memory, u64::max);

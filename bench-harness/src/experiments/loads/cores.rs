@@ -80,7 +80,8 @@ const LOADS: [(&str, Reach, usize, usize); 3] = [
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     warm::keep_heap();
     let cores = allowed_cores();
-    let (half, mut counts) = (cores.len() / 2, context.parameters.numbers("shards"));
+    let half = cores.len() / 2;
+    let mut counts = context.parameters.numbers("shards");
     if !context.parameters.is_any_set(&["shards"]) {
         counts.retain(|it| usize_of(*it) <= half.max(1));
     }
@@ -92,7 +93,8 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let heads = ["load", "shards", "MB/s", "CPU s/GB", "shards busy", "generator busy"];
     let mut table = Table::new("throughput by shards", &heads);
     for (load, at) in iproduct!(LOADS, rounds::order(counts.len(), context.round)) {
-        let (shards, (name, reach, batch_records, record_bytes)) = (counts[at], load);
+        let shards = counts[at];
+        let (name, reach, batch_records, record_bytes) = load;
         let plan = Plan { reach, batch_records, record_bytes, ..plan(context) };
         run_on(&cores[..usize_of(shards).min(cores.len())])?;
         let [throughput, cpu, busy, generator] = measure(context, shards, &cores[half..], &plan)?;
@@ -145,11 +147,14 @@ fn measure(
     let server = Server::start(context, "server", &settings)?;
     let topic = |core: usize| format!("load-{core}");
     for core in generators {
-        let (name, partitions, configs) = (topic(*core), plan.partitions, Vec::new());
+        let name = topic(*core);
+        let partitions = plan.partitions;
+        let configs = Vec::new();
         create_topic(&server, NewTopic { name, partitions, replication_factor: 1, configs })?;
     }
     warm::rest(context);
-    let (cpu, started) = (server.cpu(), Instant::now());
+    let cpu = server.cpu();
+    let started = Instant::now();
     let all: Vec<Measured> = thread::scope(|scope| {
         let threads = Vec::from_iter(generators.iter().map(|&core| {
             let plan =

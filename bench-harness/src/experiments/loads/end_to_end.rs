@@ -284,12 +284,14 @@ impl Sweep<'_> {
             let batches = (parameters.number("fetch_data_mib") * MIB).div_ceil(plan.batch_bytes());
             point::prepare(points.context, server, plan.fill(batches))?;
         }
-        let (mut rate, mut maximum) = (f64_of(parameters.number("rate")), None);
+        let mut rate = f64_of(parameters.number("rate"));
+        let mut maximum = None;
         if rate == 0.0 {
             let fifth = parameters.seconds("maximum_seconds") / 5;
             let search = Plan { warm_up: fifth, counted: 4 * fifth, ..plan.clone() };
             let found = offer(points, server, search, "the maximum")?.measured;
-            (rate, maximum) = (found.answered_rate(), Some(found.bytes_rate().round()));
+            rate = found.answered_rate();
+            maximum = Some(found.bytes_rate().round());
         }
         if rate <= 0.0 {
             return Err(Failure::Wrong(format!(
@@ -350,7 +352,8 @@ fn limit(plan: &mut Plan, bytes_max: u64) -> bool {
     let bytes = rate * f64_of(plan.batch_bytes()) * plan.length().as_secs_f64();
     let share = f64_of(bytes_max) / bytes;
     if share < 1.0 {
-        (plan.warm_up, plan.counted) = (plan.warm_up.mul_f64(share), plan.counted.mul_f64(share));
+        plan.warm_up = plan.warm_up.mul_f64(share);
+        plan.counted = plan.counted.mul_f64(share);
     }
     share < 1.0
 }
@@ -432,14 +435,16 @@ mod tests {
             let planned = estimate(&parameters, &sweeps(&parameters, scale)).as_secs_f64()
                 + parameters.decimal("server_warm_up_seconds");
             let told = f64_of(EXPERIMENT.seconds.of(scale));
-            let (low, high) = (0.9 * planned - 1.0, 1.1 * planned + 1.0);
+            let low = 0.9 * planned - 1.0;
+            let high = 1.1 * planned + 1.0;
             assert!((low..high).contains(&told), "{scale:?}: {planned} s planned, {told} s told");
         }
     }
 
     #[test]
     fn a_limit_on_bytes_shortens_the_times() {
-        let (warm_up, counted) = (Duration::from_secs(1), Duration::from_secs(3));
+        let warm_up = Duration::from_secs(1);
+        let counted = Duration::from_secs(3);
         let pace = Pace::Rate(100.0);
         let mut plan = Plan { pace, warm_up, counted, ..Plan::new(Kind::Produce, "", "") };
         let batch = plan.batch_bytes();

@@ -45,7 +45,8 @@ impl<'a> Findings<'a> {
         contender: &Contender<'_>,
         spent: &Spent,
     ) -> Result<(), Failure> {
-        let (engine, moved) = (contender.engine, &spent.moved);
+        let engine = contender.engine;
+        let moved = &spent.moved;
         self.recorder.vary("load", name);
         self.recorder.forget("rate");
         self.recorder.as_engine(engine.name());
@@ -151,7 +152,8 @@ fn uncached_share(contender: &Contender<'_>) -> Result<f64, Failure> {
     let newest = sizes.rev().find(|it| NEWEST_BYTES <= it.1);
     let (base, length) = newest.ok_or_else(|| Failure::Wrong("the log is empty".to_owned()))?;
     let path = folder.join(format!("{base:020}.log"));
-    let (mut buffer, before) = (vec![0; usize_of(NEWEST_BYTES)], page_cache::device_bytes());
+    let mut buffer = vec![0; usize_of(NEWEST_BYTES)];
+    let before = page_cache::device_bytes();
     let read =
         File::open(&path).and_then(|it| it.read_exact_at(&mut buffer, length - NEWEST_BYTES));
     read.doing_to("read", &path)?;
@@ -161,7 +163,8 @@ fn uncached_share(contender: &Contender<'_>) -> Result<f64, Failure> {
 /// The method, for the report.
 pub fn notes(context: &Context, recorder: &mut Recorder, cores: &Cores) {
     let number = |name: &str| context.parameters.number(name);
-    let (megabytes, often) = (number("turn_bytes") / 1_000_000, number("turn_ms") / 2);
+    let megabytes = number("turn_bytes") / 1_000_000;
+    let often = number("turn_ms") / 2;
     recorder.note(&format!(
         "The servers alternate, in changing order, and are paused in between. Each has one core \
          for all its threads, and the clients have {}. On all shards, servers and clients share \

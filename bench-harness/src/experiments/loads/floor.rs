@@ -75,7 +75,8 @@ struct Entrant {
 
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     warm::keep_heap();
-    let (cores, chosen) = (Cores(allowed_cores()), context.parameters.choice("shape"));
+    let cores = Cores(allowed_cores());
+    let chosen = context.parameters.choice("shape");
     let loads = SHAPES[1..].iter().copied().filter(|it| ["all", *it].contains(&chosen));
     let loads = Vec::from_iter(loads);
     let progress = context.progress(u64_of(loads.len()), "loads");
@@ -179,7 +180,9 @@ impl Entrant {
         let server = if let Some(engine) = engine {
             let server = Contender::start_with(context, engine, None, cores, false, &[])?.server;
             server.resume()?;
-            let (name, partitions, configs) = (TOPIC.to_owned(), plan.partitions, Vec::new());
+            let name = TOPIC.to_owned();
+            let partitions = plan.partitions;
+            let configs = Vec::new();
             create_topic(&server, NewTopic { name, partitions, replication_factor: 1, configs })?;
             server
         } else {
@@ -188,7 +191,8 @@ impl Entrant {
             run_on(cores.of_clients())?;
             server
         };
-        let (is_kafka, parameters) = (engine == Some(EngineName::Kafka), &context.parameters);
+        let is_kafka = engine == Some(EngineName::Kafka);
+        let parameters = &context.parameters;
         let compiling_ms = if is_kafka { parameters.number("kafka_warm_up_ms") } else { 0 };
         // At full speed even a short warm-up touches the memory of the caches.
         let warm_up = Plan {
@@ -207,7 +211,8 @@ impl Entrant {
     }
 
     fn record(&self, recorder: &mut Recorder, plan: &Plan) {
-        let (cpu, moved) = (self.cpu_per_request_ns(), &self.spent.moved);
+        let cpu = self.cpu_per_request_ns();
+        let moved = &self.spent.moved;
         recorder.as_engine(self.name);
         recorder.figure("cpu_per_request", cpu, unit::NS);
         recorder.figure("cpu_per_batch", cpu / f64_of(u64_of(plan.request_batches)), unit::NS);

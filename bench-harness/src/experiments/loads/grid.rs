@@ -52,7 +52,8 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     warm::keep_heap();
     declare_pictures(context, recorder);
     let parameters = &context.parameters;
-    let (widths, sizes) = (parameters.numbers("partitions"), parameters.numbers("batch_records"));
+    let widths = parameters.numbers("partitions");
+    let sizes = parameters.numbers("batch_records");
     let loads = LOADS[1..].iter().filter(|it| ["all", **it].contains(&parameters.choice("loads")));
     let points = iproduct!(loads.copied(), widths.iter().copied(), sizes);
     let points = Vec::from_iter(points.filter(|it| it.0 != "round-trip" || it.1 == widths[0]));
@@ -63,8 +64,8 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
         recorder.vary("load", load);
         recorder.vary("batch_records", batch_records);
         recorder.vary("partitions", partitions);
-        let (batch, is_alone) =
-            (batches::length(batch_records, RECORD_BYTES), load == "round-trip");
+        let batch = batches::length(batch_records, RECORD_BYTES);
+        let is_alone = load == "round-trip";
         let in_flight = (IN_FLIGHT_BYTES / batch).clamp(1, IN_FLIGHT_MAX);
         let plan = Plan {
             partitions: i32::try_from(partitions).expect("bounded by the table"),

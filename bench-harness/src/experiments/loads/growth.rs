@@ -46,7 +46,8 @@ const PARAMETERS: &[Parameter] = &[
 
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     warm::keep_heap();
-    let (cores, parameters) = (Cores(allowed_cores()), &context.parameters);
+    let cores = Cores(allowed_cores());
+    let parameters = &context.parameters;
     let start = |engine: &EngineName| steady::start(context, *engine, None, &cores, &[]);
     let servers: Vec<Server> = context.engines.iter().map(start).try_collect()?;
     let entrants = Vec::from_iter(context.engines.iter().zip(&servers).map(|(engine, server)| {
@@ -76,7 +77,8 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
 fn grow(entrant: &Entrant<'_>, plan: &Plan, before: i32) -> Result<(), Failure> {
     entrant.server.resume()?;
     block_on(async {
-        let (client, name) = (entrant.server.client().await?, entrant.topic(plan));
+        let client = entrant.server.client().await?;
+        let name = entrant.topic(plan);
         // Kafka opens all new partitions before it serves one, which has to fit a client's timeout.
         for from in (before..plan.partitions).step_by(1000) {
             let total = plan.partitions.min(from + 1000);

@@ -73,7 +73,8 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
         }
         entrants.push(Entrant { name: engine.name(), server });
     }
-    let (large, keyed) = (large(context), keyed(context));
+    let large = large(context);
+    let keyed = keyed(context);
     for plan in [&large, &keyed] {
         entrants.iter().try_for_each(|it| it.create_topic(plan))?;
     }

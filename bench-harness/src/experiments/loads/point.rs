@@ -93,9 +93,11 @@ impl<'a> Points<'a> {
         let load = name(plan.kind);
         let mut observed = self.sampled(server, plan, &format!("{load} {label}"))?;
         self.table.row(row(label, &observed));
-        let (recorder, measured) = (&mut *self.recorder, &mut observed.measured);
+        let recorder = &mut *self.recorder;
+        let measured = &mut observed.measured;
         if let Some(failure) = measured.broken_off.take() {
-            let (after, tally) = (measured.after.as_secs_f64(), &measured.tally);
+            let after = measured.after.as_secs_f64();
+            let tally = &measured.tally;
             recorder.figure("broken_off_after", after, unit::SECONDS.told());
             let latency = format!("{}_latency_until_broken_off", figure_name(measured.plan.kind));
             recorder.latency(&latency, &tally.latencies);
@@ -197,7 +199,8 @@ fn record_closed_loop(recorder: &mut Recorder, observed: &Observed) {
 }
 
 fn record_open_loop(recorder: &mut Recorder, observed: &Observed, offered: f64) {
-    let (measured, of) = (&observed.measured, figure_name(observed.measured.plan.kind));
+    let measured = &observed.measured;
+    let of = figure_name(observed.measured.plan.kind);
     observed.record(&of, recorder);
     recorder.figure("offered_rate", offered, REQUESTS_PER_SECOND.told());
     recorder.figure("throughput", measured.bytes_rate().round(), unit::BYTES_PER_SECOND.told());

@@ -70,7 +70,8 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
 }
 
 fn measure(points: &mut Points<'_>) -> Result<(), Failure> {
-    let (context, mut base) = (points.context, None);
+    let context = points.context;
+    let mut base = None;
     for (case, point) in cases(context) {
         points.recorder.vary("case", case.clone());
         let mut server = Server::start(context, "server", &[(SHARDS, &point.shards.to_string())])?;
@@ -84,7 +85,8 @@ fn measure(points: &mut Points<'_>) -> Result<(), Failure> {
         let Some(cpu) = observed.cost().map(|it| it.per_gigabyte()) else {
             return Err(Failure::Wrong("nothing was counted; raise --set point_ms".to_owned()));
         };
-        let (tally, recorder) = (&observed.measured.tally, &mut *points.recorder);
+        let tally = &observed.measured.tally;
+        let recorder = &mut *points.recorder;
         recorder.expect("unanswered_requests", tally.open(), 0, "every batch is acknowledged");
         let p99 = f64_of(tally.latencies.total().value_at_quantile(0.99));
         let (base_cpu, base_p99) = *base.get_or_insert((cpu, p99));

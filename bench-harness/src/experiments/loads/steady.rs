@@ -103,7 +103,8 @@ impl Entrant<'_> {
         if self.name == EngineName::Kafka.name() {
             configs.push(("flush.messages".to_owned(), "1".to_owned()));
         }
-        let (name, partitions) = (self.topic(plan), plan.partitions);
+        let name = self.topic(plan);
+        let partitions = plan.partitions;
         self.server.resume()?;
         create_topic(self.server, NewTopic { name, partitions, replication_factor: 1, configs })?;
         self.server.pause()
@@ -152,7 +153,9 @@ impl Entrant<'_> {
         let server = self.server;
         let settle = || settle_within(context, slice::from_ref(server), QUIET_AFTER_MAX);
         let clocks = || [server.cpu(), compiler_cpu(server), machine_cpu(), process_cpu()];
-        let (bootstrap, topic, before) = (server.address.clone(), self.topic(plan), clocks());
+        let bootstrap = server.address.clone();
+        let topic = self.topic(plan);
+        let before = clocks();
         server.resume()?;
         settle()?;
         let measured = drive_whole(context, Plan { bootstrap, topic, ..plan.clone() })?;
@@ -182,7 +185,8 @@ impl Turn {
         let ns_per = |cpu: Duration, count: u64| {
             cpu.saturating_sub(self.compiler_cpu).as_secs_f64() * 1e9 / f64_of(count.max(1))
         };
-        let (bytes, batches) = (tally.bytes_ever(), tally.answers() * u64_of(plan.request_batches));
+        let bytes = tally.bytes_ever();
+        let batches = tally.answers() * u64_of(plan.request_batches);
         recorder.figure("throughput", self.measured.bytes_rate(), unit::BYTES_PER_SECOND);
         recorder.figure("cpu_per_gb", ns_per(self.cpu, bytes), unit::CPU_SECONDS_PER_GB);
         recorder.figure("cpu_per_batch", ns_per(self.cpu, batches), unit::NS);

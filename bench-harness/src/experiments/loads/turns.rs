@@ -118,7 +118,8 @@ fn measure(
     }
     let mut all = vec![Turns::default(); contenders.len()];
     for at in rounds::turns(contenders.len(), context.round, count) {
-        let (contender, turns) = (&contenders[at], &mut all[at]);
+        let contender = &contenders[at];
+        let turns = &mut all[at];
         if plan.kind != Kind::Fetch {
             warm::touch_and_free(2 * turn_bytes);
         }

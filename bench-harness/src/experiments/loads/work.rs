@@ -67,7 +67,8 @@ impl Load {
 impl Work<'_> {
     /// Creates the load's topics, and the backlog.
     pub fn prepare(&self, contender: &Contender<'_>, load: Load) -> Result<(), Failure> {
-        let (server, bytes) = (&contender.server, self.number("turn_bytes"));
+        let server = &contender.server;
+        let bytes = self.number("turn_bytes");
         let segment = (bytes / 16).clamp(SEGMENT_BYTES_MIN, 1 << 30);
         let retention = [
             ("segment.bytes", segment),
@@ -123,7 +124,8 @@ impl Work<'_> {
         load: Load,
         spent: &mut Spent,
     ) -> Result<(), Failure> {
-        let (server, bytes) = (&contender.server, self.number("turn_bytes"));
+        let server = &contender.server;
+        let bytes = self.number("turn_bytes");
         let time = Duration::from_millis(self.number("turn_ms"));
         if load == Load::Backlog {
             page_cache::drop_folder(&server.data.join(LARGE_FOLDER))?;
@@ -194,8 +196,10 @@ impl Work<'_> {
         consumers: usize,
         moved: &mut Moved,
     ) -> Result<(), Failure> {
-        let (records, first) = (bytes / LARGE_RECORD_BYTES, end_offset(server)?);
-        let (client, address) = (self.client(), server.address.as_str());
+        let records = bytes / LARGE_RECORD_BYTES;
+        let first = end_offset(server)?;
+        let client = self.client();
+        let address = server.address.as_str();
         let consume = |_| client.consume(address, LARGE, first, records, "");
         let mut running = (0..consumers).map(consume).collect::<Result<Vec<_>, _>>()?;
         let options = format!(
@@ -310,7 +314,8 @@ impl Work<'_> {
 
 /// Creates a topic, and waits until all its partitions are there.
 pub fn create_topic(server: &Server, new: NewTopic) -> Result<(), Failure> {
-    let (name, partitions) = (new.name.clone(), new.partitions);
+    let name = new.name.clone();
+    let partitions = new.partitions;
     block_on(async {
         let client = server.client().await?;
         topic::create(&client, new).await?;

@@ -176,7 +176,9 @@ impl Flow {
         let interval = Duration::from_secs_f64(1.0 / rate);
         let whole = Duration::from_secs_f64(parameters.decimal("seconds"));
         let progress = context.progress(whole.as_secs(), "offsets over time");
-        let (started, mut due, mut told) = (Instant::now(), Instant::now(), 0);
+        let started = Instant::now();
+        let mut due = Instant::now();
+        let mut told = 0;
         while started.elapsed() < whole {
             context.check()?;
             sleep(due.saturating_duration_since(Instant::now())).await;
@@ -234,7 +236,8 @@ impl Flow {
 
     /// The batches between two positions have come.
     fn note_consumed(&self, from: u64, to: u64) {
-        let (appended, mut consumed) = (self.appended.borrow(), self.consumed.borrow_mut());
+        let appended = self.appended.borrow();
+        let mut consumed = self.consumed.borrow_mut();
         for batch in from / self.batch_records..to / self.batch_records {
             consumed.record(appended[usize_of(batch)].elapsed());
         }

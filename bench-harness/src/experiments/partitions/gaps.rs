@@ -64,7 +64,8 @@ struct Seen {
 
 async fn consume(context: &Context, partition: &Partition) -> Result<Seen, Failure> {
     let cursors = partition.cursors();
-    let (start, end) = (cursors.log_start.0, cursors.log_end.0);
+    let start = cursors.log_start.0;
+    let end = cursors.log_end.0;
     let mut seen = Seen { start, end, ..Seen::default() };
     let mut follow = partition.follow(cursors.log_start);
     while follow.position().0 < end {
@@ -114,11 +115,13 @@ fn record(made: Made, seen: Seen, recorder: &mut Recorder) {
 /// Records in transactions, each followed by its marker; of each key the newest record, if it is
 /// compacted. Also what there is in it.
 fn log(parameters: &Parameters, at: Timestamp) -> (Vec<u8>, Made) {
-    let (records, keys) = (parameters.number("gap_records"), parameters.number("gap_keys"));
+    let records = parameters.number("gap_records");
+    let keys = parameters.number("gap_keys");
     let size = parameters.number("transaction_records");
     let is_compacted = parameters.flag("compacted");
     let is_kept = |record: u64| !is_compacted || records <= record + keys;
-    let (mut bytes, mut made) = (Vec::new(), Made::default());
+    let mut bytes = Vec::new();
+    let mut made = Made::default();
     for first in (0..records).step_by(usize::try_from(size).expect("at most 10,000")) {
         let numbers = first..(first + size).min(records);
         let span = numbers.end - numbers.start;
@@ -127,7 +130,8 @@ fn log(parameters: &Parameters, at: Timestamp) -> (Vec<u8>, Made) {
         for number in numbers.filter(|it| is_kept(*it)) {
             let key = format!("user-{}", number % keys);
             let delta = i32::try_from(number - first).expect("at most 10,000");
-            let (key, value) = (Some(key.as_bytes()), Some(&b"value"[..]));
+            let key = Some(key.as_bytes());
+            let value = Some(&b"value"[..]);
             let new = NewRecord { timestamp: at, key, value, headers: &[] };
             record::encode(&mut payload, delta, 0, &new);
             count += 1;
@@ -143,7 +147,8 @@ fn log(parameters: &Parameters, at: Timestamp) -> (Vec<u8>, Made) {
             bytes.extend_from_slice(&batch::encode(&header, &payload));
         }
         let mut marker = Vec::new();
-        let (key, value) = (Some(COMMIT.0), Some(COMMIT.1));
+        let key = Some(COMMIT.0);
+        let value = Some(COMMIT.1);
         record::encode(&mut marker, 0, 0, &NewRecord { timestamp: at, key, value, headers: &[] });
         bytes.extend_from_slice(&batch::encode(&marker_header(made.end + span, at), &marker));
         made.records += u64::from(count.unsigned_abs());

@@ -57,7 +57,8 @@ pub async fn run(
     recorder: &mut Recorder,
 ) -> Result<(), Failure> {
     let parameters = &context.parameters;
-    let (before, keys) = (parameters.number("partitions"), parameters.number("keys"));
+    let before = parameters.number("partitions");
+    let keys = parameters.number("keys");
     let grown = parameters.numbers("grown_partitions");
     let columns = ["partitions", "of them used by keys", "keys moved", "share", "an even hash"];
     let mut table = Table::new("Keys that move when partitions grow", &columns);
@@ -174,7 +175,8 @@ fn spread(found: &[Found], partitions: u32, of: impl Fn(&Found) -> Option<u32>) 
 /// The share of keys that moves if hashes are even: of as many hashes in a row as both numbers
 /// divide, those stay that leave the same remainder by both.
 fn even_share(before: u64, after: u64) -> f64 {
-    let (mut one, mut other) = (before, after);
+    let mut one = before;
+    let mut other = after;
     while other != 0 {
         (one, other) = (other, one % other);
     }

@@ -143,7 +143,9 @@ async fn produce(
     let partitions = u64::from(sink.partitions());
     let mut producer = Producer::new(partitioner, partitions, batch_bytes, context.seed);
     let progress = context.progress(records, partitioner.name());
-    let (mut latency, started, at) = (Latency::new(), Instant::now(), now());
+    let mut latency = Latency::new();
+    let started = Instant::now();
+    let at = now();
     for number in 1..=records {
         let mut due = Vec::from_iter(producer.push(&NewRecord::value(at, &value)));
         if number % linger == 0 || number == records {
@@ -166,7 +168,9 @@ fn read_back(
     sent: u64,
     recorder: &mut Recorder,
 ) -> Result<Vec<String>, Failure> {
-    let (mut spread, mut batches, mut bytes) = (Vec::new(), 0, 0);
+    let mut spread = Vec::new();
+    let mut batches = 0;
+    let mut bytes = 0;
     for partition in 0..sink.partitions() {
         let mut records = 0;
         for batch in stored::batches(&sink.directory(partition))? {
@@ -179,7 +183,8 @@ fn read_back(
     let records: u64 = spread.iter().sum();
     recorder.expect("records", records, sent, "what was sent");
     let average = f64_of(records) / f64_of(batches);
-    let (most, least) = (spread.iter().max(), spread.iter().min());
+    let most = spread.iter().max();
+    let least = spread.iter().min();
     let range = most.zip(least).map_or(String::new(), |(most, least)| format!("{most}, {least}"));
     let cells = [
         spread.len().to_string(),

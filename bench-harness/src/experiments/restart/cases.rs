@@ -125,7 +125,8 @@ fn opened(
         cells.resize(9, "-".to_owned());
         return Ok(cells);
     }
-    let (mut latency, mut last) = (Latency::new(), None);
+    let mut latency = Latency::new();
+    let mut last = None;
     for _ in 0..context.parameters.number("repeats") {
         let data = scene.prepare(case)?;
         let configure = |config: &mut uringlog::LogConfig| workload.configure(config);
@@ -209,7 +210,8 @@ fn started(
     before: &Before,
     recorder: &mut Recorder,
 ) -> Result<Vec<String>, Failure> {
-    let (mut latency, mut records) = (Latency::new(), 0);
+    let mut latency = Latency::new();
+    let mut records = 0;
     let repeats = context.parameters.number("repeats");
     for repeat in 0..repeats {
         let data = scene.prepare(case)?;

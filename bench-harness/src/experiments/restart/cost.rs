@@ -49,7 +49,8 @@ fn measure(
     let is_library = context.engine().is_some_and(|it| it.of_library().is_some());
     for case in if is_quick || !is_library { FEW_CASES } else { CASES } {
         recorder.vary("case", case.name());
-        let (mut opening, mut ready) = (Latency::new(), Latency::new());
+        let mut opening = Latency::new();
+        let mut ready = Latency::new();
         for _ in 0..context.parameters.number("repeats") {
             context.check()?;
             if is_library {

@@ -61,7 +61,8 @@ pub fn open(
     options.directory = data.into();
     options.journals.mode = JournalMode::Never;
     let (reports, took) = library::with_engine(context, options, async |engine| {
-        let (started, mut reports) = (Instant::now(), Vec::new());
+        let started = Instant::now();
+        let mut reports = Vec::new();
         for (number, point) in (0..partitions).zip(points) {
             let mut spec = library::spec(context, TOPIC, number, &configure);
             let name = Scene::directory(data, number).join(partition_metadata::FILE_NAME);

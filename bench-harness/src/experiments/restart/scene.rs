@@ -292,16 +292,19 @@ pub fn differing_bytes(one: &[u8], other: &[u8]) -> u64 {
 pub async fn readable(sink: &Sink, partition: u32) -> Result<u64, Failure> {
     use uringlog::format::batch::BatchHeader;
     const ANSWER_BYTES: u32 = 1 << 20;
-    let (mut offset, mut records) = (0, 0);
+    let mut offset = 0;
+    let mut records = 0;
     let end = sink.end(partition).await?;
     while offset < end {
         let bytes = sink.read(partition, offset, ANSWER_BYTES).await?;
-        let (mut rest, before) = (&bytes[..], offset);
+        let mut rest = &bytes[..];
+        let before = offset;
         while let Ok(header) = BatchHeader::decode(rest) {
             let Some(behind) = rest.get(usize_of(header.size.0)..) else { break };
             let last = header.last_offset().map_or(0, |it| it.0);
             records += u64::try_from(header.record_count).unwrap_or_default();
-            (offset, rest) = (last + 1, behind);
+            offset = last + 1;
+            rest = behind;
         }
         if offset == before {
             return Err(Failure::Wrong(format!("offset {offset} of {end} can't be read")));
@@ -319,7 +322,8 @@ mod tests {
     #[test]
     fn a_copy_is_the_same_and_keeps_holes_and_times() {
         let folder = tempfile::tempdir().expect("a folder");
-        let (from, to) = (folder.path().join("from"), folder.path().join("to"));
+        let from = folder.path().join("from");
+        let to = folder.path().join("to");
         fs::create_dir_all(from.join("inner")).expect("a folder");
         fs::write(from.join("inner/full"), b"bytes").expect("a file");
         let sparse = File::create(from.join("sparse")).expect("a file");

@@ -29,7 +29,8 @@ const FIGURES: [&str; 5] = ["all_ready", "first_ack", "stop", "memory_per_segmen
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let sealed = context.parameters.number("startup_segments");
     let server = fresh(context, 1, &[])?;
-    let (address, folder) = (server.address.clone(), server.data.join(format!("{TOPIC}-0")));
+    let address = server.address.clone();
+    let folder = server.data.join(format!("{TOPIC}-0"));
     let start = || timed_start(context, &address, 0);
     server.stop()?;
     let (server, _) = start()?;
@@ -51,7 +52,8 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
         recorder.vary("repeat", repeat);
         let (server, [first_ack, ready, ..]) = start()?;
         recorder.expect("log_end", stored(&server, 1)?, end, "each start appends one record");
-        let (used, began) = (usage(&server)?, Instant::now());
+        let used = usage(&server)?;
+        let began = Instant::now();
         server.stop()?;
         let memory = used.memory_bytes.saturating_sub(bare.memory_bytes) / sealed;
         let times = [ready, first_ack, began.elapsed()].map(|it| (it.as_secs_f64(), unit::SECONDS));

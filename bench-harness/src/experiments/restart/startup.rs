@@ -53,7 +53,8 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
         for bytes in &all[1].1 {
             recorder.vary("startup_partitions", *partitions);
             recorder.vary("startup_bytes", *bytes);
-            let (partitions, bytes) = (u32::try_from(*partitions).expect("at most 10,000"), *bytes);
+            let partitions = u32::try_from(*partitions).expect("at most 10,000");
+            let bytes = *bytes;
             match context.parameters.choice("part") {
                 "syncs" => super::syncs::run(context, partitions, bytes, recorder)?,
                 _ => starts(context, partitions, bytes, recorder)?,
@@ -71,7 +72,8 @@ fn starts(
     recorder: &mut Recorder,
 ) -> Result<(), Failure> {
     let mut server = fresh(context, partitions, &[])?;
-    let (mut acknowledged, mut more) = (0, bytes);
+    let mut acknowledged = 0;
+    let mut more = bytes;
     let title = format!("seconds of a start: {bytes} bytes, partitions: {partitions}");
     let mut table = Table::new(&title, &[&["case"][..], &TIMES].concat());
     let repeats = context.parameters.number("startup_repeats");
@@ -80,7 +82,8 @@ fn starts(
         if 1 < repeats {
             recorder.vary("repeat", repeat);
         }
-        let (address, data) = (server.address.clone(), server.data.clone());
+        let address = server.address.clone();
+        let data = server.data.clone();
         if is_killed {
             acknowledged += load(context, &server, partitions, more, 0, &|_| {})?.total().len();
             more = bytes / FURTHER_SHARE;
@@ -143,13 +146,16 @@ pub(super) fn load(
         // Learns the leaders once for all producers.
         client.list_offsets(TOPIC, 0, timestamp::LATEST).await?;
         let mut producers = tokio::task::JoinSet::<Result<(), Failure>>::new();
-        let (began, all) = (Instant::now(), left.get());
+        let began = Instant::now();
+        let all = left.get();
         let due = move |left: u64| {
             let sent = f64_of((all - left) * length);
             (rate != 0).then(|| began + Duration::from_secs_f64(sent / f64_of(rate)))
         };
         for _ in 0..IN_FLIGHT {
-            let (client, left, latency) = (client.clone(), left.clone(), latency.clone());
+            let client = client.clone();
+            let left = left.clone();
+            let latency = latency.clone();
             let batch = batch(length.saturating_sub(batches::length(1, 0))).freeze();
             producers.spawn_local(async move {
                 while let Some(number) = left.get().checked_sub(1) {
@@ -207,7 +213,8 @@ pub(super) fn timed_start(
     address: &str,
     partition: u32,
 ) -> Result<(Server, [Duration; TIMES.len()]), Failure> {
-    let (began, is_over) = (Instant::now(), AtomicBool::new(false));
+    let began = Instant::now();
+    let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let producer = scope.spawn(|| block_on(first_ack(address, partition, &is_over)));
         let bystander = scope.spawn(|| longest_waits(address, &is_over));
@@ -247,7 +254,9 @@ async fn first_ack(
 
 /// For a connection or its refusal, and for an answer to ApiVersions.
 fn longest_waits(address: &str, is_over: &AtomicBool) -> (Duration, Duration) {
-    let (mut connect, mut answer, mut stream) = (Duration::ZERO, Duration::ZERO, None);
+    let mut connect = Duration::ZERO;
+    let mut answer = Duration::ZERO;
+    let mut stream = None;
     while !is_over.load(Ordering::Relaxed) {
         let began = Instant::now();
         if stream.is_some() {

@@ -80,7 +80,8 @@ fn measure(
     let warm = Warm::touch(bytes);
     let [warm_up, rate] =
         ["syncs_warm_up_bytes", "syncs_rate"].map(|it| context.parameters.number(it));
-    let (path, (tell, told)) = (server.data.with_extension("direct"), mpsc::channel());
+    let path = server.data.with_extension("direct");
+    let (tell, told) = mpsc::channel();
     let (latency, measured) = std::thread::scope(|scope| {
         let direct = (case == "direct").then(|| scope.spawn(|| write_directly(&path, told)));
         let sent = move |bytes| {
@@ -89,7 +90,9 @@ fn measure(
             let _ = tell.send(bytes);
         };
         load(context, &server, partitions, warm_up, 0, &|_| {})?;
-        let (began, written, stolen) = (Instant::now(), machine_written(), machine_stolen());
+        let began = Instant::now();
+        let written = machine_written();
+        let stolen = machine_stolen();
         let latency = load(context, &server, partitions, bytes, rate, &sent)?;
         let took = began.elapsed();
         let measured = Measured {
@@ -115,7 +118,8 @@ fn write_directly(path: &Path, lengths: Receiver<u64>) -> Result<(), Failure> {
     piece.fill(1);
     let opened =
         File::options().write(true).create_new(true).custom_flags(libc::O_DIRECT).open(path);
-    let (mut file, mut length) = (opened.doing_to("open for direct writes", path)?, 0);
+    let mut file = opened.doing_to("open for direct writes", path)?;
+    let mut length = 0;
     for wanted in lengths {
         while length < wanted {
             file.write_all(&piece).doing_to("write", path)?;
@@ -157,7 +161,8 @@ fn sorted(values: impl Iterator<Item = f64>) -> Vec<f64> {
 /// coin's count. A stall of the machine moves neither.
 fn with_interval(sorted: &[f64]) -> String {
     let outside = (sorted.len() / 2).saturating_sub(sorted.len().isqrt() + 1);
-    let (low, high) = (sorted[outside], sorted[sorted.len() - 1 - outside]);
+    let low = sorted[outside];
+    let high = sorted[sorted.len() - 1 - outside];
     format!("{:.2} ({low:.2} to {high:.2})", median_of_sorted(sorted))
 }
 

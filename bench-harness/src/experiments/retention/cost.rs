@@ -152,7 +152,8 @@ impl Latencies {
 
 async fn measure(context: &Context, reach: &Reach<'_>, point: &Point) -> Result<Measured, Failure> {
     let partitions = u32::try_from(point.partitions).expect("at most 400");
-    let (old, busy) = (format!("old-{}", point.segments), format!("busy-{}", point.segments));
+    let old = format!("old-{}", point.segments);
+    let busy = format!("busy-{}", point.segments);
     // These logs roll with every record of a later time, and keep all for now.
     let settings = [("retention.ms", NO_LIMIT), ("segment.ms", 1), ("file.delete.delay.ms", 0)];
     let old = reach.topic(&old, partitions, &settings).await?;
@@ -169,7 +170,8 @@ async fn measure(context: &Context, reach: &Reach<'_>, point: &Point) -> Result<
     let expiry = old.set("retention.ms", RETENTION_MS);
     turns.extend(tokio::try_join!(expiry, busy.turns(context, || watch.is_over()))?.1);
     let pass = watch.end()?;
-    let (mut before, mut during) = (Latencies::default(), Latencies::default());
+    let mut before = Latencies::default();
+    let mut during = Latencies::default();
     for turn in &turns {
         if turn.ended < pass.0 { &mut before } else { &mut during }.record(turn);
     }
@@ -283,7 +285,8 @@ impl Busy {
         const WARM_UP: u32 = 20;
         let value = batches::bytes(VALUE_BYTES, context.seed);
         let batch = batches::uniform(&[&value], now());
-        let (due, interval) = (Instant::now(), Duration::ZERO);
+        let due = Instant::now();
+        let interval = Duration::ZERO;
         let mut busy = Busy { log, appended: 0, batch, due, interval };
         // Java compiles meanwhile.
         let until = due + Duration::from_millis(context.parameters.number("cost_before_ms"));
@@ -308,7 +311,8 @@ impl Busy {
         context: &Context,
         is_over: impl Fn() -> bool,
     ) -> Result<Vec<Turn>, Failure> {
-        let (mut turns, mut is_last) = (Vec::new(), false);
+        let mut turns = Vec::new();
+        let mut is_last = false;
         while !is_last {
             context.check()?;
             is_last = is_over();
@@ -322,7 +326,8 @@ impl Busy {
         let due = self.due;
         let began = began(due);
         self.log.append(0, batches::copy(&self.batch)).await?;
-        let (append, began) = (began.elapsed(), Instant::now());
+        let append = began.elapsed();
+        let began = Instant::now();
         let bytes_max = u32::try_from(self.batch.as_bytes().len()).expect("one small record");
         let read = self.log.read(0, self.appended, bytes_max).await?;
         self.appended += 1;

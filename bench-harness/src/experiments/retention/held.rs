@@ -68,12 +68,14 @@ pub async fn run(context: &Context, engine: &Engine) -> Result<Held, Failure> {
     partition.reconfigure(config);
     let until = Instant::now() + Duration::from_millis(wait_ms) + GRACE;
     let end = partition.cursors().log_end.0;
-    let (mut held_from, mut released_to) = (0, 0);
+    let mut held_from = 0;
+    let mut released_to = 0;
     while released_to < end && Instant::now() < until {
         context.check()?;
         let log_start = partition.cursors().log_start.0;
         if released_to < log_start {
-            (held_from, released_to) = (released_to, log_start);
+            held_from = released_to;
+            released_to = log_start;
         }
         pause().await;
     }

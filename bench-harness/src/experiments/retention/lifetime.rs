@@ -133,7 +133,8 @@ impl Stream {
             self.bases.extend(segments.iter().map(|it| it.base));
             self.next_at += Duration::from_millis(self.span_ms) / records;
         }
-        let (at, Offset(log_start)) = (now(), self.partition.cursors().log_start);
+        let at = now();
+        let Offset(log_start) = self.partition.cursors().log_start;
         let has_moved = self.log_start < log_start;
         self.sample(at.0, has_moved);
         if has_moved {

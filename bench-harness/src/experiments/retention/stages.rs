@@ -173,7 +173,8 @@ struct Watch<'a> {
 impl<'a> Watch<'a> {
     fn new(sink: &'a Sink) -> Watch<'a> {
         let begun = Instant::now();
-        let (now, seen) = (Look::default(), Stages::default());
+        let now = Look::default();
+        let seen = Stages::default();
         Watch { sink, begun, moved: begun, renamed: None, now, seen }
     }
 
@@ -195,10 +196,12 @@ impl<'a> Watch<'a> {
     async fn look(&mut self) -> Result<(), Failure> {
         let earliest = self.sink.start(0).await?;
         let listing = files::listing(&self.sink.directory(0))?;
-        let (look, at) = (Look::of(&listing), Instant::now());
+        let look = Look::of(&listing);
+        let at = Instant::now();
         let seen = &mut self.seen;
         if earliest != seen.earliest {
-            (seen.earliest, self.moved) = (earliest, at);
+            seen.earliest = earliest;
+            self.moved = at;
         }
         if look.bytes() != self.now.bytes() {
             seen.bytes.push((at, self.now.bytes()));

@@ -119,7 +119,8 @@ async fn measure_point(
     .await?;
     let started = (Instant::now(), measure::process_cpu());
     let latencies = turns(context, sink.of_library(), point, recorder).await?;
-    let (wall, cpu) = (started.0.elapsed(), measure::process_cpu() - started.1);
+    let wall = started.0.elapsed();
+    let cpu = measure::process_cpu() - started.1;
     for partition in sink.of_library() {
         verify(partition.directory(), point)?;
     }
@@ -186,7 +187,8 @@ pub fn through_the_wire(context: &Context, recorder: &mut Recorder) -> Result<()
     let point = Point::new(context, 1);
     let server = Server::start(context, "default-server", &[])?;
     let progress = context.progress(point.turns(), "rolls, through the wire");
-    let (mut roll, mut other) = (Latency::new(), Latency::new());
+    let mut roll = Latency::new();
+    let mut other = Latency::new();
     let directory = block_on_last_core(async {
         let settings = [("segment.bytes", SEGMENT_BYTES), ("max.message.bytes", SEGMENT_BYTES)];
         let sink = Sink::wire(&server, TOPIC, 1, &settings).await?;

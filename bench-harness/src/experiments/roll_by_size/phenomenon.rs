@@ -81,7 +81,8 @@ pub async fn growth(
     recorder: &mut Recorder,
 ) -> Result<(), Failure> {
     let every = workload.records.div_ceil(workload.batch_records * SAMPLES_MAX);
-    let (mut batches, mut base) = (0_u64, 0);
+    let mut batches = 0_u64;
+    let mut base = 0;
     let look = || -> Result<(), Failure> {
         batches += 1;
         if batches.is_multiple_of(every)
@@ -166,8 +167,8 @@ pub async fn figures(
     for (name, values, unit) in lists {
         recorder.figure(name, values, unit);
     }
-    let (index, time_index) =
-        (active.index.unwrap_or_default(), active.time_index.unwrap_or_default());
+    let index = active.index.unwrap_or_default();
+    let time_index = active.time_index.unwrap_or_default();
     recorder.figure("log_end_offset", end, unit::OFFSET);
     recorder.figure("segments", u64::try_from(segments.len()).expect("few"), unit::COUNT);
     recorder.figure("active_log_bytes", logs(active), unit::BYTES);

@@ -234,7 +234,9 @@ fn together(disk: &mut dyn Disk, plans: Vec<Plan>) -> Result<Vec<(Duration, Fini
 /// Takes what makes a segment's files out of the plan, for a plan that makes them under temporary
 /// names; the first one then renames them.
 fn take_out(plan: &mut Plan, is_synced: bool) -> Plan {
-    let (mut before, mut rest, mut made) = (Steps::new(), Steps::new(), Vec::<FileId>::new());
+    let mut before = Steps::new();
+    let mut rest = Steps::new();
+    let mut made = Vec::<FileId>::new();
     let mut directory = None;
     for step in std::mem::take(&mut plan.steps) {
         match step {
@@ -268,7 +270,8 @@ fn check_the_same(root: &Path, partitions: u64) -> Result<(), Failure> {
     for number in 0..u32::try_from(partitions).expect("at most 1,000") {
         let [one, other] = [false, true].map(|form| directory(root, form, number));
         if contents(&one)? != contents(&other)? {
-            let (one, other) = (one.display(), other.display());
+            let one = one.display();
+            let other = other.display();
             return Err(Failure::Wrong(format!("{one} and {other} hold different files")));
         }
     }

@@ -41,12 +41,14 @@ pub async fn run(
     let spans = context.parameters.number("idle_spans");
     let total = spans * u64::from(RECORDS_A_SPAN);
     let progress = context.progress(total, "a busy and an idle log");
-    let (mut before, mut records) = (1, 0);
+    let mut before = 1;
+    let mut records = 0;
     // However slow the machine is, the busy log gets records over more than one segment.ms.
     while began.elapsed() < whole || records < 2 * RECORDS_A_SPAN {
         context.check()?;
         sink.append(BUSY, batches::uniform(&[b"one of many"], now())).await?;
-        let (busy, idle) = (count(BUSY)?, count(IDLE)?);
+        let busy = count(BUSY)?;
+        let idle = count(IDLE)?;
         if is_shown {
             recorder.sample("segments, busy log", f64_of(busy), SEGMENTS);
             recorder.sample("segments, idle log", f64_of(idle), SEGMENTS);
@@ -59,7 +61,8 @@ pub async fn run(
         progress.advance(1);
         tokio::time::sleep(segment / RECORDS_A_SPAN).await;
     }
-    let (busy, idle) = (count(BUSY)?, count(IDLE)?);
+    let busy = count(BUSY)?;
+    let idle = count(IDLE)?;
     let age = u64::try_from(began.elapsed().as_millis()).expect("a short time");
     sink.append(IDLE, batches::uniform(&[b"the next one"], now())).await?;
     let after = count(IDLE)?;

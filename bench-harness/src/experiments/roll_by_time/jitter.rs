@@ -78,7 +78,8 @@ async fn point(
 
 async fn turns(context: &Context, partitions: &[Partition]) -> Result<Vec<Turn>, Failure> {
     let parameters = &context.parameters;
-    let (count, gap) = (parameters.number("jitter_turns"), parameters.number("jitter_gap_ms"));
+    let count = parameters.number("jitter_turns");
+    let gap = parameters.number("jitter_gap_ms");
     let value = batches::bytes(parameters.length("jitter_record_size"), context.seed);
     let first = batches::first_time(now(), count, gap, "jitter_gap_ms")?;
     let progress = context.progress(count, "partitions that began together");
@@ -111,14 +112,15 @@ fn figures(
     recorder: &mut Recorder,
 ) -> Vec<String> {
     let parameters = &context.parameters;
-    let (segment, gap) =
-        (parameters.number("jitter_segment_ms"), parameters.number("jitter_gap_ms"));
+    let segment = parameters.number("jitter_segment_ms");
+    let gap = parameters.number("jitter_gap_ms");
     let first: Vec<u64> = rolled.iter().filter_map(|it| it.first()).map(|it| it * gap).collect();
     let rolls = u64_of(rolled.iter().map(Vec::len).sum());
     let most = together(rolled, parameters.length("jitter_turns")).into_iter().max();
     let most = most.unwrap_or_default();
     let range = first.iter().min().zip(first.iter().max());
-    let (earliest, limit) = (segment - jitter.min(segment), segment + gap);
+    let earliest = segment - jitter.min(segment);
+    let limit = segment + gap;
     let is_kept = range.is_none_or(|(least, greatest)| earliest < *least && *greatest <= limit);
     recorder.expect("every_first_roll_is_due", is_kept, true, RULE);
     if jitter == 0 && range.is_some() {
@@ -134,8 +136,10 @@ fn figures(
 }
 
 fn latencies(turns: &[Turn], rolled: &[Vec<u64>], recorder: &mut Recorder) {
-    let (mut rolling, mut other) = (Latency::new(), Latency::new());
-    let (mut turn_rolling, mut turn_other) = (Latency::new(), Latency::new());
+    let mut rolling = Latency::new();
+    let mut other = Latency::new();
+    let mut turn_rolling = Latency::new();
+    let mut turn_other = Latency::new();
     for (number, turn) in turns.iter().enumerate() {
         let is_rolling = |partition: usize| rolled[partition].contains(&u64_of(number));
         let mut any = false;

@@ -64,7 +64,8 @@ impl Workload {
         recorder: &mut Recorder,
     ) -> Result<(), Failure> {
         recorder.vary("timestamps", self.timestamps.as_str());
-        let (topic, began) = (format!("segments-in-time-{number}"), Instant::now());
+        let topic = format!("segments-in-time-{number}");
+        let began = Instant::now();
         let settings = [("segment.ms", self.segment_ms), ("retention.ms", NO_LIMIT)];
         let sink = reach.topic(&topic, 1, &settings).await?;
         let last = now();

@@ -133,7 +133,8 @@ impl Findings {
         };
         let memory = of(|it| it.usage.memory_bytes);
         let descriptors = of(|it| it.usage.descriptors);
-        let (p50, p99) = (of(|it| it.p50), of(|it| it.p99));
+        let p50 = of(|it| it.p50);
+        let p99 = of(|it| it.p99);
         recorder.figure("memory_at_begin", memory.begin, bytes);
         recorder.figure("memory_at_end", memory.end, bytes);
         recorder.figure("memory_growth_per_hour", memory.per_hour, BYTES_PER_HOUR);
@@ -251,7 +252,8 @@ impl Change {
 fn slope(points: &[(f64, f64)]) -> f64 {
     let count = f64_of(u64_of(points.len()));
     let mean = |of: fn(&(f64, f64)) -> f64| points.iter().map(of).sum::<f64>() / count;
-    let (x, y) = (mean(|it| it.0), mean(|it| it.1));
+    let x = mean(|it| it.0);
+    let y = mean(|it| it.1);
     let both: f64 = points.iter().map(|it| (it.0 - x) * (it.1 - y)).sum();
     let square: f64 = points.iter().map(|it| (it.0 - x).powi(2)).sum();
     if square <= 0.0 { 0.0 } else { both / square }

@@ -63,7 +63,8 @@ pub async fn fill(
         config.segment_index_bytes.0 = (12 * (fit + 16)).max(1 << 20);
     });
     let partition = engine.open_or_create(spec).await?;
-    let (mut left, turn) = (fit * shape.sealed + 1, (TURN_BYTES / batch_bytes).max(1));
+    let mut left = fit * shape.sealed + 1;
+    let turn = (TURN_BYTES / batch_bytes).max(1);
     let progress = context.progress(left, "batches to look up in");
     while 0 < left {
         context.check()?;
@@ -79,7 +80,8 @@ pub async fn fill(
     let segments = files::settled_segments(partition.directory()).await?;
     let (_, sealed) = segments.split_last().expect("a log has a segment");
     if u64_of(sealed.len()) != shape.sealed {
-        let (found, expected) = (sealed.len(), shape.sealed);
+        let found = sealed.len();
+        let expected = shape.sealed;
         return Err(Failure::Wrong(format!("{found} sealed segments, not {expected}")));
     }
     let sealed = sealed.iter().map(|it| Contents::read(partition.directory(), it));

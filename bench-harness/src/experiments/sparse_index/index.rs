@@ -96,7 +96,8 @@ pub struct Batch {
 
 impl Batch {
     fn new(header: &BatchHeader, at: Position) -> Option<Batch> {
-        let (base, last) = (header.base()?.0, header.last_offset()?.0);
+        let base = header.base()?.0;
+        let last = header.last_offset()?.0;
         let max_timestamp = header.max_timestamp.0;
         Some(Batch { base, last, at: at.0, bytes: header.size.0, max_timestamp })
     }
@@ -118,7 +119,8 @@ pub struct Walk<'a> {
 impl Walk<'_> {
     /// From one position to another.
     pub fn new(file: &File, from: u64, end: u64) -> Walk<'_> {
-        let (at, end) = (Position(from), Position(end));
+        let at = Position(from);
+        let end = Position(end);
         Walk { file, at, end, window: Vec::new(), window_at: at, headers: 0, reads: 0 }
     }
 
@@ -129,7 +131,8 @@ impl Walk<'_> {
             match scan::header_at(window, self.at, self.end) {
                 Scan::End => return Ok(None),
                 Scan::Batch { header, at, next } => {
-                    (self.at, self.headers) = (next, self.headers + 1);
+                    self.at = next;
+                    self.headers = self.headers + 1;
                     let negative = || Failure::Wrong(format!("a negative offset at {}", at.0));
                     return Batch::new(&header, at).ok_or_else(negative).map(Some);
                 }
@@ -176,7 +179,8 @@ pub fn batches(log: &Path, bytes: u64) -> Result<Vec<Batch>, Failure> {
 /// The entries that the rule of an append gives: one for a batch before which more than the
 /// interval was appended since the last entry, with its last offset and its own position.
 pub fn by_the_rule(batches: &[Batch], interval: u64) -> Vec<(u64, u64)> {
-    let (mut since, mut entries) = (0, Vec::new());
+    let mut since = 0;
+    let mut entries = Vec::new();
     for batch in batches {
         if interval < since {
             entries.push((batch.last, batch.at));

@@ -26,8 +26,8 @@ const LOOKUPS: u32 = 64;
 /// Every interval, every number of partitions.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let parameters = &context.parameters;
-    let (intervals, counts) =
-        (parameters.numbers("memory_intervals"), parameters.numbers("memory_partitions"));
+    let intervals = parameters.numbers("memory_intervals");
+    let counts = parameters.numbers("memory_partitions");
     let mut table = Table::new(
         "Memory for the indexes of many partitions",
         &[

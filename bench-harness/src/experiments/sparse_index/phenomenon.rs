@@ -40,7 +40,8 @@ impl Contents {
             let path = path(kind);
             std::fs::read(&path).doing_to("read", &path)
         };
-        let (mut index, mut times) = (bytes(FileKind::Index)?, bytes(FileKind::TimeIndex)?);
+        let mut index = bytes(FileKind::Index)?;
+        let mut times = bytes(FileKind::TimeIndex)?;
         index.truncate(format::offset_index_used(&index));
         times.truncate(format::time_index_used(&times));
         let log_bytes = segment.log.map_or(0, |it| it.bytes);
@@ -67,7 +68,8 @@ pub async fn record(
     offset: u64,
     recorder: &mut Recorder,
 ) -> Result<(), Failure> {
-    let (folder, end) = (sink.directory(0), sink.end(0).await?);
+    let folder = sink.directory(0);
+    let end = sink.end(0).await?;
     if end <= offset {
         return Err(Failure::Usage(format!(
             "lookup_offset={offset}: the log ends before {end}; give a smaller one, or more records"
@@ -248,7 +250,8 @@ fn record_of(file: &File, batch: Batch, offset: u64) -> Result<(u64, u64), Failu
     let read = file.read_exact_at(&mut bytes, batch.at);
     read.map_err(|source| Failure::Io { doing: "read a batch", source })?;
     let header = BatchHeader::decode(&bytes).map_err(|it| Failure::Wrong(it.to_string()))?;
-    let (mut number, mut count) = (None, 0);
+    let mut number = None;
+    let mut count = 0;
     for record in RecordsIter::new(&header, &bytes[HEADER_BYTES..]) {
         let record = record.map_err(|it| Failure::Wrong(it.to_string()))?;
         let delta = u64::try_from(record.offset_delta).unwrap_or(u64::MAX);

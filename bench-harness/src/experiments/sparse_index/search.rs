@@ -138,7 +138,8 @@ fn pages(
     recorder: &mut Recorder,
 ) -> [String; 2] {
     let count = context.parameters.number("searches").min(10_000);
-    let (mut all, mut counts) = (BTreeSet::new(), Vec::new());
+    let mut all = BTreeSet::new();
+    let mut counts = Vec::new();
     for target in relative(count, range, context.seed) {
         let mut own = BTreeSet::new();
         floor(index, target, search, |entry| {

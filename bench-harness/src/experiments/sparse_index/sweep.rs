@@ -34,8 +34,8 @@ const MEAN_COUNT: Unit = Unit { name: "count", better: Better::Exact };
 /// Every point of both sweeps.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
     let parameters = &context.parameters;
-    let (mut batches, intervals) =
-        (parameters.numbers("sweep_batches"), parameters.numbers("sweep_intervals"));
+    let mut batches = parameters.numbers("sweep_batches");
+    let intervals = parameters.numbers("sweep_intervals");
     if !parameters.flag("details") {
         batches = Vec::from_iter(nearest(&batches, SHOWN_BATCH_BYTES));
     }
@@ -126,7 +126,9 @@ fn scans(
 ) -> Result<Vec<String>, Failure> {
     let contents = &filled.sealed[0];
     let file = File::open(&contents.log).doing_to("open", &contents.log)?;
-    let (mut bytes, mut headers, mut reads) = (Vec::new(), Vec::new(), Vec::new());
+    let mut bytes = Vec::new();
+    let mut headers = Vec::new();
+    let mut reads = Vec::new();
     let count = context.parameters.number("hot_lookups");
     for offset in targets(count, range(contents, filled), context.seed) {
         context.check()?;
@@ -176,7 +178,8 @@ async fn cold(context: &Context, filled: &Filled) -> Result<(Latency, f64), Fail
     for (number, offset) in of_first.into_iter().enumerate() {
         context.check()?;
         // Turn and turn about: reading the one makes the engine close the other.
-        let (this, first) = (&filled.sealed[number % filled.sealed.len()], &filled.sealed[0]);
+        let this = &filled.sealed[number % filled.sealed.len()];
+        let first = &filled.sealed[0];
         page_cache::drop_file(&this.log)?;
         page_cache::drop_file(&index(this))?;
         let started = Instant::now();

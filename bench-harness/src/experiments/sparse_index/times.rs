@@ -119,7 +119,8 @@ pub async fn latencies(
     };
     // Each kind has a pass of its own: taken in pairs, the second would find the batch in the
     // processor's cache. The first passes fill the page cache and let Java compile.
-    let (hot, cold) = (offsets(number("hot_lookups")), offsets(number("cold_lookups")));
+    let hot = offsets(number("hot_lookups"));
+    let cold = offsets(number("cold_lookups"));
     timed(context, &hot, None, &read).await?;
     timed(context, &hot, None, &find).await?;
     recorder.latency("read_at_offset", &timed(context, &hot, None, &read).await?);

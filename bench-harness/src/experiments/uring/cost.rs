@@ -75,7 +75,8 @@ impl Cost {
         work: impl FnOnce() -> Result<Latency, Failure>,
     ) -> Result<Cost, Failure> {
         let cpu = measure::process_cpu();
-        let (traced, started) = (traces.start(), Instant::now());
+        let traced = traces.start();
+        let started = Instant::now();
         let latency = work()?;
         let wall = started.elapsed();
         let traced = traces.since(traced);
@@ -94,7 +95,8 @@ impl Cost {
         mut operation: impl FnMut() -> Result<(), Failure>,
     ) -> Result<Cost, Failure> {
         Cost::of(&Traces::of_this_thread(), bytes, || {
-            let (started, mut latency) = (Instant::now(), Latency::new());
+            let started = Instant::now();
+            let mut latency = Latency::new();
             for _ in (0..count_max).take_while(|_| started.elapsed() < time) {
                 let begun = Instant::now();
                 operation()?;

@@ -123,7 +123,8 @@ fn write(
     memory.memory_mut().fill(0x5a);
     let time = point_time(context);
     Cost::of(&Traces::of_this_thread(), block, || {
-        let (started, mut latency) = (Instant::now(), Latency::new());
+        let started = Instant::now();
+        let mut latency = Latency::new();
         for (blocks, number) in (1_u64..).zip(order) {
             let begun = Instant::now();
             file.write_all_at(memory.bytes(), number * block).doing_to("write", path)?;

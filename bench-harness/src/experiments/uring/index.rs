@@ -80,7 +80,9 @@ impl Files {
     fn create(folder: &Path) -> Result<Files, Failure> {
         let paths = ["log", "index", "timeindex"].map(|end| folder.join(format!("indexed.{end}")));
         let [log, index, time_index] = [0, 1, 2].map(|number| new_file(&paths[number]));
-        let (log, index, time_index) = (log?, index?, time_index?);
+        let log = log?;
+        let index = index?;
+        let time_index = time_index?;
         for (file, path) in [(&index, &paths[1]), (&time_index, &paths[2])] {
             file.set_len(INDEX_BYTES).doing_to("extend", path)?;
         }

@@ -168,7 +168,8 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
         is_warmed: true,
         ..Limits::default()
     };
-    let (cells, mut ratios) = (cells(parameters), Ratios::new("Appends"));
+    let cells = cells(parameters);
+    let mut ratios = Ratios::new("Appends");
     let progress = context.progress(u64_of(cells.len() * variants.len()), "the journal");
     for cell in cells {
         recorder.vary("partitions", cell.partitions);
@@ -193,7 +194,8 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
 }
 
 fn cells(parameters: &Parameters) -> Vec<Cell> {
-    let (partitions, bytes) = (parameters.numbers("partitions"), parameters.numbers("plan_bytes"));
+    let partitions = parameters.numbers("partitions");
+    let bytes = parameters.numbers("plan_bytes");
     let cell = |(partitions, bytes): (u64, u64)| Cell {
         partitions: u32::try_from(partitions).expect("bounded by the table"),
         batch_bytes: usize_of(bytes),
@@ -238,7 +240,8 @@ fn record_ratios(recorder: &mut Recorder, all: &[Appends]) {
     let Some(journal) = all.iter().find(|it| it.variant == Variant::Journal) else { return };
     let measures = |cost: &Cost| {
         let at = |quantile| f64_of(cost.latency.total().value_at_quantile(quantile));
-        let (bytes, wall) = (f64_of(cost.bytes), cost.wall.as_secs_f64());
+        let bytes = f64_of(cost.bytes);
+        let wall = cost.wall.as_secs_f64();
         let cpu = cost.cpu.as_secs_f64() / bytes;
         [("throughput", bytes / wall), ("p50", at(0.5)), ("p99.9", at(0.999)), ("cpu", cpu)]
     };

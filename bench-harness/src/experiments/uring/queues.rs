@@ -153,7 +153,8 @@ fn by_ring(ring: &mut WriteRing, load: Load) -> Result<Latency, Failure> {
     let started = Instant::now();
     let mut latency = Latency::new();
     let count = ring.files().len();
-    let (mut ends, mut free_since) = (vec![0; count], vec![started; count]);
+    let mut ends = vec![0; count];
+    let mut free_since = vec![started; count];
     let mut idle: Vec<usize> = (0..count).collect();
     let mut over = Vec::new();
     let bytes = u32::try_from(load.bytes).expect("at most 1 MiB");

@@ -75,8 +75,8 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), Failure> {
 
 fn points(context: &Context) -> Result<Vec<Point>, Failure> {
     let parameters = &context.parameters;
-    let (answer_bytes, connections) =
-        (parameters.number("middle_answer_bytes"), parameters.number("middle_connections"));
+    let answer_bytes = parameters.number("middle_answer_bytes");
+    let connections = parameters.number("middle_connections");
     let mut points = Vec::new();
     for is_cold in [false, true] {
         let middle = Point { sweep: "answer_bytes", answer_bytes, connections, is_cold };

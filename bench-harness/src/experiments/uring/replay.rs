@@ -77,7 +77,8 @@ struct Filled<'a> {
 /// Fills and replays in every folder.
 pub fn run(options: &Options) -> Result<(), Failure> {
     uringlog::ring::limits::raise_nofile();
-    let (mut machines, mut rows) = (Vec::new(), Vec::new());
+    let mut machines = Vec::new();
+    let mut rows = Vec::new();
     for place in &options.dirs {
         machines.push(FileSystem::of(&place.path, &place.label)?);
         for cell in &options.cells {
@@ -89,7 +90,8 @@ pub fn run(options: &Options) -> Result<(), Failure> {
                 (Crash::Process, true),
                 (Crash::Process, false),
             ] {
-                let (mut seconds, mut last) = (Vec::new(), JournalReplay::default());
+                let mut seconds = Vec::new();
+                let mut last = JournalReplay::default();
                 for _ in 0..options.rounds {
                     let (took, replayed) = filled.replay(crash, is_cold)?;
                     seconds.push(took.as_secs_f64());
@@ -191,18 +193,22 @@ fn row(
     seconds: &[f64],
 ) -> String {
     let pages = if is_cold { "cold" } else { "warm" };
-    let (mut written, mut present, mut records) = (0, 0, 0);
+    let mut written = 0;
+    let mut present = 0;
+    let mut records = 0;
     for journal in &last.journals {
         written += journal.written.0;
         present += journal.present.0;
         records += journal.records;
     }
-    let (crash, time) = (crash.name(), spread(seconds));
+    let crash = crash.name();
+    let time = spread(seconds);
     format!("| {label} | {cell} | {crash} | {pages} | {records} | {written} | {present} | {time} |")
 }
 
 fn markdown(machines: &[FileSystem], rows: &[String], bytes: u64) -> String {
-    let (host, revision) = (machine::host(), machine::revision());
+    let host = machine::host();
+    let revision = machine::revision();
     let mut text = format!("# Replaying a full journal\n\n- {host}, revision {revision}\n");
     text.extend(machines.iter().map(|it| it.line() + "\n"));
     text += &format!("- journal of {bytes} bytes, filled\n- `{}`\n\n", machine::command());
@@ -243,7 +249,8 @@ mod tests {
         let folder = tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR")).expect("a folder");
         let place = Where { path: folder.path().into(), label: "here".to_owned() };
         let cell = Cell { partitions: 3, batch_bytes: 10_000 };
-        let (journal_bytes, out) = (Some(1 << 20), None);
+        let journal_bytes = Some(1 << 20);
+        let out = None;
         let options =
             Options { dirs: vec![place], cells: vec![cell], rounds: 1, journal_bytes, out };
         let filled = fill(folder.path(), cell, &options).expect("a full journal");

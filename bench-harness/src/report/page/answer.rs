@@ -66,7 +66,8 @@ fn three_brokers(runs: &[Run]) -> Option<String> {
 
 /// Plain files have the design alone, so a saving is the design's if they have all of it.
 fn causes(runs: &[Run]) -> Option<String> {
-    let (small, large) = (row(runs, loads::SMALL_CPU), row(runs, loads::LARGE_CPU));
+    let small = row(runs, loads::SMALL_CPU);
+    let large = row(runs, loads::LARGE_CPU);
     claim(&small, RING, Level, PLAIN)?;
     claim(&large, RING, Level, DIRECT)?;
     large.ratio(PLAIN, KAFKA).filter(|it| 0.9 < it.of.median)?;
@@ -109,7 +110,8 @@ fn on_most_partitions(runs: &[Run]) -> Option<(String, String)> {
 
 pub fn on_growth(runs: &[Run]) -> String {
     let sentences = || {
-        let (mut fewer, (most, _)) = (growth_rows(runs, GROWTH[0]), on_most_partitions(runs)?);
+        let mut fewer = growth_rows(runs, GROWTH[0]);
+        let (most, _) = on_most_partitions(runs)?;
         fewer.pop();
         fewer.iter().try_for_each(|it| less(it, URINGLOG, KAFKA).map(drop))?;
         Some(format!(

@@ -153,7 +153,8 @@ fn files<'a>(source: &Source<'a>, name: &str, only: &Only) -> Vec<LatencyFile<'a
 
 /// The phenomenon is the same on every engine, so one is drawn.
 fn drawn(source: &Source, picture: Picture) -> Option<(Picture, Chart)> {
-    let (runs, place) = (std::slice::from_ref(source.run), source.place);
+    let runs = std::slice::from_ref(source.run);
+    let place = source.place;
     let mut charts = select::charts(runs, &place.experiment, &picture).into_iter();
     let is_here =
         |it: &select::Setting| it.tier == place.tier && it.file_system == place.file_system;

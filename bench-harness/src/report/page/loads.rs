@@ -96,13 +96,15 @@ pub fn ring(page: &mut Page, runs: &[Run]) {
 
 pub fn growth(page: &mut Page, runs: &[Run]) {
     let panels = GROWTH.into_iter().map(|figure| {
-        let (rows, mut x) = (growth_rows(runs, figure), Axis::log("partitions", Scale::Plain));
+        let rows = growth_rows(runs, figure);
+        let mut x = Axis::log("partitions", Scale::Plain);
         x.marks.extend(
             rows.iter().filter_map(|it| Some((it.parameter("partitions")?, partitions(it)))),
         );
         let curves = [URINGLOG, KAFKA].map(|it| {
             let points = rows.iter().filter_map(|row| {
-                let (x, of) = (row.parameter("partitions")?, row.get(it)?.of);
+                let x = row.parameter("partitions")?;
+                let of = row.get(it)?.of;
                 Some(Point { x, low: of.min, y: of.median, high: of.max })
             });
             Curve { label: it.1.to_owned(), engine: it.0.to_owned(), points: points.collect() }

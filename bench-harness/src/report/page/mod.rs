@@ -39,8 +39,8 @@ pub struct Page<'a> {
 
 /// Builds the page from runs that hold finished cells only.
 pub(super) fn of<'a>(runs: &[Run], layout: &'a Layout, note: &str) -> Page<'a> {
-    let (text, (pictures, ratios, ranges, left_out)) =
-        (format!("# {TITLE}\n\n"), Default::default());
+    let text = format!("# {TITLE}\n\n");
+    let (pictures, ratios, ranges, left_out) = Default::default();
     let mut page = Page { text, pictures, appendix_at: None, layout, ratios, ranges, left_out };
     page.warn(runs, note);
     answer::first_screen(&mut page, runs);
@@ -63,7 +63,8 @@ impl Page<'_> {
 
     /// Adds a table of the contenders' medians, and of the first one's ratios to the others.
     fn compare(&mut self, rows: &[Row], contenders: &[Contender]) {
-        let (first, rivals) = (contenders[0], &contenders[1..]);
+        let first = contenders[0];
+        let rivals = &contenders[1..];
         let quotients = Vec::from_iter(rivals.iter().map(|it| format!("{} ÷ {}", first.1, it.1)));
         let mut lines = Vec::new();
         for row in rows {
@@ -94,7 +95,8 @@ impl Page<'_> {
     fn warn(&mut self, runs: &[Run], note: &str) {
         let mut all = Vec::from_iter((!note.is_empty()).then(|| plain(note)));
         for run in runs {
-            let (cells, planned) = (&run.state.cells, run.state.planned);
+            let cells = &run.state.cells;
+            let planned = run.state.planned;
             if run.state.state != State::Complete {
                 let done = cells.iter().filter(|it| it.state == "done").count();
                 let label = plain(&run.label);
@@ -143,7 +145,8 @@ impl Page<'_> {
             let skipped = run.state.skipped.iter().filter(|it| !it.contains("no such thing"));
             all.extend(skipped.map(|it| ("Not run", plain(it))));
             for cell in run.state.cells.iter().filter(|it| it.state != "done") {
-                let (place, why) = (&cell.place, cell.reason.as_deref().unwrap_or_default());
+                let place = &cell.place;
+                let why = cell.reason.as_deref().unwrap_or_default();
                 let on = if place.engine == "none" { "all engines" } else { &place.engine };
                 let what = plain(&format!("{} on {on} ({why})", place.experiment));
                 all.push((
@@ -173,9 +176,11 @@ impl Page<'_> {
 
 /// For a picture that is passed on alone.
 fn setting(source: &Source) -> String {
-    let (machine, place) = (&source.run.machine, source.place);
+    let machine = &source.run.machine;
+    let place = source.place;
     let mode = if place.tier == "page-cache" { "page-cache mode, " } else { "" };
-    let (cores, revision) = (machine.cores, &machine.revision);
+    let cores = machine.cores;
+    let revision = &machine.revision;
     format!("{mode}{}, a host with {cores} cores, revision {revision}", place.file_system)
 }
 
@@ -193,8 +198,10 @@ fn machines(runs: &[Run]) -> String {
             });
             format!(" The disk has {}{syncs}.", disk.kind.split(" (").next().unwrap_or_default())
         });
-        let (day, gigabytes) = (it.date.split('T').next(), it.memory_bytes / 1_000_000_000);
-        let (day, revision) = (day.unwrap_or_default(), &it.revision);
+        let day = it.date.split('T').next();
+        let gigabytes = it.memory_bytes / 1_000_000_000;
+        let day = day.unwrap_or_default();
+        let revision = &it.revision;
         plain(&format!(
             "Measured on {day} at revision {revision}, on {} cores ({}) that the clients share, \
              with {gigabytes} GB and Linux {}.{disk}",

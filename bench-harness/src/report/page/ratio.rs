@@ -35,7 +35,8 @@ impl Ratio {
         let ratios =
             one.values.iter().filter_map(|(round, it)| Some(it / other.values.get(round)?));
         let ratios = Vec::from_iter(ratios.filter(|it| it.is_normal()));
-        let (median, interval) = (one.of.median / other.of.median, median_interval(&ratios)?);
+        let median = one.of.median / other.of.median;
+        let interval = median_interval(&ratios)?;
         let of = Spread { min: interval.min.min(median), median, max: interval.max.max(median) };
         let has_few_rounds = ratios.len() < ROUNDS_MIN;
         let mut ratio = Ratio { of, direction: Direction::Open, has_few_rounds };

@@ -138,7 +138,8 @@ impl Row<'_> {
 
     pub fn bar(&self, of: Contender) -> Option<Bar> {
         let Spread { min: low, median: value, max: high } = self.get(of)?.of;
-        let (engine, label) = (of.0.to_owned(), of.1.to_owned());
+        let engine = of.0.to_owned();
+        let label = of.1.to_owned();
         Some(Bar { group: String::new(), label, engine, low, value, high })
     }
 

@@ -36,7 +36,8 @@ fn at_fixed_rates(recorder: &mut Recorder, load: Load) {
 }
 
 fn of_load(recorder: &mut Recorder, load: Load, middle: u64, most: u64) {
-    let (name, figure) = (name(load), figure_name(load));
+    let name = name(load);
+    let figure = figure_name(load);
     let base = |picture: Picture| picture.only("load", name).only("varied", "nothing");
     let latency = format!("{figure}_latency");
     let [p50, p99, late] =

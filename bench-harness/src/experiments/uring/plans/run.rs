@@ -70,7 +70,8 @@ const NAMES: [(Variant, &str); 8] = [
 impl Variant {
     /// The names of all variants.
     pub const NAMES: &[&str] = &{
-        let (mut names, mut at) = ([""; NAMES.len()], 0);
+        let mut names = [""; NAMES.len()];
+        let mut at = 0;
         while at < NAMES.len() {
             names[at] = NAMES[at].1;
             at += 1;
@@ -279,7 +280,8 @@ fn measure(
         shard.turn(&mut maker.batches)?;
     }
     sync_file_system(root)?;
-    let (before, start) = (counters.get(), traces.start());
+    let before = counters.get();
+    let start = traces.start();
     let mut measured = drive(&mut shard, &mut maker, limits, warm)?;
     measured.traced = traces.since(start);
     let after = counters.get();
@@ -298,12 +300,15 @@ fn drive(
     shard.take_handed();
     let journal = shard.journal_counters();
     let warm_so_far = || warm.map_or(Duration::ZERO, Warm::cpu);
-    let (cpu, warm_cpu) = (measure::process_cpu(), warm_so_far());
+    let cpu = measure::process_cpu();
+    let warm_cpu = warm_so_far();
     let machine_cpu = measure::machine_cpu();
-    (maker.wall, maker.cpu) = (Duration::ZERO, Duration::ZERO);
+    maker.wall = Duration::ZERO;
+    maker.cpu = Duration::ZERO;
     let [mut latency, mut settling, mut quiet] = [(); 3].map(|()| Latency::new());
     let started = Instant::now();
-    let (mut bytes, mut is_cut) = (0, false);
+    let mut bytes = 0;
+    let mut is_cut = false;
     while bytes < limits.bytes && !is_cut {
         let turned = one_turn(shard, maker, limits)?;
         latency.record(turned.took);
@@ -389,7 +394,8 @@ impl Maker {
 
     /// One batch with one record for each partition.
     pub fn make(&mut self) {
-        let (started, cpu) = (Instant::now(), measure::thread_cpu());
+        let started = Instant::now();
+        let cpu = measure::thread_cpu();
         let batch = batches::uniform(&[&self.value], now());
         self.batches.extend((0..self.cell.partitions).map(|_| batches::copy(&batch)));
         self.wall += started.elapsed();

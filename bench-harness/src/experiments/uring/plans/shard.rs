@@ -141,7 +141,8 @@ impl Shard {
 
     /// Ends turns and takes outcomes in until every log has come so far.
     fn turn_until(&mut self, is_there: fn(&PartitionLog) -> bool) -> Result<(), Failure> {
-        let (mut plans, mut waiting) = (Vec::new(), (0..self.partitions).peekable());
+        let mut plans = Vec::new();
+        let mut waiting = (0..self.partitions).peekable();
         loop {
             if self.logs.wants_end() {
                 self.logs.end(now(), &mut plans);

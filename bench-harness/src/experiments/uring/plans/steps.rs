@@ -96,7 +96,8 @@ impl<D: Disk> StepDisk<D> {
         let parted = self.under_way.get_mut(&number).expect("it is under way");
         let step = match &mut parted.plan.steps[parted.step] {
             Step::Write { file, at, parts } if self.is_piece_by_piece => {
-                let (part, at) = (parts[parted.pieces].clone(), *at + parted.bytes);
+                let part = parts[parted.pieces].clone();
+                let at = *at + parted.bytes;
                 parted.pieces += 1;
                 parted.bytes += ByteCount(u64_of(part.len()));
                 Step::Write { file: *file, at, parts: [part].into_iter().collect() }
@@ -120,7 +121,9 @@ impl<D: Disk> StepDisk<D> {
             }
         };
         if is_whole {
-            (parted.step, parted.pieces, parted.bytes) = (parted.step + 1, 0, ByteCount(0));
+            parted.step = parted.step + 1;
+            parted.pieces = 0;
+            parted.bytes = ByteCount(0);
         }
         if result.is_ok() && parted.step < parted.plan.steps.len() {
             return self.start_next(number);

@@ -94,7 +94,8 @@ pub fn measure_many(file: &File, many: Many) -> Result<(Cost, u64), Failure> {
     let (ready, told) = mpsc::channel();
     let server = thread::spawn(move || server::serve(file, many.mode, sockets, &ready));
     let (server, ()) = when_ready(server, &told)?;
-    let (process, own) = (measure::process_cpu(), measure::thread_cpu());
+    let process = measure::process_cpu();
+    let own = measure::thread_cpu();
     let readers = thread::spawn(move || read(streams, many));
     let mut workers = measure::kernel_workers();
     while !readers.is_finished() {
@@ -150,7 +151,8 @@ fn read(ends: Vec<std::net::TcpStream>, many: Many) -> Result<Readers, Failure> 
             let outcome = task.await;
             answers += outcome.map_err(|_| Failure::Wrong("a reader panicked".to_owned()))??;
         }
-        let (wall, cpu) = (started.elapsed(), measure::thread_cpu() - cpu);
+        let wall = started.elapsed();
+        let cpu = measure::thread_cpu() - cpu;
         let latency = shared.latency.take();
         Ok(Readers { latency, answers, wall, cpu })
     })
@@ -182,7 +184,8 @@ async fn keep_reading(mut stream: TcpStream, shared: Rc<Shared>) -> Result<u64, 
 /// Length, first and last bytes are those of the file there.
 fn check(answer: &[u8], at: u64, length: u64) -> Result<(), Failure> {
     let (header, range) = answer.split_first_chunk::<8>().expect("an answer has a header");
-    let (first, last) = (at / WORD_BYTES, (at + length) / WORD_BYTES - 1);
+    let first = at / WORD_BYTES;
+    let last = (at + length) / WORD_BYTES - 1;
     let is_right = u64::from_le_bytes(*header) == u64_of(range.len())
         && range.starts_with(&word(first))
         && range.ends_with(&word(last));

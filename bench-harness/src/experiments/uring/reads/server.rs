@@ -236,7 +236,8 @@ impl Server {
         let Range { at, left } = self.connections[index].range;
         let bytes = left.min(hop_bytes_max(at));
         let len = u32::try_from(bytes).expect("a hop is below 1 MiB");
-        let (file, socket) = (self.file.as_raw_fd(), self.socket(index));
+        let file = self.file.as_raw_fd();
+        let socket = self.socket(index);
         let first = Op::Splice { from: file, at: Some(at), to: pipe.input(), len };
         let second = Op::Splice { from: pipe.out(), at: None, to: socket, len };
         self.connections[index].phase = Phase::BothHops { pipe, bytes };
@@ -361,7 +362,8 @@ impl Server {
     fn second_hop(&mut self, index: usize, pipe: Pipe) -> Result<(), Failure> {
         let len = u32::try_from(pipe.holds).expect("a pipe holds 1 MiB at most");
         assert!(len > 0);
-        let (from, to) = (pipe.out(), self.socket(index));
+        let from = pipe.out();
+        let to = self.socket(index);
         self.connections[index].phase = Phase::SecondHop { pipe };
         self.start(index, vec![Op::Splice { from, at: None, to, len }])
     }
@@ -409,7 +411,8 @@ impl Range {
 
 impl Connection {
     fn new(socket: TcpStream) -> Connection {
-        let (requests, range) = (VecDeque::new(), Range { at: 0, left: 0 });
+        let requests = VecDeque::new();
+        let range = Range { at: 0, left: 0 };
         Connection { socket, requests, received: Vec::new(), range, phase: Phase::Idle }
     }
 

@@ -90,7 +90,62 @@ fn a_valid_table_is_read_from_its_first_line() {
         ("Name:,Age\nann,old\nbo,3", "{Name::ann,Age:old}{Name::bo,Age:3}"),
         ("# x,y\np,old\nq,3", "{# x:p,y:old}{# x:q,y:3}"),
         ("a,b\n1,'it''s'\n2,x", "{a:1,b:'it''s'}{a:2,b:x}"),
+        ("part,mass\n,kg\na,3", "{part:,mass:kg}{part:a,mass:3}"),
+        ("a,b\n-,--\nx,1", "{a:-,b:--}{a:x,b:1}"),
+        (",,Hue\nDE,north,red", "{column_1:DE,column_2:north,Hue:red}"),
+        (",Q1,,Q2\nid,a,b,c", "{column_1:id,Q1:a,column_3:b,Q2:c}"),
+        ("Item,2019\n,\nAssets,\nCash,5", "{Item:Assets,2019:}{Item:Cash,2019:5}"),
     ]);
+}
+
+#[test]
+fn numbers_name_the_columns_of_a_wide_table() {
+    for body in [
+        "Model,38,39,40\nRunner,13,10,15",
+        "Land,2019,2020,2021\nDE,1950,2010,2044",
+        "Question,1,2,3,4,5\nPrice,2,5,9,4,1",
+        "Share,0.25,0.5,0.75\nNorth,1.2,2.3,3.1",
+        "Host,200,404,500\nWeb,50,3,0\nMail,70,1,2",
+        "Age,10,20,30\nNorth,5.5,6.1,7.2\nSouth,8.1,9.3,9.4",
+        "Day,404,200\n2024-01-01,500,300",
+    ] {
+        let found = read("", body);
+        assert_eq!(found.matches('{').count(), body.lines().count() - 1, "{body:?}: {found}");
+    }
+}
+
+#[test]
+fn a_title_is_skipped_above_years_and_above_a_grid_of_words() {
+    for separator in [",", ";", "\t", "|"] {
+        let read = |body: &str| read("", &body.replace('~', separator));
+        for title in ["People\n", "people\n", "People by year~~\n"] {
+            let found = read(&format!("{title}Land~2019~2020\nDE~5~6"));
+            assert_eq!(found, "{Land:DE,2019:5,2020:6}", "{title:?}");
+        }
+        for title in ["Parts", "parts", "list of parts", "2024-03-01"] {
+            let found = read(&format!("{title}\nPart~Hue\nNut~Red\nPin~Tan\nRod~Red"));
+            assert_eq!(found, "{Part:Nut,Hue:Red}{Part:Pin,Hue:Tan}{Part:Rod,Hue:Red}", "{title}");
+        }
+    }
+    assert!(read("", "tags\nred;tan\ntan;sky\nsky;red\nred;sky").starts_with("{tags:red;tan}"));
+}
+
+#[test]
+fn separators_after_a_single_column_are_padding_unless_they_may_be_text() {
+    check_all(&[
+        ("name\nAnn,,\nBo,,", "{name:Ann}{name:Bo}"),
+        ("Name\nAnn;\nBo;", "{Name:Ann}{Name:Bo}"),
+        ("to\na@x.example,\nb@x.example", "{to:a@x.example}{to:b@x.example}"),
+    ]);
+    assert!(read("", "text\nHello,\nBye").starts_with("line 2: the row has 2"));
+    assert_eq!(read("header_row=1", "text\nHello,\nBye"), "{text:Hello,}{text:Bye}");
+}
+
+#[test]
+fn a_quote_that_stays_open_in_a_long_tsv_of_words_is_text() {
+    let rows = "run\tverb\tfast\n".repeat(SAMPLE_LINES_MAX);
+    let found = read("", &format!("word\tclass\tgloss\nsay\tverb\t\"hi\n{rows}"));
+    assert!(found.starts_with("{word:say,class:verb,gloss:`hi}{word:run,"), "{found}");
 }
 
 #[test]
@@ -128,6 +183,8 @@ fn lines_above_a_clear_header_are_skipped() {
             "Stock list\nof March\nby Ann\nin Bonn\n",
             "# from the scale\n# at 12\" height\n",
             "# made today~ by Ann\n",
+            "# columns: part~size\n",
+            "# a~b\n# c~d\n",
             "Stock list~\n",
             "~Stock list~~\n",
             "Report:~Stock list\nDate:~2024-03-13\n~\n",
@@ -177,11 +234,16 @@ fn a_refusal_names_an_option_that_reads_the_file() {
         ("Stock\na;b\nc;d", "header_row=1", "{Stock:a;b}{Stock:c;d}"),
         ("price\n1,5\n2,5", "header_row=1", "{price:1,5}{price:2,5}"),
         ("stock,,\npart,metal,hue\nbolt,tin,red", "header_row=2", "{part:bolt,metal:tin"),
-        (",Q1,,Q2\nid,a,b,c\nx,1,2,3", "header_row=2", "{id:x,a:1,b:2,c:3}"),
+        ("Sales,,March,\nid,a,b,c\nx,1,2,3", "header_row=2", "{id:x,a:1,b:2,c:3}"),
+        ("ann,1,2,3\nbo,4,5,6", "header_row=none", "{column_1:ann"),
+        ("1,bolt,free\n2,nut,4\n3,pin,5", "header_row=none", "{column_1:1"),
+        ("Parts,\nPart,Hue\nNut,Red\nPin,Tan\nRod,Red", "header_row=2", "{Part:Nut"),
+        ("ann,10,20,30\nbo,15,12,40\ncy,9,8,3", "header_row=none", "{column_1:ann"),
+        ("rent,1900,2050,1850\nfood,300,350,320", "header_row=none", "{column_1:rent"),
+        ("ham\thi\nspam\twin\nham\tok\nham\tbye", "header_row=none", "{column_1:ham"),
         ("Report,Stock\n\nid,count\na,3", "header_row=3", "{id:a,count:3}"),
-        ("part,mass\n,kg\na,3", "header_row=1", "{part:,mass:kg}{part:a"),
         ("id,size\na,1\nb,2\nsize,id\n3,c", "header_row=1", "{id:a,size:1}"),
-        ("a,b\n-,--\nx,1", "header_row=2", "{-:x,--:1}"),
+        ("a,b\n-,---\nx,1", "header_row=2", "{-:x,---:1}"),
         ("a,b;c\nx,y;z", "separator=comma", "{a:x,b;c:y;z}"),
         ("a b\nx 1", "separator=space", "{a:x,b:1}"),
         ("a\tb\n1\t\"x\n2\t12\"", "quoting=none", "{a:1,b:`x}{a:2,b:12`}"),

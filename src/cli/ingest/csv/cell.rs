@@ -9,8 +9,6 @@ const MONTHS: &str = "jan feb mar apr may jun jul aug sep oct nov dec";
 /// Words that stand in for a number or a date, but may be ordinary values in a column of text.
 const SUBSTITUTES: &str = "n.a. n.d. tbd tba error timeout pending absent offline failed nat <na> \
     (none) (null) (blank) #div/0! #value! #ref!";
-const UNITS: &str =
-    "% kg g mm cm km ms sec °c °f hpa kwh m/s km/h pcs eur usd $ € int float string";
 
 /// The kind of a cell's content.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,11 +57,6 @@ impl Kind {
 /// Whether the cell is written as programs write column names, such as `price` or `user_id`.
 pub(super) fn is_lower_case_word(cell: &str) -> bool {
     cell.len() > 1 && cell.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_')
-}
-
-/// Whether the cell is a unit or a type, as the second row of a header has them.
-pub(super) fn is_unit(cell: &str) -> bool {
-    is_among(cell, UNITS) || matches!(cell.as_bytes(), [b'[', _, .., b']'] | [b'(', _, .., b')'])
 }
 
 pub(super) fn is_substitute(cell: &str) -> bool {

@@ -13,12 +13,14 @@ const ROWS_COMPARED_MAX: usize = 32;
 pub(super) struct Evidence<'a> {
     /// Cells of another kind than the values below them, such as a word above numbers.
     pub contrasts: usize,
-    /// The number of contrasts that are units.
-    pub units: usize,
+    /// Whether the row has numbers that name its columns, such as years.
+    pub has_numeric_names: bool,
     /// Weaker signs of names: a word in lower case above capitalized text, and an unnamed index.
     names: usize,
     /// Cells that resemble the values below them.
     values: Vec<&'a str>,
+    /// Whether the first cell is among those cells, as a record's number or time is.
+    starts_with_value: bool,
     /// Words that recur in their columns.
     recurring: Vec<&'a str>,
     /// A cell such as `NULL` above values.
@@ -32,6 +34,9 @@ impl<'a> Evidence<'a> {
         let below = Vec::from_iter(below.take(ROWS_COMPARED_MAX));
         let mut evidence = Evidence::default();
         let mut has_years_below = false;
+        // A word above dates or numbers in the first column is the corner of a wide table.
+        let mut has_corner_name = false;
+        let mut is_category = false;
         for (at, cell) in row.cells.iter().enumerate().take(COLUMNS_COMPARED_MAX) {
             let column = below.iter().map(|other| other.cell(at));
             let column = Vec::from_iter(column.filter(|value| !value.is_empty()));
@@ -41,13 +46,23 @@ impl<'a> Evidence<'a> {
                 evidence.names += 1;
             }
             evidence.add(cell, &column);
+            if at == 0 {
+                evidence.starts_with_value = !evidence.values.is_empty();
+                has_corner_name = evidence.contrasts > 0;
+                is_category = column.iter().filter(|value| **value == cell).count() > 1;
+            }
         }
-        if !has_years_below && evidence.are_numbers_names(row, &below) {
+        let has_numbers = evidence.values.len() > 1
+            && evidence.values.iter().all(|value| Kind::of(value) == Kind::Number);
+        if (has_numbers && (has_corner_name || is_scale(row, &below)))
+            || (!has_years_below && evidence.are_numbers_names(row, &below))
+        {
+            evidence.has_numeric_names = !evidence.values.is_empty();
             evidence.values.clear();
         }
         if !evidence.has_sign_of_names() {
             evidence.values.extend(evidence.null);
-            if 2 * evidence.recurring.len() > row.filled() {
+            if is_category || 2 * evidence.recurring.len() > row.filled() {
                 evidence.values.append(&mut evidence.recurring);
             }
         }
@@ -57,7 +72,8 @@ impl<'a> Evidence<'a> {
     /// A cell that shows the row to be plainly data.
     pub(super) fn data(&self) -> Option<&'a str> {
         let count = self.values.len();
-        if count > self.contrasts && count >= self.contrasts + self.names {
+        let prevails = count > self.contrasts || self.starts_with_value;
+        if prevails && count >= self.contrasts + self.names {
             self.values.first().copied()
         } else {
             None
@@ -89,10 +105,7 @@ impl<'a> Evidence<'a> {
             Some(Kind::Identifier | Kind::Code)
                 if is_mostly(column, |value| value.len() == cell.len()) => {}
             Some(usual) if usual.is_value() && cell::is_substitute(cell) => {}
-            Some(usual) if usual.is_value() => {
-                self.contrasts += 1;
-                self.units += usize::from(cell::is_unit(cell));
-            }
+            Some(usual) if usual.is_value() => self.contrasts += 1,
             _ if column.contains(&cell) => self.recurring.push(cell),
             _ if kind.is_value() && column.iter().any(|value| Kind::of(value) == kind) => {
                 self.values.push(cell);
@@ -110,7 +123,10 @@ impl<'a> Evidence<'a> {
         let has_word = !below.is_empty() && Kind::of(row.cell(0)) == Kind::Text;
         if self.values.iter().all(|value| cell::is_year(value)) {
             let is_step = |pair: &[usize]| matches!(pair[0].abs_diff(pair[1]), 1..=10);
-            return has_name || has_word || (numbers.len() > 1 && numbers.windows(2).all(is_step));
+            let is_series = numbers.len() > 1 && numbers.windows(2).all(is_step);
+            // A table may repeat its years for each measure.
+            let is_repeated = numbers.len() > 3;
+            return has_name || is_series || (has_word && (is_repeated || is_monotonic(&numbers)));
         }
         // pandas numbers the columns from 0, but so does a first column of data number its rows.
         let names = row.cells.iter().skip_while(|name| name.is_empty());
@@ -124,9 +140,46 @@ impl<'a> Evidence<'a> {
         let is_count = numbers.len() > 1 && numbers.iter().copied().eq(1..=numbers.len());
         let next = below.first().and_then(|next| next.cell(1).parse::<usize>().ok());
         let goes_on = next.is_some_and(|next| next == 2 || next == numbers.len() + 1);
-        let is_scale = numbers.len() > 2 && numbers.is_sorted_by(|one, next| one < next);
-        (has_name && (is_scale || is_count)) || (has_word && is_count && !goes_on)
+        let rises = numbers.len() > 2 && numbers.is_sorted_by(|one, next| one < next);
+        (has_name && (rises || is_count)) || (has_word && is_count && !goes_on)
     }
+}
+
+/// Whether a word is followed by a scale, such as sizes or hours, that the rows below don't have.
+fn is_scale(row: &Row<'_>, below: &[&Row<'_>]) -> bool {
+    let numbers = numbers_of(row);
+    if Kind::of(row.cell(0)) != Kind::Text || numbers.len() < 3 || !is_monotonic(&numbers) {
+        return false;
+    }
+    let is_long_or_dense = numbers.len() > 3 || (numbers[1] - numbers[0]).abs() <= 1.0;
+    let alike = below.iter().filter(|other| has_equal_steps(&numbers_of(other))).count();
+    if is_long_or_dense && has_equal_steps(&numbers) && 2 * alike < below.len() {
+        return true;
+    }
+    let is_unlike = |other: &&Row<'_>| {
+        let mut pairs = row.cells.iter().zip(&other.cells);
+        pairs.all(|(name, value)| name.parse::<f64>().is_err() || differs_in_digits(name, value))
+    };
+    below.len() > 1 && below.iter().all(is_unlike)
+}
+
+/// The numbers after the first cell.
+fn numbers_of(row: &Row<'_>) -> Vec<f64> {
+    row.cells.iter().skip(1).filter_map(|cell| cell.parse().ok()).collect()
+}
+
+fn is_monotonic<T: PartialOrd>(numbers: &[T]) -> bool {
+    numbers.is_sorted_by(|one, next| one < next) || numbers.is_sorted_by(|one, next| one > next)
+}
+
+fn has_equal_steps(numbers: &[f64]) -> bool {
+    let is_even = |three: &[f64]| (three[0] + three[2] - 2.0 * three[1]).abs() < 1e-9;
+    numbers.len() > 2 && is_monotonic(numbers) && numbers.windows(3).all(is_even)
+}
+
+/// Whether the name is a whole number, and the value has a fraction or fewer digits.
+fn differs_in_digits(name: &str, value: &str) -> bool {
+    !name.contains('.') && (value.contains(['.', ',']) || value.len() < name.len())
 }
 
 /// Whether a number is unlike those below it, as an account number or a percentile above amounts.

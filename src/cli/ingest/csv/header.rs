@@ -13,6 +13,9 @@ use crate::ingest::error::excerpt;
 use crate::ingest::parser::SampleEnd;
 use crate::ingest::{Cause, HeaderRow, Options, ParseError, fields};
 
+/// The cells that a table of words needs to be told from a single column of lists.
+const GRID_CELLS_MIN: usize = 8;
+
 /// The start of a table.
 #[derive(Clone, Default)]
 pub(super) struct Header {
@@ -99,13 +102,18 @@ fn find(table: &Table<'_>, options: &Options) -> Result<usize, ParseError> {
     }
     let is_set_apart = row.follows_gap(&rows[start - 1]) || is_heading(first, table);
     let may_be_names = !is_data && has_form_of_names(row);
-    let is_clear = is_named || evidence.is_header() || (is_set_apart && may_be_names);
+    let is_clear = is_named
+        || evidence.is_header()
+        || evidence.has_numeric_names
+        || (may_be_names && (is_set_apart || (!can_be_header && is_grid(&rows[start..]))));
     let is_remark = |above: &Row<'_>| above.is_comment() && !row.fits(above);
     let is_title = |above: &Row<'_>| above.is_comment() || above.filled() == 1 || is_label(above);
     if rows[..start].iter().all(|above| is_remark(above) || (is_clear && is_title(above))) {
         return Ok(start);
     }
-    let is_padded = first.filled() == 1 && first.cells.len() > 2;
+    // Above two columns, a padded title looks like a header whose second name is empty.
+    let may_be_heading = first.text.starts_with(char::is_uppercase) && is_grid(&rows[start..]);
+    let is_padded = first.filled() == 1 && (first.cells.len() > 2 || may_be_heading);
     if can_be_header && !is_clear && !(is_padded && may_be_names) {
         return Ok(0);
     }
@@ -126,10 +134,13 @@ fn is_misfit(table: &Table<'_>, at: usize) -> bool {
 fn may_be_title(table: &Table<'_>, at: usize, options: &Options) -> bool {
     let [row, next, rest @ ..] = &table.rows[at..] else { return false };
     let width = row.cells.len();
-    if width > 1 && (row.filled() == 1 || row.filled() + 2 <= width) {
-        return true;
-    }
     let is_irregular = table.validity() == Validity::Irregular;
+    if width > 1 && (row.filled() == 1 || row.filled() + 2 <= width) {
+        // Padding follows a title, but the unnamed columns of an index precede the names.
+        let is_padded = row.used < width;
+        let is_above_header = row.filled() == 1 && Evidence::of(next, rest).is_header();
+        return is_padded || is_irregular || is_above_header || has_fields(next, options);
+    }
     if is_label(row) {
         let is_set_apart = next.follows_gap(row) || is_label(next) || row.used < width;
         return is_irregular || is_set_apart || has_fields(next, options);
@@ -140,9 +151,12 @@ fn may_be_title(table: &Table<'_>, at: usize, options: &Options) -> bool {
     // Many programs mark their header as a comment, as in `# name,score`.
     let is_sentence = table.is_spaced(row) && !table.is_spaced(next);
     let precedes_header = is_words(next) && (width == 1 || Evidence::of(next, rest).is_header());
+    let is_prose = row.cell(0).split_whitespace().count() > 2;
+    let is_in_block = table.rows[..(at + 1).max(2)].iter().all(|line| line.text.starts_with("# "));
     is_sentence
         || has_fields(next, options)
-        || (is_irregular && (next.is_comment() || precedes_header))
+        || ((is_irregular || is_in_block) && (next.is_comment() || precedes_header))
+        || (is_prose && precedes_header)
 }
 
 /// Whether the row is more likely a title than the only name of a header, as `Stock list` is.
@@ -155,6 +169,18 @@ fn is_heading(row: &Row<'_>, table: &Table<'_>) -> bool {
     // The values of a single column may be lists with semicolons or pipes.
     let is_above_table = row.cells.len() == 1 && matches!(table.dialect.separator, b',' | b'\t');
     text.contains(' ') || row.cells.len() > 2 || is_above_table
+}
+
+/// Whether the rows are too regular to be the lists of a single column: they have enough cells, all
+/// have one width, and no word of the first row recurs.
+pub(super) fn is_grid(rows: &[Row<'_>]) -> bool {
+    let [names, data @ ..] = rows else { return false };
+    let width = names.cells.len();
+    let words: HashSet<&str> = names.cells.iter().filter(|name| name.len() > 1).collect();
+    let is_regular = |row: &Row<'_>| {
+        row.cells.len() == width && !row.cells.iter().any(|cell| words.contains(cell))
+    };
+    width * rows.len() >= GRID_CELLS_MIN && words.len() == width && data.iter().all(is_regular)
 }
 
 /// Whether the row has several different short texts, and is no sentence.
@@ -182,7 +208,7 @@ fn has_fields(row: &Row<'_>, options: &Options) -> bool {
     named.any(|field| row.cells.iter().any(|name| fields::is_alike(name, field)))
 }
 
-/// Checks the row below the header. A row of units may also be one bad record, so it is only a
+/// Checks the row below the header. A line of dashes may also be one bad record, so it is only a
 /// doubt. The whole input fails if the header itself is in doubt.
 fn second_header(rows: &[Row<'_>], options: &Options) -> Result<Option<ParseError>, ParseError> {
     let [header, row, below @ ..] = rows else { return Ok(None) };
@@ -193,14 +219,15 @@ fn second_header(rows: &[Row<'_>], options: &Options) -> Result<Option<ParseErro
     // A line such as `Account;123;EUR` may stand apart from a table that has no other gaps.
     let stands_apart =
         row.follows_gap(header) && below.first().is_some_and(|next| !next.follows_gap(row));
-    let is_below_title = stands_apart && (!is_words(header) || evidence.is_header());
+    let is_below_title =
+        stands_apart && has_form_of_names(row) && (!is_words(header) || evidence.is_header());
     if !has_fields(header, options) && (is_below_title || has_fields(row, options)) {
         return Err(two_headers(header, row, options));
     }
-    // A dash stands for "no unit", and database shells underline the names with dashes.
+    // Database shells underline the names with dashes, but one or two stand for a missing value.
     let is_dash = |byte: u8| b"-=:".contains(&byte);
     let is_rule = row.cells.len() > 1 && row.cells.as_slice().bytes().all(is_dash);
-    if is_rule || (evidence.is_header() && evidence.units > 0) {
+    if is_rule && row.cells.iter().any(|cell| cell.len() > 2) {
         return Ok(Some(ParseError { line: row.line, ..two_headers(header, row, options) }));
     }
     Ok(None)

@@ -46,6 +46,8 @@ pub(super) struct Layout {
     header: Header,
     /// Whether the sample may have ended inside a title, so that a separator may still appear.
     may_be_title: bool,
+    /// Whether the table is one column whose rows all end in separators.
+    is_padded_column: bool,
 }
 
 /// Infers the parts of the layout that the options leave open.
@@ -69,7 +71,13 @@ pub(super) fn infer(
         separator::check_one_column(&table, options)?;
     }
     let may_be_title = is_inferred && table.width == 1 && end == SampleEnd::Pause;
-    Ok(Layout { dialect: table.dialect, certainty: table.certainty, header, may_be_title })
+    Ok(Layout {
+        dialect: table.dialect,
+        certainty: table.certainty,
+        header,
+        may_be_title,
+        is_padded_column: table.is_padded_column(),
+    })
 }
 
 /// Whether these first lines of a slow input seem to reach beyond the header.

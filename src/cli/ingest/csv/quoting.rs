@@ -174,7 +174,9 @@ fn is_left_open(double: &Table<'_>) -> bool {
     let is_in_last_column = first.rsplit('\t').next().is_some_and(|cell| cell.starts_with('"'));
     let kind = |line: &str| Kind::of(line.split('\t').next().unwrap_or_default());
     let alike = later.iter().filter(|line| kind(line) == kind(first)).count();
-    let resembles_row = kind(first).is_value() && 4 * alike > 3 * later.len();
+    // Any text with one tab in each line fits a table of two columns.
+    let is_telling = kind(first).is_value() || double.width > 2;
+    let resembles_row = is_telling && 4 * alike > 3 * later.len();
     lines_fit(first, b'\t', double.width) && (!is_in_last_column || resembles_row)
 }
 

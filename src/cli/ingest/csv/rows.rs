@@ -230,10 +230,16 @@ impl Rows {
         }
     }
 
-    /// Whether a guessed separator divides the row of a single column. It may be part of the cell.
+    /// Whether a guessed separator divides the row of a single column. It may be part of the cell,
+    /// unless all rows are padded or it follows a value such as a number or an address.
     fn divides_one_column(&self, options: &Options) -> bool {
+        let cells = &self.splitter.cells;
         let is_guessed = options.separator.is_none() && !options.declares_tsv;
-        is_guessed && self.header.len() == 1 && self.splitter.cells.len() > 1
+        is_guessed
+            && self.header.len() == 1
+            && cells.len() > 1
+            && !self.layout.is_padded_column
+            && !cell::Kind::of(&cells[0]).is_value()
     }
 
     /// Whether most cells are names of the header, as in a joined file with reordered columns.

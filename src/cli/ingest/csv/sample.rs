@@ -134,6 +134,13 @@ impl<'a> Table<'a> {
         row.cells.len() > 1 && parts.skip(1).all(|part| part.starts_with(b" "))
     }
 
+    /// Whether the rows below the first are single cells with the same padding, as in `Ann,,`.
+    pub(super) fn is_padded_column(&self) -> bool {
+        let [_, data @ .., last] = self.rows.as_slice() else { return false };
+        let is_padded = |row: &Row<'_>| row.used == 1 && row.cells.len() == last.cells.len();
+        !data.is_empty() && last.cells.len() > 1 && is_padded(last) && data.iter().all(is_padded)
+    }
+
     /// The rows of the usual width.
     pub(super) fn regular(&self) -> impl Iterator<Item = &Row<'a>> {
         self.rows.iter().filter(|row| row.cells.len() == self.width)

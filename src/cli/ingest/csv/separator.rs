@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use super::cell::{self, Kind};
 use super::evidence::Evidence;
 use super::sample::{Row, Sample, Table, Validity};
-use super::{NO_SEPARATOR, SEPARATORS, quoting};
+use super::{NO_SEPARATOR, SEPARATORS, header, quoting};
 use crate::ingest::options::separator_name;
 use crate::ingest::{Cause, HeaderRow, Options, ParseError};
 
@@ -116,10 +116,13 @@ fn is_credible(table: &Table<'_>, options: &Options) -> bool {
 /// pipes.
 fn is_column_of_lists(table: &Table<'_>) -> bool {
     let [first, next, rest @ ..] = table.rows.as_slice() else { return false };
+    let evidence = Evidence::of(next, rest);
     matches!(table.dialect.separator, b';' | b'|')
         && cell::is_lower_case_word(first.text)
         && next.line == first.line + 1
-        && !Evidence::of(next, rest).is_header()
+        && !evidence.is_header()
+        && !evidence.has_numeric_names
+        && !header::is_grid(&table.rows[1..])
 }
 
 fn rank(table: &Table<'_>) -> Rank {

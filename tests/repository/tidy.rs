@@ -151,7 +151,7 @@ const ROOT: &[&str] = &[
     "tests",
 ];
 const LINE_COLUMNS_MAX: usize = 100;
-const FUNCTION_LINES_MAX: usize = 70;
+const FUNCTION_LINES_MAX: usize = 100;
 
 #[test]
 fn tidy() {

@@ -1,6 +1,6 @@
 #![doc = include_str!("README.md")]
 
-// The layers, lowest first. Each uses only those before it, which the `tidy` test enforces.
+// The layers, lowest first. A layer uses only the layers before it; the `tidy` test enforces that.
 
 pub mod units;
 

@@ -1,8 +1,10 @@
 //! Plans: the file operations that the log needs, as plain data.
 //!
-//! A [`Plan`] is a list of steps. A disk runs them in order and stops at the first failure.
-//! The steps before that one are complete, the failing one may be partial, and the later ones never
-//! ran. Nothing in this file opens a file, reads a clock or blocks.
+//! A [`Plan`] is a list of steps. The code that builds a plan is its *planner*, and a [`Disk`] runs
+//! it. The disk runs the steps in order and stops at the first failure. The steps before the failed
+//! step are then complete, the failed step may be partial, and the later steps never ran.
+//!
+//! Nothing in this file opens a file, reads a clock or blocks.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -19,16 +21,17 @@ use crate::units::{ByteCount, Position};
 /// without waiting for a descriptor. A handle is never reused.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, PartialOrd, Ord)]
 pub struct FileId {
-    /// The number of the log, or other user of the disk, that opens the file. Unique for a disk.
+    /// The number of the log, or other user of the disk, that opens the file. No two users of a
+    /// disk have the same number.
     pub owner: u32,
-    /// Unique among the files of that owner.
+    /// The file's number, which is unique among the files of its owner.
     pub number: u32,
 }
 
 /// A name in a directory.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, PartialOrd, Ord)]
 pub struct Place {
-    /// The directory, shared by all places in it.
+    /// The directory. All places in one directory share this allocation.
     pub directory: Arc<Path>,
     /// The entry's name, without a slash.
     pub name: Box<str>,
@@ -37,24 +40,25 @@ pub struct Place {
 /// One operation on a file or a name.
 #[derive(PartialEq, Debug)]
 pub enum Step {
-    /// Creates a directory. It is not an error if it exists.
+    /// Creates a directory. It is not an error if the directory exists.
     CreateDirectory {
-        /// The path.
+        /// The directory and name of the entry.
         place: Place,
     },
     /// Opens a file for reading and writing, and creates it if it does not exist (`O_CREAT`).
     Create {
         /// The handle by which later steps name the file.
         file: FileId,
-        /// The path.
+        /// The directory and name of the entry.
         place: Place,
     },
-    /// Opens an existing file for reading, and also for writing if that is permitted, because
-    /// sealed segments may be read-only. Use [`Step::Create`] to get an error in that case.
+    /// Opens an existing file for reading, and also for writing if that is permitted. The files of
+    /// sealed segments may be read-only. Use [`Step::Create`] if a read-only file is to be an
+    /// error.
     Open {
         /// The handle by which later steps name the file.
         file: FileId,
-        /// The path.
+        /// The directory and name of the entry.
         place: Place,
     },
     /// Opens an existing file with `O_RDWR | O_DIRECT`, so that its I/O bypasses the page cache and
@@ -63,82 +67,86 @@ pub enum Step {
     OpenDirect {
         /// The handle by which later steps name the file.
         file: FileId,
-        /// The path.
+        /// The directory and name of the entry.
         place: Place,
     },
     /// Extends a file to `length` bytes (`ftruncate`). The new part is a hole that reads as zeros.
     Allocate {
-        /// Which file.
+        /// The file that the step acts on.
         file: FileId,
-        /// Its new length, not below the present one.
+        /// The new length, which is at least the current length.
         length: ByteCount,
     },
     /// Writes `parts` to the page cache, one after the other, starting at `at` (`pwritev`).
     Write {
-        /// Which file.
+        /// The file that the step acts on.
         file: FileId,
-        /// Position of the first byte.
+        /// The position of the first byte in the file.
         at: Position,
-        /// What to write. The parts are reference-counted, so planning copies no bytes.
+        /// The bytes to write. The parts are reference-counted, so planning copies no bytes.
         parts: Parts,
     },
     /// Writes whole blocks of the write cache with direct I/O. The file may grow. As after
     /// [`Step::Write`], the bytes are durable only after a [`Step::Sync`] of `file`.
     ///
     /// The disk opens `place` with `O_DIRECT` for this step alone, so that a partition needs no
-    /// second descriptor. Where that name is gone or is another file's, or direct I/O is refused
-    /// (`EINVAL`) or not wanted, it writes the same bytes to `file`.
+    /// second descriptor. The disk writes the same bytes to `file` instead if `place` is gone or
+    /// names another file, or if direct I/O is refused (`EINVAL`) or switched off.
     ///
-    /// A failed one always counts as partial: any of its sectors may have been written.
-    /// Such a write may land after its process was killed; see [`Step::Lock`].
+    /// A failure of this step always counts as partial, because any of its sectors may have been
+    /// written. A direct write may reach the device after its process was killed; see
+    /// [`Step::Lock`].
     WriteDirect {
-        /// The file, as it is open for buffered I/O.
+        /// The handle under which the file is open for buffered I/O.
         file: FileId,
-        /// The name by which it was opened.
+        /// The name by which `file` was opened.
         place: Place,
-        /// Position of the first byte, a multiple of [`BLOCK_BYTES`].
+        /// The position of the first byte in the file, a multiple of [`BLOCK_BYTES`].
         ///
         /// [`BLOCK_BYTES`]: crate::disk::BLOCK_BYTES
         at: Position,
-        /// What to write. The address and the length of each part are multiples of a block.
+        /// The bytes to write. The address and the length of each part are multiples of the block
+        /// size.
         parts: Blocks,
     },
-    /// Writes [`Aligned::bytes`] at `at` with `RWF_DSYNC`, so it completes when they are durable.
-    /// The commit journal uses it to overwrite blocks of a file from [`Step::OpenDirect`]. That
-    /// changes no metadata, so one request does the work of a write and a sync.
+    /// Writes [`Aligned::bytes`] at `at` with `RWF_DSYNC`, so the step completes when the bytes are
+    /// durable. The commit journal uses this step to overwrite blocks of a file from
+    /// [`Step::OpenDirect`]. Overwriting changes no metadata, so one request does the work of a
+    /// write and a sync.
     ///
     /// After a power failure each sector is either old or new. The same holds if the step fails,
     /// since the error may be that of the write or of the flush. So a failure always counts as
     /// partial and is never retried. An unaligned `at` fails with `EINVAL`.
     WriteDurable {
-        /// Which file.
+        /// The file that the step acts on.
         file: FileId,
-        /// Position of the first byte, a multiple of [`BLOCK_BYTES`].
+        /// The position of the first byte in the file, a multiple of [`BLOCK_BYTES`].
         ///
         /// [`BLOCK_BYTES`]: crate::disk::BLOCK_BYTES
         at: Position,
-        /// What to write. The finished plan returns it for reuse.
+        /// The bytes to write. The finished plan returns the buffer for reuse.
         buffer: Box<Aligned>,
     },
-    /// Fills all of `bytes`, starting at `at`. It fails if the file ends before that.
+    /// Fills all of `bytes` from the file, starting at `at`. The step fails if the file ends before
+    /// the buffer is full.
     Read {
-        /// Which file.
+        /// The file that the step acts on.
         file: FileId,
-        /// Position of the first byte.
+        /// The position of the first byte in the file.
         at: Position,
         /// The buffer, which the finished plan returns.
         bytes: BytesMut,
     },
     /// Shortens a file to `length` bytes (`ftruncate`).
     Truncate {
-        /// Which file.
+        /// The file that the step acts on.
         file: FileId,
-        /// Its new length, not above the present one.
+        /// The new length, which is at most the current length.
         length: ByteCount,
     },
     /// Makes a file's data and length durable (`fdatasync`).
     Sync {
-        /// Which file.
+        /// The file that the step acts on.
         file: FileId,
     },
     /// Evicts a file's clean pages from the page cache (`POSIX_FADV_DONTNEED`), so that the next
@@ -146,65 +154,69 @@ pub enum Step {
     /// Linux marks pages as clean that never reached the device.
     ///
     /// - Dirty pages and pages under writeback stay, so plan a [`Step::Sync`] first.
-    /// - Pages that are mapped stay, and so do those that a splice left in a pipe or a socket, even
-    ///   if that process has exited. The kernel does not report this.
+    /// - Mapped pages stay. So do pages that a splice left in a pipe or a socket, even if the
+    ///   splicing process has exited. The kernel does not report that pages stayed.
     /// - A disk may evict more, up to the whole file, because the kernel would keep a large folio
     ///   that the range covers only in part.
     /// - The file's length is not read again, since it is in the inode.
-    /// - Nothing happens on tmpfs, whose pages are the file, or with DAX, which has none.
+    /// - Nothing happens on tmpfs, where the pages are the file, or with DAX, which has no page
+    ///   cache.
     Forget {
-        /// Which file.
+        /// The file that the step acts on.
         file: FileId,
         /// The first position to evict. The range extends to the end of the file.
         from: Position,
     },
-    /// Waits for an advisory lock (flock(2)) and holds it until the file is closed. A killed
-    /// process's ring keeps its files open until all of its writes have landed. So a writer takes
-    /// a shared lock on any one file, and its successor waits for an exclusive one.
+    /// Waits for an advisory lock (flock(2)) and holds it until the file is closed. The ring of a
+    /// killed process keeps its files open until all of its writes have finished. So a writing
+    /// process takes a shared lock on any one of its files, and the next process waits for an
+    /// exclusive lock on that file.
     ///
-    /// The wait blocks the disk's thread. On a file system without such locks nothing happens.
-    /// The file must not be the directory's `.lock`: closing a descriptor frees that POSIX lock.
+    /// The wait blocks the disk's thread. On a file system without such locks nothing happens. The
+    /// file must not be the directory's `.lock`, because closing any descriptor of that file
+    /// releases its POSIX lock.
     Lock {
-        /// Which file.
+        /// The file that the step acts on.
         file: FileId,
-        /// Whether it also waits for shared locks.
+        /// Whether the lock is exclusive, so that the step also waits for holders of shared locks.
         is_exclusive: bool,
     },
-    /// Sets a file's modification time, so that a compacted segment keeps the age of those that it
-    /// replaces, as in Kafka's `LogSegment#setLastModified`. It takes a path because a file in a
-    /// ring's table has no descriptor. The change is not synced.
+    /// Sets a file's modification time, so that a compacted segment keeps the age of the segments
+    /// that it replaces, as in Kafka's `LogSegment#setLastModified`. The step takes a path because
+    /// a file in a ring's table has no descriptor. The change is not synced.
     SetModified {
-        /// Which file.
+        /// The file that the step acts on.
         place: Place,
-        /// Milliseconds since the epoch.
+        /// The new time, in milliseconds since the Unix epoch.
         modified_ms: i64,
     },
-    /// Renames a file or a directory within its file system, replacing any entry of the new name.
-    /// It is not an error if an index or a snapshot that is to become `.deleted` is missing.
+    /// Renames a file or a directory within its file system, replacing any entry of the new name. A
+    /// missing source is not an error if it is an index or a snapshot that is being renamed to
+    /// `.deleted`.
     Rename {
-        /// The present name.
+        /// The current name.
         from: Place,
         /// The new name.
         to: Place,
     },
-    /// Unlinks a file. It is not an error if it is missing, because recovery repeats removals.
+    /// Unlinks a file. A missing file is not an error, because recovery repeats removals.
     Remove {
-        /// Which name.
+        /// The entry to remove.
         place: Place,
     },
-    /// Removes an empty directory. It is not an error if it is missing.
+    /// Removes an empty directory. A missing directory is not an error.
     RemoveDirectory {
-        /// Which name.
+        /// The entry to remove.
         place: Place,
     },
     /// Makes the entries of a directory durable (`fsync` of the directory).
     SyncDirectory {
-        /// Which directory.
+        /// The directory to sync.
         directory: Arc<Path>,
     },
     /// Closes a file.
     Close {
-        /// Which file.
+        /// The file that the step acts on.
         file: FileId,
     },
 }
@@ -218,14 +230,14 @@ pub type Blocks = SmallVec<[ChunkSlice; 2]>;
 /// The steps of one plan. A write, two index writes and a sync need no heap allocation.
 pub type Steps = SmallVec<[Step; 4]>;
 
-/// The kind of work that a plan does. Except for reads, an owner has at most one plan of a lane in
-/// flight. A disk gives priority to the lanes that clients wait for.
+/// The kind of work that a plan does. An owner has at most one plan in flight in each lane, except
+/// in [`Lane::Read`]. A disk gives priority to the lanes that clients wait for.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, PartialOrd, Ord)]
 pub enum Lane {
     /// Appends to the active segment. Acknowledgements wait for them.
     Append,
-    /// Writes of cached bytes to the active segment, with or without a sync. No acknowledgement
-    /// waits for them, and none overlaps with a plan of the append lane.
+    /// Writes from the write cache to the active segment, with or without a sync. No
+    /// acknowledgement waits for them. They never overlap with an append plan of the same log.
     WriteOut,
     /// Background work: deletions, checkpoints, compaction, and syncs of the page cache.
     Housekeeping,
@@ -236,11 +248,11 @@ pub enum Lane {
 /// Identifies a plan to its planner. The disk returns it unchanged.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, PartialOrd, Ord)]
 pub struct PlanTag {
-    /// Number of the log that planned it.
+    /// The number of the log that built the plan.
     pub owner: u32,
-    /// Which lane it runs in.
+    /// The lane in which the plan runs.
     pub lane: Lane,
-    /// Chosen by the planner, to tell apart reads that are in flight together.
+    /// A number that the planner chooses, to tell apart reads that are in flight together.
     pub number: u64,
 }
 
@@ -249,31 +261,31 @@ pub struct PlanTag {
 pub struct Plan {
     /// The plan's owner and lane.
     pub tag: PlanTag,
-    /// What to do, in order. Never empty when submitted.
+    /// The operations, in order. A submitted plan has at least one.
     pub steps: Steps,
 }
 
-/// A plan that has completed or failed. It returns its buffers in either case.
+/// A plan that has completed or failed. The planner gets its buffers back in either case.
 #[derive(Debug)]
 pub struct Finished {
     /// The plan as it was submitted, with the buffers of its reads filled.
     pub plan: Plan,
-    /// Success, or where it stopped and why.
+    /// Success, or the step that failed and its error.
     pub result: Result<(), StepFailure>,
 }
 
-/// Where a plan stopped.
+/// The step at which a plan stopped, and the reason.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StepFailure {
-    /// Index of the failing step in the plan.
+    /// The index of the failed step in [`Plan::steps`].
     pub step: usize,
-    /// Whether the failing step may have taken effect in part (a short write, for one).
+    /// Whether the failed step may have taken effect in part, as after a short write.
     pub partial: bool,
-    /// Why.
+    /// The error of the failed step.
     pub error: DiskError,
 }
 
-/// Why a step failed.
+/// The error of a failed step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum DiskError {
     /// `ENOSPC` or `EDQUOT`: the file system or the quota is full.
@@ -291,30 +303,30 @@ pub enum DiskError {
     /// `EMFILE` or `ENFILE`: out of file descriptors.
     #[error("too many open files (errno {0}); raise the nofile limit")]
     TooManyFiles(i32),
-    /// A read met the end of the file.
+    /// A read reached the end of the file before its buffer was full.
     #[error("the file ends before the bytes wanted")]
     UnexpectedEnd,
-    /// Everything else, `EIO` above all.
+    /// Any other errno, most often `EIO`.
     #[error("{} (errno {})", super::errors::words(*.0), .0)]
     Io(i32),
 }
 
 /// Runs plans. As with io_uring, the caller submits several, enters once, and reaps the results.
 pub trait Disk {
-    /// Takes a plan and its buffers. The ring queues it until [`Disk::enter`]; the others may run
-    /// it at once.
+    /// Takes a plan and its buffers. The io_uring disk queues the plan until [`Disk::enter`]; other
+    /// disks may run it at once.
     fn submit(&mut self, plan: Plan);
 
-    /// Hands everything submitted since the last call to the kernel, in one call.
+    /// Hands all plans submitted since the last call to the kernel, in one system call.
     fn enter(&mut self);
 
-    /// Returns a finished plan; plans finish in any order. With `wait` it blocks until one has
-    /// finished, and `None` means that none is in flight.
+    /// Returns a finished plan. Plans finish in any order. With `wait` the call blocks until a plan
+    /// has finished, and `None` then means that no plan is in flight.
     fn reap(&mut self, wait: bool) -> Option<Finished>;
 
-    /// Registers a buffer of [`Step::WriteDurable`] with the kernel, which then need not pin its
-    /// pages for each write. Only this disk may write from it afterwards. If the disk has no such
-    /// feature, or the kernel refuses, the buffer still works.
+    /// Registers a buffer of [`Step::WriteDurable`] with the kernel, which then need not pin the
+    /// buffer's pages for each write. Only this disk may write from the buffer afterwards. If the
+    /// disk has no such feature, or the kernel refuses, the buffer still works.
     fn register(&mut self, buffer: &mut Aligned) {
         let _ = buffer;
     }
@@ -323,32 +335,40 @@ pub trait Disk {
     /// keeps their pages pinned until then.
     fn unregister_dropped(&mut self) {}
 
-    /// The entries of a directory, sorted by name. It blocks, so it is for start-up and tools.
+    /// Lists the entries of a directory, sorted by name. The call blocks, so it is meant for
+    /// start-up and tools.
     ///
     /// # Errors
-    /// [`DiskError::NotFound`] when there is no such directory; others as the file system says.
+    /// [`DiskError::NotFound`] if there is no such directory, or any other error of the file
+    /// system.
     fn list(&mut self, directory: &Path) -> Result<Vec<Listed>, DiskError>;
 
-    /// The entries whose names contain `part`. A disk need not `stat` the others.
+    /// Lists the entries whose names contain `part`. A disk need not `stat` the other entries.
     ///
     /// # Errors
     /// As [`Disk::list`].
     fn list_with(&mut self, directory: &Path, part: &str) -> Result<Vec<Listed>, DiskError> {
-        Ok(self.list(directory)?.into_iter().filter(|it| it.name.contains(part)).collect())
+        let mut entries = self.list(directory)?;
+        entries.retain(|entry| entry.name.contains(part));
+        Ok(entries)
     }
 
-    /// The length of one entry, 0 if there is none. A disk need not list the others.
+    /// Returns the length of the entry `name`, or 0 if it does not exist. A disk need not list the
+    /// other entries.
     ///
     /// # Errors
     /// As [`Disk::list`].
     fn length(&mut self, directory: &Path, name: &str) -> Result<ByteCount, DiskError> {
-        let listed = self.list_with(directory, name)?;
-        Ok(listed.iter().find(|it| it.name == name).map_or(ByteCount(0), |it| it.length))
+        let entries = self.list_with(directory, name)?;
+        let entry = entries.iter().find(|entry| entry.name == name);
+        Ok(entry.map_or(ByteCount(0), |entry| entry.length))
     }
 
-    /// Reads `length` bytes at a position of each of these files, if the disk can do that faster
-    /// than with a plan for each. For a `None` the caller uses a plan, which reports any error. It
-    /// blocks.
+    /// Reads `length` bytes from each of `places`, which are pairs of a file name in `directory`
+    /// and a position. The call blocks.
+    ///
+    /// This is a shortcut for disks that can read faster than with one plan for each file. Where
+    /// the result is `None`, the caller reads with a plan, which reports any error.
     fn sample(
         &mut self,
         directory: &Path,
@@ -359,7 +379,8 @@ pub trait Disk {
         vec![None; places.len()]
     }
 
-    /// Runs one plan to its end while nothing else is in flight. For start-up, tools and tests.
+    /// Runs one plan to its end. No other plan may be in flight, so this is meant for start-up,
+    /// tools and tests.
     fn run(&mut self, plan: Plan) -> Finished {
         self.submit(plan);
         self.enter();

@@ -1,6 +1,11 @@
-//! The shard's event loop around [`Logs`]. One task ends each turn and submits its plans, and
-//! another takes the completions. The decisions are made in [`crate::log::log_manager`]; this file
-//! adds the clock, the disk, the counters and the wake-ups.
+//! The event loop of a shard: one thread with its own disk and its own partitions.
+//!
+//! A *turn* is one pass of that loop. Appends during a turn only stage their batches in [`Logs`].
+//! The [`flusher`] task ends the turn and submits its *plans*, the file operations that store the
+//! batches. The [`reaper`] task takes the plans' completions.
+//!
+//! The decisions are made in [`crate::log::log_manager`]. This file adds the clock, the disk, the
+//! counters and the wake-ups.
 
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
@@ -21,28 +26,36 @@ pub async fn flusher(core: Rc<Core>) {
         core.turn_begun.notified().await;
         // All tasks that are ready get to append first, so that they share one journal record.
         tokio::task::yield_now().await;
-        core.stats.turns.add(u64::from(core.logs.borrow().is_dirty()));
+
+        let is_dirty = core.logs.borrow().is_dirty();
+        core.stats.turns.add(u64::from(is_dirty));
         core.cleaner.turn_ends();
         core.in_turn(|logs| logs.end(now(), &mut plans));
-        let submitted = Instant::now();
-        let cached = core.logs.borrow().cached();
-        core.stats.plans.add(cached);
-        if 0 < cached {
-            core.record_submitted.set(Some((submitted, cached)));
+        let submitted_at = Instant::now();
+
+        // A log whose batches go only to the journal record has no plan of its own, but the
+        // statistics count one for it.
+        let journal_only_logs = core.logs.borrow().cached();
+        core.stats.plans.add(journal_only_logs);
+        if journal_only_logs > 0 {
+            core.record_submitted.set(Some((submitted_at, journal_only_logs)));
         }
+
         for plan in plans.drain(..) {
-            if let (Lane::Append, Some(cell)) = (plan.tag.lane, core.cell(plan.tag.owner)) {
-                let syncs = plan.steps.iter().any(|step| matches!(step, Step::Sync { .. }));
-                cell.planned(submitted, syncs, &core.stats);
+            if plan.tag.lane == Lane::Append
+                && let Some(partition) = core.cell(plan.tag.owner)
+            {
+                let has_sync = plan.steps.iter().any(|step| matches!(step, Step::Sync { .. }));
+                partition.planned(submitted_at, has_sync, &core.stats);
             }
             core.submit(plan);
         }
         core.enter_and_reap();
-        core.spread_timers(submitted);
+        core.spread_timers(submitted_at);
     }
 }
 
-/// Takes the completions whenever the disk's descriptor signals some.
+/// Takes the completions whenever the disk's descriptor signals that there are some.
 pub async fn reaper(core: Rc<Core>, descriptor: AsyncFd<OwnedFd>) {
     loop {
         match descriptor.readable().await {
@@ -50,7 +63,8 @@ pub async fn reaper(core: Rc<Core>, descriptor: AsyncFd<OwnedFd>) {
             Ok(mut ready) => ready.clear_ready(),
             Err(error) => {
                 // tokio fails here only while its runtime shuts down, which ends all other tasks.
-                return logger::error!(%error, "the storage ring can't be waited for");
+                logger::error!(%error, "the storage ring can't be waited for");
+                return;
             }
         }
         core.enter_and_reap();
@@ -58,13 +72,16 @@ pub async fn reaper(core: Rc<Core>, descriptor: AsyncFd<OwnedFd>) {
 }
 
 impl Core {
-    /// Changes the logs, and wakes the tasks for which that makes work.
-    pub fn in_turn<T>(&self, act: impl FnOnce(&mut Logs) -> T) -> T {
+    /// Runs `change` on the logs. Wakes the `flusher` if the change has begun a turn, and the
+    /// task that writes out the write cache if the cache has got its first unwritten bytes.
+    pub fn in_turn<T>(&self, change: impl FnOnce(&mut Logs) -> T) -> T {
         let mut logs = self.logs.borrow_mut();
-        let was_begun = logs.wants_end();
+        let had_turn_begun = logs.wants_end();
         let had_unwritten = logs.has_unwritten();
-        let outcome = act(&mut logs);
-        if logs.wants_end() && !was_begun {
+
+        let outcome = change(&mut logs);
+
+        if logs.wants_end() && !had_turn_begun {
             self.turn_begun.notify_one();
         }
         if logs.has_unwritten() && !had_unwritten {
@@ -73,35 +90,42 @@ impl Core {
         outcome
     }
 
-    /// Hands a completion to the logs, and wakes the producers and consumers that waited for it.
+    /// Hands a finished plan to the logs, and wakes the producers and consumers that waited for it.
     pub(crate) fn complete(&self, finished: Finished) {
-        if self.logs.borrow().is_journal(finished.plan.tag.owner) {
-            return self.complete_record(finished);
+        let is_journal_plan = self.logs.borrow().is_journal(finished.plan.tag.owner);
+        if is_journal_plan {
+            self.complete_record(finished);
+            return;
         }
+
         let lane = finished.plan.tag.lane;
-        for (number, completed) in self.in_turn(|logs| logs.complete(finished, now())) {
-            let cell = self.cell(number).expect("every log has its cell");
-            cell.moved(&completed, &self.stats);
+        let changed_logs = self.in_turn(|logs| logs.complete(finished, now()));
+        for (number, completed) in changed_logs {
+            let partition = self.cell(number).expect("every log has its cell");
+            partition.moved(&completed, &self.stats);
             if completed.stopped.is_some() {
-                self.note_unsynced(&cell);
+                self.note_unsynced(&partition);
             }
             if matches!(lane, Lane::WriteOut | Lane::Housekeeping) {
-                self.housekeeping_completed(&cell, &completed);
+                self.housekeeping_completed(&partition, &completed);
             }
         }
     }
 
+    /// Completes the write of a journal record, and wakes the waiters of every log in the record.
     fn complete_record(&self, finished: Finished) {
-        let submitted = self.record_submitted.take();
-        if let Some((submitted, logs)) = submitted {
-            self.stats.sync.record_many(submitted.elapsed(), logs);
+        let submission = self.record_submitted.take();
+        if let Some((submitted_at, journal_only_logs)) = submission {
+            self.stats.sync.record_many(submitted_at.elapsed(), journal_only_logs);
         }
-        let cells = self.partitions.borrow();
+        let submitted_at = submission.map(|(submitted_at, _)| submitted_at);
+
+        let partitions = self.partitions.borrow();
         self.in_turn(|logs| {
             logs.complete_record(finished, now(), |log, high_watermark| {
-                let cell = &cells[&log.number()];
-                cell.recorded(log, submitted.map(|it| it.0), &self.stats);
-                cell.release(log, high_watermark, &self.stats);
+                let partition = &partitions[&log.number()];
+                partition.recorded(log, submitted_at, &self.stats);
+                partition.release(log, high_watermark, &self.stats);
             });
         });
         self.say_frozen();

@@ -14,17 +14,17 @@ use crate::units::{Offset, Sequence, Timestamp};
 /// The result of an append.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Appended {
-    /// Offset of its first record.
+    /// The offset of the batch's first record.
     pub base_offset: Offset,
-    /// Offset of its last record.
+    /// The offset of the batch's last record.
     pub last_offset: Offset,
-    /// When it was appended; none on topics that keep the producer's time.
+    /// The time of the append, or [`Timestamp::NONE`] if the topic keeps the producer's time.
     pub log_append_time: Timestamp,
-    /// First offset still readable.
+    /// The log's first offset that is still readable.
     pub log_start: Offset,
-    /// It may be acknowledged once the high watermark has reached this.
+    /// The batch may be acknowledged once the high watermark has reached this offset.
     pub due: Offset,
-    /// Whether it was in the log already and nothing was staged.
+    /// Whether the batch was in the log already, so that nothing was staged.
     pub duplicate: bool,
 }
 
@@ -33,8 +33,9 @@ impl PartitionLog {
     /// batch, `origin` says whether the coordinator has verified its transaction.
     ///
     /// # Errors
-    /// Every [`AppendError`], decided by the first failing check in Kafka's order
-    /// (`UnifiedLog#append`). A batch that the producer checks refuse may leave the segment rolled.
+    /// Any [`AppendError`]. The checks run in Kafka's order (`UnifiedLog#append`), and the first
+    /// failure decides. The segment may have rolled even if the producer checks then refuse the
+    /// batch.
     pub fn append(
         &mut self,
         batch: RecordBatch,
@@ -43,17 +44,16 @@ impl PartitionLog {
     ) -> Result<Appended, AppendError> {
         self.check_leading()?;
         let Validated { mut batch, log_append_time } = validate(batch, &self.config, now)?;
-        let base_offset = self.base_offset_for(&batch)?;
-        batch.assign(base_offset, self.leader_epoch);
-        if self.epochs.assign(self.leader_epoch, base_offset) {
-            self.housekeeping.has_new_epochs = true;
-        }
+        self.assign_offsets(&mut batch)?;
+
         let size = batch.size();
         let limit = self.config.segment_bytes;
         if size > limit {
             return Err(AppendError::RecordListTooLarge { size, limit });
         }
         self.make_room(&batch, now);
+
+        // An idempotent producer may be repeating a batch that the log already has.
         let expiration_ms = self.config.producer_expiration_ms;
         self.producers.make_room_for(batch.header().producer_id, now, expiration_ms);
         match self.producers.check(batch.header(), origin)? {
@@ -70,12 +70,12 @@ impl PartitionLog {
         }
     }
 
-    /// Ends a producer's transaction: stages the marker that readers of committed records wait
-    /// for. `now` is the marker's time.
+    /// Ends a producer's transaction by staging its commit or abort marker, which `read_committed`
+    /// consumers wait for. `now` becomes the marker's timestamp.
     ///
     /// # Errors
-    /// [`AppendError::InvalidProducerEpoch`], [`AppendError::CoordinatorFenced`], and those of a
-    /// log that doesn't serve.
+    /// [`AppendError::InvalidProducerEpoch`], [`AppendError::CoordinatorFenced`], or the error of a
+    /// log that is out of service or does not lead.
     pub fn append_marker(
         &mut self,
         marker: &Marker,
@@ -83,16 +83,13 @@ impl PartitionLog {
     ) -> Result<Appended, AppendError> {
         self.check_leading()?;
         let mut batch = marker_batch(marker, now);
-        let base_offset = self.base_offset_for(&batch)?;
-        batch.assign(base_offset, self.leader_epoch);
-        if self.epochs.assign(self.leader_epoch, base_offset) {
-            self.housekeeping.has_new_epochs = true;
-        }
+        self.assign_offsets(&mut batch)?;
         self.make_room(&batch, now);
         self.producers.check_marker(marker)?;
         Ok(self.stage(batch, Timestamp::NONE, Some(marker), now))
     }
 
+    /// Fails if the log is read-only or offline.
     pub(super) fn check_serving(&self) -> Result<(), AppendError> {
         match self.state {
             LogState::Serving => Ok(()),
@@ -101,17 +98,26 @@ impl PartitionLog {
         }
     }
 
-    /// Real traffic cannot exhaust 63 bits of offsets, but a wrong file name or checkpoint can.
-    fn base_offset_for(&self, batch: &RecordBatch) -> Result<Offset, AppendError> {
+    /// Writes the next offset and the leader epoch into the batch's header, and notes where the
+    /// epoch starts if it is new. The next offset itself moves only when the batch is staged.
+    fn assign_offsets(&mut self, batch: &mut RecordBatch) -> Result<(), AppendError> {
         let next = self.cursors.next;
-        if next + batch.offsets() < Offset::MAX {
-            return Ok(next);
+        // Real traffic cannot exhaust 63 bits of offsets, but a wrong file name or checkpoint can.
+        if next + batch.offsets() >= Offset::MAX {
+            let message = format!("the log is at offset {next} and has none left");
+            return Err(AppendError::InvalidBatch(message));
         }
-        Err(AppendError::InvalidBatch(format!("the log is at offset {next} and has none left")))
+
+        batch.assign(next, self.leader_epoch);
+        let is_new_epoch = self.epochs.assign(self.leader_epoch, next);
+        if is_new_epoch {
+            self.housekeeping.has_new_epochs = true;
+        }
+        Ok(())
     }
 
-    /// Kafka's `maybeRoll`. Kafka creates the index files when it first checks whether they are
-    /// full, so this does too.
+    /// Rolls the active segment if the batch needs a new one (Kafka's `maybeRoll`). Kafka creates
+    /// the index files when it first checks whether they are full, so this check creates them too.
     pub(super) fn make_room(&mut self, batch: &RecordBatch, now: Timestamp) {
         match roll::reason(&self.active, batch.header(), &self.config, now) {
             Some(_) => self.roll(now),
@@ -119,6 +125,8 @@ impl PartitionLog {
         }
     }
 
+    /// Adds a checked batch, whose offsets are assigned, to the producer state and the active
+    /// segment. `marker` is set if the batch is a transaction marker.
     pub(super) fn stage(
         &mut self,
         batch: RecordBatch,
@@ -129,32 +137,41 @@ impl PartitionLog {
         let header = *batch.header();
         let base_offset = self.cursors.next;
         let last_offset = header.last_offset().expect("offsets were just assigned");
+        let next = last_offset + 1;
+
         let coordinator_epoch = marker.map(|marker| marker.coordinator_epoch);
-        let ended = self.producers.update_with(&header, coordinator_epoch, now);
-        if let (Some(ended), Some(Marker { commits: false, .. })) = (ended, marker) {
-            self.active.stage_aborted(ended);
-            self.aborted.push(ended);
+        let ended_transaction = self.producers.update_with(&header, coordinator_epoch, now);
+        let is_abort = marker.is_some_and(|marker| !marker.commits);
+        if is_abort && let Some(transaction) = ended_transaction {
+            self.active.stage_aborted(transaction);
+            self.aborted.push(transaction);
         }
+
         self.active.stage(batch, self.config.index_interval_bytes, now);
-        self.cursors.set_next(last_offset + 1);
+        self.cursors.set_next(next);
         self.note_batch_end();
-        let log_start = self.cursors.log_start;
-        let due = last_offset + 1;
-        Appended { base_offset, last_offset, log_append_time, log_start, due, duplicate: false }
+        Appended {
+            base_offset,
+            last_offset,
+            log_append_time,
+            log_start: self.cursors.log_start,
+            due: next,
+            duplicate: false,
+        }
     }
 }
 
-/// The batch of one control record that ends a transaction (`MemoryRecords`,
-/// `EndTransactionMarker`).
+/// Builds the batch that ends a transaction, which has one control record (Kafka's `MemoryRecords`
+/// and `EndTransactionMarker`).
 pub(super) fn marker_batch(marker: &Marker, now: Timestamp) -> RecordBatch {
     let (key, value) = control::marker(marker.commits, marker.coordinator_epoch);
     let record = NewRecord { key: Some(&key), ..NewRecord::value(now, &value) };
-    let mut batch = BatchBuilder::new(Codec::None)
+    let mut builder = BatchBuilder::new(Codec::None)
         .with_producer(marker.producer_id, marker.epoch, Sequence(-1))
         .transactional()
         .control();
-    batch.push(&record);
-    let batch = batch.build();
+    builder.push(&record);
+    let batch = builder.build();
     assert_eq!(batch.size(), control::MARKER_BATCH_BYTES);
     batch
 }

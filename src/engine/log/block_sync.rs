@@ -1,8 +1,11 @@
-//! Syncs for the commit journal that end at a block boundary.
+//! Block syncs: syncs of a segment that end at a block boundary, to free space in the journal.
 //!
-//! A direct write takes whole blocks, and the remainder after them costs the device one more write.
-//! The journal wants its oldest records back, while the remainder is in the newest. So its syncs
-//! leave the remainder in the cache and in the journal, and the next write-out takes it along.
+//! A direct write takes whole blocks, and the *remainder* after the last whole block costs the
+//! device one more write. The commit journal only needs to free its oldest records, while the
+//! remainder is in its newest. So a sync for the journal leaves the remainder in the write cache
+//! and in the journal, and the next write from the cache includes it.
+//!
+//! In this picture `|` is a block boundary and `:` is a boundary between batches:
 //!
 //! ```text
 //!         written                            synced    length  log end
@@ -16,62 +19,68 @@ use crate::disk::aligned::whole_blocks;
 use crate::disk::plan::Steps;
 use crate::units::Position;
 
-/// At most one part in so many of the unwritten bytes stays behind. More would hold so many records
-/// that the log needed further syncs.
+/// A block sync leaves at most `1 / REMAINDER_PARTS` of the unwritten bytes unsynced. A larger
+/// share would keep so many journal records in use that the log would need further syncs.
 const REMAINDER_PARTS: u64 = 8;
 
-/// A place between two journal records of a log.
+/// The boundary in a log between the batches of two consecutive journal records.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RecordBoundary {
     /// The end of the batches in the earlier records.
     pub end: Target,
-    /// The sequence of the record that has the next batches.
+    /// The sequence number of the record that has the next batches.
     pub next_record: u64,
 }
 
-/// How far a sync of whole blocks goes.
+/// The extent of one block sync.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BlockSync {
     /// The batches before this boundary count as synced.
     pub boundary: RecordBoundary,
-    /// The length of the `.log` afterwards, which may be inside a batch.
+    /// The length of the `.log` after the sync. The file may then end inside a batch.
     length: Position,
 }
 
-/// What a log remembers for its syncs of whole blocks.
+/// A log's state for its block syncs.
 #[derive(Debug, Default)]
 pub(super) struct BlockSyncs {
-    /// The last boundary that is not after the start of the block in which the log ends.
+    /// The boundary that the next block sync would reach: the last one at or before the start of
+    /// the block in which the log ends.
     candidate: Option<RecordBoundary>,
-    /// The boundary of the last such sync.
+    /// The boundary that the last block sync has reached.
     synced: Option<RecordBoundary>,
-    /// Whether anybody but the journal waits for the next sync, which then goes to the log end.
+    /// Whether anything other than the journal waits for the next sync. That sync must then reach
+    /// the log end.
     pub needs_remainder: bool,
 }
 
 impl PartitionLog {
-    /// Has the housekeeping lane sync at least the older batches that only the journal holds.
+    /// Requests a background sync of the batches that only the journal holds durably. The sync may
+    /// leave out the newest of them.
     pub(super) fn sync_for_journal(&mut self) {
         self.housekeeping.wants_segment_sync = true;
     }
 
-    /// The first record that may have batches which the files lack, as far as a sync of whole
-    /// blocks has shown that.
+    /// The first journal record that may have batches which the segment files lack, according to
+    /// the last block sync. Returns `None` if no block sync tells.
     pub(super) fn first_needed_record(&self) -> Option<u64> {
         let boundary = self.block_syncs.synced?;
         let is_on_file = boundary.end.next <= self.on_file_end();
         is_on_file.then_some(boundary.next_record)
     }
 
-    /// The log end is about to move to `new_end`, because the log's newest record is durable.
+    /// Notes the log end as a boundary for block syncs. Called when the log's newest journal record
+    /// is durable, just before the log end moves to `new_end`.
     pub(super) fn note_record_boundary(&mut self, new_end: Target) {
-        if self.end.at.0 <= whole_blocks(new_end.at.0) {
+        let last_block_start = Position(whole_blocks(new_end.at.0));
+        if self.end.at <= last_block_start {
             let next_record = self.journaled.last().expect("a record has the batches");
             self.block_syncs.candidate = Some(RecordBoundary { end: self.end, next_record });
         }
     }
 
-    /// The sync of whole blocks that can stand in for the wanted sync, if there is one.
+    /// Returns a block sync that can replace the requested full sync, if that is allowed and saves
+    /// a write.
     pub(super) fn block_sync(&self) -> Option<BlockSync> {
         let boundary = self.block_syncs.candidate?;
         let needs_remainder = self.block_syncs.needs_remainder
@@ -81,19 +90,28 @@ impl PartitionLog {
         if needs_remainder || boundary.end.segment != self.end.segment {
             return None;
         }
-        let from = self.cache.file_length(self.end.segment);
+
+        // The write would extend the file from `old_length` to `length`.
+        let old_length = self.cache.file_length(self.end.segment);
         let length = Position(whole_blocks(self.end.at.0));
-        let is_direct = from + self.cache.direct_bytes_min() <= length;
-        let left_bytes = self.end.at - boundary.end.at;
-        let leaves_little = left_bytes.0 * REMAINDER_PARTS <= (self.end.at - from).0;
+        let is_direct_write = old_length + self.cache.direct_bytes_min() <= length;
         let has_remainder = length < self.end.at;
-        (is_direct && leaves_little && has_remainder).then_some(BlockSync { boundary, length })
+
+        let unwritten_bytes = self.end.at - old_length;
+        let bytes_left_unsynced = self.end.at - boundary.end.at;
+        let leaves_little = bytes_left_unsynced.0 * REMAINDER_PARTS <= unwritten_bytes.0;
+
+        let is_worthwhile = is_direct_write && has_remainder && leaves_little;
+        is_worthwhile.then_some(BlockSync { boundary, length })
     }
 
+    /// The steps that write the whole blocks and sync the file.
     pub(super) fn block_sync_steps(&mut self, sync: BlockSync) -> Steps {
-        self.write_out_steps_to(sync.length, sync.boundary.end.next, true)
+        let is_synced = true;
+        self.write_out_steps_to(sync.length, sync.boundary.end.next, is_synced)
     }
 
+    /// Records that the steps of a block sync have succeeded.
     pub(super) fn block_sync_completed(&mut self, sync: BlockSync) {
         self.cache.advance_written(sync.boundary.end);
         self.cache.note_file_length(sync.length);

@@ -1,38 +1,39 @@
-//! The completion of a plan. Success moves the log's offsets forward; failure takes the log out of
-//! service.
+//! The completion of a plan, which is a list of file operations that the log has asked for.
+//!
+//! Success moves the log's offsets forward. Failure takes the log out of service.
 
 use smallvec::SmallVec;
 
 use super::housekeeping::Retained;
-use super::journaled::InRecord;
-use super::partition::{Cause, LogState, PartitionLog, Target};
-use super::segment::SealedSegment;
+use super::journaled::RecordState;
+use super::partition::{Cause, InFlight, LogState, PartitionLog, Target};
 use crate::disk::errors::is_failed_sync;
 use crate::disk::{DiskError, Finished, Lane, Plan, Step, StepFailure};
 use crate::units::{Offset, Timestamp};
 
-/// How often a plan is submitted again that failed with nothing done and a transient error.
+/// The most retries of a plan that fails with a transient error and without any effect.
 const TRIES_MAX: u32 = 8;
 
-/// What a completion has changed, so that the caller can wake whoever waits for it.
+/// The changes that a completion has made, so that the caller can wake the tasks that wait for
+/// them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Completed {
-    /// The high watermark, when it moved.
+    /// The high watermark, if it has moved.
     pub high_watermark: Option<Offset>,
     /// The new state, if the log went out of service. Appends that were not acknowledged fail.
     pub stopped: Option<LogState>,
-    /// Base offsets of segments that were sealed and flushed: they are still in memory, and from
-    /// now on [`PartitionLog::unload`] may be called for them.
+    /// The base offsets of sealed segments whose flush has completed. Their indexes are still in
+    /// memory, and [`PartitionLog::unload`] may now be called for them.
     pub sealed: SmallVec<[Offset; 1]>,
-    /// Compaction has replaced the segments in this range of offsets with one.
+    /// The range of offsets whose segments compaction has replaced with one segment.
     pub swapped: Option<(Offset, Offset)>,
     /// Whether files were removed, so that there may be more free space.
     pub has_freed: bool,
-    /// Why a load failed; the read that waited for it fails.
+    /// The error, if a segment could not be loaded. The read that waited for the segment fails.
     pub load_failed: Option<DiskError>,
-    /// Whether the check of a segment's indexes is over.
+    /// Whether the check of a segment's indexes has ended.
     pub has_checked: bool,
-    /// What the retention pass did that had waited for it.
+    /// The result of a retention pass that had waited for this plan.
     pub retained: Option<Retained>,
 }
 
@@ -40,103 +41,117 @@ impl PartitionLog {
     /// Takes the outcome of one of this log's plans.
     ///
     /// # Panics
-    /// When the plan isn't one that this log gave and that is still in flight.
+    /// If the plan belongs to another log, or is not in flight.
     pub fn complete(&mut self, finished: Finished, now: Timestamp) -> Completed {
         assert_eq!(finished.plan.tag.owner, self.number, "a plan of another log");
-        let before = self.cursors.high_watermark;
+        let old_high_watermark = self.cursors.high_watermark;
         let mut completed = match finished.plan.tag.lane {
             Lane::Append => self.complete_append(finished),
             Lane::WriteOut | Lane::Housekeeping => self.complete_housekeeping(finished, now),
             Lane::Read => self.complete_load(finished),
         };
-        let after = self.cursors.high_watermark;
-        completed.high_watermark = (after != before).then_some(after);
+        completed.high_watermark = self.high_watermark_if_moved(old_high_watermark);
         completed
     }
 
+    /// Returns the high watermark if it differs from `old_high_watermark`.
+    pub(super) fn high_watermark_if_moved(&self, old_high_watermark: Offset) -> Option<Offset> {
+        let high_watermark = self.cursors.high_watermark;
+        (high_watermark != old_high_watermark).then_some(high_watermark)
+    }
+
     fn complete_append(&mut self, finished: Finished) -> Completed {
-        let Finished { plan, result } = finished;
-        let Err(failure) = result else { return self.append_done(plan) };
+        match finished.result {
+            Ok(()) => self.append_succeeded(finished.plan),
+            Err(failure) => self.append_failed(finished.plan, failure),
+        }
+    }
+
+    /// Keeps the plan for a retry if that is safe, and otherwise takes the log out of service.
+    fn append_failed(&mut self, plan: Plan, failure: StepFailure) -> Completed {
         let in_flight = self.in_flight.as_mut().expect("one append plan is in flight");
-        let is_untouched = failure.step == 0 && !failure.partial;
+        let had_no_effect = failure.step == 0 && !failure.partial;
         let is_transient = matches!(failure.error, DiskError::Transient(_));
-        if is_untouched && is_transient && in_flight.tries < TRIES_MAX {
+        if had_no_effect && is_transient && in_flight.tries < TRIES_MAX {
             in_flight.tries += 1;
             self.retry = Some(Box::new(plan));
             return Completed::default();
         }
-        let is_given_up = in_flight.is_given_up;
+
+        let was_already_stopped = in_flight.is_given_up;
         let was_journaled = in_flight.record.is_some();
         self.in_flight = None;
         if was_journaled {
-            self.roll_back();
+            self.request_journal_abort();
         }
         let state = self.state_after(&plan.steps[failure.step], failure);
         self.note_not_created(&plan.steps[failure.step..]);
-        if is_given_up && !matches!(state, LogState::Offline(Cause::Sync { .. })) {
+
+        // Only a failed sync changes the state of a log that has stopped already.
+        let has_sync_failed = matches!(state, LogState::Offline(Cause::Sync { .. }));
+        if was_already_stopped && !has_sync_failed {
             return Completed::default();
         }
-        Completed { stopped: Some(self.stop(state)), ..Completed::default() }
+        let new_state = self.stop(state);
+        Completed { stopped: Some(new_state), ..Completed::default() }
     }
 
     /// Notes the files that these steps of a failed plan would have opened.
     pub(super) fn note_not_created(&mut self, steps: &[Step]) {
-        self.not_open.extend(steps.iter().filter_map(|step| match step {
-            Step::Create { file, .. } => Some(*file),
-            _ => None,
-        }));
+        for step in steps {
+            if let Step::Create { file, .. } = step {
+                self.not_open.push(*file);
+            }
+        }
     }
 
-    fn append_done(&mut self, plan: Plan) -> Completed {
+    /// Completes the append, unless it still has to wait for its journal record.
+    fn append_succeeded(&mut self, plan: Plan) -> Completed {
         self.recycle(plan);
         let in_flight = self.in_flight.as_mut().expect("one append plan is in flight");
-        match &mut in_flight.record {
-            Some(record @ InRecord::InFlight) => {
-                *record = InRecord::Awaited;
-                return Completed::default();
-            }
-            _ => self.in_flight_done(),
+        if in_flight.record == Some(RecordState::InFlightWithPlan) {
+            in_flight.record = Some(RecordState::InFlightAlone);
+        } else {
+            self.in_flight_done();
         }
         Completed::default()
     }
 
-    /// Runs when the append plan and its journal record, if it has one, have both completed.
+    /// Moves the log end to the target of the append plan. Runs when the plan and its journal
+    /// record, if it has one, have both completed.
     pub(super) fn in_flight_done(&mut self) {
         let in_flight = self.in_flight.take().expect("one append plan is in flight");
         if in_flight.is_given_up {
             return;
         }
         let target = in_flight.target;
-        if !in_flight.has_steps && in_flight.record == Some(InRecord::Written) {
+        let is_in_journal = in_flight.record == Some(RecordState::Written);
+
+        if is_in_journal && !in_flight.has_steps {
             self.note_record_boundary(target);
         }
         self.end = target;
-        // The last plan of a log that is out of service only closes its files.
-        if in_flight.has_steps && (self.state == LogState::Serving || in_flight.is_synced) {
-            self.cache.advance_written(target);
-        }
         self.cursors.set_log_end(target.next);
         if in_flight.has_steps {
+            // The last plan of a log that is out of service only closes files, and writes nothing.
+            let has_written = self.state == LogState::Serving || in_flight.is_synced;
+            if has_written {
+                self.cache.advance_written(target);
+            }
             self.active.steps_completed();
         } else {
             self.write_out_before_roll();
         }
-        // A retention pass may have deleted the segment while it was being sealed.
-        let deleted = self.housekeeping.deleted.iter_mut().rev();
-        let sealed = self.sealed.iter_mut().rev().take_while(|segment| !segment.is_seal_complete);
-        for segment in sealed.chain(deleted.take_while(|segment| !segment.is_seal_complete)) {
-            if segment.next_base <= target.segment {
-                segment.is_seal_complete = true;
-                segment.is_log_durable = in_flight.is_synced;
-            }
-        }
+        self.complete_seals(&in_flight);
+
         if in_flight.is_synced {
             self.synced = target;
             self.has_unsynced_name = false;
         }
-        if in_flight.record == Some(InRecord::Written) {
+        if is_in_journal {
             self.journaled.end = target;
         }
+        // The plan of a clean stop has synced every file.
         if self.state == LogState::Offline(Cause::Closed) && in_flight.is_synced {
             for segment in &mut self.sealed {
                 segment.unflushed = None;
@@ -147,59 +162,92 @@ impl PartitionLog {
         self.advance_ends();
     }
 
-    /// Advances three offsets: `durable_end` to what is synced or journaled, the high watermark to
-    /// what the mode promises (in a replica only as far as it is committed), and the recovery point
-    /// to what is synced with its indexes.
+    /// Marks the segments whose `.log` the completed plan has ended.
+    fn complete_seals(&mut self, plan: &InFlight) {
+        let sealed = self.sealed.iter_mut().rev().take_while(|segment| !segment.is_seal_complete);
+        // A retention pass may have deleted a segment while it was being sealed.
+        let deleted = self.housekeeping.deleted.iter_mut().rev();
+        let deleted = deleted.take_while(|segment| !segment.is_seal_complete);
+        for segment in sealed.chain(deleted) {
+            if segment.next_base <= plan.target.segment {
+                segment.is_seal_complete = true;
+                segment.is_log_durable = plan.is_synced;
+            }
+        }
+    }
+
+    /// Advances `durable_end`, the high watermark and the recovery point as far as they may go.
     pub(super) fn advance_ends(&mut self) {
-        let on_file = self.file_target();
-        let is_ahead = self.journaled.end.next > on_file.next;
-        let durable = if is_ahead { self.journaled.end } else { on_file };
+        // A batch is durable if its segment is synced or the journal has it.
+        let synced = self.file_target();
+        let is_journal_ahead = self.journaled.end.next > synced.next;
+        let durable = if is_journal_ahead { self.journaled.end } else { synced };
         if durable.next > self.cursors.durable_end {
             self.cursors.set_durable_end(durable.next);
         }
+
+        // A batch becomes visible when it is stored as the durability mode promises. In a replica
+        // it must also be committed.
         let stored = if self.is_device_mode() { durable } else { self.end };
-        let shown = self.store(stored);
-        self.show(shown);
-        // Kafka does not read the journal, so its recovery point follows the files alone.
-        let flushed = self.unflushed().next().map_or(on_file.next, |segment| segment.base);
-        let point = self.recovery_point_for(flushed.min(on_file.next));
-        if point > self.cursors.recovery_point {
-            self.cursors.set_recovery_point(point);
+        let visible = self.store(stored);
+        self.show(visible);
+
+        // The recovery point covers only files that are synced with their indexes. The journal
+        // does not count, because Kafka does not read it.
+        let flushed = match self.unflushed().next() {
+            Some(first_unflushed) => first_unflushed.base.min(synced.next),
+            None => synced.next,
+        };
+        let recovery_point = self.recovery_point_for(flushed);
+        if recovery_point > self.cursors.recovery_point {
+            self.cursors.set_recovery_point(recovery_point);
         }
     }
 
-    /// Moves the high watermark up to an end, and with it the position where reads stop.
-    pub(super) fn show(&mut self, shown: Target) {
-        if shown.next > self.cursors.high_watermark {
-            let Target { next, segment, at, .. } = self.readable;
-            if let Some(file) = self.open_log(segment) {
-                self.note(next, file, at);
+    /// Makes the batches before `visible` readable: raises the high watermark, and with it the
+    /// position at which reads stop.
+    pub(super) fn show(&mut self, visible: Target) {
+        let previous = self.readable;
+        let high_watermark = self.cursors.high_watermark;
+        if visible.next > high_watermark {
+            // Consumers that have caught up fetch from the old high watermark next, so its
+            // position is remembered.
+            if let Some(file) = self.open_log(previous.segment) {
+                self.note(previous.next, file, previous.at);
             }
-            self.cursors.set_high_watermark(shown.next);
-            self.producers.replicated(shown.next);
-            self.readable = shown;
-        } else if shown.next == self.cursors.high_watermark && shown.segment > self.readable.segment
-        {
-            self.readable = shown;
+            self.cursors.set_high_watermark(visible.next);
+            self.producers.replicated(visible.next);
+            self.readable = visible;
+        } else if visible.next == high_watermark && visible.segment > previous.segment {
+            // After a roll, the same offset is the start of a new segment.
+            self.readable = visible;
         }
     }
 
-    /// How far the segment files are synced. A sync of the active segment counts only if all
-    /// earlier segments are synced too.
+    /// The boundary up to which the segment files are synced without a gap. A sync of the active
+    /// segment counts only if all earlier segments are synced too.
     pub(super) fn file_target(&self) -> Target {
         // A segment that a failed plan sealed starts after the log end, and does not count.
-        let is_behind =
-            |segment: &&SealedSegment| !segment.is_log_durable && segment.base <= self.end.next;
-        let Some(first) = self.unflushed().find(is_behind) else {
-            let last = self.sealed.iter().rev().find(|segment| segment.is_seal_complete);
-            let base = last.map(|segment| Target::base_of(segment.next_base));
-            return base.filter(|base| base.next > self.synced.next).unwrap_or(self.synced);
-        };
-        if self.synced.segment == first.base { self.synced } else { Target::base_of(first.base) }
+        let first_unsynced = self
+            .unflushed()
+            .find(|segment| !segment.is_log_durable && segment.base <= self.end.next);
+        if let Some(segment) = first_unsynced {
+            let is_partly_synced = self.synced.segment == segment.base;
+            return if is_partly_synced { self.synced } else { Target::base_of(segment.base) };
+        }
+
+        // All sealed segments are synced, which may reach further than the last synced plan.
+        let last_sealed = self.sealed.iter().rev().find(|segment| segment.is_seal_complete);
+        match last_sealed {
+            Some(segment) if segment.next_base > self.synced.next => {
+                Target::base_of(segment.next_base)
+            }
+            _ => self.synced,
+        }
     }
 
-    /// Keeps the largest list of buffers for later appends, which saves an allocation for each
-    /// plan.
+    /// Keeps the plan's largest heap-allocated list of buffers for later appends, which saves an
+    /// allocation for each plan.
     fn recycle(&mut self, plan: Plan) {
         for step in plan.steps {
             if let Step::Write { mut parts, .. } = step
@@ -212,6 +260,7 @@ impl PartitionLog {
         }
     }
 
+    /// The state that the failure of `step` calls for.
     pub(super) fn state_after(&self, step: &Step, failure: StepFailure) -> LogState {
         let file = self.file_of(step);
         let error = failure.error;
@@ -219,8 +268,8 @@ impl PartitionLog {
             return LogState::Offline(Cause::Sync { file, error });
         }
         let cause = Cause::Write { file, error };
-        // A full disk and a full file table are temporary, so the log stays readable.
         match error {
+            // A full disk and a full file table are temporary, so the log stays readable.
             DiskError::NoSpace | DiskError::TooManyFiles(_) => LogState::ReadOnly(cause),
             DiskError::Transient(_)
             | DiskError::NotFound
@@ -230,31 +279,35 @@ impl PartitionLog {
         }
     }
 
-    /// Takes the log out of service. Batches that were not acknowledged are dropped, and their
-    /// offsets are assigned again after a resume. A read-only log still serves the others.
+    /// Takes the log out of service, and returns its new state.
+    ///
+    /// Batches that were not acknowledged are dropped, and their offsets are assigned again after
+    /// a resume. A read-only log still serves the acknowledged batches.
     pub(super) fn stop(&mut self, state: LogState) -> LogState {
-        // Both lanes may fail, and the milder failure may come last.
-        if self.state.gravity() <= state.gravity() {
+        // An append and background work may both fail, and the milder failure may come last.
+        if state.severity() >= self.state.severity() {
             self.state = state;
         }
         self.cleaning.abort();
+
+        // Drop everything after the log end.
         for segment in self.sealing.drain(..) {
-            self.not_open.extend(segment.files_by_presence().1);
+            self.not_open.extend(segment.unopened_files());
         }
         self.active.clear_staged();
         self.cache.truncate(self.end);
         self.cursors.set_next(self.cursors.log_end);
-        if self.retry.take().is_some() {
-            let in_flight = self.in_flight.take();
-            if in_flight.is_some_and(|it| it.record.is_some()) {
-                self.roll_back();
-            }
+
+        // The journal must not bring back the batches of the append plan in flight.
+        if self.is_journaled() {
+            self.request_journal_abort();
         }
-        if let Some(in_flight) = &mut self.in_flight {
+        if self.retry.is_some() {
+            // The disk does not have the plan, so no completion will come.
+            self.retry = None;
+            self.in_flight = None;
+        } else if let Some(in_flight) = &mut self.in_flight {
             in_flight.is_given_up = true;
-            if in_flight.record.is_some() {
-                self.roll_back();
-            }
         }
         self.state
     }

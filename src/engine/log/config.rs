@@ -1,16 +1,16 @@
-//! What a partition's log is configured with: Kafka's topic configs, as far as the log obeys them.
+//! The settings of a partition's log: those of Kafka's topic configs that the log obeys.
 //!
-//! Parsed and range-checked above; here they are plain numbers.
+//! Higher layers parse the settings and check their ranges. Here they are plain values.
 
 use crate::format::batch::Codec;
 use crate::units::ByteCount;
 
-/// `cleanup.policy`: any subset of the two.
+/// `cleanup.policy`. Either policy, both or neither may be set.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CleanupPolicy {
-    /// `delete`: whole segments go by age and size.
+    /// `delete`: retention deletes whole segments by age and size.
     pub delete: bool,
-    /// `compact`: the newest record of each key stays.
+    /// `compact`: compaction keeps only the newest record of each key.
     pub compact: bool,
 }
 
@@ -19,7 +19,7 @@ pub struct CleanupPolicy {
 pub enum TimestampType {
     /// Records keep the producer's time.
     CreateTime,
-    /// Batches are stamped when they are appended.
+    /// A batch gets the broker's time when it is appended.
     LogAppendTime,
 }
 
@@ -30,29 +30,29 @@ pub struct LogConfig {
     pub segment_bytes: ByteCount,
     /// `segment.ms`.
     pub segment_ms: u64,
-    /// `segment.jitter.ms`; the draw for each segment comes in with its creation.
+    /// `segment.jitter.ms`. Each segment draws its own jitter when it is created.
     pub segment_jitter_ms: u64,
     /// `segment.index.bytes`.
     pub segment_index_bytes: ByteCount,
     /// `index.interval.bytes`.
     pub index_interval_bytes: ByteCount,
-    /// `retention.ms`; `None` keeps for ever.
+    /// `retention.ms`. With `None`, no record is deleted for its age.
     pub retention_ms: Option<u64>,
-    /// `retention.bytes`; `None` has no limit.
+    /// `retention.bytes`. With `None`, the log's size has no limit.
     pub retention_bytes: Option<ByteCount>,
     /// `file.delete.delay.ms`.
     pub file_delete_delay_ms: u64,
-    /// `max.message.bytes`: limit of a whole batch.
+    /// `max.message.bytes`: the size limit of a whole batch.
     pub batch_bytes_max: ByteCount,
-    /// `flush.messages`; 1 is the device mode.
+    /// `flush.messages`. The value 1 selects [`Durability::Device`].
     pub flush_messages: u64,
     /// `flush.ms`.
     pub flush_ms: u64,
     /// `cleanup.policy`.
     pub cleanup_policy: CleanupPolicy,
-    /// `compression.type`; `None` keeps the producer's codec.
+    /// `compression.type`. With `None`, a batch keeps the producer's codec.
     pub compression: Option<Codec>,
-    /// `compression.gzip.level`, -1 for the library's default.
+    /// `compression.gzip.level`. The value -1 selects the gzip library's default.
     pub gzip_level: i32,
     /// `compression.lz4.level`.
     pub lz4_level: i32,
@@ -70,13 +70,15 @@ pub struct LogConfig {
     pub compaction_lag_min_ms: u64,
     /// `max.compaction.lag.ms`.
     pub compaction_lag_max_ms: u64,
-    /// `delete.retention.ms`: how long tombstones and markers stay once they could go.
+    /// `delete.retention.ms`: the time for which compaction keeps tombstones and transaction
+    /// markers after they have become removable.
     pub delete_retention_ms: u64,
     /// `min.cleanable.dirty.ratio`, in millionths.
     pub cleanable_ratio_millionths: u64,
-    /// `producer.id.expiration.ms` of the broker, counted by the server's clock.
+    /// The broker's `producer.id.expiration.ms`, measured with the server's clock.
     pub producer_expiration_ms: u64,
-    /// Limit for the decompressed records of one batch; ours, not Kafka's: a bomb is refused.
+    /// The size limit of one batch's decompressed records, which stops decompression bombs. Kafka
+    /// has no such setting.
     pub decompressed_bytes_max: ByteCount,
 }
 
@@ -117,13 +119,13 @@ impl LogConfig {
         }
     }
 
-    /// Which promise an acknowledgement makes.
+    /// The durability mode that `flush.messages` selects.
     pub fn durability(&self) -> Durability {
         if self.flush_messages == 1 { Durability::Device } else { Durability::PageCache }
     }
 }
 
-/// What an acknowledgement promises.
+/// The durability mode, which says where a record is when its append is acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Durability {
     /// The record is on the device: `flush.messages` is 1.

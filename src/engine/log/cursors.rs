@@ -1,4 +1,4 @@
-//! The offsets that describe a log, and the order that always holds between them.
+//! The *cursors*: the offsets that describe a log. They always keep this order:
 //!
 //! ```text
 //! log_start <= high_watermark <= log_end <= next      durable_end <= log_end
@@ -8,21 +8,21 @@
 
 use crate::units::Offset;
 
-/// Where a log starts and ends, and how much of it is durable.
+/// The offsets at which a log starts and ends, and up to which it is durable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Cursors {
-    /// First offset still readable.
+    /// The first offset that is still readable.
     pub log_start: Offset,
-    /// First offset that consumers may not read yet.
+    /// The first offset that consumers may not read yet.
     pub high_watermark: Offset,
-    /// First offset whose append has not completed. Earlier batches are in the files, or in the
-    /// write cache of an engine that writes behind.
+    /// The first offset whose append has not completed. Earlier batches are in the segment files,
+    /// or in the write cache if the engine writes segments after the acknowledgement.
     pub log_end: Offset,
-    /// First offset not assigned yet.
+    /// The first offset that is not assigned to a record yet.
     pub next: Offset,
-    /// First offset not known to be on the device.
+    /// The first offset that is not known to be on the device.
     pub durable_end: Offset,
-    /// Kafka's recovery point: everything before it, indexes included, is on the device.
+    /// Kafka's recovery point. All earlier records and their index entries are on the device.
     pub recovery_point: Offset,
 }
 
@@ -55,7 +55,7 @@ impl Cursors {
         cursors
     }
 
-    /// Lowers `log_start`, for a log whose first records are in a bucket.
+    /// Lowers `log_start`, for a log whose first records are in tiered storage.
     pub(super) fn starting_at(self, log_start: Offset) -> Cursors {
         assert!(log_start <= self.log_start);
         Cursors { log_start, ..self }
@@ -79,7 +79,7 @@ impl Cursors {
         self.assert_order();
     }
 
-    /// Moves forward when a batch is staged, and back to the log end when staged batches are
+    /// Moves `next` forward when a batch is staged, or back to the log end when staged batches are
     /// dropped.
     pub(super) fn set_next(&mut self, to: Offset) {
         self.next = to;

@@ -1,26 +1,27 @@
-//! Why an append is refused: one variant per Kafka error code, so that the broker's mapping is a
-//! list and nothing more.
+//! The errors of an append. Each variant corresponds to one Kafka error code, so the broker maps
+//! them with a plain list.
 //!
-//! Messages name the thing, the limit and what to do about it: producers print them as they are.
+//! Producers print the messages unchanged, so a message names the problem, the limit and the
+//! remedy.
 
 use std::fmt;
 
 use crate::format::batch::BatchError;
 use crate::units::{ByteCount, ProducerEpoch, ProducerId, Sequence};
 
-/// How many refused records of one batch are listed; the rest are only counted. Kafka lists all,
-/// so that its answer may become larger than the request.
+/// The most refused records that are listed for one batch. Further records are only counted. Kafka
+/// lists all of them, so its response may be larger than the request.
 pub const RECORD_ERRORS_MAX: usize = 100;
 
 /// The reason in [`AppendError::not_leader`].
 const NOT_LEADER: &str = "this broker does not lead the partition";
 
-/// One refused record of a batch (`record_errors` of the Produce answer).
+/// One refused record of a batch (`record_errors` of the Produce response).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RecordError {
-    /// Which record of the batch, from 0.
+    /// The record's index in the batch, counted from 0.
     pub batch_index: u32,
-    /// What is wrong with it and what to do.
+    /// The problem with the record, and the remedy.
     pub message: String,
 }
 
@@ -32,7 +33,7 @@ pub struct RecordErrors {
 }
 
 impl RecordErrors {
-    /// Counts one more refused record; `message` is called only if it will be listed.
+    /// Counts one more refused record. `message` is called only if the record will be listed.
     pub fn add(&mut self, batch_index: u32, message: impl FnOnce() -> String) {
         self.count += 1;
         if self.listed.len() < RECORD_ERRORS_MAX {
@@ -40,12 +41,12 @@ impl RecordErrors {
         }
     }
 
-    /// The first of them.
+    /// The first refused records, up to [`RECORD_ERRORS_MAX`].
     pub fn listed(&self) -> &[RecordError] {
         &self.listed
     }
 
-    /// How many there are, listed or not.
+    /// The number of refused records, including those that are not listed.
     pub fn count(&self) -> u64 {
         self.count
     }
@@ -61,42 +62,44 @@ impl fmt::Display for RecordErrors {
     }
 }
 
-/// Why a batch was not appended. Nothing of the log has changed then.
+/// The reason why a batch was not appended. The log has taken none of the batch's records.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum AppendError {
-    /// CORRUPT_MESSAGE (2): the bytes are not the batch that their sender made; it may try again.
+    /// CORRUPT_MESSAGE (2): the bytes differ from the batch that the producer built. The producer
+    /// may retry.
     #[error("the batch is damaged: {0}; send it again")]
     CorruptMessage(BatchError),
-    /// MESSAGE_TOO_LARGE (10).
+    /// MESSAGE_TOO_LARGE (10): the batch exceeds `max.message.bytes`.
     #[error(
         "the batch has {size} bytes, max.message.bytes of the topic allows {limit}; send smaller \
          batches (batch.size, max.request.size) or raise the limit"
     )]
     MessageTooLarge {
-        /// Whole batch, as compressed as it came or as compression.type made it.
+        /// The size of the whole batch, as received or after conversion to `compression.type`.
         size: ByteCount,
         /// `max.message.bytes`.
         limit: ByteCount,
     },
-    /// MESSAGE_TOO_LARGE (10) as well: a Java producer then splits the batch and sends its halves,
-    /// which is right if it is no bomb. Kafka decompresses without a limit.
+    /// MESSAGE_TOO_LARGE (10): the decompressed records exceed their limit. This code makes a Java
+    /// producer split the batch and send the halves, which helps unless the batch is a
+    /// decompression bomb. Kafka decompresses without a limit.
     #[error(
         "the batch of {size} bytes has records of more than {limit} bytes when decompressed, the \
          limit (uringlog.decompressed.bytes.max); send smaller batches (batch.size)"
     )]
     DecompressedTooLarge {
-        /// Whole batch as it came.
+        /// The size of the whole batch, as received.
         size: ByteCount,
         /// `decompressed_bytes_max` of [`LogConfig`](super::config::LogConfig).
         limit: ByteCount,
     },
-    /// RECORD_LIST_TOO_LARGE (18).
+    /// RECORD_LIST_TOO_LARGE (18): the batch is larger than a segment.
     #[error(
         "the batch has {size} bytes, a segment of the topic holds {limit} (segment.bytes); send \
          smaller batches or raise segment.bytes"
     )]
     RecordListTooLarge {
-        /// Whole batch.
+        /// The size of the whole batch.
         size: ByteCount,
         /// `segment.bytes`.
         limit: ByteCount,
@@ -104,18 +107,19 @@ pub enum AppendError {
     /// INVALID_TIMESTAMP (32): at least one record's timestamp isn't allowed.
     #[error("invalid timestamp: {0}")]
     InvalidTimestamp(RecordErrors),
-    /// POLICY_VIOLATION (44): the partition keeps state for no more producers than this.
+    /// POLICY_VIOLATION (44): the partition cannot keep state for one more producer.
     #[error(
         "the partition or its shard already remembers {limit} idempotent producers, the limit; use \
          fewer producers, or accept that a retry may store records twice: switch idempotence off, \
          or lower producer.id.expiration.ms"
     )]
     TooManyProducers {
-        /// [`PRODUCERS_MAX`](super::producers::PRODUCERS_MAX), or the shard's share of memory.
+        /// [`PRODUCERS_MAX`](super::producers::PRODUCERS_MAX), or the limit that the shard's share
+        /// of memory sets.
         limit: usize,
     },
-    /// OUT_OF_ORDER_SEQUENCE_NUMBER (45): a batch of this producer is missing in between, or this
-    /// one is a duplicate too old to be recognised.
+    /// OUT_OF_ORDER_SEQUENCE_NUMBER (45): an earlier batch of the producer is missing, or this
+    /// batch is a duplicate that is too old to be recognised.
     #[error(
         "producer {producer_id} with epoch {epoch} sent sequence {found}, {expected} is due; \
          an earlier batch has to be sent again first, or this one was appended too long ago"
@@ -125,9 +129,9 @@ pub enum AppendError {
         producer_id: ProducerId,
         /// The batch's epoch.
         epoch: ProducerEpoch,
-        /// What would have been accepted.
+        /// The sequence number that would have been accepted.
         expected: Sequence,
-        /// What came.
+        /// The batch's sequence number.
         found: Sequence,
     },
     /// INVALID_PRODUCER_EPOCH (47): the producer was replaced.
@@ -138,20 +142,20 @@ pub enum AppendError {
     InvalidProducerEpoch {
         /// The producer.
         producer_id: ProducerId,
-        /// Newest epoch that the partition has seen of it.
+        /// The producer's newest epoch that the partition has seen.
         current: ProducerEpoch,
-        /// What came.
+        /// The batch's epoch.
         found: ProducerEpoch,
     },
-    /// INVALID_TXN_STATE (48).
+    /// INVALID_TXN_STATE (48): the batch does not fit the state of the producer's transaction.
     #[error("producer {producer_id}: {message}")]
     InvalidTxnState {
         /// The producer.
         producer_id: ProducerId,
-        /// Which rule was broken and what to do.
+        /// The rule that was broken, and the remedy.
         message: &'static str,
     },
-    /// TRANSACTION_COORDINATOR_FENCED (52): another coordinator has written since.
+    /// TRANSACTION_COORDINATOR_FENCED (52): a newer coordinator has already written a marker.
     #[error(
         "a marker of coordinator epoch {found} for producer {producer_id}, but one of epoch \
          {current} was written already"
@@ -159,15 +163,15 @@ pub enum AppendError {
     CoordinatorFenced {
         /// The producer.
         producer_id: ProducerId,
-        /// Newest coordinator epoch that the partition has seen.
+        /// The newest coordinator epoch that the partition has seen.
         current: i32,
-        /// What came.
+        /// The marker's coordinator epoch.
         found: i32,
     },
     /// KAFKA_STORAGE_ERROR (56): the partition takes no more appends until it has been recovered.
     #[error("the partition is offline: {reason}; it is recovered at the next start")]
     Offline {
-        /// What took it offline.
+        /// The failure that took the partition offline.
         reason: String,
     },
     /// KAFKA_STORAGE_ERROR (56): the partition serves reads, but has no room for writes.
@@ -176,10 +180,10 @@ pub enum AppendError {
          deletes records"
     )]
     NoSpace {
-        /// Which file couldn't grow.
+        /// The file that could not grow, and the disk's error.
         reason: String,
     },
-    /// UNSUPPORTED_COMPRESSION_TYPE (76).
+    /// UNSUPPORTED_COMPRESSION_TYPE (76): the batch names an unknown codec.
     #[error("{0}; gzip (1), snappy (2), lz4 (3), zstd (4) and none (0) are supported")]
     UnsupportedCompression(BatchError),
     /// INVALID_RECORD (87): the batch as a whole breaks a rule.
@@ -191,29 +195,34 @@ pub enum AppendError {
 }
 
 impl AppendError {
-    /// NOT_LEADER_OR_FOLLOWER (6), from a replica that follows. The library's users never get it,
-    /// and match this enum exhaustively, so it is a case of [`AppendError::Offline`].
+    /// NOT_LEADER_OR_FOLLOWER (6), which a follower returns. Users of the library never get this
+    /// error and match the enum exhaustively, so it is a case of [`AppendError::Offline`] and not a
+    /// variant of its own.
     #[doc(hidden)]
     pub fn not_leader() -> AppendError {
         AppendError::Offline { reason: NOT_LEADER.to_owned() }
     }
 
-    /// Whether it is [`AppendError::not_leader`].
+    /// Whether this error is [`AppendError::not_leader`].
     #[doc(hidden)]
     pub fn is_not_leader(&self) -> bool {
         matches!(self, AppendError::Offline { reason } if reason == NOT_LEADER)
     }
 
-    /// The message for a replica, which is recovered without a restart.
+    /// The error's message for a replica. It omits the advice about the next start, because a
+    /// replica is recovered without a restart.
     pub fn replica_message(&self) -> String {
+        if self.is_not_leader() {
+            return NOT_LEADER.to_owned();
+        }
         match self {
-            _ if self.is_not_leader() => NOT_LEADER.to_owned(),
             AppendError::Offline { reason } => format!("the partition is offline: {reason}"),
             other => other.to_string(),
         }
     }
 
-    /// The records to list in the answer, empty when the batch was refused as a whole.
+    /// The refused records to list in the response. The list is empty if the batch was refused as a
+    /// whole.
     pub fn record_errors(&self) -> &[RecordError] {
         match self {
             AppendError::InvalidTimestamp(errors) | AppendError::InvalidRecord(errors) => {
@@ -237,8 +246,9 @@ impl AppendError {
 }
 
 impl From<BatchError> for AppendError {
-    /// What `RecordBatch::decode` found, as Kafka answers it. An unknown codec makes Kafka fail
-    /// with UNKNOWN_SERVER_ERROR; ours says what is wrong.
+    /// Maps an error of `RecordBatch::decode` to the code that Kafka returns for it. The exception
+    /// is an unknown codec: Kafka fails with UNKNOWN_SERVER_ERROR, while this error names the
+    /// problem.
     fn from(error: BatchError) -> AppendError {
         match error {
             BatchError::Truncated { .. } | BatchError::Length(_) | BatchError::Crc { .. } => {
@@ -272,7 +282,7 @@ mod tests {
         assert_eq!(error.record_errors()[7].batch_index, 7);
     }
 
-    /// Pitfall G2: "too large" does not say what was measured, or against which limit.
+    /// A bare "too large" would not say what was measured, or against which limit.
     #[test]
     fn size_errors_name_both_numbers_and_the_setting() {
         let size = ByteCount(2_000);

@@ -1,17 +1,19 @@
-//! The part of a roll that no acknowledgement waits for.
+//! The part of a roll (the change to a new segment) that no acknowledgement waits for.
 //!
 //! The plan of a roll ends the old `.log` and begins the new one. Three jobs of the housekeeping
 //! lane follow it:
 //!
 //! 1. The old segment is *finished*: its indexes get their last entries and are trimmed, and the
 //!    `.snapshot` at its end is written.
-//! 2. A write-out creates the new segment's indexes, unless an append plan has done so.
-//! 3. The old segment is flushed. Only then may a recovery point, a durable point, an upload, the
-//!    cleaner or an index check rely on its files. Reads use the indexes in memory until then.
+//! 2. A write-out (a plan that writes from the write cache) creates the new segment's indexes,
+//!    unless an append plan has done so.
+//! 3. The old segment is *flushed*: its files are synced. Only then may a recovery point, a durable
+//!    point, an upload, the cleaner or an index check rely on those files. Until then, reads use
+//!    the indexes in memory.
 //!
-//! After a crash in between, the recovery point lies before the old segment's end, so uringlog and
-//! Kafka both rebuild these files from the `.log`. A log that leaves service finishes nothing
-//! more: its recovery does the same.
+//! If the process crashes before the flush, the recovery point lies before the old segment's end.
+//! So uringlog and Kafka both rebuild the indexes and the snapshot from the `.log`. A log that goes
+//! out of service finishes no more segments, and its recovery rebuilds those files too.
 
 use super::partition::{LogState, PartitionLog};
 use super::segment::{ActiveSegment, Planner};
@@ -20,26 +22,29 @@ use crate::disk::plan::Steps;
 use crate::format::names::{FileKind, SegmentFile};
 use crate::units::Offset;
 
-/// So many segments of a log may be unfinished, each with a snapshot in memory. The plan of a
-/// further roll finishes its segment itself.
+/// The most unfinished segments of one log. Each keeps a snapshot in memory. At this limit, the
+/// plan of a further roll finishes its segment itself.
 const UNFINISHED_MAX: usize = 4;
 
 /// A sealed segment whose indexes or snapshot are incomplete.
 #[derive(Debug)]
 pub(super) struct Unfinished {
     base: Offset,
-    /// The steps that complete them. The list is empty once a plan has taken it.
+    /// The steps that complete these files. The list is empty once a plan has taken it.
     steps: Steps,
 }
 
 impl PartitionLog {
-    /// Returns the steps that must precede the next `.log`, and keeps the others for later.
+    /// Builds the steps that end a segment. Returns those that must run before the next `.log` is
+    /// created, and keeps the others in `unfinished`.
     pub(super) fn seal_steps(&mut self, segment: &mut ActiveSegment, is_synced: bool) -> Steps {
         let next_base = self.sealing.front().unwrap_or(&self.active).base;
-        // Kafka recovers no segment that ends at the recovery point. It would take the zeros of an
-        // untrimmed time index for the year 1970, and its retention would delete the segment.
+        // Kafka does not recover a segment that ends at or before the recovery point. It would read
+        // the zeros of an untrimmed time index as the year 1970, and its retention would delete the
+        // segment. So the indexes of such a segment cannot wait.
         let is_trusted_by_kafka = next_base <= self.cursors.recovery_point;
-        let is_backlogged = UNFINISHED_MAX <= self.unfinished.len();
+
+        // The steps come in three groups: for the `.log`, for the indexes and for the snapshot.
         let mut planner = Planner {
             directory: &self.directory,
             cache: &self.cache,
@@ -49,17 +54,21 @@ impl PartitionLog {
             has_new_log: false,
         };
         segment.last_log_steps(&mut planner);
-        let log_end = planner.steps.len();
-        let has_index_files = segment.has_index_files();
+        let log_steps_end = planner.steps.len();
+        let creates_index_files = !segment.has_index_files();
         segment.last_index_steps(&mut planner);
-        let indexes_end = planner.steps.len();
+        let index_steps_end = planner.steps.len();
         segment.end_snapshot_steps(&mut planner);
         let mut steps = planner.steps;
-        // Only a plan that excludes appends opens a file that stays open.
-        let awaited = if is_trusted_by_kafka || !has_index_files { indexes_end } else { log_end };
-        if awaited < steps.len() && !is_backlogged {
-            let later = steps.drain(awaited..).collect();
-            self.unfinished.push_back(Unfinished { base: segment.base, steps: later });
+
+        // A file that stays open may be opened only by a plan that excludes appends. So the
+        // creation of index files cannot be left to the housekeeping lane either.
+        let needs_indexes_now = is_trusted_by_kafka || creates_index_files;
+        let urgent_count = if needs_indexes_now { index_steps_end } else { log_steps_end };
+        let is_backlogged = self.unfinished.len() >= UNFINISHED_MAX;
+        if urgent_count < steps.len() && !is_backlogged {
+            let postponed = steps.drain(urgent_count..).collect();
+            self.unfinished.push_back(Unfinished { base: segment.base, steps: postponed });
         }
         if is_trusted_by_kafka && is_synced {
             steps.extend(self.index_sync_steps(segment));
@@ -67,8 +76,9 @@ impl PartitionLog {
         steps
     }
 
-    /// The recovery point for files that are synced up to `synced`. It stays one offset before the
-    /// end of a segment that is about to roll, so that the roll need not wait for the indexes.
+    /// The recovery point for files that are synced up to `synced`. If the active segment is about
+    /// to roll, the point stays one offset before its end. Kafka would then still recover the
+    /// segment, so the roll need not wait for the indexes.
     pub(super) fn recovery_point_for(&self, synced: Offset) -> Offset {
         let is_at_end = self.state == LogState::Serving && synced == self.cursors.next;
         if is_at_end && self.active.is_nearly_full(self.config.segment_bytes) {
@@ -84,8 +94,8 @@ impl PartitionLog {
 
     /// Whether the plan of a roll has completed, and its segment waits to be finished.
     pub(super) fn is_finishing_due(&self) -> bool {
-        let oldest = self.unfinished.front();
-        self.state == LogState::Serving && oldest.is_some_and(|old| old.base < self.end.segment)
+        let Some(oldest) = self.unfinished.front() else { return false };
+        self.state == LogState::Serving && oldest.base < self.end.segment
     }
 
     /// Whether the active segment waits for a write-out to create its indexes.
@@ -93,7 +103,7 @@ impl PartitionLog {
         self.state == LogState::Serving && self.active.are_indexes_postponed()
     }
 
-    /// Whether a roll has left work that should start without waiting for a tick.
+    /// Whether a roll has left work that should start at once, and not at the next timer tick.
     pub(super) fn has_roll_to_complete(&self) -> bool {
         self.is_finishing_due() || self.are_new_indexes_due()
     }
@@ -103,7 +113,8 @@ impl PartitionLog {
         if !self.is_finishing_due() {
             return None;
         }
-        self.unfinished.front_mut().map(|oldest| std::mem::take(&mut oldest.steps))
+        let oldest = self.unfinished.front_mut()?;
+        Some(std::mem::take(&mut oldest.steps))
     }
 
     /// The steps that finish all segments, for a clean stop.
@@ -111,9 +122,11 @@ impl PartitionLog {
         self.unfinished.drain(..).flat_map(|segment| segment.steps).collect()
     }
 
+    /// The steps that sync all indexes of a segment.
     fn index_sync_steps(&mut self, segment: &ActiveSegment) -> Steps {
-        let files = [segment.files.index, segment.files.time_index];
-        let mut steps = Steps::from_iter(files.map(|file| Step::Sync { file }));
+        let mut steps = Steps::new();
+        steps.push(Step::Sync { file: segment.files.index });
+        steps.push(Step::Sync { file: segment.files.time_index });
         if segment.extras.txn_index {
             steps.extend(self.sync_steps(SegmentFile::new(segment.base, FileKind::TxnIndex)));
             steps.push(Step::SyncDirectory { directory: self.directory.clone() });

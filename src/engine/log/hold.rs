@@ -1,39 +1,50 @@
-//! What a backup needs of a running log: segments that keep their names while it opens them, where
-//! the high watermark stands, and the bytes before it that the file lacks.
+//! Support for the backup of a running log. A backup needs three things:
+//!
+//! - Segments that keep their names while the backup opens them.
+//! - The position of the high watermark.
+//! - The bytes before that position that are not in the file yet.
 
 use super::partition::{LogState, PartitionLog};
 use crate::units::{Offset, Position, usize_of};
 
 impl PartitionLog {
-    /// Retention and compaction go on, but rename no segment until [`PartitionLog::release_names`].
-    /// Says whether the names are final: a swap that has begun is finished.
+    /// Stops the renaming of segments until [`PartitionLog::release_names`]. Retention and
+    /// compaction otherwise continue.
+    ///
+    /// Returns whether the names are stable already. They are not while compaction completes a swap
+    /// of segments that it has begun.
     pub fn hold_names(&mut self) -> bool {
         self.housekeeping.holds_names = true;
         !self.cleaning.is_swapping() || matches!(self.state, LogState::Offline(_))
     }
 
-    /// Says whether they were held until now. A resume forgets it.
+    /// Allows renames again. Returns whether the names were still held, which they are not if the
+    /// log has resumed after a failure in the meantime.
     pub fn release_names(&mut self) -> bool {
         std::mem::take(&mut self.housekeeping.holds_names)
     }
 
-    /// The segment and the position of the high watermark.
+    /// The base offset of the high watermark's segment, and its position in that segment.
     pub fn watermark_position(&self) -> (Offset, Position) {
         (self.readable.segment, self.readable.at)
     }
 
-    /// The bytes before an earlier [`PartitionLog::watermark_position`] that only the write cache
-    /// has. `None` if the log has gone offline with them.
+    /// Returns the bytes that only the write cache has, up to an earlier result of
+    /// [`PartitionLog::watermark_position`]. Returns `None` if the log has gone offline before it
+    /// wrote them.
     pub fn unwritten_before(&self, (segment, at): (Offset, Position)) -> Option<Vec<u8>> {
-        if at == Position(0) || (segment, at) <= self.written_end() {
+        let is_all_written = at == Position(0) || (segment, at) <= self.written_end();
+        if is_all_written {
             return Some(Vec::new());
         }
         if matches!(self.state, LogState::Offline(_)) || segment != self.end.segment {
             return None;
         }
+
         let from = self.cache.written_in(segment);
         let mut bytes = vec![0; usize_of((at - from).0)];
-        let missing = self.cached(self.file_of_unwritten(), from..at).copy_to_end_of(&mut bytes);
-        (missing == 0).then_some(bytes)
+        let cached = self.cached(self.file_of_unwritten(), from..at);
+        let missing_bytes = cached.copy_to_end_of(&mut bytes);
+        (missing_bytes == 0).then_some(bytes)
     }
 }

@@ -1,216 +1,267 @@
-//! What a log has to do with the commit journal of its shard.
+//! A log's side of the commit journal, the write-ahead log that all logs of a shard share.
 //!
-//! A small append is made durable by a journal record instead of a sync of its own file. The record
-//! has its batches as they are in `.log`. The files are written and synced by the time the journal
-//! needs the space ([`PartitionLog::sync_segments`]). A replay knows a file only by name and
-//! position, so:
+//! A small append is made durable by a journal *record* instead of a sync of its own file. The
+//! record holds the batches exactly as they are in the `.log`. The segment files are written and
+//! synced before the journal reuses the record's space ([`PartitionLog::sync_segments`]).
 //!
-//! - A plan that makes a file, or seals one, syncs it as ever, and its name: a segment that a
-//!   record names and that isn't there was deleted since.
-//! - Offsets that a failed plan had are given again only after its data was taken back.
+//! After a crash, a *replay* copies the records to the segments. A replay knows a file only by its
+//! name and a position, which leads to two rules:
+//!
+//! - A plan that creates or seals a file bypasses the journal, and syncs the file and its name. So
+//!   if a record names a segment that is missing, the segment was deleted later.
+//! - The offsets of a failed plan are assigned again only after an *abort entry* in the journal has
+//!   cancelled the plan's data.
 
-use smallvec::SmallVec;
+use std::path::Path;
 
 use super::journal::OpenRecord;
 use super::partition::{Cause, InFlight, LogState, PartitionLog, Target};
-use super::segment::SealedSegment;
 use crate::disk::plan::Steps;
-use crate::disk::{FileId, Plan, Step};
+use crate::disk::{Plan, Step};
 use crate::format::journal::{AbortEntry, Data, ENTRY_HEADER_BYTES, PartitionName};
 use crate::format::names::PartitionDirectory;
 use crate::units::{Offset, Position, TopicId, usize_of};
 
-/// How far the record is that covers the append plan in flight.
+/// The state of the journal record that covers the append plan in flight.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum InRecord {
-    /// Neither the plan nor the record is over.
-    InFlight,
-    /// The plan is over.
-    Awaited,
+pub(super) enum RecordState {
+    /// Neither the record nor the plan has completed.
+    InFlightWithPlan,
+    /// Only the record is outstanding. The plan has completed, or has no steps.
+    InFlightAlone,
     /// The record is durable.
     Written,
     /// The record could not be written.
     Lost,
 }
 
-/// What a log knows of the journal.
+/// A log's view of the journal. Records are identified by their sequence numbers.
 #[derive(Debug)]
 pub(super) struct Journaled {
-    /// What records call the log; `None` when its directory has no partition's name.
+    /// The log's name in records. It is `None` if the directory is not named like a partition's.
     pub name: Option<PartitionName>,
-    /// Newest end that a durable record covers; everything before it is durable, too.
+    /// The end of the log's batches in the newest durable record. All earlier batches are durable
+    /// too.
     pub end: Target,
-    /// Sequence of the newest record that has data of this log.
-    last: Option<u64>,
-    /// First record that a replay would look at.
+    /// The newest record that has data of this log.
+    last_record: Option<u64>,
+    /// The journal's tail: the first record that a replay would read.
     tail: u64,
-    /// Data at this offset or beyond is to be taken back before the offset is given again.
-    above: Option<Offset>,
-    /// What the record in flight takes back.
-    asked: Option<Offset>,
+    /// The journal's data from this offset on must be aborted before the offset is assigned again.
+    abort_from: Option<Offset>,
+    /// The offset in the abort entry of the record in flight.
+    abort_in_flight_from: Option<Offset>,
 }
 
 impl Journaled {
-    /// Creates the state of a log whose records are all in its files.
+    /// Creates the state of a log whose batches are all in its files.
     pub fn new(end: Target, name: Option<PartitionName>) -> Journaled {
-        Journaled { name, end, last: None, tail: 0, above: None, asked: None }
+        Journaled {
+            name,
+            end,
+            last_record: None,
+            tail: 0,
+            abort_from: None,
+            abort_in_flight_from: None,
+        }
     }
 
     /// The newest record that has data of this log.
     pub fn last(&self) -> Option<u64> {
-        self.last
+        self.last_record
     }
 
-    /// Whether a replay would come upon this record, or one behind it.
+    /// Whether a replay would still read `record`.
     pub fn is_needed(&self, record: u64) -> bool {
         self.tail <= record
     }
 
-    /// Whether a replay would come upon data of this log.
-    fn is_live(&self) -> bool {
-        self.last.is_some_and(|last| self.tail <= last)
+    /// Whether a replay would find data of this log.
+    fn has_live_data(&self) -> bool {
+        self.last_record.is_some_and(|record| self.is_needed(record))
     }
 }
 
 impl PartitionLog {
-    /// Bytes that the next plan would take in a record; `None` when it can't be made durable that
-    /// way: nothing is staged, another plan comes first, the mode doesn't ask for it, something
-    /// before it isn't durable, or it makes or seals a file.
+    /// The bytes that the staged batches would take in a journal record. Returns `None` if nothing
+    /// is staged, or if a record cannot make the batches durable now.
     pub fn recordable_bytes(&self) -> Option<usize> {
-        let is_ready = self.state == LogState::Serving
-            && self.retry.is_none()
-            && self.in_flight.is_none()
-            && self.is_device_mode()
-            && self.sealing.is_empty()
-            && self.active.is_log_present()
-            && !self.has_unsynced_name
-            && self.cursors.durable_end == self.cursors.log_end;
-        let bytes = usize_of(self.active.staged_bytes().0);
-        let is_recordable = is_ready && self.journaled.name.is_some() && 0 < bytes;
-        is_recordable.then_some(ENTRY_HEADER_BYTES + bytes)
+        let can_plan =
+            self.state == LogState::Serving && self.retry.is_none() && self.in_flight.is_none();
+        let uses_journal = self.is_device_mode() && self.journaled.name.is_some();
+        if !can_plan || !uses_journal {
+            return None;
+        }
+
+        let seals_or_creates_file = !self.sealing.is_empty() || !self.active.is_log_present();
+        let is_durable_so_far =
+            !self.has_unsynced_name && self.cursors.durable_end == self.cursors.log_end;
+        if seals_or_creates_file || !is_durable_so_far {
+            return None;
+        }
+
+        let staged_bytes = usize_of(self.active.staged_bytes().0);
+        (staged_bytes > 0).then_some(ENTRY_HEADER_BYTES + staged_bytes)
     }
 
-    /// Copies the staged batches to `record`, which makes them durable. With `writes_behind` they
-    /// stay in the write cache. Otherwise the returned plan writes them, without a sync. They count
-    /// as appended when that plan and [`PartitionLog::record_over`] have both completed.
+    /// Copies the staged batches to `record`, which makes them durable.
+    ///
+    /// With `writes_behind` the batches stay in the write cache, and there is no plan. Otherwise
+    /// the returned plan writes them to the segment, without a sync. The batches count as appended
+    /// when that plan has completed and [`PartitionLog::record_over`] has been called.
     pub(super) fn plan_journaled(
         &mut self,
         record: &mut OpenRecord<'_>,
         writes_behind: bool,
     ) -> Option<Plan> {
         assert!(self.recordable_bytes().is_some(), "there is something to record");
-        let name = self.journaled.name.expect("checked before");
-        let (cached, pending) = self.active.staged();
-        let Target { next: first, segment, at, .. } = self.end;
-        assert_eq!((segment, at), (self.active.base, cached.start));
-        let data = Data { name, epoch: self.leader_epoch, first, segment, at, bytes: &[] };
-        let cached = self.cache.newest_bytes(self.active.files.log, cached);
-        record.data(data, cached.chain(pending.iter().map(|part| &part[..])));
-        self.journaled.last = Some(record.sequence());
+        self.copy_staged_to(record);
+
         if writes_behind {
             self.active.clear_staged();
-            let in_flight = InFlight::new(self.active_target(), false);
-            let record = Some(InRecord::Awaited);
-            self.in_flight = Some(InFlight { has_steps: false, record, ..in_flight });
+            self.in_flight = Some(InFlight {
+                target: self.active_target(),
+                is_synced: false,
+                has_steps: false,
+                record: Some(RecordState::InFlightAlone),
+                tries: 0,
+                is_given_up: false,
+            });
             return None;
         }
-        let plan = self.plan_steps(false);
-        self.in_flight.as_mut().expect("it was just planned").record = Some(InRecord::InFlight);
+
+        let is_synced = false;
+        let plan = self.plan_steps(is_synced);
+        let in_flight = self.in_flight.as_mut().expect("it was just planned");
+        in_flight.record = Some(RecordState::InFlightWithPlan);
         Some(plan)
     }
 
-    /// Whether a record makes the append plan in flight durable.
-    pub fn is_journaled(&self) -> bool {
-        self.in_flight.is_some_and(|it| it.record.is_some())
+    /// Adds one entry with all staged batches to `record`.
+    fn copy_staged_to(&mut self, record: &mut OpenRecord<'_>) {
+        let name = self.journaled.name.expect("checked before");
+        let (cached_range, uncached_parts) = self.active.staged();
+        assert_eq!((self.end.segment, self.end.at), (self.active.base, cached_range.start));
+
+        let header = Data {
+            name,
+            epoch: self.leader_epoch,
+            first: self.end.next,
+            segment: self.end.segment,
+            at: self.end.at,
+            bytes: &[],
+        };
+        let cached = self.cache.newest_bytes(self.active.files.log, cached_range);
+        let uncached = uncached_parts.iter().map(|part| &part[..]);
+        record.data(header, cached.chain(uncached));
+        self.journaled.last_record = Some(record.sequence());
     }
 
-    /// The record that covers the plan in flight is over; with `is_durable`, it is on the device.
-    /// Returns the high watermark if it has moved.
+    /// Whether a journal record makes the append plan in flight durable.
+    pub fn is_journaled(&self) -> bool {
+        self.in_flight.is_some_and(|in_flight| in_flight.record.is_some())
+    }
+
+    /// Takes the result of the record that covers the plan in flight. `is_durable` says whether
+    /// the record is on the device. Returns the high watermark if it has moved.
     pub fn record_over(&mut self, is_durable: bool) -> Option<Offset> {
-        let before = self.cursors.high_watermark;
-        let record = self.in_flight.as_mut()?.record.as_mut()?;
-        let is_chain_over = *record == InRecord::Awaited;
-        *record = if is_durable { InRecord::Written } else { InRecord::Lost };
-        if is_chain_over {
+        let old_high_watermark = self.cursors.high_watermark;
+        let in_flight = self.in_flight.as_mut()?;
+        let record = in_flight.record.as_mut()?;
+
+        let has_plan_completed = *record == RecordState::InFlightAlone;
+        *record = if is_durable { RecordState::Written } else { RecordState::Lost };
+        if has_plan_completed {
             self.in_flight_done();
         }
-        Some(self.cursors.high_watermark).filter(|after| *after != before)
+        self.high_watermark_if_moved(old_high_watermark)
     }
 
-    /// End of what the log's own files are known to have on the device.
+    /// The offset up to which the log's own files are known to be synced.
     pub fn on_file_end(&self) -> Offset {
         self.file_target().next
     }
 
-    /// End of what either the files or the journal have on the device.
+    /// The offset up to which the log is durable, through its last sync or through the journal.
     pub(super) fn secured(&self) -> Offset {
         self.synced.next.max(self.journaled.end.next)
     }
 
-    /// A plan that the journal covers failed: its offsets may be given again.
-    pub(super) fn roll_back(&mut self) {
-        let from = self.cursors.log_end;
-        let above = self.journaled.above.map_or(from, |above| above.min(from));
-        self.journaled.above = Some(above);
+    /// Requests an abort entry for the journal's data after the log end. Called when a plan that
+    /// the journal covers has failed, because the plan's offsets will be assigned again.
+    pub(super) fn request_journal_abort(&mut self) {
+        let log_end = self.cursors.log_end;
+        let abort_from = match self.journaled.abort_from {
+            Some(earlier_request) => earlier_request.min(log_end),
+            None => log_end,
+        };
+        self.journaled.abort_from = Some(abort_from);
     }
 
-    /// Before a truncation, when the files have everything on the device. An abort entry cancels
-    /// only whole entries, and one may reach across the cut, so all are cancelled.
+    /// Requests an abort entry for all of the log's data in the journal. Called before a
+    /// truncation, once the segment files are synced. An abort entry cancels only whole data
+    /// entries, and one of them may span the truncation point, so all of them are cancelled.
     pub(super) fn abort_all_entries(&mut self) {
         assert!(self.cursors.next <= self.on_file_end(), "nothing depends on the journal");
-        self.journaled.above = Some(Offset(0)).filter(|_| self.journaled.is_live());
+        self.journaled.abort_from = self.journaled.has_live_data().then_some(Offset(0));
     }
 
-    /// What the journal and the file of durable points call the log.
+    /// The log's name in the journal and in the file of durable points.
     pub fn name(&self) -> Option<PartitionName> {
         self.journaled.name
     }
 
-    /// Says which record is the first that a replay would look at.
+    /// Tells the log the journal's tail: the first record that a replay would read.
     pub fn note_journal_tail(&mut self, tail: u64) {
         self.journaled.tail = tail;
-        if !self.journaled.is_live() {
-            self.journaled.above = None;
+        if !self.journaled.has_live_data() {
+            self.journaled.abort_from = None;
         }
     }
 
-    /// What the next record should take back.
+    /// The abort entry that the log needs in the next record, if any.
     pub fn abort_wanted(&self) -> Option<AbortEntry> {
-        let from = self.journaled.above.filter(|_| self.journaled.is_live())?;
-        Some(AbortEntry { name: self.journaled.name?, from })
+        if !self.journaled.has_live_data() {
+            return None;
+        }
+        let from = self.journaled.abort_from?;
+        let name = self.journaled.name?;
+        Some(AbortEntry { name, from })
     }
 
-    /// The record in flight takes back what [`PartitionLog::abort_wanted`] says.
+    /// Notes that the record in flight has the entry from [`PartitionLog::abort_wanted`].
     pub fn abort_in_flight(&mut self) {
-        self.journaled.asked = self.journaled.above;
+        self.journaled.abort_in_flight_from = self.journaled.abort_from;
     }
 
-    /// The record that takes back is over.
+    /// Takes the result of the record with the log's abort entry. The request for an abort remains
+    /// if the record is not durable, or if the request has changed in the meantime.
     pub fn abort_completed(&mut self, is_durable: bool) {
-        let asked = self.journaled.asked.take();
-        if is_durable && self.journaled.above == asked {
-            self.journaled.above = None;
+        let aborted_from = self.journaled.abort_in_flight_from.take();
+        if is_durable && self.journaled.abort_from == aborted_from {
+            self.journaled.abort_from = None;
         }
     }
 
-    /// Whether the journal still has data at offsets that [`PartitionLog::resume`] would give
-    /// again.
+    /// Whether the journal still has data at offsets that would be assigned again after
+    /// [`PartitionLog::resume`].
     pub fn awaits_abort(&self) -> bool {
-        self.journaled.above.is_some() && self.journaled.is_live()
+        self.journaled.abort_from.is_some() && self.journaled.has_live_data()
     }
 
-    /// Has the housekeeping lane sync what only the journal holds.
+    /// Requests a background sync of all batches that only the journal holds durably.
     pub fn sync_segments(&mut self) {
         self.housekeeping.wants_segment_sync = true;
         self.block_syncs.needs_remainder = true;
     }
 
-    /// Whether that is in flight or will be.
+    /// Whether a background sync of the segments is requested or in flight.
     pub fn is_syncing_segments(&self) -> bool {
         self.housekeeping.is_syncing_segments()
     }
 
-    /// Whether the files can be synced: not once a sync has failed, nor after the end.
+    /// Whether the files can be synced. They cannot after a sync has failed, or after the log was
+    /// closed or retired.
     pub fn can_sync_segments(&self) -> bool {
         !matches!(
             self.state,
@@ -218,53 +269,68 @@ impl PartitionLog {
         )
     }
 
-    /// Syncs every `.log` that may hold what isn't durable, and their names.
+    /// Returns the log end, and the steps that make the log durable up to it. The steps sync every
+    /// `.log` that may have unsynced data, and the directory if a name is not durable.
     pub(super) fn segment_sync_steps(&self) -> (Target, Steps) {
-        let is_open = |file: &FileId| !self.not_open.contains(file);
-        // The segment of the log end may be sealed already, by a plan that isn't over.
-        let is_last = |base| base == self.end.segment && Position(0) < self.end.at;
-        let is_wanted = |it: &&SealedSegment| it.is_seal_complete || is_last(it.base);
-        let sealed = self.sealed.iter().filter(|it| !it.is_log_durable).filter(is_wanted);
-        let files = sealed.filter_map(|it| it.unflushed.map(|files| files.log));
-        let has_bytes = is_last(self.active.base);
-        let active = has_bytes.then_some(self.active.files.log);
-        let files: SmallVec<[FileId; 4]> = files.chain(active).filter(is_open).collect();
-        let mut steps: Steps = files.into_iter().map(|file| Step::Sync { file }).collect();
+        let has_last_batch = |base| base == self.end.segment && self.end.at > Position(0);
+        let is_open = |file| !self.not_open.contains(&file);
+        let mut steps = Steps::new();
+
+        for segment in &self.sealed {
+            // The segment of the log end may be sealed already, by a plan that has not completed.
+            let needs_sync = segment.is_seal_complete || has_last_batch(segment.base);
+            if needs_sync
+                && !segment.is_log_durable
+                && let Some(files) = segment.unflushed
+                && is_open(files.log)
+            {
+                steps.push(Step::Sync { file: files.log });
+            }
+        }
+        if has_last_batch(self.active.base) && is_open(self.active.files.log) {
+            steps.push(Step::Sync { file: self.active.files.log });
+        }
         if self.has_unsynced_name {
             steps.push(Step::SyncDirectory { directory: self.directory.clone() });
         }
         (self.end, steps)
     }
 
+    /// Records that a background sync has made the segment files durable up to `target`.
     pub(super) fn segments_synced(&mut self, target: Target) {
         for segment in &mut self.sealed {
             if segment.is_seal_complete && segment.next_base <= target.segment {
                 segment.is_log_durable = true;
             }
         }
-        // No `.log` was made since the directory's sync was planned.
-        if target.segment == self.active.base && Position(0) < target.at {
+        // If the sync has reached into the active segment, no `.log` was created after the sync of
+        // the directory was planned.
+        if target.segment == self.active.base && target.at > Position(0) {
             self.has_unsynced_name = false;
         }
-        if self.synced.next < target.next {
+        if target.next > self.synced.next {
             self.synced = target;
         }
         self.advance_ends();
     }
 
-    /// After a resume: the journal may still have data of the log.
-    pub(super) fn inherit_record(&mut self, before: &PartitionLog) {
-        let Journaled { name, last, tail, .. } = before.journaled;
-        self.journaled = Journaled { last, tail, ..Journaled::new(self.end, name) };
+    /// Takes over the journal state of `old_log`, which this log replaces after a resume. The
+    /// journal may still have data of the old log.
+    pub(super) fn inherit_record(&mut self, old_log: &PartitionLog) {
+        let old = &old_log.journaled;
+        self.journaled = Journaled::new(self.end, old.name);
+        self.journaled.last_record = old.last_record;
+        self.journaled.tail = old.tail;
         for segment in &mut self.sealed {
-            segment.last_record = last;
+            segment.last_record = old.last_record;
         }
     }
 }
 
-/// What records call the partition that lies in a directory.
-pub(super) fn name_of(topic: TopicId, directory: &std::path::Path) -> Option<PartitionName> {
-    let name = directory.file_name()?.to_str()?;
-    let partition = PartitionDirectory::parse(name).ok()?.partition;
+/// The name that journal records use for the partition in `directory`. Returns `None` if the
+/// directory is not named like a partition's.
+pub(super) fn name_of(topic: TopicId, directory: &Path) -> Option<PartitionName> {
+    let directory_name = directory.file_name()?.to_str()?;
+    let partition = PartitionDirectory::parse(directory_name).ok()?.partition;
     Some(PartitionName { topic, partition })
 }

@@ -1,110 +1,137 @@
 //! A replica that leads its partition.
 //!
 //! A replica's log either follows, or leads in one epoch. Only a leading log takes the batches of
-//! producers and coordinators, and only a following one takes a leader's batches and truncations.
+//! producers and coordinators. Only a following log takes a leader's batches and truncations.
+//!
+//! A leader's high watermark depends on the end of the batches that it has `stored`, and on a
+//! `limit` that the caller sets:
 //!
 //! ```text
 //! high_watermark = min(limit, stored)
 //! ```
 //!
-//! Followers read up to `stored`, and so never see an offset that a failed write gives again.
+//! Followers read up to `stored`, so they never see an offset that is assigned again after a failed
+//! write.
 
 use super::error::AppendError;
 use super::partition::{LogState, PartitionLog};
 use crate::units::{LeaderEpoch, Offset};
 
-/// What a log has only while it leads.
+/// The state that a replica has only while it leads.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Leading {
-    /// The high watermark does not move beyond it.
+    /// The offset beyond which the high watermark does not move.
     pub limit: Offset,
-    /// Where the epoch begins, until `leader-epoch-checkpoint` says so. Later batches are written
-    /// meanwhile, and do not count as stored.
+    /// The epoch's first offset, for as long as `leader-epoch-checkpoint` lacks the epoch. Batches
+    /// from this offset on are written meanwhile, but do not count as stored.
     pub unrecorded_from: Option<Offset>,
 }
 
 impl PartitionLog {
-    /// The epoch in which the log takes own appends. A standalone log always does.
+    /// The epoch in which the log leads, or `None` for a follower. A standalone log always leads.
     pub fn leadership(&self) -> Option<LeaderEpoch> {
-        let leads = self.replication.as_ref().is_none_or(|it| it.leading.is_some());
+        let leads = self.replication.is_none() || self.leading().is_some();
         leads.then_some(self.leader_epoch)
     }
 
-    /// The replica leads in `epoch` from now on. Returns the offset where that epoch begins; `None`
-    /// while a truncation is under way, and nothing changes then.
+    /// The leader's state, if the log is a replica that leads.
+    fn leading(&self) -> Option<Leading> {
+        self.replication.as_ref()?.leading
+    }
+
+    /// Makes the replica the leader in `epoch`, and returns the epoch's first offset. While a
+    /// truncation is under way, changes nothing and returns `None`.
     ///
-    /// In a new epoch the high watermark stands still until it gets a
+    /// In a new epoch the high watermark does not move until it gets a
     /// [limit](PartitionLog::limit_high_watermark). The epoch's batches count as stored once
-    /// [`PartitionLog::housekeeping`] has written the file of epochs, or has found no room for it.
+    /// [`PartitionLog::housekeeping`] has written `leader-epoch-checkpoint`, or has found no space
+    /// for that file.
     ///
     /// # Panics
-    /// When the log is no replica.
+    /// If the log is not a replica.
     pub fn lead(&mut self, epoch: LeaderEpoch) -> Option<Offset> {
         if self.is_truncating() {
             return None;
         }
         let next = self.cursors.next;
         let replication = self.replication.as_mut().expect("only a replica is elected");
-        if replication.leading.is_none() || self.leader_epoch != epoch {
+        let leads_already = replication.leading.is_some() && self.leader_epoch == epoch;
+        if !leads_already {
             self.leader_epoch = epoch;
-            self.housekeeping.has_new_epochs |= self.epochs.assign(epoch, next);
-            let earlier = replication.leading.and_then(|it| it.unrecorded_from);
-            let unrecorded_from = earlier.or(self.housekeeping.has_new_epochs.then_some(next));
+            let is_new_epoch = self.epochs.assign(epoch, next);
+            self.housekeeping.has_new_epochs |= is_new_epoch;
+
+            // An earlier epoch that the checkpoint still lacks keeps holding its batches back.
+            let mut unrecorded_from = replication.leading.and_then(|old| old.unrecorded_from);
+            if unrecorded_from.is_none() && self.housekeeping.has_new_epochs {
+                unrecorded_from = Some(next);
+            }
             replication.leading = Some(Leading { limit: Offset(0), unrecorded_from });
         }
-        Some(self.epochs.latest().map_or(next, |it| it.start))
+        let epoch_start = self.epochs.latest().map_or(next, |latest| latest.start);
+        Some(epoch_start)
     }
 
-    /// The replica follows again. What is staged is still written. Returns whether it was leading.
+    /// Makes the replica a follower. Staged batches are still written. Returns whether the replica
+    /// was leading.
     pub fn resign(&mut self) -> bool {
-        let was_leading = self.replication.as_mut().is_some_and(|it| it.leading.take().is_some());
+        let Some(replication) = &mut self.replication else { return false };
+        let was_leading = replication.leading.is_some();
+        replication.leading = None;
         if was_leading {
             self.advance_ends();
         }
         was_leading
     }
 
-    /// The high watermark follows what is stored up to `limit`, until the next call or the end of
-    /// the epoch. So [`Offset::MAX`] lifts the limit, and offset 0 makes it stand still. Returns
-    /// the high watermark if it has moved. A log that follows takes no notice.
+    /// Lets the high watermark follow the stored batches up to `limit`, until the next call or the
+    /// end of the epoch. [`Offset::MAX`] lifts the limit, and offset 0 stops the high watermark. A
+    /// follower ignores the call. Returns the high watermark if it has moved.
     pub fn limit_high_watermark(&mut self, limit: Offset) -> Option<Offset> {
         let replication = self.replication.as_mut()?;
-        replication.leading.as_mut()?.limit = limit;
+        let leading = replication.leading.as_mut()?;
+        leading.limit = limit;
         if matches!(self.state, LogState::Offline(_)) {
             return None;
         }
         let visible = replication.commit_to_limit();
-        let before = self.cursors.high_watermark;
+        let old_high_watermark = self.cursors.high_watermark;
         self.show(visible);
-        Some(self.cursors.high_watermark).filter(|after| before < *after)
+        self.high_watermark_if_moved(old_high_watermark)
     }
 
     /// Whether the log has this limit already, and no record waits for the high watermark.
     pub(crate) fn is_committed_with_limit(&self, limit: Offset) -> bool {
-        let leading = self.replication.as_ref().and_then(|it| it.leading);
-        leading.is_some_and(|it| it.limit == limit)
-            && self.cursors.next <= self.cursors.high_watermark
+        let has_limit = self.leading().is_some_and(|leading| leading.limit == limit);
+        has_limit && self.cursors.next <= self.cursors.high_watermark
     }
 
-    /// The gate for a batch that gets its offsets here.
+    /// Fails unless the log leads and is in service, as it must to assign offsets to a batch.
     pub(super) fn check_leading(&self) -> Result<(), AppendError> {
-        self.leadership().ok_or_else(AppendError::not_leader)?;
+        if self.leadership().is_none() {
+            return Err(AppendError::not_leader());
+        }
         self.check_serving()
     }
 
-    /// The file of epochs is up to date, or cannot be for want of room. Recovery then takes the
-    /// epochs from the batches.
+    /// Lets the batches of the new epoch count as stored. Called when `leader-epoch-checkpoint` is
+    /// up to date, or could not be written for lack of space. In the second case, recovery takes
+    /// the epochs from the batches.
     pub(super) fn stop_awaiting_epochs(&mut self) {
-        let leading = self.replication.as_mut().and_then(|it| it.leading.as_mut());
-        if leading.is_some_and(|it| it.unrecorded_from.take().is_some()) {
+        if let Some(replication) = &mut self.replication
+            && let Some(leading) = &mut replication.leading
+            && leading.unrecorded_from.is_some()
+        {
+            leading.unrecorded_from = None;
             self.advance_ends();
         }
     }
 
-    /// This log takes the place of one that has gone read-only, and leads if that did.
-    pub(super) fn inherit_leadership(&mut self, before: &PartitionLog) {
-        let leading = before.replication.as_ref().and_then(|it| it.leading);
-        if let Some((replication, leading)) = self.replication.as_mut().zip(leading) {
+    /// Makes this log lead if `old_log` did. `old_log` is the read-only log that this log replaces.
+    pub(super) fn inherit_leadership(&mut self, old_log: &PartitionLog) {
+        if let Some(replication) = &mut self.replication
+            && let Some(leading) = old_log.leading()
+        {
             replication.leading = Some(leading);
             self.limit_high_watermark(leading.limit);
         }

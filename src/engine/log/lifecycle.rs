@@ -1,4 +1,4 @@
-//! A log's birth, its clean stop and its retirement.
+//! The plans that create a log, close it at a clean stop, and retire it when its topic is deleted.
 
 use std::collections::VecDeque;
 
@@ -28,33 +28,35 @@ use crate::format::names::{FileKind, SegmentFile};
 use crate::format::partition_metadata;
 use crate::units::{Offset, Timestamp};
 
-/// What a log is put together from.
+/// The contents of a new or recovered log, for [`PartitionLog::assemble`].
 pub(super) struct LogParts {
     pub cursors: Cursors,
     pub sealed: VecDeque<SealedSegment>,
     pub active: ActiveSegment,
+    /// The location of the log end.
     pub end: Target,
     pub producers: Producers,
     pub aborted: Vec<Ended>,
-    /// Offset of the newest `.snapshot`, if there is one.
+    /// The offset of the newest `.snapshot`, if there is one.
     pub snapshot: Option<Offset>,
     pub epochs: LeaderEpochs,
-    /// How many [`FileId`]s were given.
+    /// The number of [`FileId`]s that are allocated already.
     pub files: u32,
     pub now: Timestamp,
 }
 
 impl PartitionLog {
-    /// A new partition, and the plan that makes its directory and its first files, names synced.
-    /// Batches may be appended before that plan is over.
+    /// Returns an empty log, and the plan that durably creates its directory and its first files.
+    /// Batches may be appended before that plan has completed.
     pub fn create(spec: LogSpec, now: Timestamp) -> (PartitionLog, Plan) {
         let base = Offset(0);
-        let files = |number| FileId { owner: spec.number, number };
-        let files = SegmentFiles { log: files(0), index: files(1), time_index: files(2) };
+        let file_id = |number| FileId { owner: spec.number, number };
+        let files = SegmentFiles { log: file_id(0), index: file_id(1), time_index: file_id(2) };
         let jitter_ms = roll::jitter_ms(&spec.config, spec.jitter_seed, base);
         let beginning = Beginning { base, files, now, jitter_ms };
         let mut active = ActiveSegment::new(beginning, &spec.config);
         active.touch_indexes();
+
         let mut epochs = LeaderEpochs::default();
         epochs.assign(spec.leader_epoch, base);
         let parts = LogParts {
@@ -69,23 +71,29 @@ impl PartitionLog {
             files: 3,
             now,
         };
+
         let mut log = PartitionLog::assemble(spec, parts);
         let steps = log.create_steps();
-        let target = Target::base_of(base);
-        log.in_flight = Some(InFlight::new(target, true));
+        let is_synced = true;
+        log.in_flight = Some(InFlight::new(Target::base_of(base), is_synced));
         let plan = Plan { tag: log.tag(Lane::Append, 0), steps };
         (log, plan)
     }
 
+    /// The steps that create the directory, `partition.metadata`, `leader-epoch-checkpoint` and the
+    /// first segment, and that make them durable.
     fn create_steps(&mut self) -> Steps {
         let place = place_of_directory(&self.directory);
         let parent = place.directory.clone();
-        let mut steps = Steps::from_iter([Step::CreateDirectory { place }]);
+        let mut steps = Steps::new();
+        steps.push(Step::CreateDirectory { place });
         let metadata = partition_metadata::print(self.topic_id).into_bytes();
         steps.extend(self.replace_steps(partition_metadata::FILE_NAME, metadata));
         steps.extend(self.epochs_steps());
-        // One sync, further down, does for all names. But a preallocated `.log` that outlived the
-        // topic's id in a power cut would pass for somebody's records.
+
+        // One sync of the directory at the end suffices for all new names, so the earlier ones are
+        // dropped. With `preallocate` they stay: if a power cut kept the preallocated `.log` but
+        // lost the topic's id, the file would be mistaken for one that holds records.
         if !self.config.preallocate {
             steps.retain(|step| !matches!(step, Step::SyncDirectory { .. }));
         }
@@ -97,7 +105,10 @@ impl PartitionLog {
             spare: &mut self.spare,
             has_new_log: false,
         };
-        self.active.take_steps(&mut planner, false);
+        // The segment is planned as for an append without a sync, since the syncs are added below.
+        let is_synced = false;
+        self.active.take_steps(&mut planner, is_synced);
+
         let mut steps = planner.steps;
         steps.push(Step::Sync { file: self.active.files.log });
         steps.push(Step::SyncDirectory { directory: self.directory.clone() });
@@ -105,35 +116,45 @@ impl PartitionLog {
         steps
     }
 
-    /// For a log that was just made or opened on another disk: the plan that opens its files on
-    /// this one. Its outcome is the caller's.
+    /// Returns the plan that opens the log's files on another disk than the one that has just
+    /// created or recovered the log. The caller handles the plan's result, and does not pass it to
+    /// [`PartitionLog::complete`].
     pub fn move_in(&self) -> Plan {
-        let SegmentFiles { log, index, time_index } = self.active.files;
-        let files =
-            [(log, FileKind::Log), (index, FileKind::Index), (time_index, FileKind::TimeIndex)];
-        assert!(self.open_files().eq(files.map(|(file, _)| file)), "it has not been used yet");
+        let files = self.active.files;
+        assert!(self.open_files().eq(files.all()), "it has not been used yet");
+
         let place = |kind| self.place_of(SegmentFile::new(self.active.base, kind));
-        let steps = files.map(|(file, kind)| Step::Open { file, place: place(kind) });
-        // It writes nothing, but a disk that closes files to make room must sync this one first.
+        let mut steps = Steps::new();
+        steps.push(Step::Open { file: files.log, place: place(FileKind::Log) });
+        steps.push(Step::Open { file: files.index, place: place(FileKind::Index) });
+        steps.push(Step::Open { file: files.time_index, place: place(FileKind::TimeIndex) });
+
+        // An empty write marks the `.log` as dirty. A disk that closes files to make room for
+        // others then syncs this file first.
         let is_unsynced = self.cursors.durable_end < self.cursors.log_end;
-        let dirty =
-            is_unsynced.then(|| Step::Write { file: log, at: self.end.at, parts: Parts::new() });
-        Plan { tag: self.tag(Lane::Append, 0), steps: steps.into_iter().chain(dirty).collect() }
+        if is_unsynced {
+            steps.push(Step::Write { file: files.log, at: self.end.at, parts: Parts::new() });
+        }
+        Plan { tag: self.tag(Lane::Append, 0), steps }
     }
 
-    /// The last plan of a clean stop: closing time entry, files cut to what is in them, everything
-    /// synced and closed. Staged batches are written with it. Afterwards the log is offline, and
-    /// its recovery point is the log end.
+    /// Returns the last plan of a clean stop. The plan writes the staged batches and the closing
+    /// entry of the time index, trims the files to their contents, and syncs and closes them.
+    /// Afterwards the log is offline, and its recovery point is the log end.
     ///
     /// # Panics
     /// While another plan of the log is in flight.
     pub fn close(&mut self, now: Timestamp) -> Plan {
         assert!(!self.is_in_flight(), "a plan is still under way");
         let is_serving = self.state == LogState::Serving;
-        let undo = self.drop_round();
-        let closing = if is_serving { self.closing_steps() } else { Steps::new() };
-        let mut steps: Steps = undo.into_iter().chain(closing).collect();
+
+        // A compaction in progress is abandoned first.
+        let mut steps = self.drop_round();
+        if is_serving {
+            steps.extend(self.closing_steps());
+        }
         steps.extend(self.open_files().map(|file| Step::Close { file }));
+
         let target = self.end_of_staged();
         self.last_sync = now;
         self.in_flight = Some(InFlight::new(target, is_serving));
@@ -144,6 +165,7 @@ impl PartitionLog {
         Plan { tag: self.tag(Lane::Append, 0), steps }
     }
 
+    /// The boundary after the last staged batch, or the log end if no batch is staged.
     fn end_of_staged(&self) -> Target {
         if self.cursors.next == self.end.next {
             return self.end;
@@ -151,22 +173,13 @@ impl PartitionLog {
         self.active_target()
     }
 
+    /// The steps that complete all files of a serving log and make them durable.
     fn closing_steps(&mut self) -> Steps {
         let snapshot = self.new_snapshot();
         self.number_aborted_files();
-        let unflushed = self.sealed.iter().filter(|segment| segment.unflushed.is_some());
-        let mut unsynced_extras: Vec<(Offset, FileKind)> = Vec::new();
-        for segment in unflushed {
-            if self.has_snapshot(segment.next_base) {
-                unsynced_extras.push((segment.next_base, FileKind::Snapshot));
-            }
-            if segment.extras.txn_index {
-                unsynced_extras.push((segment.base, FileKind::TxnIndex));
-            }
-        }
-        if self.active.extras.txn_index {
-            unsynced_extras.push((self.active.base, FileKind::TxnIndex));
-        }
+        let unsynced_extras = self.unsynced_extra_files();
+
+        // Write everything that is outstanding, oldest segment first.
         let finishing = self.all_finishing_steps();
         let mut planner = Planner {
             directory: &self.directory,
@@ -176,25 +189,26 @@ impl PartitionLog {
             spare: &mut self.spare,
             has_new_log: false,
         };
-        let mut unsynced: Vec<FileId> = Vec::new();
-        for mut active in self.sealing.drain(..) {
-            active.closing_steps(&mut planner);
+        for mut segment in self.sealing.drain(..) {
+            segment.closing_steps(&mut planner);
         }
         self.active.closing_steps(&mut planner);
-        for files in self.sealed.iter().filter_map(|segment| segment.unflushed) {
-            unsynced.extend([files.log, files.index, files.time_index]);
-        }
-        let active = self.active.files;
-        unsynced.extend([active.log, active.index, active.time_index]);
         let mut steps = planner.steps;
-        steps.extend(unsynced.into_iter().map(|file| Step::Sync { file }));
+
+        // Sync the three files of every segment that is not flushed yet.
+        let unflushed = self.sealed.iter().filter_map(|segment| segment.unflushed);
+        for files in unflushed.chain([self.active.files]) {
+            steps.extend(files.all().map(|file| Step::Sync { file }));
+        }
+
+        // Write and sync the remaining files, and then their names.
         if let Some(EndSnapshot { file, at, bytes }) = snapshot {
             let place = self.place_of(SegmentFile::new(at, FileKind::Snapshot));
             let [create, truncate, write, close] = snapshot_steps(file, place, bytes);
             steps.extend([create, truncate, write, Step::Sync { file }, close]);
         }
-        for (at, kind) in unsynced_extras {
-            steps.extend(self.sync_steps(SegmentFile::new(at, kind)));
+        for file in unsynced_extras {
+            steps.extend(self.sync_steps(file));
         }
         if self.housekeeping.has_new_epochs {
             self.housekeeping.has_new_epochs = false;
@@ -204,13 +218,36 @@ impl PartitionLog {
         steps
     }
 
+    /// The `.snapshot` and `.txnindex` files that no flush of a segment has synced yet.
+    fn unsynced_extra_files(&self) -> Vec<SegmentFile> {
+        let mut files = Vec::new();
+        for segment in &self.sealed {
+            if segment.unflushed.is_none() {
+                continue;
+            }
+            if self.has_snapshot(segment.next_base) {
+                files.push(SegmentFile::new(segment.next_base, FileKind::Snapshot));
+            }
+            if segment.extras.txn_index {
+                files.push(SegmentFile::new(segment.base, FileKind::TxnIndex));
+            }
+        }
+        if self.active.extras.txn_index {
+            files.push(SegmentFile::new(self.active.base, FileKind::TxnIndex));
+        }
+        files
+    }
+
     /// Every file that the log has open.
     pub(super) fn open_files(&self) -> impl Iterator<Item = FileId> + use<> {
-        let (mut files, _) = self.active.files_by_presence();
+        let mut files = self.active.opened_files();
         for segment in &self.sealed {
-            files.extend(segment.log);
-            let indexes = segment.unflushed.map(|files| [files.index, files.time_index]);
-            files.extend(indexes.into_iter().flatten());
+            if let Some(log) = segment.log {
+                files.push(log);
+            }
+            if let Some(unflushed) = segment.unflushed {
+                files.extend([unflushed.index, unflushed.time_index]);
+            }
         }
         files.extend(self.housekeeping.open_files());
         files.extend(self.cleaning.open_files());
@@ -218,8 +255,9 @@ impl PartitionLog {
         files.into_iter()
     }
 
-    /// The plan that takes a deleted topic's partition out of sight: files closed, directory
-    /// renamed to `renamed` (in the same parent). Afterwards the log is offline.
+    /// Returns the plan that removes the partition of a deleted topic from use. The plan closes the
+    /// files and renames the directory to `renamed`, which must have the same parent. Afterwards
+    /// the log is offline.
     ///
     /// # Panics
     /// While another plan of the log is in flight.
@@ -227,17 +265,20 @@ impl PartitionLog {
         assert!(!self.is_in_flight(), "a plan is still under way");
         let from = place_of_directory(&self.directory);
         let parent = from.directory.clone();
-        // First, so that what no plan has opened isn't closed.
+
+        // `stop` notes the files that no plan has opened, so it must run before `open_files`.
         self.stop(LogState::Offline(Cause::Retired));
         let mut steps: Steps = self.open_files().map(|file| Step::Close { file }).collect();
         steps.push(Step::Rename { from, to: renamed });
         steps.push(Step::SyncDirectory { directory: parent });
-        let target = self.end;
-        self.in_flight = Some(InFlight::new(target, false));
+
+        // The plan syncs no segment.
+        let is_synced = false;
+        self.in_flight = Some(InFlight::new(self.end, is_synced));
         Plan { tag: self.tag(Lane::Append, 0), steps }
     }
 
-    /// Puts a log together from what was created or recovered.
+    /// Builds a log from new or recovered parts.
     pub(super) fn assemble(spec: LogSpec, parts: LogParts) -> PartitionLog {
         let end = parts.end;
         let name = journaled::name_of(spec.topic_id, &spec.directory);

@@ -1,7 +1,8 @@
-//! Files beside the log that were found to disagree with it: indexes, snapshots and checkpoints.
+//! Mismatches: indexes, snapshots and checkpoints that were found to disagree with the log.
 //!
-//! Most of them have no checksum, so a value that removes or shows records is confirmed first. A
-//! mismatch costs no record, but it shows a bad disk or a bad restore, so the operator is told.
+//! Most of these files have no checksum, so a value from them is confirmed before it removes
+//! records or makes them visible. A mismatch loses no record, but it points to a bad disk or a bad
+//! restore, so the operator is told.
 
 use super::partition::PartitionLog;
 use super::recovery::RecoveryReport;
@@ -11,7 +12,7 @@ use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::logger;
 use crate::units::Offset;
 
-/// A log remembers so many, the newest.
+/// The most mismatches that a log keeps. It drops the oldest first.
 const MISMATCHES_MAX: usize = 16;
 
 /// One file that disagrees with the `.log`, or with a checksummed copy of its value.
@@ -19,12 +20,12 @@ const MISMATCHES_MAX: usize = 16;
 pub struct Mismatch {
     /// The file's name, in the partition's folder or at the root of the data directory.
     pub file: String,
-    /// What was wrong and what was done about it, as a clause that follows the name.
+    /// The problem and the remedy that was applied, as a clause that follows the file's name.
     pub finding: String,
 }
 
 impl PartitionLog {
-    /// Logs a mismatch and keeps it for monitoring, unless it is known.
+    /// Logs a mismatch and keeps it for monitoring, unless the log has it already.
     pub fn note_mismatch(&mut self, mismatch: Mismatch) {
         if self.mismatches.contains(&mismatch) {
             return;
@@ -36,41 +37,51 @@ impl PartitionLog {
         self.mismatches.push(mismatch);
     }
 
-    /// Those found since the log was opened, oldest first.
+    /// The mismatches found since the log was opened, oldest first.
     pub fn mismatches(&self) -> &[Mismatch] {
         &self.mismatches
     }
 
-    /// Notes the files that a recovery had to do without. A crash may tear a snapshot, so those
-    /// count only after a clean stop.
+    /// Notes a mismatch for each file that a recovery could not read. A crash may tear a snapshot,
+    /// so snapshots count only if `was_clean` says that the last stop was clean.
     pub fn note_rebuilt(&mut self, report: &RecoveryReport, was_clean: bool) {
-        let is_snapshot = |name: &&str| {
-            SegmentFile::parse(name).is_some_and(|it| {
-                (it.kind, it.suffix) == (FileKind::Snapshot, Suffix::None)
-                    && report.log_start < it.base
-            })
-        };
-        let removed = report.removed.iter().map(String::as_str).filter(is_snapshot);
-        let snapshots = removed.filter(|_| was_clean && !report.is_lossy());
-        let epochs = report.epochs_rebuilt && self.epochs.latest().is_some();
-        for file in snapshots.chain(epochs.then_some(EPOCHS_NAME)) {
-            let finding = "could not be read, and the batches were read instead".to_owned();
-            self.note_mismatch(Mismatch { file: file.to_owned(), finding });
+        if was_clean && !report.is_lossy() {
+            for name in &report.removed {
+                let Some(file) = SegmentFile::parse(name) else { continue };
+                let is_snapshot = file.kind == FileKind::Snapshot && file.suffix == Suffix::None;
+                if is_snapshot && file.base > report.log_start {
+                    self.note_unreadable(name);
+                }
+            }
+        }
+        if report.epochs_rebuilt && self.epochs.latest().is_some() {
+            self.note_unreadable(EPOCHS_NAME);
         }
     }
 
-    /// What confirms the log's lines in the checkpoints at the next start.
-    pub fn offset_copy(&self) -> OffsetCopy {
-        let log_start = self.needs_log_start_checkpoint().then_some(self.cursors.log_start);
-        let first = if self.housekeeping.is_renaming() { Offset(0) } else { self.first_base() };
-        let segments = self.segments().map(|it| (it.base, it.size));
-        OffsetCopy::new(self.topic_id, log_start, self.first_dirty(), first, segments)
+    fn note_unreadable(&mut self, file: &str) {
+        let finding = "could not be read, and the batches were read instead".to_owned();
+        self.note_mismatch(Mismatch { file: file.to_owned(), finding });
     }
 
-    /// After a resume.
-    pub(super) fn inherit_mismatches(&mut self, before: &PartitionLog) {
-        self.mismatches.retain(|it| !before.mismatches.contains(it));
-        self.mismatches.splice(..0, before.mismatches.iter().cloned());
-        self.mismatches.drain(..self.mismatches.len().saturating_sub(MISMATCHES_MAX));
+    /// The checksummed copy of the log's offsets, with which the next start confirms the log's
+    /// lines in the checkpoint files.
+    pub fn offset_copy(&self) -> OffsetCopy {
+        let log_start = self.needs_log_start_checkpoint().then_some(self.cursors.log_start);
+        // Until deleted segments are renamed, the directory still has files before the first base.
+        let first_base =
+            if self.housekeeping.is_renaming() { Offset(0) } else { self.first_base() };
+        let segments = self.segments().map(|segment| (segment.base, segment.size));
+        OffsetCopy::new(self.topic_id, log_start, self.first_dirty(), first_base, segments)
+    }
+
+    /// Takes over the mismatches of `old_log`, the log that this log replaces after a resume.
+    pub(super) fn inherit_mismatches(&mut self, old_log: &PartitionLog) {
+        // The inherited mismatches are older, so they go to the front.
+        self.mismatches.retain(|mismatch| !old_log.mismatches.contains(mismatch));
+        self.mismatches.splice(..0, old_log.mismatches.iter().cloned());
+
+        let excess = self.mismatches.len().saturating_sub(MISMATCHES_MAX);
+        self.mismatches.drain(..excess);
     }
 }

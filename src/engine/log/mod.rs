@@ -1,8 +1,13 @@
 //! The partition log, as a state machine without I/O.
 //!
-//! An append stages a batch in memory. A *plan* lists the file operations that store it, and the
-//! completion of that plan moves the log's offsets. The caller runs the plans and passes the time
-//! as an argument, so the crash simulation drives the same code as the server.
+//! An append *stages* a batch: the batch gets its offsets and waits in memory. A *plan* lists the
+//! file operations that store the staged batches, and the completion of that plan moves the log's
+//! offsets. The caller runs the plans and passes the time as an argument, so the crash simulation
+//! drives the same code as the server.
+//!
+//! [`PartitionLog`] is defined in [`partition`], and most other modules add methods to it. To
+//! follow one batch, read [`append`], `planning` and [`complete`] in that order. [`Logs`] drives
+//! all logs of one thread.
 //!
 //! This module is not a stable interface, except for what the crate root re-exports.
 

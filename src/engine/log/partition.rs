@@ -1,4 +1,7 @@
-//! [`PartitionLog`]: what it holds, and what can be asked of it without changing it.
+//! The state of a [`PartitionLog`], its accessors, and the roll to a new segment.
+//!
+//! A batch is *staged* when it has its offsets and waits in memory. A *plan* is a list of file
+//! operations, which the caller runs on a disk. The *append plan* stores the staged batches.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -18,7 +21,7 @@ use super::error::AppendError;
 use super::finishing::Unfinished;
 use super::housekeeping::Housekeeping;
 use super::index_check::IndexChecks;
-use super::journaled::{InRecord, Journaled};
+use super::journaled::{Journaled, RecordState};
 use super::locate::Notes;
 use super::mismatches::Mismatch;
 use super::producers::{Ended, Producers};
@@ -33,77 +36,80 @@ use crate::disk::plan::Parts;
 use crate::disk::{DiskError, FileId, Plan, Step};
 use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp, TopicId, byte_count};
 
-/// What a log is, apart from its records.
+/// The identity and the settings of a log.
 #[derive(Clone, Debug)]
 pub struct LogSpec {
-    /// Owner of the log's [`FileId`]s and plan tags, unique per disk.
+    /// The log's number, which is unique for a disk. It is the `owner` in the log's [`FileId`]s and
+    /// plan tags.
     pub number: u32,
     /// The partition's directory.
     pub directory: Arc<Path>,
-    /// Written to `partition.metadata`.
+    /// The topic's id, which is written to `partition.metadata`.
     pub topic_id: TopicId,
-    /// Settings, range-checked.
+    /// The settings. The caller has checked their ranges.
     pub config: LogConfig,
-    /// Stamped into every batch.
+    /// The leader epoch that is written into every batch.
     pub leader_epoch: LeaderEpoch,
-    /// `segment.jitter.ms` is drawn from it.
+    /// The seed from which each segment's jitter (`segment.jitter.ms`) is derived.
     pub jitter_seed: u64,
 }
 
-/// What a log still does.
+/// The operations that a log serves.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LogState {
-    /// Reads and appends.
+    /// The log serves reads and appends.
     Serving,
-    /// Reads only, until [`PartitionLog::resume`] finds room.
+    /// The log serves only reads, until [`PartitionLog::resume`] finds free space.
     ReadOnly(Cause),
-    /// Nothing, until it is opened anew. After [`Cause::Closed`], and no other, the directory is as
-    /// a clean stop leaves it.
+    /// The log serves nothing until it is opened again. Only with [`Cause::Closed`] is the
+    /// directory in the state of a clean stop.
     Offline(Cause),
 }
 
 impl LogState {
-    /// No failure takes a log to a state of less.
-    pub(super) fn gravity(self) -> u8 {
+    /// Ranks the states by how bad they are. A failure never moves a log to a lower rank.
+    pub(super) fn severity(self) -> u8 {
         match self {
-            // It counts as closed while the closing plan may still fail.
+            // A log counts as closed while its closing plan may still fail, so any failure must be
+            // able to replace that state.
             LogState::Serving | LogState::Offline(Cause::Closed) => 0,
             LogState::ReadOnly(_) => 1,
+            LogState::Offline(Cause::Write { .. }) => 2,
             LogState::Offline(Cause::Sync { .. }) => 3,
             LogState::Offline(Cause::Retired) => 4,
-            LogState::Offline(_) => 2,
         }
     }
 }
 
-/// Why a log doesn't serve.
+/// The reason why a log is out of service.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Cause {
-    /// A write found no room.
+    /// A write, or another step that is not a sync, failed.
     #[error("writing {file}: {error}")]
     Write {
-        /// Which file, or what about it.
+        /// The file of the failed step.
         file: FileName,
-        /// What the disk said.
+        /// The disk's error.
         error: DiskError,
     },
-    /// A sync failed: what the page cache holds is unknown, and a second sync would lie.
+    /// A sync failed. The page cache may now differ from the device, and a second sync could report
+    /// success without writing the lost pages.
     #[error("syncing {file}: {error}")]
     Sync {
-        /// Which file.
+        /// The file that could not be synced.
         file: FileName,
-        /// What the disk said.
+        /// The disk's error.
         error: DiskError,
     },
-    /// It was closed by a clean stop.
+    /// The log was closed by a clean stop.
     #[error("the log is closed")]
     Closed,
-    /// Its topic was deleted.
+    /// The log's topic was deleted.
     #[error("the topic is deleted")]
     Retired,
 }
 
-/// Which of a log's files an error is about.
+/// The file of a log that an error is about.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FileName {
     /// A file of the segment with this base offset.
@@ -121,32 +127,42 @@ impl std::fmt::Display for FileName {
     }
 }
 
-/// An end of the log that a plan reaches: an offset and where it stands.
+/// A boundary between two batches, as an offset and as a position in a segment. A plan's target is
+/// the boundary up to which it stores the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Target {
+    /// The first offset after the boundary.
     pub next: Offset,
+    /// The base offset of the segment that contains the boundary.
     pub segment: Offset,
+    /// The boundary's position in that segment's `.log`.
     pub at: Position,
     /// The largest timestamp in the segment before `at`.
     pub largest: Largest,
 }
 
-/// What the append plan in flight will have done.
+/// The append plan that is in flight.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct InFlight {
+    /// The log end after the plan has completed.
     pub target: Target,
+    /// Whether the plan syncs what it writes.
     pub is_synced: bool,
-    /// `false` if its batches only go to the journal, and stay in the write cache.
+    /// Whether the plan has file operations. It has none if its batches go only to the commit
+    /// journal and stay in the write cache.
     pub has_steps: bool,
-    /// Set when a record of the commit journal makes it durable: it is over when both are.
-    pub record: Option<InRecord>,
-    /// How often it was already submitted in vain.
+    /// Set if a journal record makes the batches durable. The append then completes when both the
+    /// plan and the record have completed.
+    pub record: Option<RecordState>,
+    /// The number of times that the plan has failed with a transient error.
     pub tries: u32,
-    /// Whether the log went out of service meanwhile: its success doesn't count.
+    /// Whether the log has gone out of service since the plan was built. The plan's success is then
+    /// ignored.
     pub is_given_up: bool,
 }
 
-/// One partition's log: takes batches, gives plans, takes their outcomes.
+/// One partition's log. It takes batches, returns plans that store them, and takes the plans'
+/// results.
 ///
 /// With many busy logs an append costs mostly cache misses, so the fields that it uses come first.
 #[derive(Debug)]
@@ -156,23 +172,24 @@ pub struct PartitionLog {
     pub(super) leader_epoch: LeaderEpoch,
     pub(super) state: LogState,
     pub(super) truncation: Option<TruncationStage>,
-    /// Whether a `.log` was made whose name is not known to be durable.
+    /// Whether a `.log` was created whose directory entry is not known to be durable.
     pub(super) has_unsynced_name: bool,
-    /// `None` in a standalone log, where all that is stored is committed.
+    /// The state of a replica. It is `None` in a standalone log, where every stored record is
+    /// committed.
     pub(super) replication: Option<Box<Replication>>,
-    /// A plan that failed with nothing done and may be tried again.
+    /// An append plan that failed without any effect, and is to be submitted again.
     pub(super) retry: Option<Box<Plan>>,
     pub(super) in_flight: Option<InFlight>,
     pub(super) cursors: Cursors,
-    /// Oldest first. Those at the end may still stand in `sealing`.
+    /// The sealed segments, oldest first. The newest ones may also be in `sealing`.
     pub(super) sealed: VecDeque<SealedSegment>,
-    /// Segments whose last steps no plan has taken yet.
+    /// Segments that have rolled, and whose last writes are in no plan yet.
     pub(super) sealing: VecDeque<ActiveSegment>,
-    /// Where `log_end` stands.
+    /// The location of `cursors.log_end`.
     pub(super) end: Target,
-    /// Where `high_watermark` stands.
+    /// The location of `cursors.high_watermark`, where reads stop.
     pub(super) readable: Target,
-    /// The newest end that a plan has synced.
+    /// The boundary up to which a plan has last synced the log.
     pub(super) synced: Target,
     pub(super) journaled: Journaled,
     pub(super) cache: LogCache,
@@ -183,31 +200,35 @@ pub struct PartitionLog {
     pub(super) producers: Producers,
     pub(super) notes: Notes,
     pub(super) housekeeping: Housekeeping,
-    /// Oldest first. Retention may have taken their segments off the log.
+    /// Sealed segments whose indexes or snapshot are incomplete, oldest first. Retention may
+    /// already have removed these segments from `sealed`.
     pub(super) unfinished: VecDeque<Unfinished>,
 
     pub(super) directory: Arc<Path>,
     pub(super) topic_id: TopicId,
     pub(super) jitter_seed: u64,
-    /// How many [`FileId`]s were given.
+    /// The number of [`FileId`]s that the log has allocated.
     pub(super) files: u32,
     pub(super) last_sync: Timestamp,
-    /// Files that were to be made when the log went out of service.
+    /// Files that have a handle but were never opened, because the log went out of service first.
     pub(super) not_open: Vec<FileId>,
-    /// Aborted transactions, by their markers' offsets.
+    /// The aborted transactions, ordered by the offsets of their markers.
     pub(super) aborted: Vec<Ended>,
     pub(super) txn_indexes: TxnIndexes,
-    /// Offset of the newest `.snapshot`; where the log began when it was opened, if there is none.
+    /// The offset of the newest `.snapshot`. Without one (see `has_last_snapshot`), it is the log
+    /// start at the time when the log was opened.
     pub(super) last_snapshot: Offset,
     pub(super) has_last_snapshot: bool,
     pub(super) remote: Remote,
     pub(super) cleaning: Cleaning,
     pub(super) index_checks: IndexChecks,
-    /// By segment and position.
+    /// The ranges that are known to be corrupt, ordered by segment and position.
     pub(super) corrupt_ranges: Vec<CorruptRange>,
     pub(super) mismatches: Vec<Mismatch>,
     pub(super) checkpoints: CheckpointState,
+    /// A buffer for index entries that plans write. See [`Planner`](super::segment::Planner).
     pub(super) scratch: BytesMut,
+    /// An empty list of write buffers, kept from a finished plan to save an allocation.
     pub(super) spare: Parts,
 }
 
@@ -217,23 +238,23 @@ impl PartitionLog {
         self.number
     }
 
-    /// Where the log begins, ends, and how far it has come.
+    /// The offsets at which the log starts and ends, and up to which it is durable.
     pub fn cursors(&self) -> Cursors {
         self.cursors
     }
 
-    /// What the log still does.
+    /// Whether the log is serving, read-only or offline.
     pub fn state(&self) -> LogState {
         self.state
     }
 
-    /// Bytes of all `.log` files, staged ones included.
+    /// The total size of all `.log` files, including staged batches.
     pub fn size(&self) -> ByteCount {
         ByteCount(self.segments().map(|segment| segment.size.0).sum())
     }
 
-    /// Whether a segment lies before the one that the high watermark is in: all that it will ever
-    /// have is visible.
+    /// Whether the segment with this base lies before the segment of the high watermark. Such a
+    /// segment gets no more records, and all its records are visible.
     pub fn is_complete(&self, segment: Offset) -> bool {
         segment < self.readable.segment
     }
@@ -263,7 +284,7 @@ impl PartitionLog {
         self.epochs.epoch_of(offset)
     }
 
-    /// What the log knows of idempotent producers.
+    /// The state of the idempotent and transactional producers.
     pub fn producers(&self) -> &Producers {
         &self.producers
     }
@@ -273,8 +294,8 @@ impl PartitionLog {
         self.segments_from(0)
     }
 
-    /// The segments after the first `passed` sealed ones, oldest first. The last one is active.
-    pub(super) fn segments_from(&self, passed: usize) -> impl Iterator<Item = SegmentInfo> + '_ {
+    /// Like [`PartitionLog::segments`], but without the first `skipped` sealed segments.
+    pub(super) fn segments_from(&self, skipped: usize) -> impl Iterator<Item = SegmentInfo> + '_ {
         let active = SegmentInfo {
             base: self.active.base,
             size: self.active.size,
@@ -282,55 +303,71 @@ impl PartitionLog {
             modified_ms: self.active.modified_ms,
             next_base: self.cursors.next,
         };
-        self.sealed.range(passed..).map(SealedSegment::info).chain([active])
+        self.sealed.range(skipped..).map(SealedSegment::info).chain([active])
     }
 
-    /// Where readers of committed records stop: before the first transaction that is not over
-    /// (`UnifiedLog#lastStableOffset`).
+    /// The last stable offset, where `read_committed` consumers stop. It is the start of the first
+    /// unfinished transaction, or else the high watermark (`UnifiedLog#lastStableOffset`).
     pub fn last_stable(&self) -> Offset {
         let high_watermark = self.cursors.high_watermark;
-        let unstable = self.producers.first_unstable();
-        unstable.map_or(high_watermark, |it| it.max(self.cursors.log_start).min(high_watermark))
-    }
-
-    /// Aborted transactions that have records in `[from, to)`, by their markers' offsets: what a
-    /// reader of committed records has to leave out (`TransactionIndex#collectAbortedTxns`).
-    pub fn aborted(&self, from: Offset, to: Offset) -> impl Iterator<Item = &Ended> {
-        let first = self.aborted.partition_point(|it| it.last_offset < from);
-        let mut is_complete = false;
-        let behind = self.aborted[first..].iter().take_while(move |it| {
-            // The entry that says so still counts.
-            !std::mem::replace(&mut is_complete, to <= it.last_stable_offset)
-        });
-        behind.filter(move |it| it.first_offset < to)
-    }
-
-    /// Gives numbers to the `.txnindex` files that the next plan writes.
-    pub(super) fn number_aborted_files(&mut self) {
-        for at in 0..=self.sealing.len() {
-            let segment = self.sealing.get(at).unwrap_or(&self.active);
-            if segment.has_aborted() {
-                let file = Some(self.new_file());
-                self.sealing.get_mut(at).unwrap_or(&mut self.active).aborted_file = file;
-            }
+        match self.producers.first_unstable() {
+            Some(first_unstable) => first_unstable.max(self.cursors.log_start).min(high_watermark),
+            None => high_watermark,
         }
     }
 
-    /// Whether no file name says the log start, because it lies inside a segment, deleted ones
-    /// still have their names, or a catalog may list earlier ones. Such logs need a checkpoint.
+    /// The aborted transactions that have records in `[from, to)`, ordered by the offsets of their
+    /// markers. A `read_committed` consumer skips their records
+    /// (`TransactionIndex#collectAbortedTxns`).
+    pub fn aborted(&self, from: Offset, to: Offset) -> impl Iterator<Item = &Ended> {
+        let first = self.aborted.partition_point(|transaction| transaction.last_offset < from);
+
+        // Once a transaction has left the last stable offset at or after `to`, no later one can
+        // start before `to`. The search ends after that transaction, which itself still counts.
+        let mut is_search_over = false;
+        let candidates = self.aborted[first..].iter().take_while(move |transaction| {
+            if is_search_over {
+                return false;
+            }
+            is_search_over = transaction.last_stable_offset >= to;
+            true
+        });
+        candidates.filter(move |transaction| transaction.first_offset < to)
+    }
+
+    /// Allocates a handle for each `.txnindex` file that the next plan writes.
+    pub(super) fn number_aborted_files(&mut self) {
+        for index in 0..self.sealing.len() {
+            if self.sealing[index].has_aborted() {
+                let file = self.new_file();
+                self.sealing[index].aborted_file = Some(file);
+            }
+        }
+        if self.active.has_aborted() {
+            let file = self.new_file();
+            self.active.aborted_file = Some(file);
+        }
+    }
+
+    /// Whether the log start needs a checkpoint, because the name of the first segment file does
+    /// not tell it. That is so in three cases:
+    ///
+    /// - The catalog of tiered storage may list earlier segments.
+    /// - The log start lies inside a segment.
+    /// - Deleted segments have not been renamed yet.
     pub fn needs_log_start_checkpoint(&self) -> bool {
         let has_catalog = self.catalog().is_some() || !self.is_catalog_stored();
         has_catalog || self.first_base() < self.cursors.log_start || self.housekeeping.is_renaming()
     }
 
-    /// Where the log of `epoch` ended: the largest known epoch at or below it, and the offset after
-    /// its last one. The newest epoch ends at the high watermark; in a replica, at its end.
+    /// Returns the largest known epoch at or below `epoch`, and the offset after that epoch's last
+    /// record. The newest epoch ends at the high watermark, or in a replica at the next offset.
     pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Option<Offset>) {
         let end = if self.is_replica() { self.cursors.next } else { self.cursors.high_watermark };
         self.epochs.end_offset_for(epoch, end)
     }
 
-    /// Takes other settings. Segments keep the index size that they were made with.
+    /// Replaces the settings. Existing segments keep the index size that they were created with.
     pub fn reconfigure(&mut self, config: LogConfig) {
         self.abort_if_changed(&config);
         self.config = config;
@@ -339,32 +376,39 @@ impl PartitionLog {
     /// Notes that this broker leads the partition in `epoch`, from the next offset on.
     pub fn become_leader(&mut self, epoch: LeaderEpoch, _now: Timestamp) {
         self.leader_epoch = epoch;
-        if self.epochs.assign(epoch, self.cursors.next) {
+        let is_new_epoch = self.epochs.assign(epoch, self.cursors.next);
+        if is_new_epoch {
             self.housekeeping.has_new_epochs = true;
         }
     }
 
-    /// Whether an append plan is in flight. While one is, the log may not be closed, retired or
-    /// resumed.
+    /// Whether an append plan, a housekeeping plan or a truncation is working on the log's files.
+    /// Until that work has ended, the log may not be closed, retired or resumed.
     pub fn is_in_flight(&self) -> bool {
         self.in_flight.is_some() || self.housekeeping.is_in_flight() || self.is_being_cut()
     }
 
-    /// Whether a plan of the append lane is with the disk, or waits for its record.
+    /// Whether an append plan is running on the disk, or is waiting for its journal record.
     pub fn is_planned(&self) -> bool {
         self.in_flight.is_some() && self.retry.is_none()
     }
 
-    /// Whether a plan of the append lane is due or will be: something is staged, or one that failed
-    /// with nothing done is to be tried again, or a record that was to make it durable is lost.
+    /// Whether the log needs another append plan, now or later. It does in three cases:
+    ///
+    /// - A plan failed without any effect and is to be retried.
+    /// - Something is staged.
+    /// - Batches still need a sync, because the journal record that had them was lost.
     pub fn has_staged(&self) -> bool {
-        let is_unsynced =
+        if self.retry.is_some() {
+            return true;
+        }
+        let needs_sync =
             self.is_device_mode() && self.in_flight.is_none() && self.secured() < self.cursors.next;
-        let has_more = self.is_dirty() || is_unsynced;
-        self.retry.is_some() || (self.state == LogState::Serving && has_more)
+        self.state == LogState::Serving && (self.is_dirty() || needs_sync)
     }
 
-    /// How many offsets are assigned and not stored yet; 0 if the log cannot store them any more.
+    /// The number of offsets that are assigned but not stored yet. It is 0 if the log is out of
+    /// service and so cannot store them.
     #[doc(hidden)]
     pub fn unstored_offsets(&self) -> u64 {
         if self.state != LogState::Serving {
@@ -373,33 +417,40 @@ impl PartitionLog {
         self.cursors.next.0.saturating_sub(self.stored_end().0)
     }
 
-    /// Why nothing can be appended, or what was appended and is not yet due can't be acknowledged.
+    /// The error of a log that is out of service. It applies to new appends, and to earlier appends
+    /// that cannot be acknowledged yet.
     pub fn append_refusal(&self) -> Option<AppendError> {
         self.check_serving().err()
     }
 
-    /// The heap that a sealed segment's indexes take, if it is loaded.
+    /// The memory that the indexes of a sealed segment take, if they are loaded.
     pub fn loaded_bytes(&self, base: Offset) -> Option<ByteCount> {
-        let number = self.sealed.binary_search_by_key(&base, |segment| segment.base).ok()?;
-        self.sealed[number].loaded_bytes()
+        self.sealed_with_base(base)?.loaded_bytes()
     }
 
-    /// Sealed segments whose flush isn't over. They are the last ones: flushes go in order.
+    fn sealed_with_base(&self, base: Offset) -> Option<&SealedSegment> {
+        let index = self.sealed.binary_search_by_key(&base, |segment| segment.base).ok()?;
+        Some(&self.sealed[index])
+    }
+
+    /// The sealed segments whose flush (the sync of all their files after the roll) has not
+    /// completed. They are the newest sealed segments, because flushes run in order.
     pub(super) fn unflushed(&self) -> impl Iterator<Item = &SealedSegment> {
-        let is_unflushed = |segment: &&SealedSegment| segment.unflushed.is_some();
-        let count = self.sealed.iter().rev().take_while(is_unflushed).count();
+        let newest_first = self.sealed.iter().rev();
+        let count = newest_first.take_while(|segment| segment.unflushed.is_some()).count();
         self.sealed.range(self.sealed.len() - count..)
     }
 
-    /// Whether a plan of the append lane may be writing the files.
+    /// Whether an append plan may be writing the files.
     pub(super) fn has_steps_in_flight(&self) -> bool {
-        self.in_flight.is_some_and(|it| it.has_steps)
+        self.in_flight.is_some_and(|in_flight| in_flight.has_steps)
     }
 
     pub(super) fn is_device_mode(&self) -> bool {
         self.config.durability() == Durability::Device
     }
 
+    /// Allocates the handle for a file that a later plan opens.
     pub(super) fn new_file(&mut self) -> FileId {
         let number = self.files;
         self.files = number.checked_add(1).expect("a log opens fewer than 2^32 files");
@@ -410,27 +461,33 @@ impl PartitionLog {
         SegmentFiles { log: self.new_file(), index: self.new_file(), time_index: self.new_file() }
     }
 
-    /// Seals the active segment and opens one at the next offset. The files follow with the plans.
+    /// Seals the active segment and starts a new one at the next offset. This changes only memory;
+    /// later plans change the files.
     pub(super) fn roll(&mut self, now: Timestamp) {
         let base = self.cursors.next;
         assert!(self.active.base < base, "an empty segment is never rolled");
+
         let jitter_ms = roll::jitter_ms(&self.config, self.jitter_seed, base);
         let files = self.new_files();
         let beginning = Beginning { base, files, now, jitter_ms };
-        let mut next = ActiveSegment::new(beginning, &self.config);
+        let mut new_segment = ActiveSegment::new(beginning, &self.config);
+
+        // The snapshot at the new base is either taken now, or dates from the opening of the log.
         let end_snapshot = self.new_snapshot();
-        // Made now, or when the log was opened.
-        next.extras.snapshot = self.has_last_snapshot && self.last_snapshot == base;
-        let mut active = std::mem::replace(&mut self.active, next);
-        active.end_snapshot = end_snapshot;
-        let mut sealed = active.seal(base);
+        new_segment.extras.snapshot = self.has_last_snapshot && self.last_snapshot == base;
+
+        // The old segment goes on two lists: `sealed` serves reads, and `sealing` keeps the writes
+        // that the segment still needs.
+        let mut old_segment = std::mem::replace(&mut self.active, new_segment);
+        old_segment.end_snapshot = end_snapshot;
+        let mut sealed = old_segment.seal(base);
         sealed.last_record = self.journaled.last();
         self.sealed.push_back(sealed);
-        self.sealing.push_back(active);
+        self.sealing.push_back(old_segment);
     }
 
-    /// Producer state at the log's end, unless a `.snapshot` of this offset has it already
-    /// (`ProducerStateManager#takeSnapshot`).
+    /// Takes a snapshot of the producer state at the next offset, unless a `.snapshot` of that
+    /// offset exists already (`ProducerStateManager#takeSnapshot`).
     pub(super) fn new_snapshot(&mut self) -> Option<EndSnapshot> {
         let at = self.cursors.next;
         if at <= self.last_snapshot {
@@ -442,44 +499,45 @@ impl PartitionLog {
         Some(EndSnapshot { file: self.new_file(), at, bytes: bytes.into() })
     }
 
-    /// Whether the `.snapshot` of a segment's base is there, or will be when the segment before it
-    /// is finished.
+    /// Whether a `.snapshot` exists at a segment's base offset, or will exist once the previous
+    /// segment is finished.
     pub(super) fn has_snapshot(&self, base: Offset) -> bool {
         if self.active.base == base {
             return self.active.extras.snapshot;
         }
-        let number = self.sealed.binary_search_by_key(&base, |segment| segment.base);
-        number.is_ok_and(|number| self.sealed[number].extras.snapshot)
+        self.sealed_with_base(base).is_some_and(|segment| segment.extras.snapshot)
     }
 
-    /// The segment that a step is about, for messages.
+    /// The file that a step acts on, for error messages.
     pub(super) fn file_of(&self, step: &Step) -> FileName {
-        let (Step::Create { file, .. }
-        | Step::Open { file, .. }
-        | Step::Allocate { file, .. }
-        | Step::Write { file, .. }
-        | Step::WriteDirect { file, .. }
-        | Step::Read { file, .. }
-        | Step::Truncate { file, .. }
-        | Step::Sync { file }
-        | Step::Close { file }) = step
-        else {
-            return FileName::Other;
+        let file = match step {
+            Step::Create { file, .. }
+            | Step::Open { file, .. }
+            | Step::Allocate { file, .. }
+            | Step::Write { file, .. }
+            | Step::WriteDirect { file, .. }
+            | Step::Read { file, .. }
+            | Step::Truncate { file, .. }
+            | Step::Sync { file }
+            | Step::Close { file } => *file,
+            _ => return FileName::Other,
         };
-        let is_it = |files: SegmentFiles| [files.log, files.index, files.time_index].contains(file);
-        if is_it(self.active.files) {
+
+        if self.active.files.contains(file) {
             return FileName::Segment(self.active.base);
         }
-        let sealed = self.sealed.iter().rev();
-        let found = sealed
-            .into_iter()
-            .find(|segment| segment.log == Some(*file) || segment.unflushed.is_some_and(is_it));
-        found.map_or(FileName::Other, |segment| FileName::Segment(segment.base))
+        for segment in self.sealed.iter().rev() {
+            let is_unflushed_file = segment.unflushed.is_some_and(|files| files.contains(file));
+            if segment.log == Some(file) || is_unflushed_file {
+                return FileName::Segment(segment.base);
+            }
+        }
+        FileName::Other
     }
 }
 
 impl SealedSegment {
-    /// Heap that its indexes take; `None` while they aren't loaded.
+    /// The memory that the segment's indexes take, or `None` while they are not loaded.
     fn loaded_bytes(&self) -> Option<ByteCount> {
         let loaded = self.loaded.as_ref()?;
         Some(byte_count(loaded.offsets.len() + loaded.times.len()))

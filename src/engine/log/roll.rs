@@ -1,5 +1,7 @@
-//! When the active segment is sealed and the next one opened: `LogSegment#shouldRoll`, asked before
-//! each append and at no other time, or when the log's owner wants it.
+//! Decides when the log *rolls*: when it seals the active segment and opens the next one.
+//!
+//! The conditions are those of Kafka's `LogSegment#shouldRoll`, and are checked only before an
+//! append. The log's owner can also ask for a roll.
 
 use super::config::LogConfig;
 use super::partition::{LogState, PartitionLog};
@@ -7,12 +9,12 @@ use super::segment::{ActiveSegment, relative};
 use crate::format::batch::BatchHeader;
 use crate::units::{ByteCount, Offset, Timestamp, byte_count};
 
-/// Why a segment is sealed.
+/// The condition that makes a segment roll.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum RollReason {
     /// The batch doesn't fit `segment.bytes`.
     Size,
-    /// `segment.ms` is over, by the records' timestamps.
+    /// `segment.ms` has passed, measured by the records' timestamps.
     Time,
     /// One of the indexes has no room for another entry.
     IndexFull,
@@ -21,7 +23,7 @@ pub(super) enum RollReason {
 }
 
 impl PartitionLog {
-    /// Makes the next batch the first of a segment, so that all before it can be deleted.
+    /// Makes the next batch the first of a segment, so that all earlier records can be deleted.
     pub fn roll_unless_empty(&mut self, now: Timestamp) {
         if self.state == LogState::Serving && self.active.base < self.cursors.next {
             self.roll(now);
@@ -35,9 +37,11 @@ impl PartitionLog {
 
     /// Whether this batch of a producer would seal the active segment for its size or its age.
     pub(crate) fn would_roll(&self, batch: &BatchHeader, now: Timestamp) -> bool {
-        let is_full = self.config.segment_bytes < self.active.size + batch.size;
-        self.active.size != ByteCount(0)
-            && (is_full || is_old(&self.active, batch, &self.config, now))
+        if self.active.size == ByteCount(0) {
+            return false;
+        }
+        let is_full = self.active.size + batch.size > self.config.segment_bytes;
+        is_full || is_old(&self.active, batch, &self.config, now)
     }
 
     /// The memory that the active segment's indexes take.
@@ -45,17 +49,19 @@ impl PartitionLog {
         byte_count(self.active.index.offsets.capacity() + self.active.index.times.capacity())
     }
 
-    /// Rolls, so that the active segment's indexes can leave memory; `false` if it can't roll now.
+    /// Rolls, so that the active segment's indexes can leave memory. Returns whether the log has
+    /// rolled.
     pub fn roll_to_free_indexes(&mut self, now: Timestamp) -> bool {
-        let base = self.active.base;
+        let old_base = self.active.base;
         if !self.is_paused() {
             self.roll_unless_empty(now);
         }
-        base < self.active.base
+        self.active.base > old_base
     }
 }
 
-/// Why the batch with this header, offsets assigned, needs a new segment; `None` when it doesn't.
+/// Returns the reason why `batch` needs a new segment, if it does. The batch's offsets must be
+/// assigned.
 pub(super) fn reason(
     active: &ActiveSegment,
     batch: &BatchHeader,
@@ -76,18 +82,27 @@ pub(super) fn reason(
         return Some(RollReason::IndexFull);
     }
     let last_offset = batch.last_offset().expect("offsets were just assigned");
-    relative(active.base, last_offset).is_none().then_some(RollReason::OffsetOverflow)
+    if relative(active.base, last_offset).is_none() {
+        return Some(RollReason::OffsetOverflow);
+    }
+    None
 }
 
+/// Whether the segment has reached its age limit. The age runs from the segment's first timestamp
+/// to that of `batch`. If the first batch had no timestamp, it runs from the segment's creation to
+/// `now`.
 fn is_old(active: &ActiveSegment, batch: &BatchHeader, config: &LogConfig, now: Timestamp) -> bool {
-    let waited = match active.first_timestamp {
+    let age_ms = match active.first_timestamp {
         Some(first) if first >= Timestamp(0) => batch.max_timestamp.0.saturating_sub(first.0),
         _ => now.0.saturating_sub(active.created.0),
     };
-    let limit = segment_ms(config).saturating_sub(active.jitter_ms);
-    u64::try_from(waited).is_ok_and(|waited| waited > limit)
+    let limit_ms = segment_ms(config).saturating_sub(active.jitter_ms);
+    // The age is negative if timestamps have gone backwards.
+    u64::try_from(age_ms).is_ok_and(|age_ms| age_ms > limit_ms)
 }
 
+/// The age limit of a segment, before jitter. A compacted log rolls in time for
+/// `max.compaction.lag.ms`.
 fn segment_ms(config: &LogConfig) -> u64 {
     if config.cleanup_policy.compact && config.compaction_lag_max_ms > 0 {
         config.segment_ms.min(config.compaction_lag_max_ms)
@@ -96,8 +111,8 @@ fn segment_ms(config: &LogConfig) -> u64 {
     }
 }
 
-/// How much earlier than `segment.ms` the segment with this base rolls: below
-/// `segment.jitter.ms`, the same for the same seed and base.
+/// The time by which the segment with this base rolls earlier than `segment.ms`. The result is
+/// below `segment.jitter.ms`, and is always the same for the same seed and base.
 pub(super) fn jitter_ms(config: &LogConfig, seed: u64, base: Offset) -> u64 {
     match config.segment_jitter_ms.min(config.segment_ms) {
         0 => 0,

@@ -1,4 +1,5 @@
-//! A log on a full disk: whether there is room again, and how its last segment goes without any.
+//! Support for a log on a full disk: a test for free space, and a way to delete the last segment
+//! that needs no space.
 
 use std::collections::VecDeque;
 
@@ -18,18 +19,19 @@ use crate::format::names::{FileKind, SegmentFile};
 use crate::sorting::DynSort;
 use crate::units::{ByteCount, Position, Timestamp, u64_of};
 
-/// Less than this isn't worth a recovery.
+/// The free space that [`PartitionLog::check_room`] tests for. Less is not worth a recovery.
 const ROOM_BYTES: usize = 1 << 20;
 
-/// The index entries of more than a megabyte of records, at the default interval.
+/// The growth that is assumed for each index file. At the default index interval it holds the
+/// entries for more than a megabyte of records.
 const INDEX_GROWTH_BYTES: ByteCount = ByteCount(4096);
 
 impl PartitionLog {
-    /// Writes a small file and removes it. [`PartitionLog::resume`] reads the log first and finds
-    /// out at its end only.
+    /// Tests for free space by writing a small file and removing it. This is much cheaper than
+    /// [`PartitionLog::resume`], which reads the log first and notices a full disk only at its end.
     ///
     /// # Errors
-    /// What the disk says.
+    /// The disk's error.
     ///
     /// # Panics
     /// While a plan of the log is in flight.
@@ -39,31 +41,36 @@ impl PartitionLog {
         let directory = self.directory.clone();
         let name = format!("room{TEMPORARY_SUFFIX}").into_boxed_str();
         let place = Place { directory, name };
-        let parts = Parts::from_iter([vec![0; ROOM_BYTES].into()]);
-        let create = Step::Create { file, place: place.clone() };
-        let write = Step::Write { file, at: Position(0), parts };
         let tag = self.tag(Lane::Housekeeping, 0);
-        let result = disk.run(Plan { tag, steps: Steps::from_iter([create, write]) }).result;
-        let is_open = result.is_ok() || result.is_err_and(|failure| 0 < failure.step);
+
+        let zeros = Parts::from_iter([vec![0; ROOM_BYTES].into()]);
         let mut steps = Steps::new();
-        if is_open {
+        steps.push(Step::Create { file, place: place.clone() });
+        steps.push(Step::Write { file, at: Position(0), parts: zeros });
+        let write_result = disk.run(Plan { tag, steps }).result;
+
+        // The file is open unless the first step, its creation, has failed.
+        let has_create_failed = write_result.is_err_and(|failure| failure.step == 0);
+        let mut steps = Steps::new();
+        if !has_create_failed {
             steps.push(Step::Close { file });
         }
         steps.push(Step::Remove { place });
-        let removed = disk.run(Plan { tag, steps }).result;
-        result.and(removed).map_err(|failure| failure.error)
+        let remove_result = disk.run(Plan { tag, steps }).result;
+
+        write_result.and(remove_result).map_err(|failure| failure.error)
     }
 
-    /// The files that the next `bytes` of appends write to, each with the range that they reach.
+    /// The ranges that the next `bytes` of appends write to, each as a file, a start and a length.
     pub fn growth(&self, bytes: ByteCount) -> [(SegmentFile, Position, ByteCount); 3] {
         let active = &self.active;
-        let index = &self.active.index;
         let file = |kind| SegmentFile::new(active.base, kind);
-        let entries = |kind, length| (file(kind), Position(u64_of(length)), INDEX_GROWTH_BYTES);
+        let index_end = Position(u64_of(active.index.offsets.len()));
+        let time_index_end = Position(u64_of(active.index.times.len()));
         [
             (file(FileKind::Log), Position(active.size.0), bytes),
-            entries(FileKind::Index, index.offsets.len()),
-            entries(FileKind::TimeIndex, index.times.len()),
+            (file(FileKind::Index), index_end, INDEX_GROWTH_BYTES),
+            (file(FileKind::TimeIndex), time_index_end, INDEX_GROWTH_BYTES),
         ]
     }
 
@@ -85,12 +92,12 @@ impl PartitionLog {
             && self.end.segment < self.end.next
     }
 
-    /// Deletes all segments of a read-only log, which stays read-only. This stands in for a roll,
-    /// which would first have to write cached records, index entries and a snapshot. The only thing
-    /// written here is the name of an empty `.log`, which says where the log goes on.
+    /// Deletes all segments of a read-only log, which stays read-only. This replaces a roll, which
+    /// would first have to write cached records, index entries and a snapshot. The only thing
+    /// written here is an empty `.log`, whose name gives the offset at which the log continues.
     ///
     /// # Errors
-    /// What the disk says. No record is deleted unless that name is durable.
+    /// The disk's error. No record is deleted unless the name of the new `.log` is durable.
     ///
     /// # Panics
     /// As [`PartitionLog::resume`].
@@ -98,20 +105,29 @@ impl PartitionLog {
         assert!(matches!(self.state, LogState::ReadOnly(_)), "a serving log rolls");
         assert!(!self.is_in_flight(), "a plan is still under way");
         assert!(!self.awaits_abort(), "the journal would bring back what failed");
+
+        // `Files` runs blocking operations, and borrows the log's counter of file handles for them.
         let mut files = Files::new(disk, self.directory.clone(), self.number);
         files.count = self.files;
-        let begun = begin_segment(&mut files, self.end);
+        let result = begin_segment(&mut files, self.end);
         files.abandon();
         self.files = files.count;
-        if let (Err(OpenError::Disk { error, .. }), true) = (&begun, files.has_failed_sync) {
+        if files.has_failed_sync
+            && let Err(OpenError::Disk { error, .. }) = &result
+        {
             self.state = LogState::Offline(Cause::Sync { file: FileName::Other, error: *error });
         }
-        let old = begun?;
+        let old_files = result?;
+
         self.forget_segments(now);
-        old.iter().try_for_each(|file| files.remove(&file.to_string()))
+        for file in &old_files {
+            files.remove(&file.to_string())?;
+        }
+        Ok(())
     }
 
-    /// Leaves an empty log at the log end. The housekeeping lane closes the old files.
+    /// Replaces the log in memory with an empty one that starts at the log end. A later
+    /// housekeeping plan closes the old files.
     fn forget_segments(&mut self, now: Timestamp) {
         let base = self.end.next;
         self.raise_log_start(base);
@@ -128,19 +144,22 @@ impl PartitionLog {
             files: self.files,
             now,
         };
-        let empty = PartitionLog::assemble(self.spec(), parts);
-        let mut before = std::mem::replace(self, empty);
-        self.remote = std::mem::take(&mut before.remote);
-        self.state = before.state;
-        self.replication = before.is_replica().then(|| Replication::new(self.end, self.end));
-        self.inherit_leadership(&before);
-        self.cache.is_write_through = before.cache.is_write_through;
-        self.inherit_record(&before);
-        self.inherit_mismatches(&before);
-        self.housekeeping.close_deleted(before.end.segment, before.open_files().collect());
+        let empty_log = PartitionLog::assemble(self.spec(), parts);
+        let mut old_log = std::mem::replace(self, empty_log);
+
+        // Carry over the state that does not belong to the segments.
+        self.remote = std::mem::take(&mut old_log.remote);
+        self.state = old_log.state;
+        self.replication = old_log.is_replica().then(|| Replication::new(self.end, self.end));
+        self.inherit_leadership(&old_log);
+        self.cache.is_write_through = old_log.cache.is_write_through;
+        self.inherit_record(&old_log);
+        self.inherit_mismatches(&old_log);
+        self.housekeeping.close_deleted(old_log.end.segment, old_log.open_files().collect());
     }
 
-    /// A segment of a read-only log, without the offsets of batches that were refused.
+    /// Removes from a segment's description the batches that failed when the log went out of
+    /// service.
     pub(super) fn without_refused(&self, segment: SegmentInfo) -> SegmentInfo {
         if self.state == LogState::Serving {
             return segment;
@@ -151,30 +170,37 @@ impl PartitionLog {
     }
 }
 
-/// Removes what a failed plan has left after `end`, and makes an empty `.log` there, durably.
-/// Returns the files of earlier segments, oldest first.
+/// Removes what a failed plan has left after `end`, and durably creates an empty `.log` that starts
+/// there. Returns the files of the earlier segments, oldest first.
 fn begin_segment(files: &mut Files<'_>, end: Target) -> Result<Vec<SegmentFile>, OpenError> {
-    let mut listed = files.list()?;
-    listed.retain(|it| !it.is_directory);
-    listed.dyn_sort_by(|one, other| other.name.cmp(&one.name));
-    let log_of = |base| SegmentFile::new(base, FileKind::Log);
-    let mut old = Vec::new();
-    for entry in listed {
+    let mut entries = files.list()?;
+    entries.retain(|entry| !entry.is_directory);
+    // Descending names put the newest segment first.
+    entries.dyn_sort_by(|left, right| right.name.cmp(&left.name));
+
+    let last_log = SegmentFile::new(end.segment, FileKind::Log);
+    let mut old_files = Vec::new();
+    for entry in entries {
         let Some(file) = SegmentFile::parse(&entry.name) else { continue };
-        if file.base < end.next {
-            old.push(file);
-        } else {
+        if file.base >= end.next {
             files.remove(&entry.name)?;
+            continue;
         }
-        // After a crash, refused batches would overlap the new segment.
-        if file == log_of(end.segment) && file.base < end.next && end.at.0 < entry.length.0 {
-            let open = files.create(&entry.name)?;
-            files.truncate(open, ByteCount(end.at.0))?;
+        old_files.push(file);
+
+        // Failed batches after the log end are cut off. After a crash they would overlap the new
+        // segment.
+        if file == last_log && entry.length.0 > end.at.0 {
+            let handle = files.create(&entry.name)?;
+            files.truncate(handle, ByteCount(end.at.0))?;
         }
     }
-    let new = files.create(&log_of(end.next).to_string())?;
-    files.step(Step::Sync { file: new })?;
+
+    let new_log = SegmentFile::new(end.next, FileKind::Log);
+    let handle = files.create(&new_log.to_string())?;
+    files.step(Step::Sync { file: handle })?;
     files.sync_directory()?;
-    old.reverse();
-    Ok(old)
+
+    old_files.reverse();
+    Ok(old_files)
 }

@@ -1,8 +1,14 @@
-//! Segments: three files with one base offset. The last one of a log is active, the others are
-//! sealed.
+//! Segments. A segment is a `.log`, an `.index` and a `.timeindex` with one base offset. A log's
+//! last segment is *active*, and the others are *sealed*.
 //!
-//! An [`ActiveSegment`] runs ahead of its files: a staged batch counts as present, and waits in the
-//! write cache, or in its request's memory, until a plan writes it. Sealing consumes the segment.
+//! An [`ActiveSegment`] runs ahead of its files. A *staged* batch already counts for the segment's
+//! size and indexes, but waits in the write cache, or in its request's memory, until a plan writes
+//! it. The methods whose names end in `_steps` do no I/O: they add file operations to a
+//! [`Planner`].
+
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 
@@ -10,7 +16,7 @@ use super::cache::{Location, LogCache};
 use super::config::LogConfig;
 use super::index_check::IndexTrust;
 use super::producers::Ended;
-use crate::disk::plan::Parts;
+use crate::disk::plan::{Parts, Steps};
 use crate::disk::{FileId, Place, Step};
 use crate::format::batch::{BatchHeader, RecordBatch};
 use crate::format::durable_points::{BatchMark, Prefix};
@@ -18,7 +24,7 @@ use crate::format::index::{self, OFFSET_ENTRY_BYTES, OffsetEntry, TIME_ENTRY_BYT
 use crate::format::names::{FileKind, SegmentFile};
 use crate::units::{ByteCount, Offset, Position, Timestamp, byte_count, u64_of, usize_of};
 
-/// The numbers under which the disk knows a segment's files.
+/// The handles of a segment's three files.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct SegmentFiles {
     pub log: FileId,
@@ -26,17 +32,24 @@ pub(super) struct SegmentFiles {
     pub time_index: FileId,
 }
 
-/// Name of a segment's file in its directory.
-pub(super) fn place(
-    directory: &std::sync::Arc<std::path::Path>,
-    base: Offset,
-    kind: FileKind,
-) -> Place {
+impl SegmentFiles {
+    /// The handles of the `.log`, the `.index` and the `.timeindex`, in that order.
+    pub fn all(self) -> [FileId; 3] {
+        [self.log, self.index, self.time_index]
+    }
+
+    pub fn contains(self, file: FileId) -> bool {
+        self.all().contains(&file)
+    }
+}
+
+/// The directory and name of one of a segment's files.
+pub(super) fn place(directory: &Arc<Path>, base: Offset, kind: FileKind) -> Place {
     let name = SegmentFile::new(base, kind).to_string().into_boxed_str();
     Place { directory: directory.clone(), name }
 }
 
-/// The newest timestamp of a segment and the last offset of the batch that first had it.
+/// The largest timestamp of a segment, and the last offset of the first batch that has it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Largest {
     pub timestamp: Timestamp,
@@ -50,7 +63,7 @@ impl Largest {
     }
 }
 
-/// Both sparse indexes of a segment, as their files hold them.
+/// Both sparse indexes of a segment, encoded as in their files.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(super) struct IndexBytes {
     pub offsets: Vec<u8>,
@@ -58,14 +71,15 @@ pub(super) struct IndexBytes {
 }
 
 impl IndexBytes {
-    /// `OffsetIndex.append`.
+    /// Adds an entry to the offset index (`OffsetIndex.append`).
     pub fn push_offset(&mut self, base: Offset, last_offset: Offset, at: Position) {
         let relative_offset = relative(base, last_offset).expect("checked before the append");
         let position = u32::try_from(at.0).expect("a segment is shorter than 2^31 bytes");
         self.offsets.extend_from_slice(&OffsetEntry { relative_offset, position }.encode());
     }
 
-    /// `TimeIndex.maybeAppend`: only a timestamp above the last entry's is written.
+    /// Adds an entry to the time index if its timestamp is above that of the last entry
+    /// (`TimeIndex.maybeAppend`).
     pub fn push_time(&mut self, base: Offset, largest: Largest) {
         if largest.timestamp <= self.last_time(base).timestamp {
             return;
@@ -75,7 +89,7 @@ impl IndexBytes {
         self.times.extend_from_slice(&entry.encode());
     }
 
-    /// `TimeIndex.lastEntry`.
+    /// The last entry of the time index (`TimeIndex.lastEntry`).
     pub fn last_time(&self, base: Offset) -> Largest {
         let Some(last) = self.times.last_chunk::<TIME_ENTRY_BYTES>() else {
             return Largest::none(base);
@@ -85,45 +99,54 @@ impl IndexBytes {
     }
 }
 
-/// Largest distance of an offset from its segment's base.
+/// The largest distance of an offset from its segment's base.
 pub(super) const RELATIVE_OFFSET_MAX: u64 = (1 << 31) - 1;
 
-/// Distance of an offset from its segment's base, if an index can hold it (31 bits).
+/// The distance of an offset from its segment's base, if it fits the 31 bits of an index entry.
 pub(super) fn relative(base: Offset, offset: Offset) -> Option<u32> {
     let distance = offset.0.checked_sub(base.0)?;
-    u32::try_from(distance).ok().filter(|distance| *distance <= i32::MAX.unsigned_abs())
+    if distance > RELATIVE_OFFSET_MAX {
+        return None;
+    }
+    u32::try_from(distance).ok()
 }
 
-/// Which of an active segment's files exist, or will by the next plan.
+/// The state of one of an active segment's files.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Presence {
+    /// The file does not exist, and nothing needs it yet.
     Absent,
-    /// The next plan makes it.
+    /// The next plan creates the file.
     Wanted,
+    /// The file exists, or a plan that creates it has been built.
     Present,
 }
 
-/// How far the index files have come that the plan of a roll has left out.
+/// The state of a new segment's index files, which the plan of a roll may leave to a later plan.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum NewIndexes {
-    /// No file is outstanding.
+    /// The roll has not left the files out, or they have been created since.
     Settled,
-    /// The next plan that writes to the segment creates them. They hold up no append.
+    /// The next plan that writes to the segment creates the files. No append waits for them.
     Postponed,
-    /// The plan in flight creates them.
+    /// The plan in flight creates the files.
     Planned,
 }
 
-/// When new index entries go to their files. Reads use those in memory.
+/// The time at which new index entries are written to their files. Reads do not depend on it,
+/// because they use the entries in memory.
+///
+/// A *durable point* is a place inside a segment at which recovery may begin. It needs all earlier
+/// entries in the files.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Entries {
-    /// In the plan of their batch.
+enum EntryWrites {
+    /// Entries are written by the plan that writes their batch.
     AtOnce,
-    /// When a durable point asks for them, or the segment is sealed.
+    /// Entries are held back until a durable point releases them, or the segment is sealed.
     Held,
-    /// One has asked: in the next plan.
+    /// A durable point has released the entries, and the next plan writes them.
     Due,
-    /// The newest plan has those that were asked for.
+    /// The newest plan writes the released entries. Later entries are held back again.
     Planned,
 }
 
@@ -132,50 +155,57 @@ enum Entries {
 pub(super) struct ActiveSegment {
     pub base: Offset,
     pub files: SegmentFiles,
-    /// Bytes of `.log`, staged ones included.
+    /// The size of the `.log`, including staged batches.
     pub size: ByteCount,
     pub index: IndexBytes,
     pub largest: Largest,
-    /// Max timestamp of the first batch; rolling by time counts from it.
+    /// The max timestamp of the first batch. `segment.ms` counts from this time.
     pub first_timestamp: Option<Timestamp>,
     pub last_batch: Option<BatchMark>,
-    /// All of `.txnindex`, staged entries included.
+    /// The length and checksum of the whole `.txnindex`, including staged entries.
     pub txn_index: Prefix,
-    /// When the segment was made; rolling without timestamps counts from it.
+    /// The time of the segment's creation. `segment.ms` counts from this time if the first batch
+    /// has no timestamp.
     pub created: Timestamp,
     pub modified_ms: i64,
+    /// The time by which the segment rolls earlier than `segment.ms`.
     pub jitter_ms: u64,
-    /// `segment.index.bytes` when the segment was made.
+    /// The value of `segment.index.bytes` when the segment was created.
     index_bytes_max: ByteCount,
+    /// The bytes appended since the last entry of the offset index.
     bytes_since_entry: u64,
     log: Presence,
     offset_index: Presence,
     time_index: Presence,
     new_indexes: NewIndexes,
-    /// Length of `.log` beyond its data (`preallocate`).
+    /// The length to which the `.log` is extended when it is created (`preallocate`).
     preallocated: Option<ByteCount>,
-    /// Files beside the three that are there, or will be when the segment before is sealed.
+    /// The optional files that exist, or will exist once the previous segment is sealed.
     pub extras: Extras,
-    /// Producer state where the next segment begins, which sealing writes.
+    /// The producer state at the segment's end. A roll sets it, and sealing writes it.
     pub end_snapshot: Option<EndSnapshot>,
-    /// Entries of `.txnindex` that no plan has taken, and bytes of those that one has.
+    /// The entries of `.txnindex` that no plan has taken yet.
     aborted: Vec<u8>,
+    /// The length of the entries of `.txnindex` that plans have taken.
     aborted_written: u64,
-    /// Number for the file while entries are written.
+    /// The handle under which the next plan opens `.txnindex`.
     pub aborted_file: Option<FileId>,
     /// Whether one of the staged batches is a transaction's marker.
     pub has_staged_marker: bool,
-    /// No plan and no journal record has taken the bytes from here on.
+    /// The start of the staged bytes, which no plan and no journal record has taken yet.
     staged_at: Position,
-    /// The staged bytes from `pending_at` on, which are not in the write cache.
+    /// The staged bytes that are not in the write cache.
     pending: Parts,
+    /// The position in the `.log` at which `pending` starts.
     pending_at: Position,
-    entries: Entries,
+    entry_writes: EntryWrites,
+    /// The bytes of `index.offsets` that plans have taken.
     offsets_written: usize,
+    /// The bytes of `index.times` that plans have taken.
     times_written: usize,
 }
 
-/// What a new or reopened active segment begins with.
+/// The values that both a new and a reopened active segment start with.
 #[derive(Debug)]
 pub(super) struct Beginning {
     pub base: Offset,
@@ -185,8 +215,9 @@ pub(super) struct Beginning {
 }
 
 impl ActiveSegment {
-    /// A segment whose `.log` the next plan makes. Kafka makes the indexes of a segment later than
-    /// its `.log`, except for those of a new or reloaded log.
+    /// An empty segment, whose `.log` the next plan creates. The index files are created only once
+    /// they are touched. That follows Kafka, which creates a segment's indexes later than its
+    /// `.log`, except in a new or reloaded log.
     pub fn new(beginning: Beginning, config: &LogConfig) -> ActiveSegment {
         let Beginning { base, files, now, jitter_ms } = beginning;
         ActiveSegment {
@@ -217,58 +248,59 @@ impl ActiveSegment {
             staged_at: Position(0),
             pending: Parts::new(),
             pending_at: Position(0),
-            entries: Entries::AtOnce,
+            entry_writes: EntryWrites::AtOnce,
             offsets_written: 0,
             times_written: 0,
         }
     }
 
-    /// A segment whose three files recovery has opened and sized. The byte counter of the index
-    /// starts anew, as Kafka's does.
+    /// A segment whose three files recovery has opened and sized. As in Kafka, the count of bytes
+    /// since the last index entry restarts at zero.
     pub fn reopened(
         beginning: Beginning,
         config: &LogConfig,
-        found: RecoveredSegment,
+        recovered: RecoveredSegment,
     ) -> ActiveSegment {
         ActiveSegment {
-            size: found.size,
-            largest: found.largest,
-            first_timestamp: found.first_timestamp,
-            modified_ms: found.modified_ms,
+            size: recovered.size,
+            largest: recovered.largest,
+            first_timestamp: recovered.first_timestamp,
+            modified_ms: recovered.modified_ms,
             log: Presence::Present,
             offset_index: Presence::Present,
             time_index: Presence::Present,
             preallocated: None,
-            extras: found.extras,
-            last_batch: found.last_batch,
-            txn_index: found.txn_index,
-            aborted_written: found.txn_index.length.0,
-            staged_at: Position(found.size.0),
-            pending_at: Position(found.size.0),
-            offsets_written: found.index.offsets.len(),
-            times_written: found.index.times.len(),
-            index: found.index,
+            extras: recovered.extras,
+            last_batch: recovered.last_batch,
+            txn_index: recovered.txn_index,
+            aborted_written: recovered.txn_index.length.0,
+            staged_at: Position(recovered.size.0),
+            pending_at: Position(recovered.size.0),
+            offsets_written: recovered.index.offsets.len(),
+            times_written: recovered.index.times.len(),
+            index: recovered.index,
             ..ActiveSegment::new(beginning, config)
         }
     }
 
-    /// Whether an append or a retention pass finds one of the indexes full. One time entry is kept
-    /// free for sealing.
+    /// Whether one of the indexes is full. The last slot of the time index is reserved for the
+    /// entry that sealing adds.
     pub fn is_index_full(&self) -> bool {
-        let offsets = self.index.offsets.len() / OFFSET_ENTRY_BYTES;
-        let times = self.index.times.len() / TIME_ENTRY_BYTES;
-        offsets >= self.entries_max(OFFSET_ENTRY_BYTES)
-            || times + 1 >= self.entries_max(TIME_ENTRY_BYTES)
+        let offset_entries = self.index.offsets.len() / OFFSET_ENTRY_BYTES;
+        let time_entries = self.index.times.len() / TIME_ENTRY_BYTES;
+        offset_entries >= self.entries_max(OFFSET_ENTRY_BYTES)
+            || time_entries + 1 >= self.entries_max(TIME_ENTRY_BYTES)
     }
 
     /// Whether the segment lacks room for two more batches like its last one.
     pub fn is_nearly_full(&self, segment_bytes: ByteCount) -> bool {
         let Some(last) = self.last_batch else { return false };
         let batch_bytes = Position(self.size.0) - last.at;
-        segment_bytes < self.size + batch_bytes + batch_bytes
+        self.size + batch_bytes + batch_bytes > segment_bytes
     }
 
-    /// Has the next plan make both index files, at full length: Kafka's roll check asks both.
+    /// Makes the next plan create both index files at full length, if they are absent. Kafka
+    /// creates an index file on first use, and its roll check uses both.
     pub fn touch_indexes(&mut self) {
         if self.offset_index == Presence::Absent {
             self.offset_index = Presence::Wanted;
@@ -276,21 +308,23 @@ impl ActiveSegment {
         self.touch_time_index();
     }
 
-    /// Has the next plan make the time index: Kafka asks it for the largest timestamp.
+    /// Makes the next plan create the time index, if it is absent. Kafka creates that file when it
+    /// first looks up the segment's largest timestamp.
     pub fn touch_time_index(&mut self) {
         if self.time_index == Presence::Absent {
             self.time_index = Presence::Wanted;
         }
     }
 
-    /// Takes a batch whose offsets are assigned: Kafka's `LogSegment#append`. The entry of a batch
-    /// is its last offset and its own position, and is tested before the batch counts.
+    /// Stages a batch whose offsets are assigned (Kafka's `LogSegment#append`). `interval` is
+    /// `index.interval.bytes`.
     pub fn stage(&mut self, batch: RecordBatch, interval: ByteCount, now: Timestamp) {
         let header = *batch.header();
         let last_offset = header.last_offset().expect("offsets were just assigned");
-        // Kafka asks both indexes: one whether the offset fits, the other for the largest
-        // timestamp.
+        // Kafka uses both indexes here: the offset index to check that the offset fits, and the
+        // time index for the largest timestamp.
         self.touch_indexes();
+
         let at = Position(self.size.0);
         self.index_batch(&header, last_offset, interval);
         self.first_timestamp.get_or_insert(header.max_timestamp);
@@ -301,16 +335,19 @@ impl ActiveSegment {
         self.pending.push(batch.freeze());
     }
 
-    /// Moves the staged bytes to the write cache. If that needs another chunk, returns where the
-    /// chunk starts and how large it should be.
+    /// Moves the staged bytes to the write cache. If the cache needs another chunk for them,
+    /// returns the location and the desired size of that chunk.
     pub fn move_to(&mut self, cache: &mut LogCache) -> Option<(Location, usize)> {
         while !self.pending.is_empty() {
-            let count = cache.append(self.pending_location(), &self.pending[0]);
-            self.pending_at += byte_count(count);
-            self.pending[0].advance(count);
-            if !self.pending[0].is_empty() {
-                let to = self.pending_location();
-                return Some((to, cache.chunk_wanted(to, self.pending[0].len())));
+            let copied = cache.append(self.pending_location(), &self.pending[0]);
+            self.pending_at += byte_count(copied);
+            self.pending[0].advance(copied);
+
+            let bytes_left = self.pending[0].len();
+            if bytes_left > 0 {
+                let chunk_start = self.pending_location();
+                let chunk_bytes = cache.chunk_wanted(chunk_start, bytes_left);
+                return Some((chunk_start, chunk_bytes));
             }
             self.pending.remove(0);
         }
@@ -321,6 +358,9 @@ impl ActiveSegment {
         Location { segment: self.base, file: self.files.log, at: self.pending_at }
     }
 
+    /// Updates the largest timestamp, and adds index entries for the batch if more than `interval`
+    /// bytes precede it since the last entry. An offset entry pairs the batch's last offset with
+    /// the position of the batch's start.
     fn index_batch(&mut self, header: &BatchHeader, last_offset: Offset, interval: ByteCount) {
         if header.max_timestamp > self.largest.timestamp {
             self.largest = Largest { timestamp: header.max_timestamp, offset: last_offset };
@@ -333,27 +373,28 @@ impl ActiveSegment {
         self.bytes_since_entry += header.size.0;
     }
 
-    /// Takes an aborted transaction whose marker is in this segment.
-    pub fn stage_aborted(&mut self, ended: Ended) {
-        let entry = ended.entry().encode();
+    /// Stages the `.txnindex` entry of an aborted transaction whose marker is in this segment.
+    pub fn stage_aborted(&mut self, transaction: Ended) {
+        let entry = transaction.entry().encode();
         self.txn_index = self.txn_index.and(&entry);
         self.aborted.extend_from_slice(&entry);
         self.extras.txn_index = true;
     }
 
-    /// Whether aborted transactions wait for a plan, which needs a file number for them.
+    /// Whether `.txnindex` entries are staged. The plan that writes them needs `aborted_file`.
     pub fn has_aborted(&self) -> bool {
         !self.aborted.is_empty()
     }
 
     /// Whether a plan has anything to do for this segment.
     pub fn is_dirty(&self) -> bool {
-        0 < self.staged_bytes().0 || self.needs_steps()
+        self.staged_bytes() > ByteCount(0) || self.needs_steps()
     }
 
     /// Whether anything has to be written that cannot wait in the write cache.
     pub fn needs_steps(&self) -> bool {
-        let wants_index = [self.offset_index, self.time_index].contains(&Presence::Wanted);
+        let wants_index =
+            self.offset_index == Presence::Wanted || self.time_index == Presence::Wanted;
         !self.pending.is_empty()
             || self.has_aborted()
             || self.are_entries_due()
@@ -366,7 +407,7 @@ impl ActiveSegment {
         self.offset_index == Presence::Present && self.time_index == Presence::Present
     }
 
-    /// Whether the roll has left the index files to a later plan, and none has taken them.
+    /// Whether the roll has left the index files to a later plan, and no plan has taken them yet.
     pub fn are_indexes_postponed(&self) -> bool {
         self.new_indexes == NewIndexes::Postponed
     }
@@ -383,37 +424,40 @@ impl ActiveSegment {
         }
     }
 
-    /// From now on index entries wait for [`ActiveSegment::release_entries`].
+    /// Holds new index entries back until [`ActiveSegment::release_entries`].
     pub fn hold_entries(&mut self) {
-        if self.entries == Entries::AtOnce {
-            self.entries = Entries::Held;
+        if self.entry_writes == EntryWrites::AtOnce {
+            self.entry_writes = EntryWrites::Held;
         }
     }
 
-    /// From now on each write of batches is followed by all index entries up to them.
+    /// Ends the holding back: each write of batches is again followed by all index entries up to
+    /// those batches.
     pub fn stop_holding_entries(&mut self) {
-        self.entries = Entries::AtOnce;
+        self.entry_writes = EntryWrites::AtOnce;
     }
 
-    /// Has the next plan write the entries that are held back; says whether there are any.
+    /// Makes the next plan write the index entries that are held back. Returns whether there are
+    /// any.
     pub fn release_entries(&mut self) -> bool {
-        let written = self.offsets_written + self.times_written;
-        let all = self.index.offsets.len() + self.index.times.len();
-        let has_any = self.entries != Entries::AtOnce && written < all;
-        if has_any {
-            self.entries = Entries::Due;
+        let written_bytes = self.offsets_written + self.times_written;
+        let total_bytes = self.index.offsets.len() + self.index.times.len();
+        let has_held_entries =
+            self.entry_writes != EntryWrites::AtOnce && written_bytes < total_bytes;
+        if has_held_entries {
+            self.entry_writes = EntryWrites::Due;
         }
-        has_any
+        has_held_entries
     }
 
     /// Whether entries were released, and no plan has taken them.
     pub fn are_entries_due(&self) -> bool {
-        self.entries == Entries::Due
+        self.entry_writes == EntryWrites::Due
     }
 
     /// Whether entries that were released have yet to reach their files.
     pub fn awaits_entries(&self, is_plan_in_flight: bool) -> bool {
-        self.are_entries_due() || (self.entries == Entries::Planned && is_plan_in_flight)
+        self.are_entries_due() || (self.entry_writes == EntryWrites::Planned && is_plan_in_flight)
     }
 
     /// The entries of `.index` and of `.timeindex` that plans have taken.
@@ -421,17 +465,19 @@ impl ActiveSegment {
         [&self.index.offsets[..self.offsets_written], &self.index.times[..self.times_written]]
     }
 
-    /// Length of the batches that no plan and no journal record has taken.
+    /// The size of the staged batches, which no plan and no journal record has taken yet.
     pub fn staged_bytes(&self) -> ByteCount {
         Position(self.size.0) - self.staged_at
     }
 
-    /// Those batches: first the range that is in the write cache, then the parts that are not.
-    pub fn staged(&self) -> (std::ops::Range<Position>, &Parts) {
+    /// The staged batches: first the range that is in the write cache, then the buffers that follow
+    /// that range.
+    pub fn staged(&self) -> (Range<Position>, &Parts) {
         (self.staged_at..self.pending_at, &self.pending)
     }
 
-    /// A plan or a journal record has taken the staged batches, or they have failed.
+    /// Forgets the staged batches, because a plan or a journal record has taken them, or because
+    /// they have failed.
     pub fn clear_staged(&mut self) {
         self.pending.clear();
         self.has_staged_marker = false;
@@ -444,129 +490,143 @@ impl ActiveSegment {
         self.preallocated.is_some()
     }
 
-    /// Whether a plan has made the `.log`.
+    /// Whether the `.log` exists, or a plan that creates it has been built.
     pub fn is_log_present(&self) -> bool {
         self.log == Presence::Present
     }
 
-    /// Moves what is pending into steps. A synced plan that creates the `.log` for a batch leaves
-    /// the indexes to a later one. Without syncs a power cut may tear the segment before, and Kafka
-    /// does not start on that if a later `.index` is missing.
-    pub fn take_steps(&mut self, out: &mut Planner<'_>, is_synced: bool) {
-        let is_awaited_roll = self.log == Presence::Wanted && 0 < self.size.0;
-        self.log_steps(out);
-        if is_awaited_roll && is_synced {
+    /// Adds the steps that write everything that is staged.
+    ///
+    /// A synced plan that creates the `.log` for a batch leaves the index files to a later plan, so
+    /// that the acknowledgement does not wait for them. A plan without a sync cannot do that: a
+    /// power cut may then tear the previous segment, and Kafka refuses to start on a torn segment
+    /// if a later `.index` is missing.
+    pub fn take_steps(&mut self, planner: &mut Planner<'_>, is_synced: bool) {
+        let creates_log_for_batch = self.log == Presence::Wanted && self.size > ByteCount(0);
+        self.log_steps(planner);
+        if creates_log_for_batch && is_synced {
             self.new_indexes = NewIndexes::Postponed;
         } else {
-            self.index_file_steps(out);
-            self.due_entry_steps(out);
+            self.index_file_steps(planner);
+            self.due_entry_steps(planner);
         }
-        self.aborted_steps(out);
+        self.aborted_steps(planner);
     }
 
     /// Creates the index files that are wanted, at full length.
-    pub fn index_file_steps(&mut self, out: &mut Planner<'_>) {
+    pub fn index_file_steps(&mut self, planner: &mut Planner<'_>) {
         if self.are_indexes_postponed() {
             self.new_indexes = NewIndexes::Planned;
         }
-        let full_offsets = self.full_bytes(OFFSET_ENTRY_BYTES);
-        let full_times = self.full_bytes(TIME_ENTRY_BYTES);
+        let (index_length, time_index_length) = self.index_lengths();
         if self.offset_index == Presence::Wanted {
             self.offset_index = Presence::Present;
-            out.create(self.files.index, self.base, FileKind::Index, Some(full_offsets));
+            planner.create(self.files.index, self.base, FileKind::Index, Some(index_length));
         }
         if self.time_index == Presence::Wanted {
             self.time_index = Presence::Present;
-            out.create(self.files.time_index, self.base, FileKind::TimeIndex, Some(full_times));
+            planner.create(
+                self.files.time_index,
+                self.base,
+                FileKind::TimeIndex,
+                Some(time_index_length),
+            );
         }
     }
 
-    fn due_entry_steps(&mut self, out: &mut Planner<'_>) {
-        match self.entries {
-            Entries::AtOnce => self.entry_steps(out),
-            Entries::Due => {
-                self.entry_steps(out);
-                self.entries = Entries::Planned;
+    /// Writes the new index entries, unless they are held back.
+    fn due_entry_steps(&mut self, planner: &mut Planner<'_>) {
+        match self.entry_writes {
+            EntryWrites::AtOnce => self.entry_steps(planner),
+            EntryWrites::Due => {
+                self.entry_steps(planner);
+                self.entry_writes = EntryWrites::Planned;
             }
-            Entries::Held | Entries::Planned => self.entries = Entries::Held,
+            EntryWrites::Held | EntryWrites::Planned => self.entry_writes = EntryWrites::Held,
         }
     }
 
-    /// Ends all files of the segment at once.
-    pub fn closing_steps(&mut self, out: &mut Planner<'_>) {
-        self.last_log_steps(out);
-        self.last_index_steps(out);
-        self.end_snapshot_steps(out);
+    /// Completes all files of the segment in one plan.
+    pub fn closing_steps(&mut self, planner: &mut Planner<'_>) {
+        self.last_log_steps(planner);
+        self.last_index_steps(planner);
+        self.end_snapshot_steps(planner);
     }
 
     /// Writes the last batches and aborted transactions, and trims a preallocated `.log`.
-    pub fn last_log_steps(&mut self, out: &mut Planner<'_>) {
-        self.log_steps(out);
-        self.aborted_steps(out);
-        if self.preallocated.take().is_some() {
-            out.steps.push(Step::Truncate { file: self.files.log, length: self.size });
+    pub fn last_log_steps(&mut self, planner: &mut Planner<'_>) {
+        self.log_steps(planner);
+        self.aborted_steps(planner);
+        if self.is_preallocated() {
+            self.preallocated = None;
+            planner.steps.push(Step::Truncate { file: self.files.log, length: self.size });
         }
     }
 
-    /// Writes the last entries and the closing time entry, and trims both indexes. An index that
-    /// doesn't exist yet is made at its final length.
-    pub fn last_index_steps(&mut self, out: &mut Planner<'_>) {
+    /// Writes the remaining index entries and the closing time entry, and trims both indexes. An
+    /// index file that does not exist yet is created without padding, and needs no trimming.
+    pub fn last_index_steps(&mut self, planner: &mut Planner<'_>) {
         self.index.push_time(self.base, self.largest);
-        let is_index_long = self.offset_index == Presence::Present;
-        let is_time_index_long = self.time_index == Presence::Present;
-        if !is_index_long {
-            out.create(self.files.index, self.base, FileKind::Index, None);
+
+        let had_index = self.offset_index == Presence::Present;
+        let had_time_index = self.time_index == Presence::Present;
+        if !had_index {
+            planner.create(self.files.index, self.base, FileKind::Index, None);
         }
-        if !is_time_index_long {
-            out.create(self.files.time_index, self.base, FileKind::TimeIndex, None);
+        if !had_time_index {
+            planner.create(self.files.time_index, self.base, FileKind::TimeIndex, None);
         }
         self.offset_index = Presence::Present;
         self.time_index = Presence::Present;
-        self.entry_steps(out);
-        if is_index_long {
+        self.entry_steps(planner);
+        if had_index {
             let length = byte_count(self.index.offsets.len());
-            out.steps.push(Step::Truncate { file: self.files.index, length });
+            planner.steps.push(Step::Truncate { file: self.files.index, length });
         }
-        if is_time_index_long {
+        if had_time_index {
             let length = byte_count(self.index.times.len());
-            out.steps.push(Step::Truncate { file: self.files.time_index, length });
+            planner.steps.push(Step::Truncate { file: self.files.time_index, length });
         }
     }
 
     /// Writes the producer state at the segment's end, if the roll has taken it.
-    pub fn end_snapshot_steps(&mut self, out: &mut Planner<'_>) {
+    pub fn end_snapshot_steps(&mut self, planner: &mut Planner<'_>) {
         if let Some(EndSnapshot { file, at, bytes }) = self.end_snapshot.take() {
-            let place = place(out.directory, at, FileKind::Snapshot);
-            out.steps.extend(snapshot_steps(file, place, bytes));
+            let place = place(planner.directory, at, FileKind::Snapshot);
+            planner.steps.extend(snapshot_steps(file, place, bytes));
         }
     }
 
-    fn log_steps(&mut self, out: &mut Planner<'_>) {
+    /// Creates the `.log` if necessary, and writes first the cached and then the pending bytes.
+    fn log_steps(&mut self, planner: &mut Planner<'_>) {
         if self.log == Presence::Wanted {
             self.log = Presence::Present;
-            out.create(self.files.log, self.base, FileKind::Log, self.preallocated);
-            out.has_new_log = true;
+            planner.create(self.files.log, self.base, FileKind::Log, self.preallocated);
+            planner.has_new_log = true;
         }
-        let place = || place(out.directory, self.base, FileKind::Log);
-        out.cache.write_steps(self.pending_location(), place, &mut out.steps);
+
+        let place = || place(planner.directory, self.base, FileKind::Log);
+        planner.cache.write_steps(self.pending_location(), place, &mut planner.steps);
         if !self.pending.is_empty() {
-            let parts = std::mem::replace(&mut self.pending, std::mem::take(out.spare));
-            out.write(self.files.log, self.pending_at, parts);
+            let empty_list = std::mem::take(planner.spare);
+            let parts = std::mem::replace(&mut self.pending, empty_list);
+            planner.write(self.files.log, self.pending_at, parts);
         }
         self.clear_staged();
     }
 
-    /// Adds to `.txnindex`, which isn't kept open: aborted transactions are rare.
-    fn aborted_steps(&mut self, out: &mut Planner<'_>) {
+    /// Appends the staged entries to `.txnindex`. That file is not kept open, because aborted
+    /// transactions are rare.
+    fn aborted_steps(&mut self, planner: &mut Planner<'_>) {
         if self.aborted.is_empty() {
             return;
         }
         let file = self.aborted_file.take().expect("the planner gives a number");
-        let place = place(out.directory, self.base, FileKind::TxnIndex);
+        let place = place(planner.directory, self.base, FileKind::TxnIndex);
         let at = Position(self.aborted_written);
         let bytes = Bytes::from(std::mem::take(&mut self.aborted));
-        self.aborted_written += crate::units::u64_of(bytes.len());
-        out.steps.extend([
+        self.aborted_written += u64_of(bytes.len());
+        planner.steps.extend([
             Step::Create { file, place },
             Step::Write { file, at, parts: Parts::from_iter([bytes]) },
             Step::Close { file },
@@ -575,44 +635,63 @@ impl ActiveSegment {
 
     /// Writes the index entries of the batches before `next`, unless entries are held back. An
     /// index file never names a batch that its `.log` lacks.
-    pub fn written_entry_steps(&mut self, next: Offset, out: &mut Planner<'_>) {
-        if self.entries != Entries::AtOnce {
+    pub fn written_entry_steps(&mut self, next: Offset, planner: &mut Planner<'_>) {
+        if self.entry_writes != EntryWrites::AtOnce {
             return;
         }
+
         let is_before = |offset: Offset| offset < next;
-        let offsets = index::offset_entries(&self.index.offsets[self.offsets_written..]);
-        let offsets = offsets.take_while(|it| is_before(it.offset(self.base))).count();
-        let times = index::time_entries(&self.index.times[self.times_written..]);
-        let times = times.take_while(|it| is_before(it.offset(self.base))).count();
-        let offsets_end = self.offsets_written + offsets * OFFSET_ENTRY_BYTES;
-        self.entry_steps_to(offsets_end, self.times_written + times * TIME_ENTRY_BYTES, out);
+        let offset_count = index::offset_entries(&self.index.offsets[self.offsets_written..])
+            .take_while(|entry| is_before(entry.offset(self.base)))
+            .count();
+        let time_count = index::time_entries(&self.index.times[self.times_written..])
+            .take_while(|entry| is_before(entry.offset(self.base)))
+            .count();
+
+        let offsets_end = self.offsets_written + offset_count * OFFSET_ENTRY_BYTES;
+        let times_end = self.times_written + time_count * TIME_ENTRY_BYTES;
+        self.entry_steps_to(offsets_end, times_end, planner);
     }
 
-    fn entry_steps(&mut self, out: &mut Planner<'_>) {
-        self.entry_steps_to(self.index.offsets.len(), self.index.times.len(), out);
+    /// Writes all index entries that no plan has taken yet.
+    fn entry_steps(&mut self, planner: &mut Planner<'_>) {
+        self.entry_steps_to(self.index.offsets.len(), self.index.times.len(), planner);
     }
 
-    fn entry_steps_to(&mut self, offsets_end: usize, times_end: usize, out: &mut Planner<'_>) {
-        let from = std::mem::replace(&mut self.offsets_written, offsets_end);
-        out.entries(self.files.index, from, &self.index.offsets[from..offsets_end]);
-        let from = std::mem::replace(&mut self.times_written, times_end);
-        out.entries(self.files.time_index, from, &self.index.times[from..times_end]);
+    /// Writes the new entries of both indexes, up to these lengths in bytes.
+    fn entry_steps_to(&mut self, offsets_end: usize, times_end: usize, planner: &mut Planner<'_>) {
+        let offset_entries = &self.index.offsets[self.offsets_written..offsets_end];
+        planner.entries(self.files.index, self.offsets_written, offset_entries);
+        self.offsets_written = offsets_end;
+
+        let time_entries = &self.index.times[self.times_written..times_end];
+        planner.entries(self.files.time_index, self.times_written, time_entries);
+        self.times_written = times_end;
     }
 
-    /// The files that a plan has opened, and those that none has.
-    pub fn files_by_presence(&self) -> (Vec<FileId>, Vec<FileId>) {
-        let files = [
-            (self.files.log, self.log),
-            (self.files.index, self.offset_index),
-            (self.files.time_index, self.time_index),
-        ];
-        let (open, absent): (Vec<_>, Vec<_>) =
-            files.into_iter().partition(|(_, presence)| *presence == Presence::Present);
-        let ids = |files: Vec<(FileId, Presence)>| files.into_iter().map(|(file, _)| file);
-        (ids(open).collect(), ids(absent).collect())
+    /// The segment's files that recovery or a plan has opened.
+    pub fn opened_files(&self) -> Vec<FileId> {
+        let mut files = Vec::new();
+        if self.log == Presence::Present {
+            files.push(self.files.log);
+        }
+        if self.offset_index == Presence::Present {
+            files.push(self.files.index);
+        }
+        if self.time_index == Presence::Present {
+            files.push(self.files.time_index);
+        }
+        files
     }
 
-    /// The sealed form, closing time entry included; the files follow with the next plans.
+    /// The segment's files that have a handle, but have not been opened.
+    pub fn unopened_files(&self) -> Vec<FileId> {
+        let opened = self.opened_files();
+        self.files.all().into_iter().filter(|file| !opened.contains(file)).collect()
+    }
+
+    /// Adds the closing entry to the time index, and returns the segment in its sealed form. Later
+    /// plans complete the files.
     pub fn seal(&mut self, next_base: Offset) -> SealedSegment {
         self.index.push_time(self.base, self.largest);
         SealedSegment {
@@ -632,7 +711,7 @@ impl ActiveSegment {
             is_log_durable: false,
             last_record: None,
             is_loading: false,
-            // Readers are often right behind the roll.
+            // The indexes stay in memory, because consumers often lag only a little behind a roll.
             loaded: Some(Box::new(Loaded {
                 offsets: Bytes::copy_from_slice(&self.index.offsets),
                 times: Bytes::copy_from_slice(&self.index.times),
@@ -640,21 +719,23 @@ impl ActiveSegment {
         }
     }
 
+    /// The number of entries of this size that an index holds.
     fn entries_max(&self, entry_bytes: usize) -> usize {
         usize_of(self.index_bytes_max.0) / entry_bytes
     }
 
+    /// The length of a full index whose entries have this size.
     fn full_bytes(&self, entry_bytes: usize) -> ByteCount {
         byte_count(self.entries_max(entry_bytes) * entry_bytes)
     }
 
-    /// Length that this segment's index files have while it is active.
+    /// The lengths of the `.index` and the `.timeindex` while the segment is active.
     pub fn index_lengths(&self) -> (ByteCount, ByteCount) {
         (self.full_bytes(OFFSET_ENTRY_BYTES), self.full_bytes(TIME_ENTRY_BYTES))
     }
 }
 
-/// What recovery found in the segment that becomes active.
+/// The contents that recovery found in the segment that becomes active.
 #[derive(Debug)]
 pub(super) struct RecoveredSegment {
     pub size: ByteCount,
@@ -664,11 +745,11 @@ pub(super) struct RecoveredSegment {
     pub modified_ms: i64,
     pub extras: Extras,
     pub last_batch: Option<BatchMark>,
-    /// All of `.txnindex`.
+    /// The length and checksum of the whole `.txnindex`.
     pub txn_index: Prefix,
 }
 
-/// Producer state that a roll writes: a `.snapshot` of the offset where the next segment begins.
+/// The producer state that a roll writes: a `.snapshot` at the next segment's base offset.
 #[derive(Debug)]
 pub(super) struct EndSnapshot {
     pub file: FileId,
@@ -676,23 +757,24 @@ pub(super) struct EndSnapshot {
     pub bytes: Bytes,
 }
 
-/// Writes a `.snapshot` under its final name, as Kafka does: its checksum tells when it isn't
-/// whole. Synced later, if at all.
+/// The steps that write a `.snapshot`. As in Kafka, the file is written under its final name,
+/// because its checksum reveals an incomplete write. The steps include no sync.
 pub(super) fn snapshot_steps(file: FileId, place: Place, bytes: Bytes) -> [Step; 4] {
     [
         Step::Create { file, place },
-        // A crash may have left a longer one.
+        // A crash may have left a longer file of this name.
         Step::Truncate { file, length: ByteCount(0) },
         Step::Write { file, at: Position(0), parts: Parts::from_iter([bytes]) },
         Step::Close { file },
     ]
 }
 
-/// A segment that nothing is appended to any more. Below a kilobyte of memory while its indexes
+/// A segment that takes no more appends. It needs less than a kilobyte of memory while its indexes
 /// are not loaded.
 #[derive(Debug)]
 pub(super) struct SealedSegment {
     pub base: Offset,
+    /// The base offset of the next segment.
     pub next_base: Offset,
     pub size: ByteCount,
     pub largest: Largest,
@@ -703,59 +785,64 @@ pub(super) struct SealedSegment {
     pub index_bytes: u32,
     pub time_index_bytes: u32,
     pub extras: Extras,
-    /// The open `.log`, if it is.
+    /// The handle of the `.log`, while that file is open.
     pub log: Option<FileId>,
-    /// Files that the flush after the roll has still to sync and close.
+    /// The files that the flush after the roll has yet to sync and close.
     pub unflushed: Option<SegmentFiles>,
-    /// Whether the plan that ends its `.log` is over. Its other files are complete only after the
-    /// flush.
+    /// Whether the plan that ends the `.log` has completed. The other files are complete only after
+    /// the flush.
     pub is_seal_complete: bool,
+    /// Whether the whole `.log` is synced.
     pub is_log_durable: bool,
-    /// Newest record of the commit journal that may have data of it: a replay before that record
-    /// is passed would write into the segment again.
+    /// The newest record of the commit journal that may have data of this segment. Until the
+    /// journal has dropped that record, a replay would write into the segment again.
     pub last_record: Option<u64>,
-    /// Whether a plan that loads it is in flight.
+    /// Whether a plan that loads the indexes is in flight.
     pub is_loading: bool,
     pub loaded: Option<Box<Loaded>>,
 }
 
 const _: () = assert!(size_of::<SealedSegment>() < 512);
 
-/// Files that a segment may have beside the three.
+/// Tells which optional files a segment has: a `.snapshot` at its base offset, and a `.txnindex`.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(super) struct Extras {
     pub snapshot: bool,
     pub txn_index: bool,
 }
 
-/// Both indexes of a sealed segment, in memory until it is unloaded.
+/// Both indexes of a sealed segment, which stay in memory until the segment is unloaded.
 #[derive(Debug, Default)]
 pub(super) struct Loaded {
     pub offsets: Bytes,
     pub times: Bytes,
 }
 
+/// Converts the length of an index to 32 bits.
 pub(super) fn u32_of(length: usize) -> u32 {
     u32::try_from(length).expect("an index is shorter than 2^31 bytes")
 }
 
 /// Collects the steps of one plan.
 pub(super) struct Planner<'a> {
-    pub directory: &'a std::sync::Arc<std::path::Path>,
+    pub directory: &'a Arc<Path>,
     pub cache: &'a LogCache,
-    pub steps: crate::disk::plan::Steps,
-    /// Index entries on their way out; refilled without allocating while plans come home.
+    pub steps: Steps,
+    /// The buffer from which writes of index entries are split off. Its memory is reused once
+    /// finished plans have dropped those writes.
     pub scratch: &'a mut BytesMut,
-    /// A list of parts that has come home and can be filled again.
+    /// An empty list of buffers from a finished plan, which can be filled again.
     pub spare: &'a mut Parts,
-    /// Whether a `.log` is made, so that its directory must be synced before the ack.
+    /// Whether the plan creates a `.log`. The directory must then be synced before the
+    /// acknowledgement.
     pub has_new_log: bool,
 }
 
-/// How many buffers one write takes (`IOV_MAX`).
+/// The most buffers that one write takes (`IOV_MAX`).
 const PARTS_PER_WRITE_MAX: usize = 1024;
 
 impl Planner<'_> {
+    /// Creates one of a segment's files, and extends it to `length` if that is given.
     pub fn create(
         &mut self,
         file: FileId,
@@ -769,8 +856,8 @@ impl Planner<'_> {
         }
     }
 
-    fn write(&mut self, file: FileId, at: Position, mut parts: Parts) {
-        let mut at = at;
+    /// Writes `parts` from `at` on, in as many steps as `IOV_MAX` requires.
+    fn write(&mut self, file: FileId, mut at: Position, mut parts: Parts) {
         while parts.len() > PARTS_PER_WRITE_MAX {
             let rest = parts.drain(PARTS_PER_WRITE_MAX..).collect();
             let head = std::mem::replace(&mut parts, rest);
@@ -781,6 +868,7 @@ impl Planner<'_> {
         self.steps.push(Step::Write { file, at, parts });
     }
 
+    /// Writes index entries to `file`, starting at byte `from`.
     fn entries(&mut self, file: FileId, from: usize, entries: &[u8]) {
         if entries.is_empty() {
             return;

@@ -1,37 +1,44 @@
-//! What of a log is in its files, for checks that read them on other threads. The write cache has
-//! the rest, and a preallocated file is longer than its batches.
+//! Tells which part of a log is in its files, for checks that read the files on other threads. A
+//! file's length does not tell: the newest batches may be only in the write cache, and a
+//! preallocated file is longer than its batches.
 
 use std::ops::Range;
 
 use super::corrupt_ranges::Boundary;
-use super::partition::{LogState, PartitionLog, Target};
+use super::partition::{LogState, PartitionLog};
 use super::retention::SegmentInfo;
 use crate::disk::FileId;
 use crate::format::index;
 use crate::units::{ByteCount, Offset, Position};
 
 impl PartitionLog {
-    /// The active segment as far as its file is synced, and that file. `None` while nothing is.
+    /// The synced part of the active segment, and the segment's `.log`. Returns `None` if no part
+    /// is synced or the log is offline.
     pub fn synced_part(&self) -> Option<(SegmentInfo, FileId)> {
-        let Target { next, segment, at, largest } = self.file_target();
-        let part = SegmentInfo {
-            base: segment,
-            size: ByteCount(at.0),
-            largest_timestamp: largest.timestamp,
-            modified_ms: self.active.modified_ms,
-            next_base: next,
-        };
-        let is_there = segment == self.active.base && Position(0) < at;
+        let synced = self.file_target();
+        let has_synced_part = synced.segment == self.active.base && synced.at > Position(0);
         let is_offline = matches!(self.state, LogState::Offline(_));
-        (is_there && !is_offline).then_some((part, self.active.files.log))
+        if !has_synced_part || is_offline {
+            return None;
+        }
+
+        let part = SegmentInfo {
+            base: synced.segment,
+            size: ByteCount(synced.at.0),
+            largest_timestamp: synced.largest.timestamp,
+            modified_ms: self.active.modified_ms,
+            next_base: synced.next,
+        };
+        Some((part, self.active.files.log))
     }
 
-    /// The segment and position up to which the files have the log.
+    /// The segment's base offset and the position up to which the log is written to its files.
     pub(crate) fn written_end(&self) -> (Offset, Position) {
         (self.cache.written.segment, self.cache.written.at)
     }
 
-    /// Whether a segment still has this file open: retention, the cleaner and a resume end that.
+    /// Whether a segment still has this file open. Retention, the cleaner and a resume close or
+    /// replace a segment's file.
     pub fn has_file(&self, segment: Offset, file: FileId) -> bool {
         self.open_log(segment) == Some(file)
     }
@@ -43,23 +50,31 @@ impl PartitionLog {
 
     /// The length of a sealed segment's file, once it is final.
     pub(crate) fn final_size(&self, segment: Offset) -> Option<ByteCount> {
-        self.complete_segment(segment).map(|it| it.size)
+        self.complete_segment(segment).map(|sealed| sealed.size)
     }
 
-    /// What a segment's file has between the corrupt ranges before and after a position.
+    /// The written range of a segment that surrounds `at`. It starts after the previous corrupt
+    /// range, and ends at the next corrupt range or at the end of the written batches.
     pub(crate) fn stored_around(&self, segment: Offset, at: Position) -> Range<Boundary> {
         let start = self.sound_from(segment, at);
+        let next_corrupt = self.corrupt_ranges_of(segment).find(|range| at < range.to.at);
         let written = self.cache.written;
-        let end = match self.complete_segment(segment) {
-            Some(it) => Boundary { at: Position(it.size.0), offset: it.next_base },
-            None if written.segment == segment => Boundary { at: written.at, offset: written.next },
-            None => start,
+        let end = if let Some(corrupt) = next_corrupt {
+            corrupt.from
+        } else if let Some(sealed) = self.complete_segment(segment) {
+            Boundary { at: Position(sealed.size.0), offset: sealed.next_base }
+        } else if written.segment == segment {
+            Boundary { at: written.at, offset: written.next }
+        } else {
+            // Nothing of the segment is written yet.
+            start
         };
-        let next = self.corrupt_ranges_of(segment).find(|it| at < it.to.at);
-        start..next.map_or(end, |it| it.from)
+        start..end
     }
 
-    /// Index entries from a position back to `after`, each twice as far from it as the one before.
+    /// Returns a sample of the index entries that lie after `after` and at or before `at`, as pairs
+    /// of offset and position. The sample runs backwards from `at`, and each entry is at least
+    /// twice as far from `at` as the previous entry.
     pub(crate) fn entries_before(
         &self,
         segment: Offset,
@@ -67,22 +82,40 @@ impl PartitionLog {
         after: Position,
         at: Position,
     ) -> Vec<(Offset, Position)> {
-        let floor = |limit: Position| {
-            if segment != self.active.base {
-                return self.sealed_entry(segment, file, limit);
+        let mut entries = Vec::new();
+        let mut limit = at;
+        while let Some((offset, position)) = self.floor_entry(segment, file, limit) {
+            if position <= after {
+                break;
             }
-            let limit = u32::try_from(limit.0).unwrap_or(u32::MAX);
-            let entry = index::floor_by_position(&self.active.index.offsets, limit)?;
-            Some((entry.offset(segment), Position(entry.position.into())))
-        };
-        let earlier = |(_, last): &(Offset, Position)| {
-            floor(Position(last.0.checked_sub(1 + at.0.saturating_sub(last.0))?))
-        };
-        std::iter::successors(floor(at), earlier).take_while(|it| after < it.1).collect()
+            entries.push((offset, position));
+
+            let distance = at.0.saturating_sub(position.0);
+            let Some(next_limit) = position.0.checked_sub(distance + 1) else { break };
+            limit = Position(next_limit);
+        }
+        entries
     }
 
+    /// The offset and position of a segment's last index entry at or before `limit`.
+    fn floor_entry(
+        &self,
+        segment: Offset,
+        file: FileId,
+        limit: Position,
+    ) -> Option<(Offset, Position)> {
+        if segment != self.active.base {
+            return self.sealed_entry(segment, file, limit);
+        }
+        let limit = u32::try_from(limit.0).unwrap_or(u32::MAX);
+        let entry = index::floor_by_position(&self.active.index.offsets, limit)?;
+        Some((entry.offset(segment), Position(entry.position.into())))
+    }
+
+    /// The sealed segment with this base, if the plan that ends its `.log` has completed.
     fn complete_segment(&self, base: Offset) -> Option<SegmentInfo> {
-        let sealed = &self.sealed[self.sealed_floor(base)?];
+        let index = self.sealed_floor(base)?;
+        let sealed = &self.sealed[index];
         (sealed.base == base && sealed.is_seal_complete).then(|| sealed.info())
     }
 }

@@ -1,10 +1,12 @@
-//! What a leader checks and changes in a client's batch before it gets its offsets
-//! (`LogValidator`), in Kafka's order of checks and with its error codes.
+//! The checks and changes that a leader applies to a client's batch before it assigns offsets. The
+//! order of the checks and the error codes are those of Kafka's `LogValidator`.
 //!
-//! The records of every batch are walked, since the header's max timestamp may lie, and the time
-//! index and retention live on it. A batch stays where it came from the network: base offset, epoch
-//! and max timestamp are written in place. Only another `compression.type`, or inner offsets
-//! that don't count from 0, make a new one.
+//! The records of every batch are scanned, because the max timestamp in the header may be wrong,
+//! and the time index and retention depend on it.
+//!
+//! A batch normally stays in the buffer in which it came from the network: its base offset, epoch
+//! and max timestamp are written in place. A batch is rebuilt only if `compression.type` asks for
+//! another codec, or if it is compressed and its offset deltas do not count up from 0.
 
 use std::borrow::Cow;
 
@@ -19,15 +21,18 @@ use crate::units::{ProducerId, Timestamp};
 /// A batch that may be appended once it has its offsets.
 #[derive(Debug)]
 pub struct Validated {
-    /// As it will be stored, but for base offset and leader epoch.
+    /// The batch as it will be stored, except for its base offset and leader epoch.
     pub batch: RecordBatch,
-    /// What the producer is told: `now` on a LogAppendTime topic, otherwise none.
+    /// The time for the Produce response: `now` for a LogAppendTime topic, and otherwise
+    /// [`Timestamp::NONE`].
     pub log_append_time: Timestamp,
 }
 
-/// Checks a client's batch against the topic's settings and makes it what Kafka would store. Length
-/// and CRC were checked by [`RecordBatch::decode`]; what depends on the producer's earlier batches
-/// is checked by [`Producers::check`](super::producers::Producers::check).
+/// Checks a client's batch against the topic's settings, and converts it to the form that Kafka
+/// would store.
+///
+/// [`RecordBatch::decode`] has checked the length and the CRC. The checks that depend on the
+/// producer's earlier batches are in [`Producers::check`](super::producers::Producers::check).
 ///
 /// # Errors
 /// [`AppendError::InvalidBatch`], [`AppendError::MessageTooLarge`],
@@ -43,26 +48,22 @@ pub fn validate(
     check_size(&batch, config)?;
     let codec = header.codec()?;
     check_header(&header)?;
-    let records = records(&batch, codec, config)?;
-    let rules = Rules { header: &header, config, now };
-    let walked = rules.walk(&records)?;
 
-    let wanted = config.compression.unwrap_or(codec);
-    let is_kept = codec == wanted && (codec == Codec::None || walked.is_numbered);
-    if !is_kept {
-        batch = rebuild(&header, &records, wanted, config)?;
+    let records = decompress_records(&batch, codec, config)?;
+    let checker = RecordChecker { header: &header, config, now };
+    let summary = checker.check(&records)?;
+
+    let target_codec = config.compression.unwrap_or(codec);
+    let needs_renumbering = codec != Codec::None && !summary.has_consecutive_offsets;
+    if target_codec != codec || needs_renumbering {
+        batch = rebuild(&header, &records, target_codec, config)?;
         check_size(&batch, config)?;
     }
-    let log_append_time = match config.timestamp_type {
-        TimestampType::CreateTime => {
-            batch.set_max_timestamp(false, walked.max_timestamp);
-            Timestamp::NONE
-        }
-        TimestampType::LogAppendTime => {
-            batch.set_max_timestamp(true, now);
-            now
-        }
-    };
+
+    let is_log_append_time = config.timestamp_type == TimestampType::LogAppendTime;
+    let max_timestamp = if is_log_append_time { now } else { summary.max_timestamp };
+    batch.set_max_timestamp(is_log_append_time, max_timestamp);
+    let log_append_time = if is_log_append_time { now } else { Timestamp::NONE };
     Ok(Validated { batch, log_append_time })
 }
 
@@ -79,10 +80,13 @@ fn check_base_offset(header: &BatchHeader) -> Result<(), AppendError> {
 fn check_size(batch: &RecordBatch, config: &LogConfig) -> Result<(), AppendError> {
     let size = batch.size();
     let limit = config.batch_bytes_max;
-    if limit < size { Err(AppendError::MessageTooLarge { size, limit }) } else { Ok(()) }
+    if size > limit {
+        return Err(AppendError::MessageTooLarge { size, limit });
+    }
+    Ok(())
 }
 
-/// What needs no look at the records.
+/// Runs the checks that need only the header.
 fn check_header(header: &BatchHeader) -> Result<(), AppendError> {
     let last = header.last_offset_delta;
     let count = header.record_count;
@@ -101,7 +105,8 @@ fn check_header(header: &BatchHeader) -> Result<(), AppendError> {
     if header.is_control() {
         return refuse("it is a control batch, which only a broker may write".to_owned());
     }
-    if ProducerId::NONE < header.producer_id && header.base_sequence.0 < 0 {
+    let has_producer_id = header.producer_id > ProducerId::NONE;
+    if has_producer_id && header.base_sequence.0 < 0 {
         return refuse(format!(
             "it has the producer id {} and no sequence ({}); an idempotent producer counts from 0",
             header.producer_id, header.base_sequence
@@ -114,9 +119,9 @@ fn refuse<T>(message: String) -> Result<T, AppendError> {
     Err(AppendError::InvalidBatch(message))
 }
 
-/// The records as they are when decompressed: never more than `decompressed_bytes_max`, whatever
-/// the batch says.
-fn records<'a>(
+/// Returns the batch's records, decompressed. They never take more than `decompressed_bytes_max`,
+/// whatever size the batch claims.
+fn decompress_records<'a>(
     batch: &'a RecordBatch,
     codec: Codec,
     config: &LogConfig,
@@ -130,15 +135,16 @@ fn records<'a>(
     })
 }
 
-/// The batch anew: in the wanted codec, offsets counted from 0, everything else as it came.
+/// Builds a copy of the batch that uses `codec` and whose offset deltas count up from 0. Everything
+/// else stays as it was received.
 fn rebuild(
     header: &BatchHeader,
     records: &[u8],
-    wanted: Codec,
+    codec: Codec,
     config: &LogConfig,
 ) -> Result<RecordBatch, AppendError> {
     let levels = Levels { gzip: config.gzip_level, zstd: config.zstd_level };
-    let mut builder = BatchBuilder::new(wanted).with_levels(levels).with_producer(
+    let mut builder = BatchBuilder::new(codec).with_levels(levels).with_producer(
         header.producer_id,
         header.producer_epoch,
         header.base_sequence,
@@ -148,7 +154,7 @@ fn rebuild(
     }
     let mut headers = Vec::new();
     for (index, record) in (0_u32..).zip(RecordsIter::new(header, records)) {
-        let record = record.map_err(|error| at_record(index, error))?;
+        let record = record.map_err(|error| malformed_record(index, error))?;
         headers.clear();
         headers.extend(record.headers);
         builder.push(&NewRecord {
@@ -161,74 +167,99 @@ fn rebuild(
     Ok(builder.build())
 }
 
-fn at_record(index: u32, error: RecordError) -> AppendError {
+fn malformed_record(index: u32, error: RecordError) -> AppendError {
     AppendError::InvalidBatch(format!("at record {index}: {error}"))
 }
 
-/// What the walk over the records found.
-struct Walked {
-    /// Largest timestamp, -1 when no record has one.
+/// The facts about a batch's records that validation needs afterwards.
+struct RecordSummary {
+    /// The largest timestamp, or -1 if no record has one.
     max_timestamp: Timestamp,
-    /// Whether the offset deltas count from 0 without a gap.
-    is_numbered: bool,
+    /// Whether the offset deltas count up from 0 without a gap.
+    has_consecutive_offsets: bool,
 }
 
-/// What each record is held against.
-struct Rules<'a> {
+/// Checks the records of one batch against the topic's settings and the current time.
+struct RecordChecker<'a> {
     header: &'a BatchHeader,
     config: &'a LogConfig,
     now: Timestamp,
 }
 
-impl Rules<'_> {
-    fn walk(&self, records: &[u8]) -> Result<Walked, AppendError> {
-        self.pass_as_a_whole(records).map_or_else(|| self.walk_one_by_one(records), Ok)
+impl RecordChecker<'_> {
+    fn check(&self, records: &[u8]) -> Result<RecordSummary, AppendError> {
+        match self.check_quickly(records) {
+            Some(summary) => Ok(summary),
+            None => self.check_each_record(records),
+        }
     }
 
-    /// Nearly every batch is plainly right: its earliest and latest time speak for those between.
-    fn pass_as_a_whole(&self, records: &[u8]) -> Option<Walked> {
-        let outline = outline(records, u32::try_from(self.header.record_count).ok()?)?;
-        let accepted = |delta| {
-            let timestamp = Timestamp(self.header.base_timestamp.0.checked_add(delta)?);
-            (0 <= timestamp.0 && self.timestamp_fault(timestamp).is_none()).then_some(timestamp)
-        };
-        let max_timestamp = accepted(outline.delta_min).and(accepted(outline.delta_max))?;
-        let is_right = (outline.is_keyed || !self.config.cleanup_policy.compact)
-            && !self.header.is_log_append_time();
-        is_right.then_some(Walked { max_timestamp, is_numbered: true })
+    /// The fast path, which accepts nearly every batch. If the earliest and the latest timestamp
+    /// are allowed, so are all between them. `None` means that each record has to be checked.
+    fn check_quickly(&self, records: &[u8]) -> Option<RecordSummary> {
+        let record_count = u32::try_from(self.header.record_count).ok()?;
+        let outline = outline(records, record_count)?;
+        let lacks_required_key = self.config.cleanup_policy.compact && !outline.is_keyed;
+        if lacks_required_key || self.header.is_log_append_time() {
+            return None;
+        }
+
+        let base_timestamp = self.header.base_timestamp.0;
+        let min_timestamp = Timestamp(base_timestamp.checked_add(outline.delta_min)?);
+        let max_timestamp = Timestamp(base_timestamp.checked_add(outline.delta_max)?);
+        for timestamp in [min_timestamp, max_timestamp] {
+            if timestamp.0 < 0 || self.timestamp_fault(timestamp).is_some() {
+                return None;
+            }
+        }
+        // `outline` succeeds only for consecutive offsets.
+        Some(RecordSummary { max_timestamp, has_consecutive_offsets: true })
     }
 
-    fn walk_one_by_one(&self, records: &[u8]) -> Result<Walked, AppendError> {
-        let mut walked = Walked { max_timestamp: Timestamp::NONE, is_numbered: true };
-        let mut refused = Refused::default();
+    /// The slow path, which decodes every record and lists those that are refused.
+    fn check_each_record(&self, records: &[u8]) -> Result<RecordSummary, AppendError> {
+        let mut max_timestamp = Timestamp::NONE;
+        let mut has_consecutive_offsets = true;
+        let mut errors = RecordErrors::default();
+        let mut has_timestamp_error = false;
         for (index, record) in (0_u32..).zip(RecordsIter::new(self.header, records)) {
-            let record = record.map_err(|error| at_record(index, error))?;
+            let record = record.map_err(|error| malformed_record(index, error))?;
             let timestamp = record.timestamp;
             if self.config.cleanup_policy.compact && record.key.is_none() {
-                refused.errors.add(index, || NULL_KEY.to_owned());
+                errors.add(index, || NULL_KEY.to_owned());
             } else if let Some(fault) = self.timestamp_fault(timestamp) {
-                refused.is_timestamp = true;
-                refused.errors.add(index, || self.explain(fault, timestamp));
+                has_timestamp_error = true;
+                errors.add(index, || self.explain(fault, timestamp));
             }
-            walked.max_timestamp = walked.max_timestamp.max(timestamp);
-            walked.is_numbered &= i64::from(record.offset_delta) == i64::from(index);
+            max_timestamp = max_timestamp.max(timestamp);
+            has_consecutive_offsets &= i64::from(record.offset_delta) == i64::from(index);
         }
-        refused.into_result().map(|()| walked)
+
+        // One bad timestamp decides the error code, whatever the other records were refused for.
+        if has_timestamp_error {
+            return Err(AppendError::InvalidTimestamp(errors));
+        }
+        if errors.count() > 0 {
+            return Err(AppendError::InvalidRecord(errors));
+        }
+        Ok(RecordSummary { max_timestamp, has_consecutive_offsets })
     }
 
-    /// Kafka compares differences that may wrap, so that a timestamp near the ends of 64 bits
-    /// counts as one of the future.
+    /// The rule that a record with this timestamp breaks, if any.
     fn timestamp_fault(&self, timestamp: Timestamp) -> Option<TimestampFault> {
-        let is_checked =
+        let is_range_checked =
             self.config.timestamp_type == TimestampType::CreateTime && timestamp != Timestamp::NONE;
-        if !is_checked {
+        if !is_range_checked {
             return self.header.is_log_append_time().then_some(TimestampFault::Type);
         }
+
+        // The differences wrap as Kafka's do, so a timestamp near either end of the 64-bit range
+        // counts as lying in the future.
         let age_ms = self.now.0.wrapping_sub(timestamp.0);
-        let is_over = |ms: i64, limit: u64| u64::try_from(ms).is_ok_and(|ms| limit < ms);
-        let is_out = is_over(age_ms, self.config.timestamp_before_max_ms)
-            || is_over(age_ms.wrapping_neg(), self.config.timestamp_after_max_ms);
-        is_out.then_some(TimestampFault::OutOfRange)
+        let exceeds = |ms: i64, limit: u64| u64::try_from(ms).is_ok_and(|ms| ms > limit);
+        let is_too_old = exceeds(age_ms, self.config.timestamp_before_max_ms);
+        let is_too_new = exceeds(age_ms.wrapping_neg(), self.config.timestamp_after_max_ms);
+        (is_too_old || is_too_new).then_some(TimestampFault::OutOfRange)
     }
 
     fn explain(&self, fault: TimestampFault, timestamp: Timestamp) -> String {
@@ -247,30 +278,14 @@ impl Rules<'_> {
     }
 }
 
+/// The reason why a record's timestamp is refused.
 #[derive(Clone, Copy)]
 enum TimestampFault {
+    /// The timestamp is too far from the broker's time.
     OutOfRange,
+    /// The batch claims the type LogAppendTime, which only a broker may set.
     Type,
 }
 
-#[derive(Default)]
-struct Refused {
-    errors: RecordErrors,
-    is_timestamp: bool,
-}
-
-impl Refused {
-    /// One record refused for its timestamp makes it an error of timestamps, whatever the others
-    /// are refused for.
-    fn into_result(self) -> Result<(), AppendError> {
-        if self.errors.count() == 0 {
-            Ok(())
-        } else if self.is_timestamp {
-            Err(AppendError::InvalidTimestamp(self.errors))
-        } else {
-            Err(AppendError::InvalidRecord(self.errors))
-        }
-    }
-}
-
+/// The message for a record without a key in a compacted topic.
 const NULL_KEY: &str = "it has no key, which a compacted topic (cleanup.policy=compact) needs";

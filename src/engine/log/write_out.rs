@@ -1,8 +1,9 @@
-//! Write-outs: plans that bring a log's files up to its log end from the write cache.
+//! Write-outs: plans that write batches from the write cache to a log's files, up to the log end.
 //!
-//! Their bytes are acknowledged already, because the commit journal has them. A write-out and a
-//! plan of the append lane write the same files, so they take turns, and an append plan writes what
-//! is cached before its own batches. Appends that only go to the journal continue meanwhile.
+//! These batches are acknowledged already, because the commit journal has them. A write-out and an
+//! append plan write the same files, so only one of the two is in flight at a time. An append plan
+//! writes the cached bytes before its own batches. Appends that go only to the journal continue
+//! during a write-out.
 //!
 //! A failed write-out loses nothing. The bytes stay in the cache and in the journal, the log
 //! refuses appends, and the write-out is repeated before the log resumes.
@@ -11,23 +12,25 @@ use std::ops::Range;
 
 use super::cache::{CachedSuffix, Location};
 use super::complete::Completed;
-use super::partition::{LogState, PartitionLog};
+use super::partition::{LogState, PartitionLog, Target};
 use super::segment::{Planner, place};
 use crate::disk::plan::Steps;
 use crate::disk::{BLOCK_BYTES, Disk, DiskError, FileId, Finished, Lane, Plan, Step, StepFailure};
 use crate::format::names::FileKind;
 use crate::units::{ByteCount, Offset, Position, Timestamp, byte_count};
 
-/// A shorter tail costs a roll too little to be worth a write-out of its own.
+/// The fewest unwritten bytes for which a write-out precedes a roll. Fewer bytes delay the roll too
+/// little to be worth a separate plan.
 const EARLY_TAIL_BYTES_MIN: ByteCount = ByteCount(32 << 10);
 
 impl PartitionLog {
-    /// From now on every append is in its file before it is acknowledged.
+    /// Switches to write-through: from now on every append is in its file before it is
+    /// acknowledged.
     pub fn write_through(&mut self) {
         self.cache.is_write_through = true;
     }
 
-    /// What the write cache has of the end of a range of one of the log's files.
+    /// Returns the suffix of `range` in `file` that the write cache holds.
     pub fn cached(&self, file: FileId, range: Range<Position>) -> CachedSuffix {
         self.cache.suffix(file, range)
     }
@@ -37,24 +40,33 @@ impl PartitionLog {
         self.cache.written.next < self.end.next
     }
 
-    /// Whether some of those are not in a plan in flight either.
+    /// Whether the write cache has unwritten batches that no plan in flight is writing.
     pub(super) fn has_unplanned_cached(&self) -> bool {
-        let planned = self.housekeeping.write_out_target().unwrap_or(self.cache.written);
-        planned.next < self.end.next && !self.has_steps_in_flight()
+        self.written_or_planned().next < self.end.next && !self.has_steps_in_flight()
     }
 
-    /// Disk space that a replay of the journal could need for this log.
+    /// The boundary up to which the files are written once a write-out in flight has completed.
+    fn written_or_planned(&self) -> Target {
+        self.housekeeping.write_out_target().unwrap_or(self.cache.written)
+    }
+
+    /// The disk space that a replay of the journal could need for this log.
     pub fn unwritten_bytes(&self) -> ByteCount {
-        let in_flight = self.in_flight.filter(|it| !it.has_steps);
-        let end = in_flight.map_or(self.end, |it| it.target);
-        match end.at - self.cache.written_in(end.segment) {
-            ByteCount(0) => ByteCount(0),
-            bytes => bytes + byte_count(BLOCK_BYTES),
+        // Batches that are on their way only to the journal count too.
+        let end = match self.in_flight {
+            Some(in_flight) if !in_flight.has_steps => in_flight.target,
+            _ => self.end,
+        };
+        let unwritten = end.at - self.cache.written_in(end.segment);
+        if unwritten == ByteCount(0) {
+            return ByteCount(0);
         }
+        // The file system allocates whole blocks.
+        unwritten + byte_count(BLOCK_BYTES)
     }
 
-    /// Copies the staged batches to the write cache. If its chunks are too small for that, returns
-    /// where the next chunk starts and how large it should be.
+    /// Copies the staged batches to the write cache, if the log uses the cache. If they do not fit
+    /// into the log's chunks, returns the location and the desired size of the next chunk.
     pub(super) fn cache_staged(&mut self) -> Option<(Location, usize)> {
         // A direct write could not keep a preallocated file's length.
         let is_cached = self.is_device_mode() && !self.active.is_preallocated();
@@ -64,32 +76,37 @@ impl PartitionLog {
         self.active.move_to(&mut self.cache)
     }
 
-    /// Asks for a write-out if the cached tail is longer than the room left in its segment, so that
+    /// Requests a write-out if the unwritten bytes exceed the room left in their segment, so that
     /// the roll finds little to write. The room halves from one such write-out to the next.
     pub(super) fn write_out_before_roll(&mut self) {
-        let planned = self.housekeeping.write_out_target().unwrap_or(self.cache.written);
+        let planned = self.written_or_planned();
         if planned.segment != self.end.segment {
             return;
         }
-        let tail = self.end.at - planned.at;
+        let unwritten = self.end.at - planned.at;
         let room = ByteCount(self.config.segment_bytes.0.saturating_sub(self.end.at.0));
-        self.housekeeping.wants_write_out |= room.max(EARLY_TAIL_BYTES_MIN) <= tail;
+        if unwritten >= room && unwritten >= EARLY_TAIL_BYTES_MIN {
+            self.housekeeping.wants_write_out = true;
+        }
     }
 
-    /// Whether a write-out has to wait: another plan writes the cached bytes or is about to, or the
-    /// last attempt has just failed.
+    /// Whether a write-out has to wait. It waits if the last attempt has just failed, or if another
+    /// plan is writing the cached bytes or is about to.
     pub(super) fn is_write_out_blocked(&self, now: Timestamp) -> bool {
-        let is_early = self.housekeeping.write_out_not_before.is_some_and(|it| now < it);
+        let retry_time = self.housekeeping.write_out_not_before;
+        let is_early = retry_time.is_some_and(|retry_time| now < retry_time);
         is_early || self.has_steps_in_flight() || !self.sealing.is_empty()
     }
 
-    /// Writes the cached bytes before the log end and their index entries, and perhaps syncs.
+    /// The steps that write the cached bytes before the log end and their index entries. With
+    /// `is_synced` they end with a sync.
     pub(super) fn write_out_steps(&mut self, is_synced: bool) -> Steps {
         self.cache.unwritten_since = None;
         self.write_out_steps_to(self.end.at, self.end.next, is_synced)
     }
 
-    /// Writes the cached bytes before `at`, and the index entries of the batches before `next`.
+    /// The steps that write the cached bytes before `at`, and the index entries of the batches
+    /// before `next`. With `is_synced` they end with a sync.
     pub(super) fn write_out_steps_to(
         &mut self,
         at: Position,
@@ -106,54 +123,75 @@ impl PartitionLog {
             spare: &mut self.spare,
             has_new_log: false,
         };
+
         let place = || place(&self.directory, segment, FileKind::Log);
         self.cache.write_steps(Location { segment, file, at }, place, &mut planner.steps);
-        // Otherwise recovery, or the plan of the roll, writes the indexes.
+
+        // If the log is out of service, recovery writes the indexes. If it has rolled, the plan of
+        // the roll does.
         if self.state == LogState::Serving && self.sealing.is_empty() {
             if self.active.are_indexes_postponed() {
                 self.active.index_file_steps(&mut planner);
             }
             self.active.written_entry_steps(next, &mut planner);
         }
+
         let mut steps = planner.steps;
         if is_synced {
-            let (_, others) = self.segment_sync_steps();
+            // This file is synced first and only once. Other segments and the directory follow.
+            let (_, all_syncs) = self.segment_sync_steps();
             steps.push(Step::Sync { file });
-            steps.extend(others.into_iter().filter(|step| *step != Step::Sync { file }));
+            steps.extend(all_syncs.into_iter().filter(|step| *step != Step::Sync { file }));
         }
         steps
     }
 
-    /// Writes the cached bytes and waits for that. No plan of the log may be in flight.
+    /// Writes the cached bytes, and blocks until they are written. No plan of the log may be in
+    /// flight.
     ///
     /// # Errors
-    /// Those of the disk; the bytes stay cached.
+    /// The disk's error. The bytes then stay in the cache.
     pub fn write_out_now(&mut self, disk: &mut dyn Disk) -> Result<(), DiskError> {
-        if self.has_unwritten() && !matches!(self.state, LogState::Offline(_)) {
-            let plan =
-                Plan { steps: self.write_out_steps(false), tag: self.tag(Lane::WriteOut, 0) };
-            let Finished { plan, result } = disk.run(plan);
-            if let Err(failure) = result {
-                self.note_not_created(&plan.steps[failure.step..]);
-                return Err(failure.error);
-            }
-            self.cache.advance_written(self.end);
+        let is_offline = matches!(self.state, LogState::Offline(_));
+        if is_offline || !self.has_unwritten() {
+            return Ok(());
         }
+
+        let is_synced = false;
+        let steps = self.write_out_steps(is_synced);
+        let tag = self.tag(Lane::WriteOut, 0);
+        let Finished { plan, result } = disk.run(Plan { tag, steps });
+        if let Err(failure) = result {
+            self.note_not_created(&plan.steps[failure.step..]);
+            return Err(failure.error);
+        }
+        self.cache.advance_written(self.end);
         Ok(())
     }
 
+    /// Takes the log out of service after `step` of a write-out has failed.
     pub(super) fn write_out_failed(&mut self, step: &Step, failure: StepFailure) -> Completed {
         let state = self.state_after(step, failure);
-        // Each further attempt on a full disk fails too, which is no news.
-        let is_worse = self.state.gravity() < state.gravity();
-        Completed { stopped: is_worse.then(|| self.stop(state)), ..Completed::default() }
+        // On a full disk every further attempt fails too. Only a worse state is reported.
+        if state.severity() <= self.state.severity() {
+            return Completed::default();
+        }
+        let new_state = self.stop(state);
+        Completed { stopped: Some(new_state), ..Completed::default() }
     }
 
-    /// The log may have stopped between a roll and its plan, and retention may have taken the
-    /// sealed segment since. Its file is open and has its name until that plan has run.
+    /// The `.log` that the unwritten bytes belong to.
+    ///
+    /// The file may be that of a deleted segment: the log may have stopped between a roll and the
+    /// roll's plan, and retention may have removed the sealed segment since. The file stays open
+    /// and keeps its name until that plan has run.
     pub(super) fn file_of_unwritten(&self) -> FileId {
-        let deleted = self.housekeeping.deleted.iter().find(|it| it.base == self.end.segment);
-        let file = self.open_log(self.end.segment).or(deleted.and_then(|it| it.log));
+        let base = self.end.segment;
+        if let Some(file) = self.open_log(base) {
+            return file;
+        }
+        let deleted = self.housekeeping.deleted.iter().find(|segment| segment.base == base);
+        let file = deleted.and_then(|segment| segment.log);
         file.expect("a segment with unwritten bytes is open")
     }
 }
